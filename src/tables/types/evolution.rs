@@ -27,7 +27,10 @@ impl Schema {
                 let (source, advice) = if wanted.declares(&column.name) {
                     ("`columns`", "declare the table's type")
                 } else {
-                    ("the record's schema", "declare the table's type in `columns` to convert each value")
+                    (
+                        "the record's schema",
+                        "declare the table's type in `columns` to convert each value",
+                    )
                 };
                 Incompatible(format!(
                     "column {path:?} is {stored} in the table, but {new} in {source}; {advice}, \

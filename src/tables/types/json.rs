@@ -33,7 +33,8 @@ fn read_fields(json: &Value) -> Result<Vec<Field>, String> {
     for field in json["fields"].as_array().ok_or("a struct has no list of fields")? {
         let name = field["name"].as_str().ok_or("a field has no name")?;
         let members = field.as_object().into_iter().flatten();
-        let others = members.filter(|(key, _)| !["id", "name", "required", "type"].contains(&&***key));
+        let others =
+            members.filter(|(key, _)| !["id", "name", "required", "type"].contains(&&***key));
         fields.push(Field {
             id: id_of(&field["id"]).ok_or_else(|| format!("column {name:?} has no id"))?,
             name: name.to_owned(),
@@ -48,7 +49,8 @@ fn read_fields(json: &Value) -> Result<Vec<Field>, String> {
 fn read_type(json: &Value) -> Result<Type, String> {
     let part = |name: &str| -> Result<Field, String> {
         Ok(Field {
-            id: id_of(&json[format!("{name}-id")]).ok_or_else(|| format!("its {name} has no id"))?,
+            id: id_of(&json[format!("{name}-id")])
+                .ok_or_else(|| format!("its {name} has no id"))?,
             required: name == "key" || json[format!("{name}-required")] == true,
             ..Field::new(name, read_type(&json[name])?)
         })
@@ -84,7 +86,9 @@ fn write_type(kind: &Type) -> Value {
         Type::List(_) => json!({"type": "list"}),
         Type::Map(_) => json!({"type": "map"}),
         // With a space, as Java writes it.
-        Type::Decimal { precision, scale } => return format!("decimal({precision}, {scale})").into(),
+        Type::Decimal { precision, scale } => {
+            return format!("decimal({precision}, {scale})").into();
+        }
         primitive => return primitive.to_string().into(),
     };
     for Field { id, name, required, kind, .. } in kind.children() {

@@ -12,9 +12,11 @@ mod wanted;
 
 pub(crate) use names::quoted;
 pub(crate) use partition::{Partition, PartitionBy, PartitionField, PartitionSpec};
-pub(crate) use transform::Transform;
 pub(crate) use scalar::{Scalar, decimal_bytes, decimal_from_bytes};
+pub(crate) use transform::Transform;
 pub(crate) use wanted::{Reserved, VALUE_COLUMN, Wanted};
+
+use purlin_schema::schema::Temporal;
 
 /// The most digits of a decimal.
 const PRECISION_MAX: u8 = 38;
@@ -83,6 +85,17 @@ impl Type {
 
     pub(crate) fn is_primitive(&self) -> bool {
         !matches!(self, Self::Struct(_) | Self::List(_) | Self::Map(_))
+    }
+
+    /// What the stored number of a date or time stands for.
+    pub(crate) fn temporal(&self) -> Option<Temporal> {
+        match self {
+            Self::Date => Some(Temporal::Date),
+            Self::Time => Some(Temporal::Time(6)),
+            Self::Timestamp => Some(Temporal::LocalTimestamp(6)),
+            Self::Timestamptz => Some(Temporal::Timestamp(6)),
+            _ => None,
+        }
     }
 
     /// The fields directly within a struct, list or map.

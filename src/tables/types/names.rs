@@ -53,7 +53,9 @@ impl<'a> Parser<'a> {
                      that, as in decimal(20,2)"
                 )
             }),
-            "fixed" => self.fixed().ok_or_else(|| "fixed needs a length, as in fixed[16]".to_owned()),
+            "fixed" => {
+                self.fixed().ok_or_else(|| "fixed needs a length, as in fixed[16]".to_owned())
+            }
             "list" | "map" | "struct" => {
                 self.require('<')?;
                 let kind = match word.as_str() {

@@ -1,17 +1,12 @@
 //! Partition specs: as users write them, as a table stores them, and as directories.
 
 use super::json::id_of;
-use super::transform::civil;
 use super::{Incompatible, Reserved, Scalar, Schema, Transform, Type};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use purlin_schema::schema::Guid;
 use serde_json::{Value, json};
 use std::str::FromStr;
 
 const FIRST_FIELD_ID: i32 = 1000;
-const DAY_MICROS: i64 = 86_400_000_000;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// A row's value for each field of a spec.
@@ -49,7 +44,8 @@ impl FromStr for PartitionBy {
                 let function = function.trim().to_lowercase();
                 // Spark writes `days(…)`.
                 let transform = Transform::parse(function.strip_suffix('s').unwrap_or(&function));
-                let is_offered = |it: &_| *it == Transform::Identity || Transform::OF_TIME.contains(it);
+                let is_offered =
+                    |it: &_| *it == Transform::Identity || Transform::OF_TIME.contains(it);
                 (transform.filter(is_offered), rest.strip_suffix(')').unwrap_or_default())
             }
         };
@@ -140,7 +136,8 @@ impl PartitionSpec {
                 (Some(value), Some(kind)) => text_of(field.transform, &kind, value),
                 _ => "__HIVE_DEFAULT_PARTITION__".to_owned(),
             };
-            let [name, text] = [&field.directory(schema), &text].map(|part| utf8_percent_encode(part, ESCAPED).to_string());
+            let [name, text] = [&field.directory(schema), &text]
+                .map(|part| utf8_percent_encode(part, ESCAPED).to_string());
             format!("{name}={text}")
         });
         parts.collect::<Vec<_>>().join("/")
@@ -166,39 +163,15 @@ impl PartitionField {
 }
 
 fn text_of(transform: Transform, kind: &Type, value: &Scalar) -> String {
-    let date = |days: i64| {
-        let (year, month, day) = civil(days);
-        format!("{year:04}-{month:02}-{day:02}")
-    };
-    let time = |micros| jiff::civil::Time::MIN.wrapping_add(jiff::SignedDuration::from_micros(micros));
-    match (value, kind) {
-        (Scalar::Int(days), Type::Date) => date((*days).into()),
-        (Scalar::Int(it), _) => match transform {
-            Transform::Hour => format!("{}-{:02}", date(it.div_euclid(24).into()), it.rem_euclid(24)),
-            Transform::Month => format!("{:04}-{:02}", 1970 + it.div_euclid(12), it.rem_euclid(12) + 1),
-            Transform::Year => format!("{:04}", 1970 + i64::from(*it)),
-            _ => it.to_string(),
-        },
-        (Scalar::Long(micros), Type::Time) => time(*micros).to_string(),
-        (Scalar::Long(micros), Type::Timestamp | Type::Timestamptz) => {
-            let zone = if *kind == Type::Timestamptz { "Z" } else { "" };
-            let (days, within) = (micros.div_euclid(DAY_MICROS), micros.rem_euclid(DAY_MICROS));
-            format!("{}T{}{zone}", date(days), time(within))
+    match (transform, value) {
+        (Transform::Hour, Scalar::Int(hours)) => {
+            let day = Scalar::Int(hours.div_euclid(24)).text(&Type::Date);
+            format!("{day}-{:02}", hours.rem_euclid(24))
         }
-        (Scalar::Decimal(it), Type::Decimal { scale: scale @ 1.., .. }) => {
-            let (unit, width) = (10i128.pow((*scale).into()), usize::from(*scale));
-            let sign = if *it < 0 { "-" } else { "" };
-            format!("{sign}{}.{:0width$}", (it / unit).abs(), (it % unit).abs())
+        (Transform::Month, Scalar::Int(months)) => {
+            format!("{:04}-{:02}", 1970 + months.div_euclid(12), months.rem_euclid(12) + 1)
         }
-        (Scalar::Bytes(bytes), _) => match (kind, bytes[..].try_into()) {
-            (Type::Uuid, Ok(uuid)) => Guid(uuid).to_string(),
-            _ => STANDARD.encode(bytes),
-        },
-        (Scalar::Boolean(it), _) => it.to_string(),
-        (Scalar::Long(it), _) => it.to_string(),
-        (Scalar::Float(it), _) => format!("{it:?}"),
-        (Scalar::Double(it), _) => format!("{it:?}"),
-        (Scalar::Decimal(it), _) => it.to_string(),
-        (Scalar::String(text), _) => text.clone(),
+        (Transform::Year, Scalar::Int(years)) => format!("{:04}", 1970 + i64::from(*years)),
+        _ => value.text(kind),
     }
 }

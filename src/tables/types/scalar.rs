@@ -1,6 +1,9 @@
 //! Single values, as partitions and bounds hold them.
 
 use super::Type;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use purlin_schema::schema::Guid;
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
@@ -57,6 +60,31 @@ impl Scalar {
             Type::Uuid | Type::Fixed(_) | Type::Binary => Self::Bytes(bytes.to_vec()),
             Type::Struct(_) | Type::List(_) | Type::Map(_) => return None,
         })
+    }
+
+    /// The value as the typed view shows it, without quotes.
+    pub(crate) fn text(&self, kind: &Type) -> String {
+        let integer = |number: i64| {
+            kind.temporal().and_then(|it| it.format(number)).unwrap_or_else(|| number.to_string())
+        };
+        match (self, kind) {
+            (Self::Boolean(value), _) => value.to_string(),
+            (Self::Int(value), _) => integer((*value).into()),
+            (Self::Long(value), _) => integer(*value),
+            (Self::Float(value), _) => format!("{value:?}").replace("inf", "Infinity"),
+            (Self::Double(value), _) => format!("{value:?}").replace("inf", "Infinity"),
+            (Self::Decimal(value), Type::Decimal { scale: scale @ 1.., .. }) => {
+                let (unit, width) = (10i128.pow((*scale).into()), usize::from(*scale));
+                let sign = if *value < 0 { "-" } else { "" };
+                format!("{sign}{}.{:0width$}", (value / unit).abs(), (value % unit).abs())
+            }
+            (Self::Decimal(value), _) => value.to_string(),
+            (Self::String(text), _) => text.clone(),
+            (Self::Bytes(bytes), _) => match (kind, bytes[..].try_into()) {
+                (Type::Uuid, Ok(uuid)) => Guid(uuid).to_string(),
+                _ => STANDARD.encode(bytes),
+            },
+        }
     }
 
     /// NaN must not become a bound.

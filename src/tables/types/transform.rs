@@ -66,11 +66,12 @@ impl Transform {
             Self::Hour => int(hours?),
             Self::Day => int(hours?.div_euclid(24)),
             Self::Month | Self::Year => {
-                let (year, month, _) = civil(hours?.div_euclid(24));
+                let (year, month) = civil(hours?.div_euclid(24));
                 int(if self == Self::Year { year - 1970 } else { (year - 1970) * 12 + month - 1 })
             }
             Self::Bucket(count) => {
-                let wide = if let Scalar::Int(int) = value { Scalar::Long(int.into()) } else { value };
+                let wide =
+                    if let Scalar::Int(int) = value { Scalar::Long(int.into()) } else { value };
                 Some(Scalar::Int((murmur3(&wide.to_bytes()).cast_signed() & i32::MAX) % count))
             }
             Self::Truncate(width) => Some(match value {
@@ -98,14 +99,14 @@ impl fmt::Display for Transform {
     }
 }
 
-/// The year, month and day of a number of days since 1970.
-pub(super) fn civil(days: i64) -> (i64, i64, i64) {
+/// The year and month of a number of days since 1970.
+fn civil(days: i64) -> (i64, i64) {
     // jiff ends at the year 9999, and the calendar repeats every 400 years.
     const CYCLE_DAYS: i64 = 146_097;
     let within = jiff::SignedDuration::from_hours(days.rem_euclid(CYCLE_DAYS) * 24);
     let date = jiff::civil::date(1970, 1, 1).saturating_add(within);
     let year = i64::from(date.year()) + days.div_euclid(CYCLE_DAYS) * 400;
-    (year, date.month().into(), date.day().into())
+    (year, date.month().into())
 }
 
 /// The 32-bit Murmur3 hash for x86, with the seed 0.

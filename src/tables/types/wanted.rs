@@ -84,7 +84,9 @@ impl Wanted {
                 None => fields.push(column.clone()),
             }
         }
-        if let Some(field) = fields.iter().find(|it| Reserved::named(&it.name.to_lowercase()).is_some()) {
+        if let Some(field) =
+            fields.iter().find(|it| Reserved::named(&it.name.to_lowercase()).is_some())
+        {
             return Err(Incompatible(format!(
                 "column {:?} has a name that the sink uses itself; rename it with a transform",
                 field.name
@@ -98,6 +100,12 @@ impl Wanted {
 
     pub(crate) fn shape(&self) -> Option<&Shape> {
         self.shape.as_ref()
+    }
+
+    /// Whether some record can have a value for a column.
+    pub(crate) fn may_fill(&self, column: &str) -> bool {
+        self.shape.as_ref().is_none_or(Shape::is_open)
+            || self.fields.iter().any(|field| field.name == column)
     }
 
     pub(super) fn fields(&self) -> &[Field] {
@@ -130,9 +138,9 @@ fn type_of(shape: &Shape) -> Type {
         Shape::Timestamp(_) => Type::Timestamptz,
         Shape::LocalTimestamp(_) => Type::Timestamp,
         Shape::Bytes => Type::Binary,
-        Shape::Record { fields, .. } => {
-            Type::Struct(fields.iter().map(|(name, shape)| Field::new(name, type_of(shape))).collect())
-        }
+        Shape::Record { fields, .. } => Type::Struct(
+            fields.iter().map(|(name, shape)| Field::new(name, type_of(shape))).collect(),
+        ),
         Shape::List(item) => Type::list(type_of(item)),
         Shape::Map(key, value) => Type::map(type_of(key), type_of(value)),
         Shape::Labelled(_, inner) => type_of(inner),
@@ -150,8 +158,12 @@ pub(super) fn check_names(fields: &[Field]) -> Result<(), Incompatible> {
             let path = path_of(parent, &field.name);
             match seen.insert(path.to_lowercase(), path.clone()) {
                 _ if field.name.is_empty() => return Err(format!("column {path:?} has no name")),
-                Some(other) if other == path => return Err(format!("two columns are named {path:?}")),
-                Some(other) => return Err(format!("column {path:?} differs from {other:?} only in case")),
+                Some(other) if other == path => {
+                    return Err(format!("two columns are named {path:?}"));
+                }
+                Some(other) => {
+                    return Err(format!("column {path:?} differs from {other:?} only in case"));
+                }
                 None => visit(field.kind.children(), &path, seen)?,
             }
         }

@@ -1,0 +1,146 @@
+//! The end of a file, which says where its columns are. The file may be another engine's.
+
+use super::column::Column;
+use super::{Error, Layout, SCHEMA_KEY};
+use crate::types::{Field, Schema};
+use bytes::Bytes;
+use parquet::basic::Type as Physical;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
+use parquet::schema::types::{SchemaDescriptor, Type as Node};
+use std::ops::Range;
+
+const FOOTER_BYTES_MAX: u64 = 128 << 20;
+
+/// A file's metadata. Its methods panic on a row group that it does not have.
+pub(crate) struct Footer(ParquetMetaData);
+
+impl Footer {
+    /// How many of a file's last bytes [`Self::parse`] needs. This needs eight.
+    pub(crate) fn length(tail: &[u8]) -> Result<u64, Error> {
+        let length = tail.strip_suffix(b"PAR1").and_then(<[u8]>::last_chunk);
+        let length =
+            length.ok_or_else(|| Error("the file is not Parquet, or is encrypted".to_owned()))?;
+        match u64::from(u32::from_le_bytes(*length)) + 8 {
+            length @ ..=FOOTER_BYTES_MAX => Ok(length),
+            length => Err(Error(format!("the file's footer is too large: {length} bytes"))),
+        }
+    }
+
+    pub(crate) fn parse(tail: &[u8]) -> Result<Self, Error> {
+        let start = tail.len().checked_sub(Self::length(tail)? as usize);
+        let start = start.ok_or_else(|| Error::corrupt("it is shorter than its footer"))?;
+        Ok(Self(ParquetMetaDataReader::decode_metadata(&tail[start..tail.len() - 8])?))
+    }
+
+    /// The schema that one of Purlin's files was written with.
+    pub(crate) fn schema(&self) -> Result<Schema, Error> {
+        let mut entries = self.0.file_metadata().key_value_metadata().into_iter().flatten();
+        let text = entries.find(|entry| entry.key == SCHEMA_KEY).and_then(|it| it.value.as_ref());
+        let json = text.and_then(|text| serde_json::from_str(text).ok());
+        Schema::from_json(&json.ok_or_else(|| Error::corrupt("it names no schema"))?).map_err(Error)
+    }
+
+    pub(crate) fn row_groups(&self) -> usize {
+        self.0.num_row_groups()
+    }
+
+    pub(crate) fn rows(&self, group: usize) -> u64 {
+        self.0.row_group(group).num_rows().unsigned_abs()
+    }
+
+    /// The bytes of a whole row group.
+    pub(crate) fn range(&self, group: usize) -> Range<u64> {
+        let chunks = self.0.row_group(group).columns().iter().map(chunk_range);
+        chunks.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)).unwrap_or_default()
+    }
+
+    /// The bytes of each leaf of a column. There are none if the file is older than the column.
+    pub(crate) fn column_ranges(&self, group: usize, column: &Field) -> Vec<Range<u64>> {
+        let chunks = self.0.row_group(group).columns();
+        self.leaves_of(column).map(|leaf| chunk_range(&chunks[leaf])).collect()
+    }
+
+    pub(super) fn descriptor(&self) -> &SchemaDescriptor {
+        self.0.file_metadata().schema_descr()
+    }
+
+    pub(super) fn leaves_of(&self, column: &Field) -> impl Iterator<Item = usize> {
+        let descriptor = self.descriptor();
+        (0..descriptor.num_columns())
+            .filter(move |leaf| stores(descriptor.get_column_root(*leaf), column))
+    }
+
+    /// Names do not count, since a column keeps its id when it is renamed.
+    pub(super) fn has_layout(&self, layout: &Layout) -> bool {
+        let wanted = SchemaDescriptor::new(layout.root());
+        let summary = |descriptor: &SchemaDescriptor| -> Vec<_> {
+            let leaves = descriptor.columns().iter().map(|leaf| {
+                let id = leaf.get_basic_info().has_id().then(|| leaf.get_basic_info().id());
+                (
+                    id,
+                    leaf.physical_type(),
+                    leaf.type_length(),
+                    leaf.max_def_level(),
+                    leaf.max_rep_level(),
+                )
+            });
+            leaves.collect()
+        };
+        summary(&wanted) == summary(self.descriptor())
+    }
+
+    /// About the memory that a row group takes as cells.
+    pub(super) fn decoded_bytes(&self, group: usize) -> usize {
+        let sizes = self.0.row_group(group).columns().iter().map(|chunk| {
+            let (each, further) = match chunk.column_type() {
+                Physical::BYTE_ARRAY => (
+                    4,
+                    chunk.unencoded_byte_array_data_bytes().unwrap_or(chunk.uncompressed_size()),
+                ),
+                Physical::FIXED_LEN_BYTE_ARRAY => (chunk.column_descr().type_length().into(), 0),
+                _ => (8, 0),
+            };
+            chunk.num_values().saturating_mul(4 + each).saturating_add(further) as usize
+        });
+        sizes.fold(0, usize::saturating_add)
+    }
+
+    /// Decodes a leaf from its own bytes.
+    pub(super) fn column(
+        &self,
+        group: usize,
+        leaf: usize,
+        bytes: Option<&Bytes>,
+    ) -> Result<Column, Error> {
+        let chunk = self.0.row_group(group).column(leaf);
+        let bytes = bytes.filter(|bytes| bytes.len() as i64 == chunk.compressed_size());
+        let bytes = bytes.ok_or_else(|| Error::corrupt("a column lies outside the file"))?;
+        Column::read(chunk, bytes.clone(), self.rows(group) as usize)
+    }
+
+    /// Decodes a leaf from the part of the file that begins at `start`.
+    pub(super) fn column_within(
+        &self,
+        group: usize,
+        leaf: usize,
+        part: &Bytes,
+        start: u64,
+    ) -> Result<Column, Error> {
+        let range = chunk_range(self.0.row_group(group).column(leaf));
+        let bytes = part.get((range.start - start) as usize..(range.end - start) as usize);
+        self.column(group, leaf, bytes.map(|bytes| part.slice_ref(bytes)).as_ref())
+    }
+}
+
+/// Files that were imported into a table have no ids, and match by name.
+pub(super) fn stores(node: &Node, field: &Field) -> bool {
+    let info = node.get_basic_info();
+    if info.has_id() { info.id() == field.id } else { info.name() == field.name }
+}
+
+pub(super) fn chunk_range(chunk: &ColumnChunkMetaData) -> Range<u64> {
+    // Some writers store 0 for a dictionary that does not exist.
+    let start = chunk.dictionary_page_offset().filter(|offset| *offset > 0);
+    let start = start.unwrap_or(chunk.data_page_offset()).unsigned_abs();
+    start..start.saturating_add(chunk.compressed_size().unsigned_abs())
+}

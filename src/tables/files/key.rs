@@ -1,0 +1,101 @@
+//! The hash of a row's key, which is the same for a new row and for one in any engine's file.
+
+use super::{Error, Footer, Storage};
+use crate::types::{Field, Incompatible, Reserved, Schema, Type};
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use std::ops::Range;
+
+/// The columns that identify a row.
+#[derive(Clone, Debug)]
+pub(crate) struct Key(Vec<Field>);
+
+impl Key {
+    pub(crate) fn new(schema: &Schema, names: &[String]) -> Result<Self, Incompatible> {
+        let column = |name: &String| {
+            let cause = match schema.fields.iter().find(|field| field.name == *name) {
+                None => "does not exist; declare it in `columns`, or correct `key`".to_owned(),
+                Some(_) if Reserved::named(name).is_some() => {
+                    "is not part of the value; correct `key`".to_owned()
+                }
+                // A float is another number once its column is widened.
+                Some(Field { kind, .. })
+                    if !kind.is_primitive() || matches!(kind, Type::Float | Type::Double) =>
+                {
+                    format!("is a {kind}, which cannot identify a row; correct `key`")
+                }
+                Some(field) => return Ok(field.clone()),
+            };
+            Err(Incompatible(format!("the key column {name:?} {cause}")))
+        };
+        names.iter().map(column).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub(crate) fn columns(&self) -> &[Field] {
+        &self.0
+    }
+}
+
+/// Hashes one key after another. Keys with one hash would replace each other's rows, and producers
+/// choose them, so the hash is cryptographic.
+#[derive(Default)]
+pub(crate) struct KeyHasher(Vec<u8>);
+
+impl KeyHasher {
+    /// A number counts the same in every storage.
+    pub(crate) fn add(&mut self, kind: &Type, storage: Storage, value: &[u8]) {
+        let number = storage.integer(kind, value).map(i128::to_le_bytes);
+        let value = number.as_ref().map_or(value, |bytes| &bytes[..]);
+        self.0.extend_from_slice(&(value.len() as u32).to_le_bytes());
+        self.0.extend_from_slice(value);
+    }
+
+    fn add_null(&mut self) {
+        self.0.extend_from_slice(&u32::MAX.to_le_bytes());
+    }
+
+    pub(crate) fn finish(&mut self) -> u128 {
+        let hash = digest(&SHA256, &self.0);
+        self.0.clear();
+        u128::from_le_bytes(*hash.as_ref().first_chunk().expect("invariant: SHA-256 has 32 bytes"))
+    }
+}
+
+impl Footer {
+    /// The bytes that [`Self::key_hashes`] needs.
+    pub(crate) fn key_ranges(&self, group: usize, key: &Key) -> Vec<Range<u64>> {
+        key.0.iter().filter_map(|column| self.column_ranges(group, column).pop()).collect()
+    }
+
+    /// The hash of each row in a row group. A column that the file lacks is null.
+    pub(crate) fn key_hashes(
+        &self,
+        group: usize,
+        key: &Key,
+        chunks: &[Bytes],
+    ) -> Result<Vec<u128>, Error> {
+        let (mut chunks, mut columns) = (chunks.iter(), Vec::new());
+        for field in &key.0 {
+            let leaf = self.leaves_of(field).last();
+            columns.push(leaf.map(|leaf| self.column(group, leaf, chunks.next())).transpose()?);
+        }
+        let mut cursors: Vec<_> = columns
+            .iter()
+            .map(|column| column.as_ref().map(|it| (it.storage(), it.cells())))
+            .collect();
+        let (mut hasher, mut hashes) = (KeyHasher::default(), Vec::new());
+        for _ in 0..self.rows(group) {
+            for (field, cursor) in key.0.iter().zip(&mut cursors) {
+                match cursor
+                    .as_mut()
+                    .and_then(|(storage, cells)| Some((*storage, cells.next()?.value?)))
+                {
+                    Some((storage, value)) => hasher.add(&field.kind, storage, value),
+                    None => hasher.add_null(),
+                }
+            }
+            hashes.push(hasher.finish());
+        }
+        Ok(hashes)
+    }
+}

@@ -1,0 +1,205 @@
+//! How a table's schema is stored in Parquet, as Iceberg's specification prescribes.
+
+use crate::types::{
+    Field, Incompatible, Reserved, Scalar, Schema, Type, decimal_bytes, decimal_from_bytes,
+};
+use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::errors::ParquetError;
+use parquet::schema::types::{Type as Node, TypePtr};
+use std::sync::Arc;
+
+/// A cell names its column in two bytes.
+const LEAVES_MAX: usize = u16::MAX as usize;
+
+/// Metrics for more columns would make manifests large. Java has the same default.
+const MEASURED_LEAVES_MAX: usize = 100;
+
+/// A schema, with its primitive columns in depth-first order. All its files share it.
+#[derive(Debug)]
+pub(crate) struct Layout {
+    schema: Schema,
+    leaves: Vec<Leaf>,
+    root: TypePtr,
+}
+
+/// A primitive column.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Leaf {
+    pub(crate) id: i32,
+    pub(crate) kind: Type,
+    pub(crate) storage: Storage,
+    /// The definition level of a cell that has a value.
+    pub(super) defined: u8,
+    /// Whether it is within a list or a map.
+    pub(crate) is_repeated: bool,
+    pub(super) has_metrics: bool,
+}
+
+/// A physical type. Numbers are little-endian, except for decimals that are stored as bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Storage {
+    Boolean,
+    Int32,
+    Int64,
+    Float,
+    Double,
+    Fixed(usize),
+    /// In a buffer, four bytes with the length precede each value.
+    Variable,
+}
+
+impl Layout {
+    pub(crate) fn new(schema: &Schema) -> Result<Arc<Self>, Incompatible> {
+        let mut leaves = Vec::new();
+        let root = nodes(&schema.fields, 0, false, &mut leaves)
+            .and_then(|fields| Node::group_type_builder("table").with_fields(fields).build())
+            .map_err(|error| Incompatible(format!("the table cannot be written: {error}")))?;
+        if leaves.len() > LEAVES_MAX {
+            return Err(Incompatible(format!("the table has more than {LEAVES_MAX} columns")));
+        }
+        let reserved = schema.fields.iter().filter(|field| Reserved::named(&field.name).is_some());
+        let reserved: Vec<i32> = reserved.map(|field| field.id).collect();
+        for (index, leaf) in leaves.iter_mut().filter(|leaf| !leaf.is_repeated).enumerate() {
+            leaf.has_metrics = index < MEASURED_LEAVES_MAX || reserved.contains(&leaf.id);
+        }
+        Ok(Arc::new(Self { schema: schema.clone(), leaves, root: Arc::new(root) }))
+    }
+
+    pub(crate) fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    pub(crate) fn leaves(&self) -> &[Leaf] {
+        &self.leaves
+    }
+
+    pub(super) fn root(&self) -> TypePtr {
+        Arc::clone(&self.root)
+    }
+}
+
+fn nodes(
+    fields: &[Field],
+    parent_level: u8,
+    is_repeated: bool,
+    leaves: &mut Vec<Leaf>,
+) -> Result<Vec<TypePtr>, ParquetError> {
+    let mut built = Vec::new();
+    for field @ Field { id, name, required, kind, .. } in fields {
+        let defined = parent_level + u8::from(!required);
+        let repetition = if *required { Repetition::REQUIRED } else { Repetition::OPTIONAL };
+        let group = Node::group_type_builder(name).with_repetition(repetition).with_id(Some(*id));
+        built.push(Arc::new(match kind {
+            Type::Struct(inner) if inner.is_empty() => {
+                return Err(ParquetError::General(format!("column {name:?} is an empty struct")));
+            }
+            Type::Struct(inner) => {
+                group.with_fields(nodes(inner, defined, is_repeated, leaves)?).build()?
+            }
+            Type::List(_) | Type::Map(_) => {
+                let (logical, name) = match kind {
+                    Type::List(_) => (LogicalType::List, "list"),
+                    _ => (LogicalType::Map, "key_value"),
+                };
+                let entry = Node::group_type_builder(name)
+                    .with_repetition(Repetition::REPEATED)
+                    .with_fields(nodes(kind.children(), defined + 1, true, leaves)?)
+                    .build()?;
+                group.with_logical_type(Some(logical)).with_fields(vec![Arc::new(entry)]).build()?
+            }
+            _ => {
+                let (id, kind, storage) = (*id, kind.clone(), Storage::of(kind));
+                leaves.push(Leaf { id, kind, storage, defined, is_repeated, has_metrics: false });
+                primitive(field, repetition)?
+            }
+        }));
+    }
+    Ok(built)
+}
+
+fn primitive(field: &Field, repetition: Repetition) -> Result<Node, ParquetError> {
+    let of = |physical| Node::primitive_type_builder(&field.name, physical);
+    let mut builder = match Storage::of(&field.kind) {
+        Storage::Boolean => of(Physical::BOOLEAN),
+        Storage::Int32 => of(Physical::INT32),
+        Storage::Int64 => of(Physical::INT64),
+        Storage::Float => of(Physical::FLOAT),
+        Storage::Double => of(Physical::DOUBLE),
+        Storage::Fixed(length) => of(Physical::FIXED_LEN_BYTE_ARRAY).with_length(length as i32),
+        Storage::Variable => of(Physical::BYTE_ARRAY),
+    };
+    let logical = match field.kind {
+        Type::Decimal { precision, scale } => {
+            builder = builder.with_precision(precision.into()).with_scale(scale.into());
+            Some(LogicalType::decimal(scale.into(), precision.into()))
+        }
+        Type::Date => Some(LogicalType::Date),
+        Type::Time => Some(LogicalType::time(false, TimeUnit::MICROS)),
+        Type::Timestamp => Some(LogicalType::timestamp(false, TimeUnit::MICROS)),
+        Type::Timestamptz => Some(LogicalType::timestamp(true, TimeUnit::MICROS)),
+        Type::String => Some(LogicalType::String),
+        Type::Uuid => Some(LogicalType::Uuid),
+        _ => None,
+    };
+    builder.with_logical_type(logical).with_repetition(repetition).with_id(Some(field.id)).build()
+}
+
+impl Storage {
+    fn of(kind: &Type) -> Self {
+        match kind {
+            Type::Boolean => Self::Boolean,
+            Type::Int | Type::Date | Type::Decimal { precision: ..=9, .. } => Self::Int32,
+            Type::Long
+            | Type::Time
+            | Type::Timestamp
+            | Type::Timestamptz
+            | Type::Decimal { precision: ..=18, .. } => Self::Int64,
+            Type::Float => Self::Float,
+            Type::Double => Self::Double,
+            Type::Decimal { precision, .. } => Self::Fixed(decimal_bytes(*precision)),
+            Type::Uuid => Self::Fixed(16),
+            Type::Fixed(length) => Self::Fixed(*length as usize),
+            _ => Self::Variable,
+        }
+    }
+
+    /// The bytes in a buffer before a value.
+    pub(super) fn prefix(self) -> usize {
+        if self == Self::Variable { 4 } else { 0 }
+    }
+
+    /// Takes the first value from a buffer, with its prefix.
+    pub(super) fn take<'a>(self, buffer: &mut &'a [u8]) -> &'a [u8] {
+        let length = match self {
+            Self::Boolean => 1,
+            Self::Int32 | Self::Float => 4,
+            Self::Int64 | Self::Double => 8,
+            Self::Fixed(length) => length,
+            Self::Variable => {
+                let prefix = buffer.first_chunk().expect("invariant: a buffer has whole values");
+                4 + u32::from_le_bytes(*prefix) as usize
+            }
+        };
+        let (value, rest) = buffer.split_at(length);
+        *buffer = rest;
+        value
+    }
+
+    /// A value of a type that is a whole number, as times and unscaled decimals are.
+    pub(super) fn integer(self, kind: &Type, value: &[u8]) -> Option<i128> {
+        match (self, kind) {
+            (Self::Int32, _) => Some(i32::from_le_bytes(value.try_into().ok()?).into()),
+            (Self::Int64, _) => Some(i64::from_le_bytes(value.try_into().ok()?).into()),
+            (_, Type::Decimal { .. }) => decimal_from_bytes(value),
+            _ => None,
+        }
+    }
+
+    /// `None` if the bytes are no value of `kind`.
+    pub(crate) fn scalar(self, kind: &Type, value: &[u8]) -> Option<Scalar> {
+        match kind {
+            Type::Decimal { .. } => self.integer(kind, value).map(Scalar::Decimal),
+            _ => Scalar::from_bytes(kind, value),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! A file's metrics, from the statistics of its row groups.
+//!
+//! A wrong bound hides rows from filtered scans, so a column has no bounds unless each row group
+//! with a value has them.
+
+use super::footer::chunk_range;
+use super::{ColumnMetrics, Layout, Leaf, Metrics};
+use crate::types::{Scalar, Type};
+use parquet::file::metadata::RowGroupMetaData;
+
+/// The characters or bytes of a bound, as in Iceberg's default `truncate(16)`.
+const BOUND_LENGTH_MAX: usize = 16;
+
+pub(super) fn of(layout: &Layout, groups: &[RowGroupMetaData], bytes: u64) -> Metrics {
+    let measured = layout.leaves().iter().enumerate().filter(|(_, leaf)| leaf.has_metrics);
+    Metrics {
+        rows: groups.iter().map(|group| group.num_rows().unsigned_abs()).sum(),
+        bytes,
+        columns: measured.filter_map(|(index, leaf)| of_column(groups, index, leaf)).collect(),
+        split_offsets: groups.iter().map(|group| chunk_range(group.column(0)).start).collect(),
+    }
+}
+
+fn of_column(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Option<ColumnMetrics> {
+    let is_float = matches!(leaf.kind, Type::Float | Type::Double);
+    let mut metrics = ColumnMetrics {
+        field_id: leaf.id,
+        nans: is_float.then_some(0),
+        ..ColumnMetrics::default()
+    };
+    let mut extremes = Vec::new();
+    for chunk in groups.iter().map(|group| group.column(index)) {
+        let statistics = chunk.statistics()?;
+        let (values, nulls) = (chunk.num_values().unsigned_abs(), statistics.null_count_opt()?);
+        let nans = if is_float && values > nulls { statistics.nan_count_opt()? } else { 0 };
+        metrics.bytes += chunk.compressed_size().unsigned_abs();
+        metrics.values += values;
+        metrics.nulls += nulls;
+        metrics.nans = metrics.nans.map(|sum| sum + nans);
+        if values > nulls + nans {
+            for bytes in [statistics.min_bytes_opt()?, statistics.max_bytes_opt()?] {
+                extremes.push(leaf.storage.scalar(&leaf.kind, bytes).filter(|it| !it.is_nan())?);
+            }
+        }
+    }
+    // Readers expect the whole length of a `fixed`.
+    if !matches!(leaf.kind, Type::Fixed(length) if length as usize > BOUND_LENGTH_MAX) {
+        let lower = extremes.iter().min().map(|it| it.clone().shortened(BOUND_LENGTH_MAX));
+        let upper = extremes.iter().max().and_then(|it| it.rounded_up(BOUND_LENGTH_MAX));
+        [metrics.lower, metrics.upper] = [lower, upper].map(|it| it.as_ref().map(Scalar::to_bytes));
+    }
+    Some(metrics)
+}

@@ -1,0 +1,114 @@
+//! Reads stored values as the JSON that converts to them again, for an update that omits a column.
+
+use super::column::Cell;
+use super::footer::stores;
+use super::{Error, Footer, Storage};
+use crate::types::{Field, Scalar, Type};
+use bytes::Bytes;
+use parquet::basic::Repetition;
+use parquet::schema::types::Type as Node;
+
+/// The cells of one value in one leaf, of which there is at least one.
+#[derive(Clone, Copy)]
+struct Run<'a> {
+    storage: Storage,
+    cells: &'a [Cell<'a>],
+}
+
+impl Footer {
+    /// A column's value in each of `rows`, which count from the start of the row group. `chunks`
+    /// are the bytes of [`Self::column_ranges`].
+    pub(crate) fn json_values(
+        &self,
+        group: usize,
+        column: &Field,
+        chunks: &[Bytes],
+        rows: &[usize],
+    ) -> Result<Vec<String>, Error> {
+        let Some(first) = self.leaves_of(column).next() else {
+            return Ok(vec!["null".to_owned(); rows.len()]);
+        };
+        let mut leaves = Vec::new();
+        for (index, leaf) in self.leaves_of(column).enumerate() {
+            leaves.push(self.column(group, leaf, chunks.get(index))?);
+        }
+        let cells: Vec<Vec<Cell<'_>>> = leaves.iter().map(|leaf| leaf.cells().collect()).collect();
+        let runs =
+            leaves.iter().zip(&cells).map(|(leaf, cells)| Run { storage: leaf.storage(), cells });
+        let all = split(&runs.collect::<Vec<_>>(), 0);
+        let node = self.descriptor().get_column_root(first);
+        let values = rows.iter().map(|row| json_of(node, &column.kind, all.get(*row)?, 0, 0));
+        values.collect::<Option<_>>().ok_or_else(|| {
+            Error(format!("column {:?} is not stored as a {}", column.name, column.kind))
+        })
+    }
+}
+
+/// The items of a list at `depth`, or the rows for 0.
+fn split<'a>(runs: &[Run<'a>], depth: i16) -> Vec<Vec<Run<'a>>> {
+    let mut items: Vec<Vec<Run<'a>>> = Vec::new();
+    for run in runs {
+        for (index, cells) in run.cells.chunk_by(|_, next| next.repetition > depth).enumerate() {
+            items.resize_with(items.len().max(index + 1), Vec::new);
+            items[index].push(Run { cells, ..*run });
+        }
+    }
+    items
+}
+
+/// `runs` has one item for each leaf of `node`. The levels are those of its parent.
+fn json_of(node: &Node, kind: &Type, runs: &[Run<'_>], defined: i16, depth: i16) -> Option<String> {
+    let defined = defined + i16::from(node.is_optional());
+    let first = runs.first()?.cells.first()?;
+    if first.definition < defined {
+        return Some("null".to_owned());
+    }
+    if kind.is_primitive() {
+        let value = runs[0].storage.scalar(kind, first.value?)?;
+        let text = value.text(kind);
+        let is_bare = matches!(value, Scalar::Boolean(_) | Scalar::Int(_) | Scalar::Long(_))
+            && (*kind == Type::Boolean || text.parse::<i64>().is_ok());
+        return Some(if is_bare { text } else { string(&text) });
+    }
+    let mut parts = Vec::new();
+    if let Type::Struct(fields) = kind {
+        for (child, runs) in children(node, runs)? {
+            if let Some(field) = fields.iter().find(|field| stores(child, field)) {
+                let value = json_of(child, &field.kind, runs, defined, depth)?;
+                parts.push(format!("{}:{value}", string(&field.name)));
+            }
+        }
+    } else if first.definition > defined {
+        let (entry, _) = children(node, runs)?.pop()?;
+        if entry.get_basic_info().repetition() != Repetition::REPEATED {
+            return None;
+        }
+        for item in split(runs, depth + 1) {
+            let mut texts = Vec::new();
+            for ((child, runs), field) in children(entry, &item)?.into_iter().zip(kind.children()) {
+                let text = json_of(child, &field.kind, runs, defined + 1, depth + 1)?;
+                texts.push(if field.name == "key" && !text.starts_with('"') {
+                    string(&text)
+                } else {
+                    text
+                });
+            }
+            parts.push(texts.join(":"));
+        }
+    }
+    let parts = parts.join(",");
+    Some(if matches!(kind, Type::List(_)) { format!("[{parts}]") } else { format!("{{{parts}}}") })
+}
+
+/// The fields of a group, each with the runs of its own leaves.
+fn children<'a>(node: &'a Node, mut runs: &'a [Run<'a>]) -> Option<Vec<(&'a Node, &'a [Run<'a>])>> {
+    fn leaves(node: &Node) -> usize {
+        if node.is_group() { node.get_fields().iter().map(|child| leaves(child)).sum() } else { 1 }
+    }
+    let fields = node.is_group().then(|| node.get_fields())?;
+    fields.iter().map(|child| Some((&**child, runs.split_off(..leaves(child))?))).collect()
+}
+
+fn string(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}

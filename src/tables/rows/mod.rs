@@ -1,0 +1,188 @@
+//! Turns records into rows. A row is complete before any file sees it, so a value that does not fit
+//! makes one bad record and leaves nothing behind.
+
+mod plan;
+mod primitive;
+mod proposal;
+mod shredder;
+#[cfg(test)]
+pub(crate) mod tests;
+mod tokens;
+
+pub(crate) use proposal::propose_columns;
+
+use crate::files::{Cells, Key, KeyHasher, Layout};
+use crate::types::{Incompatible, Partition, PartitionField, PartitionSpec, Transform, Wanted};
+use plan::Plan;
+use purlin_base::protocol::records::Header;
+use shredder::{Scratch, Shredder};
+use std::sync::Arc;
+use tokens::{Kind, Tokens};
+
+/// A record without its value.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Envelope<'a> {
+    pub(crate) topic: &'a str,
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp_ms: Option<i64>,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) headers: &'a [Header],
+}
+
+/// A row that fits its layout.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Row {
+    cells: Cells,
+    partition: Partition,
+    key_hash: u128,
+}
+
+impl Row {
+    pub(crate) fn cells(&self) -> &Cells {
+        &self.cells
+    }
+
+    /// The memory that it takes in an open file.
+    pub(crate) fn bytes(&self) -> usize {
+        self.cells.bytes().len()
+    }
+
+    pub(crate) fn partition(&self) -> &Partition {
+        &self.partition
+    }
+
+    /// 0 if the converter has no key.
+    pub(crate) fn key_hash(&self) -> u128 {
+        self.key_hash
+    }
+}
+
+/// Converts the records of one schema for one layout.
+pub(crate) struct Converter {
+    layout: Arc<Layout>,
+    plan: Plan,
+    /// Each field with its source's leaf, which `void` does not need.
+    partition: Vec<(PartitionField, Option<usize>)>,
+    /// Positions in the plan's members.
+    key: Vec<usize>,
+    tokens: Tokens,
+    scratch: Scratch,
+    hasher: KeyHasher,
+    row: Row,
+}
+
+impl Converter {
+    /// The layout's schema must have been evolved to hold `wanted`, and `key` be of that schema.
+    pub(crate) fn new(
+        layout: &Arc<Layout>,
+        wanted: &Wanted,
+        spec: &PartitionSpec,
+        key: Option<&Key>,
+    ) -> Result<Self, Incompatible> {
+        let plan = Plan::new(layout.schema(), wanted.shape())?;
+        let mut partition = Vec::new();
+        for field in &spec.fields {
+            partition.push((field.clone(), source_of(field, layout)?));
+        }
+        let mut positions = Vec::new();
+        for column in key.map_or(&[][..], Key::columns) {
+            let position =
+                plan.members.position(&column.name, 0).filter(|_| wanted.may_fill(&column.name));
+            positions.push(position.ok_or_else(|| {
+                Incompatible(format!("the record's schema lacks the key column {:?}", column.name))
+            })?);
+        }
+        Ok(Self {
+            layout: Arc::clone(layout),
+            plan,
+            partition,
+            key: positions,
+            tokens: Tokens::default(),
+            scratch: Scratch::default(),
+            hasher: KeyHasher::default(),
+            row: Row::default(),
+        })
+    }
+
+    /// The error is the cause for a bad record.
+    pub(crate) fn row(&mut self, json: &[u8], envelope: &Envelope<'_>) -> Result<&Row, String> {
+        let (value, leaves) = (self.tokens.parse(json)?, self.layout.leaves());
+        Shredder::new(&self.plan, leaves, &mut self.row.cells, &mut self.scratch)
+            .row(value, envelope)?;
+        self.row.partition.clear();
+        for (field, leaf) in &self.partition {
+            let source = leaf.and_then(|index| {
+                let stored = &self.row.cells.bytes()[self.scratch.place(index)?];
+                leaves[index].storage.scalar(&leaves[index].kind, stored)
+            });
+            let beyond = || format!("the value for the partition {:?} is out of range", field.name);
+            let result = source.map(|source| field.transform.apply(source).ok_or_else(beyond));
+            self.row.partition.push(result.transpose()?);
+        }
+        if !self.key.is_empty() {
+            self.row.key_hash = self.hash()?;
+        }
+        Ok(&self.row)
+    }
+
+    /// The hash for an object with the key's columns, or for the bare value of a single one.
+    pub(crate) fn key_hash(&mut self, json: &[u8]) -> Result<u128, String> {
+        let (value, leaves) = (self.tokens.parse(json)?, self.layout.leaves());
+        let mut shredder =
+            Shredder::new(&self.plan, leaves, &mut self.row.cells, &mut self.scratch);
+        for node in self.key.iter().map(|position| &self.plan.members.nodes[*position]) {
+            let part = match value.kind() {
+                Kind::Object => value
+                    .members()
+                    .filter(|(key, _)| key.text() == node.name)
+                    .last()
+                    .map(|(_, part)| part),
+                _ => (self.key.len() == 1).then_some(value),
+            };
+            shredder.column(node, part)?;
+        }
+        self.hash()
+    }
+
+    /// The warnings since the last call. A column has at most one.
+    pub(crate) fn take_warnings(&mut self) -> Vec<String> {
+        self.scratch.take_warnings()
+    }
+
+    fn hash(&mut self) -> Result<u128, String> {
+        let mut missing = None;
+        for node in self.key.iter().map(|position| &self.plan.members.nodes[*position]) {
+            let leaf = &self.layout.leaves()[node.leaves.start];
+            match self.scratch.place(node.leaves.start) {
+                Some(place) => {
+                    self.hasher.add(&leaf.kind, leaf.storage, &self.row.cells.bytes()[place])
+                }
+                None => missing = missing.or(Some(&node.name)),
+            }
+        }
+        let hash = self.hasher.finish();
+        missing.map_or(Ok(hash), |name| Err(format!("the key column {name:?} is null or missing")))
+    }
+}
+
+fn source_of(field: &PartitionField, layout: &Layout) -> Result<Option<usize>, Incompatible> {
+    let PartitionField { name, transform, source_id, .. } = field;
+    if *transform == Transform::Void {
+        return Ok(None);
+    }
+    // Java cannot load a table with such a column.
+    if layout.schema().named(name).is_some_and(|column| column.id != *source_id) {
+        return Err(Incompatible(format!(
+            "column {name:?} has the name of a partition field; rename it with a transform"
+        )));
+    }
+    let leaf = layout.leaves().iter().position(|leaf| {
+        leaf.id == *source_id && !leaf.is_repeated && transform.result_type(&leaf.kind).is_some()
+    });
+    leaf.map(Some).ok_or_else(|| {
+        Incompatible(format!(
+            "the partition field {name:?} has no column that {transform} applies to"
+        ))
+    })
+}

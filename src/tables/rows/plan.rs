@@ -1,0 +1,201 @@
+//! A table's columns together with one record schema, prepared so that a row needs no look-ups.
+//!
+//! What would make every record of that schema bad is refused here.
+
+use super::primitive::Reading;
+use crate::types::{Field, Incompatible, Reserved, Schema, Type, VALUE_COLUMN, path_of};
+use ahash::HashMap;
+use purlin_schema::schema::Shape;
+use std::ops::Range;
+
+pub(super) struct Plan {
+    /// The columns that the value fills.
+    pub(super) members: Members,
+    pub(super) reserved: Vec<(Reserved, Node)>,
+    pub(super) root: Root,
+    pub(super) label: Option<String>,
+}
+
+/// How a whole value relates to the columns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Root {
+    /// It is an object with a member for each.
+    Object,
+    /// It goes into the column `value`.
+    Value,
+    /// There is no schema, and no column but `value`, which takes whatever is no object.
+    Either,
+}
+
+pub(super) struct Node {
+    pub(super) name: String,
+    pub(super) required: bool,
+    /// The layout's primitive columns within it.
+    pub(super) leaves: Range<usize>,
+    /// That of [`Shape::Labelled`].
+    pub(super) label: Option<String>,
+    pub(super) form: Form,
+}
+
+pub(super) enum Form {
+    Primitive(Reading),
+    Struct(Members),
+    List(Box<Node>),
+    Map(Box<[Node; 2]>),
+}
+
+#[derive(Default)]
+pub(super) struct Members {
+    pub(super) nodes: Vec<Node>,
+    positions: HashMap<String, usize>,
+}
+
+impl Members {
+    /// Members usually come in the columns' order, so `likely` is tried first.
+    pub(super) fn position(&self, name: &str, likely: usize) -> Option<usize> {
+        match self.nodes.get(likely) {
+            Some(node) if node.name == name => Some(likely),
+            _ => self.positions.get(name).copied(),
+        }
+    }
+
+    fn push(&mut self, node: Node) {
+        self.positions.insert(node.name.clone(), self.nodes.len());
+        self.nodes.push(node);
+    }
+}
+
+impl Plan {
+    pub(super) fn new(schema: &Schema, shape: Option<&Shape>) -> Result<Self, Incompatible> {
+        let wrapped = shape.filter(|it| !matches!(it.bare(), Shape::Record { .. })).map(|shape| {
+            Shape::Record { fields: vec![(VALUE_COLUMN.to_owned(), shape.clone())], is_open: false }
+        });
+        let record = wrapped.as_ref().or(shape);
+        let (mut members, mut reserved, mut leaf) = (Members::default(), Vec::new(), 0);
+        for field in &schema.fields {
+            match Reserved::named(&field.name) {
+                None => members.push(member(field, record, "", &mut leaf)?),
+                Some(column) if takes(&field.kind, &column.field().kind) => {
+                    reserved.push((column, node(field, None, "", &mut leaf)?));
+                }
+                Some(column) => {
+                    return Err(Incompatible(format!(
+                        "column {:?} is {} in the table, but the sink writes {} there; rename or drop it",
+                        field.name,
+                        field.kind,
+                        column.field().kind
+                    )));
+                }
+            }
+        }
+        let root = match &members.nodes[..] {
+            _ if wrapped.is_some() => Root::Value,
+            [only] if shape.is_none() && only.name == VALUE_COLUMN => Root::Either,
+            _ => Root::Object,
+        };
+        Ok(Self { members, reserved, root, label: label_of(record) })
+    }
+}
+
+/// Whether an existing table's type will do for a reserved column.
+fn takes(stored: &Type, usual: &Type) -> bool {
+    match (stored, usual) {
+        (Type::Long, Type::Int)
+        | (Type::Timestamp, Type::Timestamptz)
+        | (Type::String, Type::Binary) => true,
+        (Type::List(_), Type::List(_)) | (Type::Struct(_), Type::Struct(_)) => {
+            let (stored, usual) = (stored.children(), usual.children());
+            stored.len() == usual.len()
+                && stored
+                    .iter()
+                    .zip(usual)
+                    .all(|(a, b)| a.name == b.name && takes(&a.kind, &b.kind))
+        }
+        _ => stored == usual,
+    }
+}
+
+fn label_of(shape: Option<&Shape>) -> Option<String> {
+    if let Shape::Labelled(label, _) = shape? { Some(label.clone()) } else { None }
+}
+
+fn member(
+    field: &Field,
+    record: Option<&Shape>,
+    parent: &str,
+    leaf: &mut usize,
+) -> Result<Node, Incompatible> {
+    let shape = record.and_then(|record| record.field(&field.name));
+    let is_closed = matches!(record.map(Shape::bare), Some(Shape::Record { is_open: false, .. }));
+    if field.required && is_closed && shape.is_none() {
+        return Err(Incompatible(format!(
+            "column {:?} is required in the table, but the record's schema lacks it; make the column optional",
+            path_of(parent, &field.name)
+        )));
+    }
+    node(field, shape, parent, leaf)
+}
+
+fn node(
+    field: &Field,
+    shape: Option<&Shape>,
+    parent: &str,
+    leaf: &mut usize,
+) -> Result<Node, Incompatible> {
+    let (path, first, bare) = (path_of(parent, &field.name), *leaf, shape.map(Shape::bare));
+    if bare.is_some_and(|shape| !may_convert(shape, &field.kind)) {
+        return Err(Incompatible(format!(
+            "column {path:?} is {}, which no value of that field in the record's schema converts to; \
+             correct `columns`, or convert the field with a transform",
+            field.kind
+        )));
+    }
+    let inner = if let Some(Shape::List(inner) | Shape::Map(_, inner)) = bare {
+        Some(&**inner)
+    } else {
+        None
+    };
+    let form = match &field.kind {
+        Type::Struct(fields) => {
+            let mut members = Members::default();
+            for field in fields {
+                members.push(member(field, bare, &path, leaf)?);
+            }
+            Form::Struct(members)
+        }
+        Type::List(element) => Form::List(Box::new(node(element, inner, &path, leaf)?)),
+        Type::Map(entry) => {
+            let mut key = node(&entry[0], None, &path, leaf)?;
+            if let Form::Primitive(reading) = &mut key.form {
+                *reading = Reading::Key;
+            }
+            Form::Map(Box::new([key, node(&entry[1], inner, &path, leaf)?]))
+        }
+        kind => {
+            *leaf += 1;
+            Form::Primitive(Reading::new(kind, bare))
+        }
+    };
+    let (name, required) = (field.name.clone(), field.required);
+    Ok(Node { name, required, leaves: first..*leaf, label: label_of(shape), form })
+}
+
+/// Whether some values of a shape fit a type, which `columns` may have declared.
+fn may_convert(shape: &Shape, kind: &Type) -> bool {
+    let is_number =
+        matches!(kind, Type::Int | Type::Long | Type::Float | Type::Double | Type::Decimal { .. });
+    match shape {
+        _ if *kind == Type::String => true,
+        Shape::Json | Shape::Labelled(..) => true,
+        Shape::Record { .. } | Shape::Map(..) => matches!(kind, Type::Struct(_) | Type::Map(_)),
+        Shape::List(_) => matches!(kind, Type::List(_)),
+        Shape::String | Shape::Text => kind.is_primitive() && *kind != Type::Boolean,
+        Shape::Boolean => *kind == Type::Boolean,
+        Shape::Bytes => matches!(kind, Type::Binary | Type::Fixed(_)),
+        Shape::Int | Shape::Long => is_number || kind.temporal().is_some(),
+        Shape::Float | Shape::Double | Shape::Decimal { .. } => is_number,
+        Shape::Date | Shape::LocalTimestamp(_) => matches!(kind, Type::Date | Type::Timestamp),
+        Shape::Time(_) => *kind == Type::Time,
+        Shape::Timestamp(_) => *kind == Type::Timestamptz,
+    }
+}

@@ -1,0 +1,122 @@
+//! Proposes `columns` from a sample of JSON. A person decides: the sinks never guess a type.
+
+use super::tokens::{Kind, Tokens, Value};
+use crate::types::{Field, Reserved, Type, quoted};
+use purlin_schema::schema::{Temporal, parse_float};
+
+const MEMBERS_MAX: usize = 1000;
+const DEPTH_MAX: usize = 8;
+
+/// What the sample has had at one place.
+#[derive(Default)]
+enum Seen {
+    #[default]
+    Nothing,
+    /// The types that all values fit, best first. There are none for a mixture.
+    Primitive(Vec<Type>),
+    List(Box<Seen>),
+    Object(Vec<(String, Seen)>),
+}
+
+/// A line of TOML with which every object of the sample converts. It omits members that are always
+/// null, or of several kinds, so those go to `_rest`. `None` if no member is left.
+pub(crate) fn propose_columns(sample: &[&[u8]]) -> Option<String> {
+    let (mut tokens, mut seen) = (Tokens::default(), Seen::Nothing);
+    for json in sample {
+        if let Some(value) = tokens.parse(json).ok().filter(|it| it.kind() == Kind::Object) {
+            seen.add(value, 0);
+        }
+    }
+    let mut columns = Vec::new();
+    for Field { name, kind, .. } in seen.kind()?.children() {
+        if Reserved::named(&name.to_lowercase()).is_none() {
+            let is_bare =
+                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+            let key = if is_bare { name.clone() } else { quoted(name) };
+            columns.push(format!("{key} = {}", quoted(&kind.to_string())));
+        }
+    }
+    (!columns.is_empty()).then(|| format!("columns = {{ {} }}", columns.join(", ")))
+}
+
+impl Seen {
+    fn add(&mut self, value: Value<'_>, depth: usize) {
+        if matches!(self, Self::Nothing) {
+            *self = match value.kind() {
+                Kind::Null => return,
+                Kind::Array if depth < DEPTH_MAX => Self::List(Box::default()),
+                Kind::Object if depth < DEPTH_MAX => Self::Object(Vec::new()),
+                _ => Self::Primitive(candidates(value)),
+            };
+        }
+        match (&mut *self, value.kind()) {
+            (_, Kind::Null) => {}
+            (Self::Primitive(types), _) => {
+                let fitting = candidates(value);
+                types.retain(|kind| fitting.contains(kind));
+            }
+            (Self::List(items), Kind::Array) => {
+                value.items().for_each(|it| items.add(it, depth + 1))
+            }
+            (Self::Object(members), Kind::Object) => {
+                for (key, value) in value.members() {
+                    let position = members.iter().position(|(name, _)| name == key.text());
+                    let position = position.unwrap_or(members.len());
+                    if position == members.len() && position < MEMBERS_MAX {
+                        members.push((key.text().to_owned(), Self::Nothing));
+                    }
+                    if let Some((_, member)) = members.get_mut(position) {
+                        member.add(value, depth + 1);
+                    }
+                }
+            }
+            _ => *self = Self::Primitive(Vec::new()),
+        }
+    }
+
+    fn kind(&self) -> Option<Type> {
+        match self {
+            Self::Nothing => None,
+            Self::Primitive(types) => types.first().cloned(),
+            Self::List(items) => items.kind().map(Type::list),
+            Self::Object(members) => {
+                let (mut fields, mut taken) = (Vec::new(), vec![String::new()]);
+                for (name, seen) in members {
+                    if let Some(kind) = seen.kind()
+                        && !taken.contains(&name.to_lowercase())
+                    {
+                        taken.push(name.to_lowercase());
+                        fields.push(Field::new(name, kind));
+                    }
+                }
+                (!fields.is_empty()).then_some(Type::Struct(fields))
+            }
+        }
+    }
+}
+
+fn candidates(value: Value<'_>) -> Vec<Type> {
+    let text = value.text();
+    // The parsers also take compact forms, which ids resemble.
+    let is =
+        |temporal: Temporal| text.get(4..5) == Some("-") && temporal.parse_nanos(text).is_some();
+    let all = match value.kind() {
+        Kind::Boolean => vec![(Type::Boolean, true)],
+        Kind::Number => vec![
+            (Type::Long, text.parse::<i64>().is_ok()),
+            (
+                Type::Decimal { precision: 38, scale: 0 },
+                text.len() <= 38 && !text.contains(['.', 'e', 'E']),
+            ),
+            (Type::Double, parse_float::<f64>(text).is_ok()),
+        ],
+        Kind::String => vec![
+            (Type::Date, text.len() == 10 && is(Temporal::Date)),
+            (Type::Timestamptz, is(Temporal::Timestamp(6))),
+            (Type::Timestamp, is(Temporal::LocalTimestamp(6))),
+            (Type::String, true),
+        ],
+        _ => Vec::new(),
+    };
+    all.into_iter().filter_map(|(kind, fits)| fits.then_some(kind)).collect()
+}

@@ -1,0 +1,411 @@
+//! Splits a record into cells, and gives nested values their levels.
+
+use super::Envelope;
+use super::plan::{Form, Members, Node, Plan, Root};
+use super::primitive::{Reading, convert, store};
+use super::tokens::{Kind, Value};
+use crate::files::{Cells, Leaf, Levels};
+use crate::types::{Reserved, Type, VALUE_COLUMN, path_of};
+use purlin_schema::schema::shortened;
+use std::ops::Range;
+
+/// A list of empty objects becomes a null for each field of each, so a small record can be a huge row.
+const ROW_BYTES_FREE: usize = 16 << 20;
+const ROW_BYTES_PER_JSON_BYTE: usize = 8;
+
+const PATH_CHARS_MAX: usize = 200;
+
+/// Memory that is reused from row to row.
+#[derive(Default)]
+pub(super) struct Scratch {
+    /// Where each leaf's last value is in the row.
+    places: Vec<Option<Range<usize>>>,
+    /// A stack of the indexes of the values that the enclosing objects have yet to write.
+    pending: Vec<usize>,
+    /// The stored keys of one map, as ranges of `key_bytes`, with their indexes.
+    keys: Vec<(Range<usize>, usize)>,
+    key_bytes: Vec<u8>,
+    value: Vec<u8>,
+    rest: Vec<u8>,
+    has_warned: Vec<bool>,
+    warnings: Vec<String>,
+}
+
+impl Scratch {
+    pub(super) fn place(&self, leaf: usize) -> Option<Range<usize>> {
+        self.places[leaf].clone()
+    }
+
+    pub(super) fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+}
+
+/// The way from the whole value to a part of it.
+#[derive(Clone, Copy)]
+enum Path<'a> {
+    Root,
+    Member(&'a Path<'a>, &'a str),
+    Item(&'a Path<'a>, usize),
+}
+
+impl Path<'_> {
+    fn text(&self) -> String {
+        match self {
+            Self::Root => String::new(),
+            Self::Member(parent, name) => path_of(&parent.text(), name),
+            Self::Item(parent, index) => format!("{}[{index}]", parent.text()),
+        }
+    }
+
+    fn fault(&self, cause: &str) -> String {
+        format!("column \"{}\": {cause}", shortened(&self.text(), PATH_CHARS_MAX))
+    }
+
+    fn mismatch(&self, expected: &str, found: Value<'_>) -> String {
+        self.fault(&format!("expected {expected}, found {}", found.describe()))
+    }
+}
+
+/// Writes one row. Its errors are causes for a bad record.
+pub(super) struct Shredder<'a> {
+    plan: &'a Plan,
+    leaves: &'a [Leaf],
+    cells: &'a mut Cells,
+    scratch: &'a mut Scratch,
+    /// The lists and maps around the current value.
+    depth: u8,
+    bytes_max: usize,
+}
+
+impl<'a> Shredder<'a> {
+    pub(super) fn new(
+        plan: &'a Plan,
+        leaves: &'a [Leaf],
+        cells: &'a mut Cells,
+        scratch: &'a mut Scratch,
+    ) -> Self {
+        cells.clear();
+        scratch.places.clear();
+        scratch.places.resize(leaves.len(), None);
+        scratch.has_warned.resize(leaves.len(), false);
+        scratch.pending.clear();
+        scratch.rest.clear();
+        Self { plan, leaves, cells, scratch, depth: 0, bytes_max: ROW_BYTES_FREE }
+    }
+
+    pub(super) fn row(&mut self, value: Value<'_>, envelope: &Envelope<'_>) -> Result<(), String> {
+        let plan = self.plan;
+        self.bytes_max += value.json().len() * ROW_BYTES_PER_JSON_BYTE;
+        match (plan.root, value.kind()) {
+            (Root::Object | Root::Either, Kind::Object) => {
+                let value = unlabelled(value, plan.label.as_deref());
+                self.object(&plan.members, value, Levels::default(), &Path::Root)?;
+            }
+            // A labelled record is in a union with null.
+            (Root::Object, kind) if kind != Kind::Null || plan.label.is_none() => {
+                return Err(format!("expected an object, found {}", value.describe()));
+            }
+            _ => {
+                for node in &plan.members.nodes {
+                    self.column(node, (node.name == VALUE_COLUMN).then_some(value))?;
+                }
+            }
+        }
+        for (column, node) in &plan.reserved {
+            self.reserved(*column, node, envelope)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn column(&mut self, node: &Node, value: Option<Value<'_>>) -> Result<(), String> {
+        self.value(node, value, Levels::default(), &Path::Member(&Path::Root, &node.name))
+    }
+
+    /// `levels` are those that a null would get.
+    fn value(
+        &mut self,
+        node: &Node,
+        value: Option<Value<'_>>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        let value = match value {
+            Some(value) if value.kind() != Kind::Null => unlabelled(value, node.label.as_deref()),
+            _ => return self.null(node, levels, path),
+        };
+        let levels = within(node, levels);
+        match (&node.form, value.kind()) {
+            (Form::Primitive(reading), _) => {
+                self.primitive(node.leaves.start, *reading, value, levels, path)
+            }
+            (Form::Struct(members), Kind::Object) => self.object(members, value, levels, path),
+            (Form::List(_), Kind::Array) | (Form::Map(_), Kind::Object)
+                if value.items().next().is_none() =>
+            {
+                self.cells.push_absent(node.leaves.clone(), levels);
+                Ok(())
+            }
+            (Form::List(element), Kind::Array) => self.list(element, value, levels, path),
+            (Form::Map(entry), Kind::Object) => self.map(entry, value, levels, path),
+            (Form::List(_), _) => Err(path.mismatch("an array", value)),
+            _ => Err(path.mismatch("an object", value)),
+        }
+    }
+
+    fn null(&mut self, node: &Node, levels: Levels, path: &Path<'_>) -> Result<(), String> {
+        if node.required {
+            return Err(path.fault("the table requires a value, but it is null or missing"));
+        }
+        self.cells.push_absent(node.leaves.clone(), levels);
+        Ok(())
+    }
+
+    fn primitive(
+        &mut self,
+        index: usize,
+        reading: Reading,
+        value: Value<'_>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        let (leaf, scratch, mut doubt) = (&self.leaves[index], &mut *self.scratch, None);
+        let stored = convert(leaf, reading, value, &mut scratch.value, &mut doubt)
+            .map_err(|expected| path.mismatch(&expected, value))?;
+        scratch.places[index] = Some(self.cells.push(index, leaf, levels.repetition, stored));
+        if let Some(doubt) = doubt
+            && !scratch.has_warned[index]
+            && let Some(warning) = doubt.warning()
+        {
+            scratch.has_warned[index] = true;
+            scratch.warnings.push(path.fault(&warning));
+        }
+        Ok(())
+    }
+
+    /// A repeated member has its last value.
+    fn object(
+        &mut self,
+        members: &Members,
+        object: Value<'_>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        let (base, mut likely) = (self.scratch.pending.len(), 0);
+        self.scratch.pending.resize(base + members.nodes.len(), 0);
+        for (key, value) in object.members() {
+            match members.position(key.text(), likely) {
+                Some(position) => {
+                    self.scratch.pending[base + position] = value.index();
+                    likely = position + 1;
+                }
+                None => self.undeclared(key, value, path)?,
+            }
+        }
+        for (position, node) in members.nodes.iter().enumerate() {
+            let index = self.scratch.pending[base + position];
+            let value = (index != 0).then_some(object.at(index));
+            self.value(node, value, levels, &Path::Member(path, &node.name))?;
+        }
+        self.scratch.pending.truncate(base);
+        Ok(())
+    }
+
+    fn undeclared(
+        &mut self,
+        key: Value<'_>,
+        value: Value<'_>,
+        parent: &Path<'_>,
+    ) -> Result<(), String> {
+        let path = Path::Member(parent, key.text());
+        if !self.plan.reserved.iter().any(|(column, _)| *column == Reserved::Rest) {
+            return Err(path.fault("neither the schema nor the table has it"));
+        }
+        let rest = &mut self.scratch.rest;
+        rest.push(if rest.is_empty() { b'{' } else { b',' });
+        match parent {
+            Path::Root => rest.extend_from_slice(key.json().as_bytes()),
+            _ => _ = serde_json::to_writer(&mut *rest, &path.text()),
+        }
+        rest.push(b':');
+        rest.extend_from_slice(value.json().as_bytes());
+        self.check_size(&path)
+    }
+
+    fn list(
+        &mut self,
+        element: &Node,
+        array: Value<'_>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        self.depth += 1;
+        for (index, item) in array.items().enumerate() {
+            self.value(
+                element,
+                Some(item),
+                of_item(levels, index, self.depth),
+                &Path::Item(path, index),
+            )?;
+            self.check_size(path)?;
+        }
+        self.depth -= 1;
+        Ok(())
+    }
+
+    fn map(
+        &mut self,
+        [keys, values]: &[Node; 2],
+        object: Value<'_>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        let entries = self.distinct_keys(keys, object, path)?;
+        self.depth += 1;
+        for (index, entry) in entries.clone().enumerate() {
+            let key = object.at(self.scratch.pending[entry]);
+            let (levels, path) =
+                (of_item(levels, index, self.depth), Path::Member(path, key.text()));
+            self.value(keys, Some(key), levels, &path)?;
+            self.value(values, Some(object.at(key.index() + 1)), levels, &path)?;
+            self.check_size(&path)?;
+        }
+        self.depth -= 1;
+        self.scratch.pending.truncate(entries.start);
+        Ok(())
+    }
+
+    /// Pushes the last of each key on `pending`. One repeated key makes DuckDB fail a whole scan.
+    fn distinct_keys(
+        &mut self,
+        node: &Node,
+        object: Value<'_>,
+        path: &Path<'_>,
+    ) -> Result<Range<usize>, String> {
+        let Scratch { keys, key_bytes, value, pending, .. } = &mut *self.scratch;
+        keys.clear();
+        key_bytes.clear();
+        for (key, _) in object.members() {
+            let stored =
+                convert(&self.leaves[node.leaves.start], Reading::Key, key, value, &mut None)
+                    .map_err(|expected| path.mismatch(&format!("{expected} as a key"), key))?;
+            keys.push((key_bytes.len()..key_bytes.len() + stored.len(), key.index()));
+            key_bytes.extend_from_slice(stored);
+        }
+        keys.sort_unstable_by_key(|(range, index)| (&key_bytes[range.clone()], usize::MAX - index));
+        keys.dedup_by_key(|(range, _)| &key_bytes[range.clone()]);
+        let base = pending.len();
+        pending.extend(keys.iter().map(|(_, index)| *index));
+        pending[base..].sort_unstable();
+        Ok(base..pending.len())
+    }
+
+    fn check_size(&self, path: &Path<'_>) -> Result<(), String> {
+        if self.cells.bytes().len() + self.scratch.rest.len() > self.bytes_max {
+            return Err(path.fault(&format!("the row takes more than {} bytes", self.bytes_max)));
+        }
+        Ok(())
+    }
+
+    fn reserved(
+        &mut self,
+        column: Reserved,
+        node: &Node,
+        envelope: &Envelope<'_>,
+    ) -> Result<(), String> {
+        let (levels, path) = (Levels::default(), &Path::Member(&Path::Root, &node.name));
+        let number = match column {
+            Reserved::Topic => {
+                return self.bytes(node, Some(envelope.topic.as_bytes()), levels, path);
+            }
+            Reserved::Key => return self.bytes(node, envelope.key, levels, path),
+            Reserved::Headers => return self.headers(node, envelope, path),
+            Reserved::Rest if self.scratch.rest.is_empty() => None,
+            Reserved::Rest => {
+                let (index, scratch) = (node.leaves.start, &mut *self.scratch);
+                scratch.rest.push(b'}');
+                scratch.places[index] =
+                    Some(self.cells.push(index, &self.leaves[index], 0, &scratch.rest));
+                return Ok(());
+            }
+            Reserved::Partition => Some(envelope.partition.into()),
+            Reserved::Offset => Some(envelope.offset.into()),
+            // Kafka has -1 for a record without a timestamp.
+            Reserved::Timestamp => {
+                envelope.timestamp_ms.filter(|ms| *ms != -1).map(|ms| i128::from(ms) * 1000)
+            }
+        };
+        if number.is_none() {
+            return self.null(node, levels, path);
+        }
+        let (index, scratch) = (node.leaves.start, &mut *self.scratch);
+        scratch.value.clear();
+        store(number, self.leaves[index].storage, &mut scratch.value)
+            .ok_or_else(|| path.fault("the record's timestamp is too large to be milliseconds"))?;
+        scratch.places[index] =
+            Some(self.cells.push(index, &self.leaves[index], 0, &scratch.value));
+        Ok(())
+    }
+
+    fn headers(
+        &mut self,
+        list: &Node,
+        envelope: &Envelope<'_>,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        let Form::List(element) = &list.form else { unreachable!("the plan checks the type") };
+        let Form::Struct(parts) = &element.form else { unreachable!("the plan checks the type") };
+        let levels = within(list, Levels::default());
+        if envelope.headers.is_empty() {
+            self.cells.push_absent(list.leaves.clone(), levels);
+        }
+        for (index, header) in envelope.headers.iter().enumerate() {
+            let levels = within(element, of_item(levels, index, 1));
+            // As Java's consumer reads it.
+            let key = String::from_utf8_lossy(&header.key);
+            self.bytes(&parts.nodes[0], Some(key.as_bytes()), levels, path)?;
+            self.bytes(&parts.nodes[1], header.value.as_deref(), levels, path)?;
+        }
+        Ok(())
+    }
+
+    fn bytes(
+        &mut self,
+        node: &Node,
+        bytes: Option<&[u8]>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        let Some(bytes) = bytes else { return self.null(node, levels, path) };
+        let (index, leaf) = (node.leaves.start, &self.leaves[node.leaves.start]);
+        if matches!(leaf.kind, Type::String) && str::from_utf8(bytes).is_err() {
+            return Err(path.fault("expected a string, found bytes that are not UTF-8"));
+        }
+        self.scratch.places[index] = Some(self.cells.push(index, leaf, levels.repetition, bytes));
+        Ok(())
+    }
+}
+
+/// The levels inside a field that is not null.
+fn within(node: &Node, levels: Levels) -> Levels {
+    Levels { definition: levels.definition + u8::from(!node.required), ..levels }
+}
+
+/// The levels of an item in a list or map at `depth`.
+fn of_item(levels: Levels, index: usize, depth: u8) -> Levels {
+    let repetition = if index == 0 { levels.repetition } else { depth };
+    Levels { definition: levels.definition + 1, repetition }
+}
+
+fn unlabelled<'a>(value: Value<'a>, label: Option<&str>) -> Value<'a> {
+    if label.is_none() || value.kind() != Kind::Object {
+        return value;
+    }
+    let mut members = value.members();
+    match (members.next(), members.next()) {
+        (Some((key, inner)), None) if Some(key.text()) == label && inner.kind() == Kind::Object => {
+            inner
+        }
+        _ => value,
+    }
+}

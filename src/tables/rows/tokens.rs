@@ -1,0 +1,295 @@
+//! JSON as a flat list of tokens, which is reused from record to record.
+//!
+//! `serde_json` would pass numbers through floats, or scan nested values once for each level.
+
+use purlin_schema::schema::shortened;
+
+const DEPTH_MAX: usize = 256;
+const QUOTED_CHARS_MAX: usize = 60;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Null,
+    Boolean,
+    Number,
+    String,
+    Array,
+    Object,
+}
+
+#[derive(Clone, Copy)]
+struct Token {
+    kind: Kind,
+    /// Its bytes in the text.
+    start: u32,
+    end: u32,
+    /// The token after all that it contains.
+    next: u32,
+    /// The bytes in `Tokens::unescaped` of a string with escapes; otherwise empty.
+    unescaped: (u32, u32),
+}
+
+#[derive(Default)]
+pub(super) struct Tokens {
+    list: Vec<Token>,
+    unescaped: String,
+}
+
+/// A value within a parsed text.
+#[derive(Clone, Copy)]
+pub(super) struct Value<'a> {
+    text: &'a str,
+    tokens: &'a Tokens,
+    index: usize,
+}
+
+impl Tokens {
+    /// The error is the cause for a bad record.
+    pub(super) fn parse<'a>(&'a mut self, json: &'a [u8]) -> Result<Value<'a>, String> {
+        let refuse = |at: usize| {
+            let advice =
+                if json.first() == Some(&0) { "; if it has a schema, add [decode]" } else { "" };
+            format!("it is not valid JSON at byte {}{advice}", at + 1)
+        };
+        u32::try_from(json.len()).map_err(|_| "it is larger than 4 GiB")?;
+        let text = str::from_utf8(json).map_err(|error| refuse(error.valid_up_to()))?;
+        self.list.clear();
+        self.unescaped.clear();
+        let at = text.len() - text.trim_start_matches('\u{feff}').len();
+        let mut parser = Parser { text, bytes: json, at, depth: 0, tokens: self };
+        match (parser.value(), parser.peek()) {
+            (Some(()), None) => Ok(Value { text, tokens: self, index: 0 }),
+            _ if parser.depth > DEPTH_MAX => {
+                Err(format!("it is nested more than {DEPTH_MAX} deep"))
+            }
+            _ => Err(refuse(parser.at)),
+        }
+    }
+}
+
+impl<'a> Value<'a> {
+    fn token(self) -> &'a Token {
+        &self.tokens.list[self.index]
+    }
+
+    /// Identifies the value within its text, in order. Only the whole text has 0.
+    pub(super) fn index(self) -> usize {
+        self.index
+    }
+
+    /// Another value of the same text.
+    pub(super) fn at(self, index: usize) -> Self {
+        Self { index, ..self }
+    }
+
+    pub(super) fn kind(self) -> Kind {
+        self.token().kind
+    }
+
+    pub(super) fn json(self) -> &'a str {
+        let token = self.token();
+        &self.text[token.start as usize..token.end as usize]
+    }
+
+    /// The content of a string, or the JSON of any other value.
+    pub(super) fn text(self) -> &'a str {
+        match *self.token() {
+            Token { unescaped: (start, end @ 1..), .. } => {
+                &self.tokens.unescaped[start as usize..end as usize]
+            }
+            Token { kind: Kind::String, start, end, .. } => {
+                &self.text[start as usize + 1..end as usize - 1]
+            }
+            _ => self.json(),
+        }
+    }
+
+    /// The items of an array, or the keys and values of an object in turn.
+    pub(super) fn items(self) -> impl Iterator<Item = Self> {
+        let (mut index, end) = (self.index + 1, self.token().next as usize);
+        std::iter::from_fn(move || {
+            let item = (index < end).then_some(self.at(index))?;
+            index = item.token().next as usize;
+            Some(item)
+        })
+    }
+
+    pub(super) fn members(self) -> impl Iterator<Item = (Self, Self)> {
+        let mut items = self.items();
+        std::iter::from_fn(move || Some((items.next()?, items.next()?)))
+    }
+
+    /// For a message.
+    pub(super) fn describe(self) -> String {
+        match self.kind() {
+            Kind::Array => "an array".to_owned(),
+            Kind::Object => "an object".to_owned(),
+            _ => shortened(self.json(), QUOTED_CHARS_MAX),
+        }
+    }
+}
+
+/// Its methods return `None` at an error.
+struct Parser<'a> {
+    text: &'a str,
+    bytes: &'a [u8],
+    at: usize,
+    depth: usize,
+    tokens: &'a mut Tokens,
+}
+
+impl Parser<'_> {
+    /// The next byte that is no white space.
+    fn peek(&mut self) -> Option<u8> {
+        loop {
+            match *self.bytes.get(self.at)? {
+                b' ' | b'\t' | b'\n' | b'\r' => self.at += 1,
+                byte => return Some(byte),
+            }
+        }
+    }
+
+    fn skip(&mut self, byte: u8) -> bool {
+        let is_next = self.at < self.bytes.len() && self.bytes[self.at] == byte;
+        self.at += usize::from(is_next);
+        is_next
+    }
+
+    fn mark(&mut self, byte: u8) -> Option<()> {
+        (self.peek()? == byte).then(|| self.at += 1)
+    }
+
+    fn word(&mut self, word: &str) -> Option<()> {
+        self.bytes[self.at..].starts_with(word.as_bytes()).then(|| self.at += word.len())
+    }
+
+    fn value(&mut self) -> Option<()> {
+        let first = self.peek()?;
+        let index = self.tokens.list.len();
+        let mut token =
+            Token { kind: Kind::Null, start: self.at as u32, end: 0, next: 0, unescaped: (0, 0) };
+        self.tokens.list.push(token);
+        token.kind = match first {
+            b'"' => {
+                token.unescaped = self.string()?;
+                Kind::String
+            }
+            b'{' => self.container(b'}').map(|()| Kind::Object)?,
+            b'[' => self.container(b']').map(|()| Kind::Array)?,
+            b't' => self.word("true").map(|()| Kind::Boolean)?,
+            b'f' => self.word("false").map(|()| Kind::Boolean)?,
+            b'n' => self.word("null").map(|()| Kind::Null)?,
+            _ => self.number().map(|()| Kind::Number)?,
+        };
+        (token.end, token.next) = (self.at as u32, self.tokens.list.len() as u32);
+        self.tokens.list[index] = token;
+        Some(())
+    }
+
+    fn container(&mut self, close: u8) -> Option<()> {
+        self.at += 1;
+        self.depth += 1;
+        if self.depth > DEPTH_MAX {
+            return None;
+        }
+        let mut has_more = self.peek()? != close;
+        while has_more {
+            if close == b'}' {
+                self.peek().filter(|byte| *byte == b'"')?;
+                self.value()?;
+                self.mark(b':')?;
+            }
+            self.value()?;
+            has_more = self.mark(b',').is_some();
+        }
+        self.depth -= 1;
+        self.mark(close)
+    }
+
+    fn number(&mut self) -> Option<()> {
+        self.skip(b'-');
+        if !self.skip(b'0') {
+            self.digits()?;
+        }
+        if self.skip(b'.') {
+            self.digits()?;
+        }
+        if self.skip(b'e') || self.skip(b'E') {
+            _ = self.skip(b'+') || self.skip(b'-');
+            self.digits()?;
+        }
+        Some(())
+    }
+
+    fn digits(&mut self) -> Option<()> {
+        let start = self.at;
+        while self.at < self.bytes.len() && self.bytes[self.at].is_ascii_digit() {
+            self.at += 1;
+        }
+        (self.at > start).then_some(())
+    }
+
+    fn string(&mut self) -> Option<(u32, u32)> {
+        self.at += 1;
+        let first = self.tokens.unescaped.len();
+        loop {
+            let start = self.at;
+            self.at += plain_length(&self.bytes[start..]);
+            let (end, is_last) = (self.at, self.skip(b'"'));
+            if is_last && self.tokens.unescaped.len() == first {
+                return Some((0, 0));
+            }
+            self.tokens.unescaped.push_str(&self.text[start..end]);
+            if is_last {
+                return Some((first as u32, self.tokens.unescaped.len() as u32));
+            }
+            let letter = self.escape()?;
+            self.tokens.unescaped.push(letter);
+        }
+    }
+
+    fn escape(&mut self) -> Option<char> {
+        let letter = match self.bytes[self.at..].strip_prefix(b"\\")?.first()? {
+            b'u' => {
+                let high = self.code_unit()?;
+                return char::from_u32(high.into())
+                    .or_else(|| char::decode_utf16([high, self.code_unit()?]).next()?.ok());
+            }
+            b'b' => '\u{8}',
+            b'f' => '\u{c}',
+            b'n' => '\n',
+            b'r' => '\r',
+            b't' => '\t',
+            same @ (b'"' | b'\\' | b'/') => char::from(*same),
+            _ => return None,
+        };
+        self.at += 2;
+        Some(letter)
+    }
+
+    fn code_unit(&mut self) -> Option<u16> {
+        self.word("\\u")?;
+        let digits = self.text.get(self.at..self.at + 4).filter(|it| !it.starts_with('+'))?;
+        self.at += 4;
+        u16::from_str_radix(digits, 16).ok()
+    }
+}
+
+/// The bytes before the first quote, backslash or control character.
+fn plain_length(bytes: &[u8]) -> usize {
+    const ONES: u64 = u64::MAX / 0xff;
+    let mut length = 0;
+    while let Some(word) = bytes[length..].first_chunk() {
+        let word = u64::from_le_bytes(*word);
+        // Each subtraction sets the top bit of the first ASCII byte that is too small for it.
+        let borrows = word.wrapping_sub(ONES * 0x20)
+            | (word ^ (ONES * b'"' as u64)).wrapping_sub(ONES)
+            | (word ^ (ONES * b'\\' as u64)).wrapping_sub(ONES);
+        match borrows & !word & (ONES << 7) {
+            0 => length += 8,
+            found => return length + found.trailing_zeros() as usize / 8,
+        }
+    }
+    length
+        + bytes[length..].iter().take_while(|byte| !matches!(byte, b'"' | b'\\' | ..0x20)).count()
+}
