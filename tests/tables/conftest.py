@@ -2,6 +2,7 @@
 
 import pytest
 from purlin_cluster import Cluster
+from readers import readers  # noqa: F401
 
 
 @pytest.fixture(scope="session")
