@@ -121,6 +121,8 @@ impl Line {
             loop {
                 let call = timeout(WATCH_TIMEOUT, source.fetch(&connection, &partitions, fetch));
                 let Ok(Ok(response)) = call.await else { return };
+                if let Ok(ms @ 1..) = u64::try_from(response.throttle_time_ms) {
+ return sleep(Duration::from_millis(ms)).await; }
                 if !response.responses.is_empty() {
                     return leaders.give_back(node, connection);
                 }

@@ -95,7 +95,8 @@ impl Take {
         let call = source.fetch(&connection, &locks.doubtful, fetch);
         let response = leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
         locks.doubtful.clear();
-        leaders.give_back(node, connection);
+        // A throttled connection is muted, and would hold up an acknowledgement.
+        if response.throttle_time_ms == 0 { leaders.give_back(node, connection); }
         let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0));
         let mut take = Self { jobs: Vec::new(), locks, error: None, throttle, has_gaps: false, bytes: 0 };
         for row in response.responses.into_iter().flat_map(|topic| topic.partitions) {
