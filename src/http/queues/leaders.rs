@@ -13,9 +13,13 @@ use purlin_client::{Cluster, Error};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
+
+/// One caller's calls with acknowledgements that are in flight together.
+const ACK_CALLS_MAX: usize = 128;
 
 /// How long acknowledgements are retried. It outlasts a failover.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
@@ -26,13 +30,23 @@ pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
 /// By partition, whether each acknowledgement is lost.
 pub(super) type Results = BTreeMap<i32, Result<Vec<bool>, Error>>;
 
-#[derive(Default)]
-struct Idle(Mutex<Vec<(NodeId, Connection)>>);
+struct Pool {
+    idle: Mutex<Vec<(NodeId, Connection)>>,
+    /// Until when the caller's quota forbids takes from each leader.
+    throttles: Mutex<BTreeMap<Option<NodeId>, Instant>>,
+    ack_slots: Semaphore,
+}
+
+impl Default for Pool {
+    fn default() -> Self {
+        Self { idle: Mutex::default(), throttles: Mutex::default(), ack_slots: Semaphore::new(ACK_CALLS_MAX) }
+    }
+}
 
 #[derive(Clone)]
 pub(super) struct Leaders {
     cluster: Arc<Cluster>,
-    idle: Arc<Idle>,
+    pool: Arc<Pool>,
 }
 
 /// The partitions that each node leads. Those without a leader are under `None`.
@@ -46,7 +60,7 @@ pub(super) fn by_leader(topic: &TopicInfo) -> BTreeMap<Option<NodeId>, Vec<i32>>
 
 impl Leaders {
     pub(super) fn of(session: &crate::Session) -> Self {
-        Self { cluster: Arc::clone(&session.cluster), idle: session.state() }
+        Self { cluster: Arc::clone(&session.cluster), pool: session.state() }
     }
 
     pub(super) fn cluster(&self) -> &Arc<Cluster> {
@@ -57,7 +71,7 @@ impl Leaders {
         let absent = || Error::refused("a partition", ErrorCode::LeaderNotAvailable, None);
         let node = node.ok_or_else(absent)?;
         {
-            let mut idle = self.idle.0.lock();
+            let mut idle = self.pool.idle.lock();
             idle.retain(|(_, connection)| !connection.is_closed());
             if let Some(place) = idle.iter().rposition(|(to, _)| *to == node) {
                 return Ok(idle.remove(place).1);
@@ -67,9 +81,24 @@ impl Leaders {
         Box::pin(self.cluster.open(&broker.address)).await
     }
 
-    /// Takes a connection whose response has come.
-    pub(super) fn give_back(&self, node: Option<NodeId>, connection: Connection) {
-        let mut idle = self.idle.0.lock();
+    /// Takes a connection back after a fetch. A throttled one is muted, and would hold up an
+    /// acknowledgement, so only its delay is kept.
+    pub(super) fn end_fetch(&self, node: Option<NodeId>, connection: Connection, throttle_ms: i32) {
+        if let Ok(ms @ 1..) = u64::try_from(throttle_ms) {
+            self.pool.throttles.lock().insert(node, Instant::now() + Duration::from_millis(ms));
+        } else {
+            self.give_back(node, connection);
+        }
+    }
+
+    /// How long the caller has to wait before its next fetch.
+    pub(super) fn throttle(&self, node: Option<NodeId>) -> Duration {
+        let until = self.pool.throttles.lock().get(&node).copied();
+        until.map_or(Duration::ZERO, |at| at.saturating_duration_since(Instant::now()))
+    }
+
+    fn give_back(&self, node: Option<NodeId>, connection: Connection) {
+        let mut idle = self.pool.idle.lock();
         if idle.len() >= IDLE_CONNECTIONS_MAX {
             idle.remove(0);
         }
@@ -121,7 +150,8 @@ impl Leaders {
     }
 
     async fn send(&self, source: &Source, node: Option<NodeId>, acks: &Acks) -> Result<Results, Error> {
-        let connection = self.borrow(node).await?;
+let _slot = self.pool.ack_slots.acquire().await;
+let connection = self.borrow(node).await?;
         let call = source.acknowledge(&connection, acks);
         let results = self.cluster.unless_gone(&connection, || vec![&*source.topic], call).await?;
         self.give_back(node, connection);

@@ -116,15 +116,13 @@ impl Line {
         let pause = MISS_PAUSE * self.misses.load(Relaxed).saturating_sub(1).min(MISSES_MAX);
         let fetch = Fetch { mode: FetchMode::Watch, records_max: 1, bytes_max: 1, wait: WATCH_WAIT };
         Box::pin(async move {
-            sleep(pause).await;
+            sleep(pause.max(leaders.throttle(node))).await;
             let Ok(connection) = leaders.borrow(node).await else { return };
             loop {
                 let call = timeout(WATCH_TIMEOUT, source.fetch(&connection, &partitions, fetch));
                 let Ok(Ok(response)) = call.await else { return };
-                if let Ok(ms @ 1..) = u64::try_from(response.throttle_time_ms) {
- return sleep(Duration::from_millis(ms)).await; }
-                if !response.responses.is_empty() {
-                    return leaders.give_back(node, connection);
+                if !response.responses.is_empty() || response.throttle_time_ms > 0 {
+return leaders.end_fetch(node, connection, response.throttle_time_ms);
                 }
             }
         })

@@ -128,8 +128,12 @@ impl Receiver<'_> {
         let bytes_max = (self.limit * JOB_BYTES).min(FETCH_BYTES_MAX);
         let permit = line.admit_taker().await?;
         let lease = self.call.port().memory().for_response(bytes_max).await?;
+        let nodes = Vec::from_iter(targets.iter().map(|(node, _)| *node));
+        let throttle = || nodes.iter().map(|node| line.leaders.throttle(*node)).max();
+        let earlier_throttle = throttle();
+        targets.retain(|(node, _)| line.leaders.throttle(*node).is_zero());
         let mut wish = Wish { jobs_max: self.limit, bytes_max, is_first: true };
-        let (mut takes, mut failure, mut throttle) = (Vec::new(), None, Duration::ZERO);
+        let (mut takes, mut failure) = (Vec::new(), None);
         while let Some(target) = targets.pop().filter(|_| wish.jobs_max > 0 && wish.bytes_max > 0) {
             let limit = if wish.is_first { Duration::MAX } else { TOP_UP_MAX };
             let taking = Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), wish);
@@ -141,7 +145,7 @@ impl Receiver<'_> {
                 }
                 Err(_) => break,
             };
-            (failure, throttle) = (take.error.take().or(failure), take.throttle.max(throttle));
+            failure = take.error.take().or(failure);
             if take.jobs.is_empty() {
                 targets.extend(take.has_gaps.then_some(target));
                 continue;
@@ -165,7 +169,8 @@ impl Receiver<'_> {
             line.note_jobs();
             return Ok(Some(Found { takes, lease }));
         }
-        match failure {
+let throttle = throttle().max(earlier_throttle).unwrap_or_default();
+match failure {
             Some(error) => Err(refusal(error)),
             None if throttle.is_zero() => Ok(None),
             None => Err(Error::busy("the caller's quota is used up").retry_after(throttle)),

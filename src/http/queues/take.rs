@@ -46,8 +46,6 @@ pub(super) struct Take {
     pub(super) locks: Locks,
     /// Of one of the partitions.
     pub(super) error: Option<Error>,
-    /// How long the caller's quota keeps it from more.
-    pub(super) throttle: Duration,
     /// Whether compaction had removed a record that counted against the limit.
     pub(super) has_gaps: bool,
     bytes: usize,
@@ -95,10 +93,8 @@ impl Take {
         let call = source.fetch(&connection, &locks.doubtful, fetch);
         let response = leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
         locks.doubtful.clear();
-        // A throttled connection is muted, and would hold up an acknowledgement.
-        if response.throttle_time_ms == 0 { leaders.give_back(node, connection); }
-        let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0));
-        let mut take = Self { jobs: Vec::new(), locks, error: None, throttle, has_gaps: false, bytes: 0 };
+        leaders.end_fetch(node, connection, response.throttle_time_ms);
+        let mut take = Self { jobs: Vec::new(), locks, error: None, has_gaps: false, bytes: 0 };
         for row in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             let index = row.partition_index.0;
             let checked = source.check(Some(index), row.error_code, row.error_message.as_deref());
