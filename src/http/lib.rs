@@ -25,6 +25,7 @@ pub mod origin;
 mod params;
 mod port;
 mod produce;
+mod queues;
 mod read;
 mod response;
 mod routes;

@@ -40,6 +40,8 @@ static ROUTES: &[Route] = routes! {
     GET "/v1/topics/*/records" "read" => crate::read::get,
 
     // Queues.
+    POST "/v1/queues/*/receive" "receive" => crate::queues::receive,
+    POST "/v1/queues/*/ack" "ack" => crate::queues::ack,
 
     // The description of the routes above.
     GET "/v1/openapi.json" "openapi" => openapi,

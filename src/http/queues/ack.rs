@@ -45,7 +45,9 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let items = parse(group, &call.body().await?)?;
     let sources: BTreeSet<&Source> = items.iter().map(|(receipt, _)| &receipt.source).collect();
     if sources.len() > TOPICS_MAX {
-        return Err(Error::too_large(format!("a request has receipts of at most {TOPICS_MAX} topics")));
+        return Err(Error::too_large(format!(
+            "a request has receipts of at most {TOPICS_MAX} topics"
+        )));
     }
     for source in sources {
         call.caller().require(Operation::Read, Resource::topic(&source.topic))?;
@@ -66,7 +68,9 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
 fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
     let too_many = || Error::too_large(format!("a request has at most {RECEIPTS_MAX} receipts"));
     let malformed = |cause: &str| {
-        Error::bad_request(format!(r#"the body must be like {{"accept":["RECEIPT"]}}: {cause:.200}"#))
+        Error::bad_request(format!(
+            r#"the body must be like {{"accept":["RECEIPT"]}}: {cause:.200}"#
+        ))
     };
     if body.len() > BODY_BYTES_MAX {
         return Err(too_many());

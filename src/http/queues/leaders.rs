@@ -39,7 +39,11 @@ struct Pool {
 
 impl Default for Pool {
     fn default() -> Self {
-        Self { idle: Mutex::default(), throttles: Mutex::default(), ack_slots: Semaphore::new(ACK_CALLS_MAX) }
+        Self {
+            idle: Mutex::default(),
+            throttles: Mutex::default(),
+            ack_slots: Semaphore::new(ACK_CALLS_MAX),
+        }
     }
 }
 
@@ -110,7 +114,8 @@ impl Leaders {
         let silent = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
         let mut results: Results = open.keys().map(|index| (*index, silent())).collect();
         let attempts = async {
-            let mut cached = self.cluster.topic(&source.topic).filter(|it| it.id == source.topic_id);
+            let mut cached =
+                self.cluster.topic(&source.topic).filter(|it| it.id == source.topic_id);
             let mut backoff = self.cluster.backoff();
             loop {
                 results.extend(self.attempt(source, cached.take(), &open).await);
@@ -125,7 +130,12 @@ impl Leaders {
         results
     }
 
-    async fn attempt(&self, source: &Source, cached: Option<Arc<TopicInfo>>, acks: &Acks) -> Results {
+    async fn attempt(
+        &self,
+        source: &Source,
+        cached: Option<Arc<TopicInfo>>,
+        acks: &Acks,
+    ) -> Results {
         let topic = match cached {
             Some(topic) => Ok(topic),
             None => self.cluster.require_topic(&source.topic).await,
@@ -134,7 +144,10 @@ impl Leaders {
             Ok(topic) if topic.id == source.topic_id => topic,
             // The topic was deleted, and its locks with it.
             Ok(_) | Err(Error::UnknownTopic { .. }) => {
-                return acks.iter().map(|(index, acks)| (*index, Ok(vec![true; acks.len()]))).collect();
+                return acks
+                    .iter()
+                    .map(|(index, acks)| (*index, Ok(vec![true; acks.len()])))
+                    .collect();
             }
             Err(error) => return all_failed(acks, &error),
         };
@@ -149,9 +162,14 @@ impl Leaders {
         join_all(calls).await.into_iter().flatten().collect()
     }
 
-    async fn send(&self, source: &Source, node: Option<NodeId>, acks: &Acks) -> Result<Results, Error> {
-let _slot = self.pool.ack_slots.acquire().await;
-let connection = self.borrow(node).await?;
+    async fn send(
+        &self,
+        source: &Source,
+        node: Option<NodeId>,
+        acks: &Acks,
+    ) -> Result<Results, Error> {
+        let _slot = self.pool.ack_slots.acquire().await;
+        let connection = self.borrow(node).await?;
         let call = source.acknowledge(&connection, acks);
         let results = self.cluster.unless_gone(&connection, || vec![&*source.topic], call).await?;
         self.give_back(node, connection);

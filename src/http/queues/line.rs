@@ -104,7 +104,8 @@ impl Line {
                 watches.insert(target, watch);
             }
             drop(former);
-            if let Ok(target) = timeout(TICK, poll_fn(|context| first(&mut watches, context))).await {
+            if let Ok(target) = timeout(TICK, poll_fn(|context| first(&mut watches, context))).await
+            {
                 self.misses.fetch_add(1, Relaxed);
                 return Ok(Some(target));
             }
@@ -114,7 +115,8 @@ impl Line {
     fn watch(&self, (node, partitions): Target) -> BoxFuture<'static, ()> {
         let (leaders, source) = (self.leaders.clone(), self.source.clone());
         let pause = MISS_PAUSE * self.misses.load(Relaxed).saturating_sub(1).min(MISSES_MAX);
-        let fetch = Fetch { mode: FetchMode::Watch, records_max: 1, bytes_max: 1, wait: WATCH_WAIT };
+        let fetch =
+            Fetch { mode: FetchMode::Watch, records_max: 1, bytes_max: 1, wait: WATCH_WAIT };
         Box::pin(async move {
             sleep(pause.max(leaders.throttle(node))).await;
             let Ok(connection) = leaders.borrow(node).await else { return };
@@ -122,7 +124,7 @@ impl Line {
                 let call = timeout(WATCH_TIMEOUT, source.fetch(&connection, &partitions, fetch));
                 let Ok(Ok(response)) = call.await else { return };
                 if !response.responses.is_empty() || response.throttle_time_ms > 0 {
-return leaders.end_fetch(node, connection, response.throttle_time_ms);
+                    return leaders.end_fetch(node, connection, response.throttle_time_ms);
                 }
             }
         })
@@ -131,7 +133,9 @@ return leaders.end_fetch(node, connection, response.throttle_time_ms);
 
 /// Removes a watch that has ended.
 fn first(watches: &mut Watches, context: &mut Context<'_>) -> Poll<Target> {
-    let ended = watches.iter_mut().find_map(|(target, watch)| watch.poll_unpin(context).is_ready().then(|| target.clone()));
+    let ended = watches
+        .iter_mut()
+        .find_map(|(target, watch)| watch.poll_unpin(context).is_ready().then(|| target.clone()));
     let Some(target) = ended else { return Poll::Pending };
     watches.remove(&target);
     Poll::Ready(target)

@@ -60,7 +60,8 @@ impl Membership {
     /// Joins again if `error` says that the group lacks this member, or state for the topic.
     pub(super) fn note(&self, error: &Error) {
         use ErrorCode::{GroupIdNotFound, UnknownMemberId, UnknownTopicOrPartition};
-        if matches!(error.code(), Some(GroupIdNotFound | UnknownMemberId | UnknownTopicOrPartition)) {
+        if matches!(error.code(), Some(GroupIdNotFound | UnknownMemberId | UnknownTopicOrPartition))
+        {
             *self.sent.lock() = None;
         }
     }

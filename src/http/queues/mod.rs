@@ -43,7 +43,8 @@ async fn describe(
     name: &str,
 ) -> Result<Arc<TopicInfo>, ClientError> {
     let cached = cluster.topic(name).filter(|topic| {
-        host.topic(name).map(|it| (it.id, it.partitions)) == Some((topic.id, topic.partitions.len()))
+        host.topic(name).map(|it| (it.id, it.partitions))
+            == Some((topic.id, topic.partitions.len()))
             && topic.partitions.iter().all(|it| it.leader.is_some())
     });
     match cached {

@@ -51,10 +51,12 @@ struct Found {
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let params = call.params(&["topic", "decode", "limit", "wait"])?;
     let topic = params.text("topic")?.filter(|name| !name.is_empty());
-    let topic = topic.ok_or_else(|| Error::bad_request("topic is missing; name the jobs' topic"))?;
+    let topic =
+        topic.ok_or_else(|| Error::bad_request("topic is missing; name the jobs' topic"))?;
     let limit = params.number("limit", 1..=RECEIPTS_MAX)?.unwrap_or(1);
     let (group, wait, decodes) = (group_of(&call)?, params.wait()?, params.flag("decode")?);
-    let rights = [(Operation::Read, Resource::group(group)), (Operation::Read, Resource::topic(topic))];
+    let rights =
+        [(Operation::Read, Resource::group(group)), (Operation::Read, Resource::topic(topic))];
     call.caller().check(&rights)?;
     // The server notices a disconnect only after the body.
     if !matches!(call.body().await?.trim_ascii(), b"" | b"{}") {
@@ -85,7 +87,10 @@ impl Receiver<'_> {
                 Err(error) => {
                     let is_outage = error.status() == StatusCode::SERVICE_UNAVAILABLE;
                     let limit = if is_outage { wait.max(RETRY_MAX) } else { wait };
-                    if !error.is_retriable() || began.elapsed() >= limit || self.call.port().is_stopping() {
+                    if !error.is_retriable()
+                        || began.elapsed() >= limit
+                        || self.call.port().is_stopping()
+                    {
                         return Err(error);
                     }
                     has_asked_all = false;
@@ -114,8 +119,12 @@ impl Receiver<'_> {
     async fn line(&self) -> Result<(Arc<Line>, Vec<Target>), ClientError> {
         let host = self.call.host();
         let topic = describe(host, &self.session.cluster, self.topic).await?;
-        let source = Source { group: self.group.into(), topic: self.topic.into(), topic_id: topic.id };
-        Ok((Line::of(self.session, source, host.node_id()), by_leader(&topic).into_iter().collect()))
+        let source =
+            Source { group: self.group.into(), topic: self.topic.into(), topic_id: topic.id };
+        Ok((
+            Line::of(self.session, source, host.node_id()),
+            by_leader(&topic).into_iter().collect(),
+        ))
     }
 
     /// Takes from one leader, or from each in turn. A failure counts only if no leader has a job.
@@ -136,7 +145,8 @@ impl Receiver<'_> {
         let (mut takes, mut failure) = (Vec::new(), None);
         while let Some(target) = targets.pop().filter(|_| wish.jobs_max > 0 && wish.bytes_max > 0) {
             let limit = if wish.is_first { Duration::MAX } else { TOP_UP_MAX };
-            let taking = Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), wish);
+            let taking =
+                Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), wish);
             let mut take = match timeout(limit, taking).await {
                 Ok(Ok(take)) => take,
                 Ok(Err(error)) => {
@@ -169,8 +179,8 @@ impl Receiver<'_> {
             line.note_jobs();
             return Ok(Some(Found { takes, lease }));
         }
-let throttle = throttle().max(earlier_throttle).unwrap_or_default();
-match failure {
+        let throttle = throttle().max(earlier_throttle).unwrap_or_default();
+        match failure {
             Some(error) => Err(refusal(error)),
             None if throttle.is_zero() => Ok(None),
             None => Err(Error::busy("the caller's quota is used up").retry_after(throttle)),

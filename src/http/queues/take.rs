@@ -64,7 +64,13 @@ pub(super) struct Locks {
 
 impl Take {
     /// It runs to its end even if the request is dropped, so that no revocation overtakes it.
-    pub(super) async fn run(port: &Arc<Port>, line: &Arc<Line>, permit: Arc<OwnedSemaphorePermit>, target: Target, wish: Wish) -> Result<Self, Error> {
+    pub(super) async fn run(
+        port: &Arc<Port>,
+        line: &Arc<Line>,
+        permit: Arc<OwnedSemaphorePermit>,
+        target: Target,
+        wish: Wish,
+    ) -> Result<Self, Error> {
         let locks = Locks {
             port: Arc::clone(port),
             line: Arc::clone(line),
@@ -79,7 +85,11 @@ impl Take {
         task.await.ok().flatten().unwrap_or(Err(Error::Closed))
     }
 
-    async fn fetch(mut locks: Locks, (node, partitions): Target, wish: Wish) -> Result<Self, Error> {
+    async fn fetch(
+        mut locks: Locks,
+        (node, partitions): Target,
+        wish: Wish,
+    ) -> Result<Self, Error> {
         let line = Arc::clone(&locks.line);
         let Line { source, leaders, .. } = &*line;
         let connection = leaders.borrow(node).await?;
@@ -91,7 +101,8 @@ impl Take {
         };
         locks.doubtful = partitions;
         let call = source.fetch(&connection, &locks.doubtful, fetch);
-        let response = leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
+        let response =
+            leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
         locks.doubtful.clear();
         leaders.end_fetch(node, connection, response.throttle_time_ms);
         let mut take = Self { jobs: Vec::new(), locks, error: None, has_gaps: false, bytes: 0 };
