@@ -1,0 +1,76 @@
+//! Repeats a commit until the stored position settles it.
+
+use super::rules::{Position, Proposal, Step, Stop};
+use purlin_connect::connect::{Error, Reply};
+use std::time::Duration;
+
+/// Races that one commit may lose to other writers. There is no pause, which would favour those.
+const RACES_MAX: u32 = 50;
+
+/// Failures of one commit before the pipeline reports an outage.
+const FAILURES_MAX: u32 = 3;
+
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// A destination that stores a position, together with the change that is being committed.
+pub(crate) trait Ledger: Send {
+    /// The position in the base that was last read or written.
+    fn stored(&self) -> &Position;
+
+    /// Reads the newest base.
+    fn reload(&mut self) -> Reply<'_, ()>;
+
+    /// Commits on condition of that base. After an outage, it may or may not have committed.
+    fn attempt(&mut self, to: Position) -> Reply<'_, Attempt>;
+}
+
+pub(crate) enum Attempt {
+    Committed,
+    /// There is a newer base, which may include this commit.
+    Raced,
+    /// The change does not apply to this base. Nothing was sent.
+    Inapplicable,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Done,
+    /// Another writer has changed the files that the commit relies on. It can no longer take effect.
+    Conflict,
+}
+
+pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
+    let (mut races, mut failures) = (0, 0);
+    while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
+        match ledger.attempt(to).await {
+            Ok(Attempt::Committed) => break,
+            Ok(Attempt::Inapplicable) => return Ok(Outcome::Conflict),
+            Ok(Attempt::Raced) if races < RACES_MAX => races += 1,
+            Ok(Attempt::Raced) => {
+                return Err(Error::Outage(format!(
+                    "other writers committed first, {RACES_MAX} times in a row"
+                )));
+            }
+            Err(Error::Outage(cause)) if failures < FAILURES_MAX => {
+                purlin_base::debug!("a commit is in doubt: {cause}");
+                tokio::time::sleep(BACKOFF * failures).await;
+                failures += 1;
+            }
+            Err(error) => return Err(error),
+        }
+        ledger.reload().await?;
+    }
+    Ok(Outcome::Done)
+}
+
+pub(crate) fn stopped(stop: Stop) -> Error {
+    match stop {
+        Stop::Fenced => Error::Fenced,
+        Stop::Moved => Error::Outage("the stored position has moved; continuing from there".into()),
+        Stop::Erased => Error::Fatal(
+            "the pipeline's position was removed from the table's properties; put it back, or run \
+             the pipeline again to add the whole topic once more"
+                .into(),
+        ),
+    }
+}

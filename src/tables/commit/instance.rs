@@ -1,0 +1,90 @@
+//! What a running pipeline remembers when it reopens its sink after an outage.
+//!
+//! Without that memory, it would take the destination back from a successor, or recreate a dropped one.
+
+use super::{Position, Proposal};
+use purlin_base::env::clock::{Clock, SystemClock};
+use purlin_base::env::rng::{self, Seeded};
+use purlin_base::env::sync::Mutex;
+use purlin_connect::connect::Error;
+use std::sync::Arc;
+
+/// One process's identity as a writer, with its sources of time and ids. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Instance {
+    owner: u64,
+    clock: Arc<dyn Clock>,
+    memory: Arc<Mutex<Memory>>,
+}
+
+struct Memory {
+    ids: Seeded,
+    /// The id of the destination, once one was found.
+    destination: Option<String>,
+    /// The epoch that this instance has claimed last.
+    epoch: Option<u64>,
+}
+
+impl Default for Instance {
+    fn default() -> Self {
+        let random = u128::from_le_bytes(rng::id_bytes());
+        Self::new((random >> 64) as u64 ^ random as u64, Arc::new(SystemClock))
+    }
+}
+
+impl Instance {
+    pub(crate) fn new(seed: u64, clock: Arc<dyn Clock>) -> Self {
+        let mut ids = Seeded::new(seed);
+        let owner = ids.next_u64();
+        Self {
+            owner,
+            clock,
+            memory: Arc::new(Mutex::new(Memory { ids, destination: None, epoch: None })),
+        }
+    }
+
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.clock.now().0
+    }
+
+    /// A random, positive number.
+    pub(crate) fn new_id(&self) -> i64 {
+        (self.memory.lock().ids.next_u64() >> 1).max(1).cast_signed()
+    }
+
+    /// A random UUID, of version 4.
+    pub(crate) fn new_uuid(&self) -> String {
+        let hex = format!("{:016x}{:016x}", self.new_id(), self.new_id());
+        format!("{}-{}-4{}-a{}-{}", &hex[..8], &hex[8..12], &hex[13..16], &hex[17..20], &hex[20..])
+    }
+
+    /// Notes the id that was `found` at `place`. Fails if another one was there before.
+    pub(crate) fn recognise(&self, place: &str, found: Option<&str>) -> Result<(), Error> {
+        let known = &mut self.memory.lock().destination;
+        if known.is_some() && known.as_deref() != found {
+            return Err(dropped(place));
+        }
+        *known = found.map(str::to_owned);
+        Ok(())
+    }
+
+    pub(crate) fn claim(&self, stored: &Position) -> Proposal {
+        let seen = self.memory.lock().epoch.unwrap_or(stored.epoch());
+        Proposal::Claim { owner: self.owner, commit: self.new_id(), seen }
+    }
+
+    pub(crate) fn claimed(&self, position: &Position) {
+        self.memory.lock().epoch = Some(position.epoch());
+    }
+
+    pub(crate) fn forget(&self, keeps_state: bool) -> Proposal {
+        Proposal::Forget { owner: self.owner, commit: self.new_id(), keeps_state }
+    }
+}
+
+pub(super) fn dropped(place: &str) -> Error {
+    Error::Fatal(format!(
+        "{place} was dropped or replaced while the pipeline ran; run the pipeline again to fill it \
+         from the start of the topic"
+    ))
+}

@@ -1,0 +1,50 @@
+//! Exactly-once commits, for both sinks.
+//!
+//! 1. The destination holds the pipeline's position.
+//! 2. An instance commits the next epoch before its first upload, and stops when it finds a later one.
+//! 3. A commit swaps files and position together, on condition of the base that was read.
+//! 4. After any failure, the stored position tells what happened.
+//! 5. A failure deletes nothing.
+//!
+//! `rules` decides, and `drive` acts on a `Ledger`: an Iceberg table, or the `parquet` sink's journal.
+
+mod drive;
+mod instance;
+mod journal;
+mod names;
+mod rules;
+mod versions;
+
+pub(crate) use drive::{Attempt, Ledger, Outcome, drive, stopped};
+pub(crate) use instance::Instance;
+pub(crate) use journal::Journal;
+pub(crate) use names::Names;
+pub(crate) use rules::{Position, Proposal};
+pub(crate) use versions::{VERSIONS_KEPT, Versions};
+
+/// Bugs that the simulation must find. Only unit tests can plant one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Bug {
+    RetryWithoutLooking,
+    IgnoreEpoch,
+    TrustRecreatedVersion,
+    NoAssertionOfMain,
+    RewriteDespiteDeletes,
+    SweepOwnEpoch,
+    ExpireTagged,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub(crate) static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+impl Bug {
+    pub(crate) fn is_planted(self) -> bool {
+        #[cfg(test)]
+        let planted = PLANTED.get();
+        #[cfg(not(test))]
+        let planted = None;
+        planted == Some(self)
+    }
+}

@@ -1,0 +1,243 @@
+//! A pipeline's position, and what a writer may do given the stored one. Pure.
+
+use super::Bug;
+use purlin_base::types::{Offset, TopicId};
+use purlin_connect::connect::{Advance, Partition, StoredTopics};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+const FORMAT: u64 = 1;
+
+/// Who writes, and how far. The default, with epoch 0, stands for a pipeline that has never written.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Position {
+    epoch: u64,
+    owner: u64,
+    /// Random, so that a commit is recognised even if it moves no offset.
+    commit: i64,
+    topics: BTreeMap<TopicId, Topic>,
+    state: Value,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Topic {
+    name: String,
+    offsets: BTreeMap<i32, Offset>,
+}
+
+/// Why a writer cannot go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// Another instance has taken over.
+    Fenced,
+    /// The position is not where this writer left it, and must be read again.
+    Moved,
+    /// Somebody has removed the position. Starting again would repeat every row.
+    Erased,
+}
+
+impl Position {
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// The id of the last commit. In a table, it is also the id of that commit's snapshot.
+    pub(crate) fn commit(&self) -> i64 {
+        self.commit
+    }
+
+    /// What the sink has stored with its offsets.
+    pub(crate) fn state(&self) -> &Value {
+        &self.state
+    }
+
+    pub(crate) fn topics(&self) -> StoredTopics {
+        self.topics.iter().map(|(id, topic)| (*id, Some(topic.name.clone()))).collect()
+    }
+
+    pub(crate) fn offset(&self, partition: &Partition) -> Option<Offset> {
+        self.topics.get(&partition.topic_id)?.offsets.get(&partition.index).copied()
+    }
+
+    /// Whether the writer that committed this position may continue, now that `stored` was read.
+    pub(crate) fn check(&self, stored: &Self) -> Result<(), Stop> {
+        if (stored.commit, &stored.topics) == (self.commit, &self.topics)
+            || (Bug::IgnoreEpoch.is_planted() && stored.topics == self.topics)
+        {
+            Ok(())
+        } else if stored.epoch == 0 {
+            Err(Stop::Erased)
+        } else if stored.epoch >= self.epoch && stored.owner != self.owner {
+            Err(Stop::Fenced)
+        } else {
+            Err(Stop::Moved)
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let mut topics = Map::new();
+        for (id, Topic { name, offsets }) in &self.topics {
+            let offsets: Map<_, _> = offsets
+                .iter()
+                .map(|(index, offset)| (index.to_string(), offset.0.into()))
+                .collect();
+            topics.insert(id.to_string(), json!({ "name": name, "offsets": offsets }));
+        }
+        json!({
+            "format": FORMAT,
+            "epoch": self.epoch,
+            "owner": format!("{:016x}", self.owner),
+            "commit": self.commit,
+            "topics": topics,
+            "state": self.state,
+        })
+    }
+
+    /// `None` if `json` is malformed, or of a later format.
+    pub(crate) fn from_json(json: &Value) -> Option<Self> {
+        let mut topics = BTreeMap::new();
+        for (id, topic) in json["topics"].as_object().filter(|_| json["format"] == FORMAT)? {
+            let mut offsets = BTreeMap::new();
+            for (index, offset) in topic["offsets"].as_object()? {
+                offsets.insert(index.parse().ok()?, Offset(offset.as_i64()?));
+            }
+            topics.insert(
+                TopicId::parse(id)?,
+                Topic { name: topic["name"].as_str()?.to_owned(), offsets },
+            );
+        }
+        Some(Self {
+            epoch: json["epoch"].as_u64().filter(|epoch| (1..u64::MAX).contains(epoch))?,
+            owner: u64::from_str_radix(json["owner"].as_str()?, 16).ok()?,
+            commit: json["commit"].as_i64()?,
+            topics,
+            state: json["state"].clone(),
+        })
+    }
+}
+
+/// A change of the position, through all attempts to commit it.
+#[derive(Debug)]
+pub(crate) enum Proposal {
+    /// Takes the next epoch, unless another instance gets beyond the epoch `seen` first.
+    Claim {
+        owner: u64,
+        commit: i64,
+        seen: u64,
+    },
+    /// Takes the next epoch, drops the offsets, and drops the state unless it is still needed.
+    Forget {
+        owner: u64,
+        commit: i64,
+        keeps_state: bool,
+    },
+    Advance {
+        from: Position,
+        to: Position,
+    },
+}
+
+/// What a writer does next.
+#[derive(Debug, PartialEq)]
+pub(super) enum Step {
+    /// Swap this position in, on condition of the base that held the stored one.
+    Write(Position),
+    Done,
+}
+
+impl Proposal {
+    pub(crate) fn advance(
+        from: &Position,
+        commit: i64,
+        advances: &[Advance],
+        state: Option<Value>,
+    ) -> Result<Self, Stop> {
+        assert!(from.epoch > 0, "invariant: a writer claims an epoch before it commits");
+        let mut to = Position { commit, ..from.clone() };
+        for Advance { partition, from: expected, to: next } in advances {
+            if from.offset(partition) != *expected {
+                return Err(Stop::Moved);
+            }
+            let topic = to.topics.entry(partition.topic_id).or_default();
+            topic.name = partition.topic.to_string();
+            topic.offsets.insert(partition.index, *next);
+        }
+        to.state = state.unwrap_or(to.state);
+        Ok(Self::Advance { from: from.clone(), to })
+    }
+
+    /// Decides before the first attempt, and after each failure.
+    pub(super) fn step(&self, stored: &Position) -> Result<Step, Stop> {
+        let next_epoch =
+            |owner, commit| Position { epoch: stored.epoch + 1, owner, commit, ..stored.clone() };
+        match *self {
+            Self::Claim { commit, .. } | Self::Forget { commit, .. } if stored.commit == commit => {
+                Ok(Step::Done)
+            }
+            Self::Claim { owner, seen, .. } if stored.epoch > seen && stored.owner != owner => {
+                Err(Stop::Fenced)
+            }
+            Self::Claim { seen, .. } if stored.epoch == 0 && seen > 0 => Err(Stop::Erased),
+            Self::Claim { owner, commit, .. } => Ok(Step::Write(next_epoch(owner, commit))),
+            Self::Forget { .. } if stored.epoch == 0 => Ok(Step::Done),
+            Self::Forget { owner, commit, keeps_state } => {
+                let state = if keeps_state { stored.state.clone() } else { Value::Null };
+                Ok(Step::Write(Position {
+                    topics: BTreeMap::new(),
+                    state,
+                    ..next_epoch(owner, commit)
+                }))
+            }
+            Self::Advance { ref to, .. } if stored.commit == to.commit => {
+                Ok(if Bug::RetryWithoutLooking.is_planted() {
+                    Step::Write(to.clone())
+                } else {
+                    Step::Done
+                })
+            }
+            Self::Advance { ref from, ref to } => {
+                from.check(stored).map(|()| Step::Write(to.clone()))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(proposal: &Proposal, stored: &Position) -> Position {
+        let Ok(Step::Write(next)) = proposal.step(stored) else {
+            panic!("{proposal:?} writes nothing")
+        };
+        assert_eq!(proposal.step(&next), Ok(Step::Done));
+        assert_eq!(Position::from_json(&next.to_json()).as_ref(), Some(&next));
+        next
+    }
+
+    #[test]
+    fn the_stored_position_decides() {
+        let partition = Partition { topic: "orders".into(), topic_id: TopicId([1; 16]), index: 2 };
+        let advances = [Advance { partition: partition.clone(), from: None, to: Offset(5) }];
+        let first =
+            written(&Proposal::Claim { owner: 1, commit: 1, seen: 0 }, &Position::default());
+        let append = Proposal::advance(&first, 2, &advances, Some(json!(7))).expect("at the start");
+        let second = written(&append, &first);
+        assert_eq!(Proposal::advance(&second, 3, &advances, None).err(), Some(Stop::Moved));
+        assert_eq!(append.step(&Position::default()), Err(Stop::Erased));
+        assert_eq!(second.check(&first), Err(Stop::Moved));
+
+        let taken = written(&Proposal::Claim { owner: 2, commit: 4, seen: 1 }, &second);
+        assert_eq!((taken.epoch, taken.offset(&partition)), (2, Some(Offset(5))));
+        assert_eq!(append.step(&taken), Err(Stop::Fenced));
+        assert_eq!(
+            Proposal::Claim { owner: 1, commit: 5, seen: 1 }.step(&taken),
+            Err(Stop::Fenced)
+        );
+        // A claim whose response was lost does not fence its own instance.
+        assert_eq!(written(&Proposal::Claim { owner: 2, commit: 6, seen: 1 }, &taken).epoch, 3);
+
+        let gone = written(&Proposal::Forget { owner: 3, commit: 7, keeps_state: false }, &taken);
+        assert_eq!((gone.epoch, gone.offset(&partition), gone.state), (3, None, Value::Null));
+    }
+}

@@ -1,0 +1,164 @@
+//! Numbered commits in a directory: the writer that creates `vN` has committed on top of `vN-1`.
+//!
+//! Old versions are deleted, so a paused writer can create one of them again. The highest version is
+//! never deleted. So a version counts, for its writer and for a reader, only if a later listing shows
+//! no higher one.
+
+use super::instance::dropped;
+use super::{Bug, Instance};
+use crate::store::Store;
+use bytes::Bytes;
+use purlin_connect::connect::Error;
+use purlin_storage::bucket::Version;
+
+/// Versions that stay, unless a table's properties give another number.
+pub(crate) const VERSIONS_KEPT: u64 = 100;
+
+/// Listings after which a reader gives up chasing a quick writer.
+const LISTINGS_MAX: usize = 50;
+
+/// Conditional writes that must all go wrong. One can, if another instance deletes the probe.
+const PROBES: usize = 5;
+
+const PROBE: &str = "purlin-probe";
+
+pub(crate) struct Versions {
+    store: Store,
+    directory: String,
+    suffix: &'static str,
+    base: Option<Base>,
+    /// The numbers in the last listing, in ascending order.
+    listed: Vec<u64>,
+}
+
+/// The version that was last read or written.
+struct Base {
+    number: u64,
+    content: Bytes,
+    tag: Version,
+}
+
+impl Versions {
+    pub(crate) fn new(store: &Store, directory: String, suffix: &'static str) -> Self {
+        Self { store: store.clone(), directory, suffix, base: None, listed: Vec::new() }
+    }
+
+    pub(crate) fn directory(&self) -> &str {
+        &self.directory
+    }
+
+    /// The number of the base, or 0.
+    pub(crate) fn number(&self) -> u64 {
+        self.base.as_ref().map_or(0, |base| base.number)
+    }
+
+    pub(crate) fn url(&self, number: u64) -> String {
+        format!("{}/v{number}{}", self.directory, self.suffix)
+    }
+
+    fn parse(&self, name: &str) -> Option<u64> {
+        name.strip_prefix('v')?.strip_suffix(self.suffix)?.parse().ok()
+    }
+
+    /// Lists the versions, and returns the highest number, or 0.
+    pub(crate) async fn highest(&mut self) -> Result<u64, Error> {
+        let names = self.store.names(&self.directory).await?;
+        self.listed = names.iter().filter_map(|name| self.parse(name)).collect();
+        self.listed.sort_unstable();
+        Ok(self.listed.last().copied().unwrap_or(0))
+    }
+
+    /// Makes the newest version the base, and returns its content.
+    pub(crate) async fn load(&mut self) -> Result<Option<Bytes>, Error> {
+        let mut number = self.highest().await?;
+        if number > 0 && number == self.number() && self.has_base().await? {
+            return Ok(self.base.as_ref().map(|base| base.content.clone()));
+        }
+        for _ in 0..LISTINGS_MAX {
+            let found = if number == 0 { None } else { self.store.find(&self.url(number)).await? };
+            let highest = self.highest().await?;
+            if highest == number && (number == 0 || found.is_some()) {
+                self.base = found.map(|(content, tag)| Base { number, content, tag });
+                return Ok(self.base.as_ref().map(|base| base.content.clone()));
+            }
+            number = highest;
+        }
+        Err(Error::Outage(format!("{} changes faster than it can be read", self.directory)))
+    }
+
+    /// Whether the base is still stored. If it is not, its successor could revive a dropped table.
+    async fn has_base(&self) -> Result<bool, Error> {
+        let Some(base) = &self.base else { return Ok(true) };
+        let url = self.url(base.number);
+        // A file that was copied back has another tag.
+        Ok(self.store.version(&url).await?.as_ref() == Some(&base.tag)
+            || self.store.find(&url).await?.is_some_and(|(content, _)| content == base.content))
+    }
+
+    /// Commits on top of the base. After `false`, only the newest version tells whether that worked.
+    pub(crate) async fn append(&mut self, content: Bytes) -> Result<bool, Error> {
+        if !self.has_base().await? {
+            return Ok(false);
+        }
+        let number = self.number().saturating_add(1);
+        let Some(tag) = self.store.create(&self.url(number), content.clone()).await? else {
+            return Ok(false);
+        };
+        // A listing is not atomic, so one that lacks the base is repeated.
+        for _ in 0..2 {
+            let is_trusted = Bug::TrustRecreatedVersion.is_planted();
+            if self.highest().await? != number && !is_trusted {
+                return Ok(false);
+            }
+            if number == 1 || self.listed.contains(&(number - 1)) || is_trusted {
+                self.base = Some(Base { number, content, tag });
+                return Ok(true);
+            }
+        }
+        Err(dropped(&self.directory))
+    }
+
+    /// Deletes all but the last `kept` versions.
+    pub(crate) async fn prune(&mut self, kept: u64) -> Result<(), Error> {
+        let last = self.number().saturating_sub(kept.max(2));
+        let count = self.listed.partition_point(|number| *number <= last);
+        let urls: Vec<String> =
+            self.listed[..count].iter().map(|number| self.url(*number)).collect();
+        self.store.remove(&urls).await?;
+        self.listed.drain(..count);
+        Ok(())
+    }
+
+    /// Whether a half-written file of this name can no longer become a commit.
+    pub(crate) fn is_superseded(&self, name: &str) -> bool {
+        name == PROBE || self.parse(name).is_some_and(|number| number <= self.number())
+    }
+
+    /// Refuses a store that lets two writers create one file.
+    pub(crate) async fn probe(&self, instance: &Instance) -> Result<(), Error> {
+        let (url, mut is_safe) = (format!("{}/{PROBE}", self.directory), false);
+        for _ in 0..PROBES {
+            is_safe = match self.store.create(&url, instance.new_uuid().into()).await {
+                Err(error) if error.to_string().replace(' ', "").contains("NotImplemented") => {
+                    break;
+                }
+                created => created?.is_none(),
+            };
+            if is_safe {
+                break;
+            }
+        }
+        // A writer that may not delete can still commit.
+        if let Err(error) = self.store.remove(&[url]).await {
+            purlin_base::debug!("{error}");
+        }
+        if is_safe {
+            return Ok(());
+        }
+        Err(Error::Fatal(format!(
+            "the store of {} has no conditional writes (If-None-Match), so commits could overwrite \
+             each other; use another store, or an Iceberg table with a `catalog`",
+            self.directory
+        )))
+    }
+}

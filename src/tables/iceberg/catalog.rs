@@ -1,0 +1,68 @@
+//! The place that says which metadata of a table is current.
+
+use super::metadata::{Metadata, Update};
+use crate::types::{PartitionSpec, Schema};
+use purlin_connect::connect::Reply;
+use serde_json::{Value, json};
+
+/// Whether the metadata files that have left the table's log are deleted.
+pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enabled";
+
+pub(super) trait Catalog: Send + Sync {
+    /// `None` if the table does not exist.
+    fn load(&mut self) -> Reply<'_, Option<Metadata>>;
+
+    /// Follows a load that found no table. Succeeds if another writer has created it since.
+    fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()>;
+
+    /// Commits on condition of `base`, which it returned last. `None` means that there is a newer base.
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, Option<Metadata>>;
+
+    /// Tests that commits are atomic here.
+    fn probe(&self) -> Reply<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Makes sure that readers find the newest version.
+    fn publish(&mut self) -> Reply<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Deletes old metadata files.
+    fn prune<'a>(&'a mut self, current: &'a Metadata) -> Reply<'a, ()>;
+}
+
+/// A table to create.
+pub(super) struct NewTable {
+    pub(super) schema: Schema,
+    pub(super) spec: PartitionSpec,
+    pub(super) properties: Value,
+}
+
+impl NewTable {
+    pub(super) fn first_metadata(&self, uuid: &str, location: &str, now_ms: i64) -> String {
+        let metadata = json!({
+            "format-version": 2,
+            "table-uuid": uuid,
+            "location": location,
+            "last-sequence-number": 0,
+            "last-updated-ms": now_ms,
+            "last-column-id": self.schema.highest_field_id(),
+            "schemas": [self.schema.to_json()],
+            "current-schema-id": self.schema.id,
+            "partition-specs": [self.spec.to_json()],
+            "default-spec-id": self.spec.id,
+            "last-partition-id": self.spec.highest_field_id(),
+            "sort-orders": [{ "order-id": 0, "fields": [] }],
+            "default-sort-order-id": 0,
+            "properties": self.properties,
+            "current-snapshot-id": -1,
+            "snapshots": [],
+        });
+        metadata.to_string()
+    }
+}

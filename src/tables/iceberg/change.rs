@@ -1,0 +1,53 @@
+//! A change of a table's files, and whether it still applies after another writer's commit. Pure.
+
+use super::contents::Contents;
+use crate::commit::Bug;
+use crate::files::{Content, DataFile};
+use crate::types::Schema;
+use purlin_connect::connect::Advance;
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// What one commit does. The default adds an empty snapshot.
+#[derive(Default)]
+pub(crate) struct Change {
+    /// Data files and position deletes.
+    pub(crate) added: Vec<DataFile>,
+    /// The URLs of live data and delete files.
+    pub(crate) removed: Vec<String>,
+    /// Evolved from the table's. The commit chooses its id.
+    pub(crate) schema: Option<Schema>,
+    pub(crate) advances: Vec<Advance>,
+    /// Replaces the state that is stored with the offsets.
+    pub(crate) state: Option<Value>,
+    /// Whether the table's rows stay the same. A rewrite that removes no file merges manifests.
+    pub(crate) is_rewrite: bool,
+    /// Whether any change of the files by another writer is a conflict. Adding deletes implies it.
+    pub(crate) exclusive: bool,
+}
+
+impl Change {
+    pub(super) fn removed(&self) -> BTreeSet<&str> {
+        self.removed.iter().map(String::as_str).collect()
+    }
+
+    /// Whether a change that was made for the files `planned` is right for the files `now`.
+    pub(super) fn applies(&self, planned: &Contents, now: &Contents) -> bool {
+        let is_exclusive =
+            self.exclusive || self.added.iter().any(|file| file.content != Content::Data);
+        let changed = if planned.list == now.list { Vec::new() } else { planned.difference(now) };
+        if is_exclusive && !changed.is_empty() {
+            return false;
+        }
+        let mut paths = self.removed();
+        if paths.is_empty() {
+            return true;
+        }
+        let removed: Vec<_> = now.files().filter(|file| paths.remove(&*file.path)).collect();
+        // A rollback can also take deletes away, or bring back a file that removed deletes apply to.
+        let is_affected = removed
+            .iter()
+            .any(|file| changed.iter().any(|it| it.may_apply_to(file) || file.may_apply_to(it)));
+        paths.is_empty() && (!is_affected || Bug::RewriteDespiteDeletes.is_planted())
+    }
+}

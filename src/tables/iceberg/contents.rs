@@ -1,0 +1,140 @@
+//! The manifests and live files of one snapshot.
+
+use super::manifest::{self, Format, Group, Listed, LiveFile, Manifest};
+use super::metadata::Metadata;
+use crate::store::Store;
+use bytes::Bytes;
+use purlin_connect::connect::Error;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Manifests or lists that are read at once.
+pub(super) const READS_MAX: usize = 8;
+
+/// Small manifests are merged above this number of manifests.
+const MANIFESTS_MAX: usize = 100;
+
+/// Fewer are not merged, or a table with many full manifests would merge after every commit.
+const MERGED_MIN: usize = 10;
+
+/// The size up to which manifests are combined. Removing one file rewrites its whole manifest.
+const MANIFEST_BYTES: i64 = 2 << 20;
+
+#[derive(Clone, Default)]
+pub(super) struct Contents {
+    /// The URL of the manifest list. Empty without a snapshot.
+    pub(super) list: String,
+    pub(super) manifests: Vec<Arc<Manifest>>,
+}
+
+/// Manifest formats, by the ids of the current schema and of the spec.
+#[derive(Default)]
+pub(super) struct Formats(BTreeMap<(i64, i32), Arc<Format>>);
+
+impl Formats {
+    pub(super) fn get(&mut self, metadata: &Metadata, spec_id: i32) -> Result<Arc<Format>, Error> {
+        Ok(Arc::clone(match self.0.entry((metadata.number("current-schema-id"), spec_id)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                new.insert(Arc::new(Format::of(metadata, spec_id).map_err(|it| unwritable(&it))?))
+            }
+        }))
+    }
+}
+
+pub(super) fn unwritable(cause: &str) -> Error {
+    Error::Fatal(format!("Purlin cannot write to this table: {cause}"))
+}
+
+pub(super) fn corrupt(url: &str) -> Error {
+    Error::Fatal(format!(
+        "{} is corrupt, or is no Iceberg manifest with deflate, snappy, zstd or no compression; restore it, or roll the table back",
+        url.escape_debug()
+    ))
+}
+
+pub(super) async fn fetch(store: &Store, urls: Vec<&str>) -> Result<Vec<Bytes>, Error> {
+    let reads: Vec<_> = urls.into_iter().map(|url| store.get(url)).collect();
+    futures::future::try_join_all(reads).await
+}
+
+impl Contents {
+    /// Those of the current snapshot. Only the manifests that `self` lacks are read.
+    pub(super) async fn load(&self, store: &Store, metadata: &Metadata) -> Result<Self, Error> {
+        let Some(list) = metadata.current().map(|it| it.manifest_list.clone()) else {
+            return Ok(Self::default());
+        };
+        let known: BTreeMap<&str, _> =
+            self.manifests.iter().map(|it| (it.listed.url(), it)).collect();
+        let (mut manifests, mut unknown, mut formats) =
+            (Vec::new(), Vec::new(), Formats::default());
+        for listed in manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))? {
+            match known.get(listed.url()) {
+                Some(manifest) if manifest.listed.sequence() == listed.sequence() => {
+                    manifests.push(Arc::clone(manifest))
+                }
+                _ => unknown.push(listed),
+            }
+        }
+        for batch in unknown.chunks(READS_MAX) {
+            let files = fetch(store, batch.iter().map(Listed::url).collect()).await?;
+            for (listed, file) in batch.iter().zip(files) {
+                let format = formats.get(metadata, listed.group().spec_id)?;
+                manifests.push(Arc::new(
+                    Manifest::read(listed.clone(), file, &format)
+                        .ok_or_else(|| corrupt(listed.url()))?,
+                ));
+            }
+        }
+        Ok(Self { list, manifests })
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<LiveFile>> {
+        self.manifests.iter().flat_map(|manifest| &manifest.files)
+    }
+
+    /// The files that only one of the two has.
+    pub(super) fn difference<'a>(&'a self, other: &'a Self) -> Vec<&'a LiveFile> {
+        let mut files = Vec::new();
+        for (one, other) in [(self, other), (other, self)] {
+            let paths: BTreeSet<&str> = other.files().map(|file| &*file.path).collect();
+            files.extend(
+                one.files().filter(|file| !paths.contains(&*file.path)).map(|file| &**file),
+            );
+        }
+        files
+    }
+
+    /// Sets of small manifests that should each become one.
+    pub(super) fn merges(&self) -> Vec<Vec<Arc<Manifest>>> {
+        if self.manifests.len() <= MANIFESTS_MAX {
+            return Vec::new();
+        }
+        let small = self.manifests.iter().filter(|it| it.listed.bytes() < MANIFEST_BYTES / 2);
+        let mut bins = bins(small.cloned().collect());
+        bins.retain(|bin| bin.len() > 1);
+        if bins.iter().map(Vec::len).sum::<usize>() < MERGED_MIN {
+            bins.clear();
+        }
+        bins
+    }
+}
+
+/// Divides manifests into sets that each fit into one.
+pub(super) fn bins(mut manifests: Vec<Arc<Manifest>>) -> Vec<Vec<Arc<Manifest>>> {
+    manifests.sort_by_key(|it| it.listed.group());
+    let mut bins: Vec<(Group, i64, Vec<_>)> = Vec::new();
+    for manifest in manifests {
+        let (group, bytes) =
+            (manifest.listed.group(), manifest.listed.bytes().clamp(0, MANIFEST_BYTES));
+        match bins.last_mut() {
+            Some((last, filled, bin)) if *last == group && *filled + bytes <= MANIFEST_BYTES => {
+                *filled += bytes;
+                bin.push(manifest);
+            }
+            _ => bins.push((group, bytes, vec![manifest])),
+        }
+    }
+    bins.into_iter().map(|(_, _, bin)| bin).collect()
+}

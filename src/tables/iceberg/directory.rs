@@ -1,0 +1,147 @@
+//! A table without a catalog: `metadata/vN.metadata.json`, and a hint that tells readers N.
+//!
+//! Writers never read the hint to find the table. One that was paused can set it back, so each
+//! lists the versions again after writing it.
+
+use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
+use super::metadata::{Metadata, Update};
+use crate::commit::{Instance, VERSIONS_KEPT, Versions};
+use crate::store::{Store, is_below};
+use purlin_connect::connect::{Error, Reply};
+
+const SUFFIX: &str = ".metadata.json";
+const HINT: &str = "version-hint.text";
+
+/// Writes of the hint in a row. A writer that outruns them all sets the hint itself.
+const HINT_WRITES_MAX: usize = 10;
+
+pub(super) struct Directory {
+    store: Store,
+    url: String,
+    versions: Versions,
+    instance: Instance,
+    /// Whether the base is this writer's commit, which the hint cannot name yet.
+    has_committed: bool,
+    has_removed_unfinished: bool,
+}
+
+/// With the current one.
+fn versions_kept(metadata: &Metadata) -> u64 {
+    let previous = metadata
+        .property("write.metadata.previous-versions-max")
+        .and_then(|it| it.parse::<u32>().ok());
+    previous.map_or(VERSIONS_KEPT, |count| u64::from(count.max(1)) + 1)
+}
+
+impl Directory {
+    pub(super) fn new(store: &Store, url: &str, instance: &Instance) -> Self {
+        Self {
+            store: store.clone(),
+            url: url.to_owned(),
+            versions: Versions::new(store, format!("{url}/metadata"), SUFFIX),
+            instance: instance.clone(),
+            has_committed: false,
+            has_removed_unfinished: false,
+        }
+    }
+
+    fn refusal(&self, cause: &str) -> Error {
+        Error::Fatal(format!("table {} {cause}", self.url))
+    }
+}
+
+impl Catalog for Directory {
+    fn load(&mut self) -> Reply<'_, Option<Metadata>> {
+        Box::pin(async {
+            let Some(content) = self.versions.load().await? else {
+                let is_foreign = |name: &String| {
+                    name.ends_with(SUFFIX) && (!name.starts_with('v') || name.contains(".gz"))
+                };
+                if self.store.names(self.versions.directory()).await?.iter().any(is_foreign) {
+                    return Err(self.refusal("has the metadata files of a catalog; set `catalog` and `table` instead of `url`"));
+                }
+                return Ok(None);
+            };
+            let metadata = Metadata::parse(std::str::from_utf8(&content).unwrap_or_default(), None);
+            let metadata = metadata.map_err(|cause| self.refusal(&cause))?;
+            // The upkeep of a copy would delete files of the original.
+            let location = metadata.string("location");
+            if !is_below(&format!("{location}/metadata"), &self.url) {
+                return Err(self.refusal(&format!(
+                    "was copied or moved from {}, where its files are still expected; use that `url`, or an empty directory",
+                    location.escape_debug()
+                )));
+            }
+            Ok(Some(metadata))
+        })
+    }
+
+    fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()> {
+        Box::pin(async {
+            self.probe().await?;
+            let first =
+                table.first_metadata(&self.instance.new_uuid(), &self.url, self.instance.now_ms());
+            self.has_committed = self.versions.append(first.into()).await?;
+            self.publish().await
+        })
+    }
+
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, Option<Metadata>> {
+        Box::pin(async {
+            let mut next = base.clone();
+            next.log_file(
+                &self.versions.url(self.versions.number()),
+                versions_kept(base) as usize - 1,
+            );
+            next.apply(updates, self.instance.now_ms());
+            self.has_committed = self.versions.append(next.to_text().into()).await?;
+            Ok(self.has_committed.then_some(next))
+        })
+    }
+
+    fn probe(&self) -> Reply<'_, ()> {
+        Box::pin(self.versions.probe(&self.instance))
+    }
+
+    fn publish(&mut self) -> Reply<'_, ()> {
+        Box::pin(async {
+            let (url, mut number) =
+                (format!("{}/{HINT}", self.versions.directory()), self.versions.number());
+            if !std::mem::take(&mut self.has_committed) {
+                let hint = self.store.find(&url).await?;
+                number = self.versions.highest().await?;
+                if number == 0 || hint.is_some_and(|(text, _)| text == number.to_string()) {
+                    return Ok(());
+                }
+            }
+            for _ in 0..HINT_WRITES_MAX {
+                // Readers fail on a final newline.
+                self.store.put(&url, number.to_string().into()).await?;
+                let highest = self.versions.highest().await?;
+                if highest <= number {
+                    break;
+                }
+                number = highest;
+            }
+            Ok(())
+        })
+    }
+
+    fn prune<'a>(&'a mut self, current: &'a Metadata) -> Reply<'a, ()> {
+        Box::pin(async {
+            if !self.has_removed_unfinished {
+                let is_dead = |name: &str| name == HINT || self.versions.is_superseded(name);
+                self.store.remove_unfinished(self.versions.directory(), &is_dead).await?;
+                self.has_removed_unfinished = true;
+            }
+            if current.flag(PRUNE_PROPERTY) == Some(false) {
+                return Ok(());
+            }
+            self.versions.prune(versions_kept(current)).await
+        })
+    }
+}

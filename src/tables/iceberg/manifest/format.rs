@@ -1,0 +1,128 @@
+//! The Avro schema and header of manifests, which depend on the partition spec.
+
+use crate::iceberg::avro::{Container, Datum, Encoding};
+use crate::iceberg::metadata::Metadata;
+use crate::types::{Partition, PartitionSpec, Scalar, Schema, Type, decimal_bytes};
+use serde_json::{Value, json};
+
+/// The only empty list in it takes the partition's fields. BigQuery needs the names `r2` and `r102`.
+const ENTRY_SCHEMA: &str = include_str!("entry.avsc");
+
+pub(in crate::iceberg) struct Format {
+    pub(super) spec_id: i32,
+    pub(super) encoding: Encoding,
+    /// The id and type of each partition field.
+    pub(super) fields: Vec<(i32, Type)>,
+    avro_schema: String,
+    header: [(&'static str, String); 4],
+}
+
+impl Format {
+    /// An old spec may need an old schema, because its column has been dropped.
+    pub(in crate::iceberg) fn of(metadata: &Metadata, spec_id: i32) -> Result<Self, String> {
+        let spec =
+            PartitionSpec::from_json(&metadata.find("partition-specs", "spec-id", spec_id.into()))?;
+        let current = metadata.find("schemas", "schema-id", metadata.number("current-schema-id"));
+        let older = metadata
+            .list("schemas")
+            .into_iter()
+            .rev()
+            .filter_map(|it| serde_json::from_str(it).ok());
+        let found = std::iter::once(current).chain(older).find_map(|it| Self::new(&it, &spec));
+        found.ok_or_else(|| format!("no schema has the columns of partition spec {spec_id}"))
+    }
+
+    fn new(schema_json: &Value, spec: &PartitionSpec) -> Option<Self> {
+        let schema = Schema::from_json(schema_json).ok()?;
+        let (mut fields, mut avro) = (Vec::new(), Vec::new());
+        for field in &spec.fields {
+            let (id, kind) = (field.field_id, field.result_type(&schema)?);
+            let optional = json!(["null", avro_type(id, &kind)]);
+            avro.push(json!({ "name": avro_name(&field.name), "type": optional, "default": null, "field-id": id }));
+            fields.push((id, kind));
+        }
+        let avro_schema = ENTRY_SCHEMA.trim_end().replace("[]", &Value::from(avro).to_string());
+        let header = [
+            ("schema", schema_json.to_string()),
+            ("schema-id", schema.id.to_string()),
+            ("partition-spec", spec.to_json()["fields"].to_string()),
+            ("partition-spec-id", spec.id.to_string()),
+        ];
+        let encoding = Encoding::parse(avro_schema.as_bytes())?;
+        Some(Self { spec_id: spec.id, encoding, fields, avro_schema, header })
+    }
+
+    pub(super) fn container(&self, holds_deletes: bool) -> Container {
+        let mut header = vec![
+            ("format-version", "2"),
+            ("content", if holds_deletes { "deletes" } else { "data" }),
+        ];
+        header.extend(self.header.iter().map(|(key, value)| (*key, value.as_str())));
+        Container::new(&self.avro_schema, &header)
+    }
+
+    pub(super) fn partition_record(&self, partition: &Partition) -> Datum {
+        let datum = |value: &Option<Scalar>| match value {
+            None => Datum::Null,
+            Some(Scalar::Boolean(it)) => Datum::Boolean(*it),
+            Some(Scalar::Int(it)) => Datum::Integer((*it).into()),
+            Some(Scalar::Long(it)) => Datum::Integer(*it),
+            Some(Scalar::Float(it)) => Datum::Real((*it).into()),
+            Some(Scalar::Double(it)) => Datum::Real(*it),
+            Some(other) => Datum::Bytes(other.to_bytes().into()),
+        };
+        Datum::Record(
+            self.fields.iter().zip(partition).map(|((id, _), value)| (*id, datum(value))).collect(),
+        )
+    }
+
+    /// Also reads values from before their column was widened.
+    pub(super) fn partition(&self, record: &Datum) -> Option<Partition> {
+        // A field under another id would turn into null, and filters would then miss the file.
+        let Datum::Record(values) = record else {
+            return self.fields.is_empty().then(Partition::default);
+        };
+        let value = |(id, kind): &(i32, Type)| {
+            let (_, datum) = values.iter().find(|(found, _)| found == id)?;
+            Some(Some(match (datum, kind) {
+                (Datum::Null, _) => return Some(None),
+                (Datum::Boolean(it), _) => Scalar::Boolean(*it),
+                (Datum::Integer(it), Type::Int | Type::Date) => Scalar::Int((*it).try_into().ok()?),
+                (Datum::Integer(it), _) => Scalar::Long(*it),
+                (Datum::Real(it), Type::Float) => Scalar::Float(*it as f32),
+                (Datum::Real(it), _) => Scalar::Double(*it),
+                (other, _) => Scalar::from_bytes(kind, other.bytes()?)?,
+            }))
+        };
+        self.fields.iter().map(value).collect()
+    }
+}
+
+fn avro_type(id: i32, kind: &Type) -> Value {
+    let name = format!("fixed_{id}");
+    match kind {
+        Type::Date => json!({ "type": "int", "logicalType": "date" }),
+        Type::Time => json!({ "type": "long", "logicalType": "time-micros" }),
+        Type::Timestamp | Type::Timestamptz => {
+            json!({ "type": "long", "logicalType": "timestamp-micros", "adjust-to-utc": *kind == Type::Timestamptz })
+        }
+        Type::Decimal { precision, scale } => json!({
+            "type": "fixed", "name": name, "size": decimal_bytes(*precision),
+            "logicalType": "decimal", "precision": precision, "scale": scale,
+        }),
+        Type::Uuid => json!({ "type": "fixed", "name": name, "size": 16, "logicalType": "uuid" }),
+        Type::Fixed(size) => json!({ "type": "fixed", "name": name, "size": size }),
+        Type::Binary => "bytes".into(),
+        same_name => same_name.to_string().into(),
+    }
+}
+
+/// Escapes a name as other engines do, since Avro takes only identifiers.
+fn avro_name(name: &str) -> String {
+    let escaped = name.char_indices().map(|(at, letter)| match letter {
+        '0'..='9' if at == 0 => format!("_{letter}"),
+        '0'..='9' | 'a'..='z' | 'A'..='Z' | '_' => letter.to_string(),
+        _ => format!("_x{:X}", u32::from(letter)),
+    });
+    escaped.collect()
+}

@@ -1,0 +1,293 @@
+//! Manifests and manifest lists, to and from bytes. Pure. `None` means that a file is corrupt.
+//!
+//! The numbers are the field ids in `list.avsc`.
+
+mod entry;
+mod format;
+
+pub(crate) use entry::LiveFile;
+pub(super) use format::Format;
+
+use super::avro::{self, Container, Datum, Encoding};
+use super::summary::Totals;
+use crate::files::DataFile;
+use crate::types::Scalar;
+use bytes::Bytes;
+use entry::{Entry, Status, count};
+use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
+
+const LIST_SCHEMA: &str = include_str!("list.avsc");
+
+static LIST_ENCODING: LazyLock<Encoding> = LazyLock::new(|| {
+    Encoding::parse(LIST_SCHEMA.as_bytes()).expect("invariant: the schema is valid")
+});
+
+const PATH: i32 = 500;
+const LENGTH: i32 = 501;
+const SPEC_ID: i32 = 502;
+const SNAPSHOT_ID: i32 = 503;
+const PARTITIONS: i32 = 507;
+const HAS_NULL: i32 = 509;
+const LOWER_BOUND: i32 = 510;
+const UPPER_BOUND: i32 = 511;
+const SEQUENCE: i32 = 515;
+const SEQUENCE_MIN: i32 = 516;
+const CONTENT: i32 = 517;
+const HAS_NAN: i32 = 518;
+
+/// The counts of files and of rows, for each status.
+const COUNTS: [(i32, i32); 3] = [(505, 513), (504, 512), (506, 514)];
+
+/// A manifest list's record of one manifest.
+#[derive(Clone)]
+pub(super) struct Listed(Datum);
+
+impl Listed {
+    pub(super) fn url(&self) -> &str {
+        self.0.get(PATH).text().unwrap_or_default()
+    }
+
+    /// The numbers that format version 1 lacks are 0.
+    fn number(&self, id: i32) -> i64 {
+        self.0.get(id).integer().unwrap_or(0)
+    }
+
+    pub(super) fn sequence(&self) -> i64 {
+        self.number(SEQUENCE)
+    }
+
+    pub(super) fn bytes(&self) -> i64 {
+        self.number(LENGTH)
+    }
+
+    pub(super) fn group(&self) -> Group {
+        Group { spec_id: self.number(SPEC_ID) as i32, holds_deletes: self.number(CONTENT) != 0 }
+    }
+
+    fn entries(&self, file: Bytes, visit: &mut dyn FnMut(Entry) -> Option<()>) -> Option<()> {
+        let (snapshot_id, sequence) = (self.number(SNAPSHOT_ID), self.number(SEQUENCE));
+        // Avro does not notice that whole blocks are missing.
+        let (is_short, mut found) = ((file.len() as i64) < self.bytes(), 0);
+        avro::read(file, &mut |record| {
+            found += 1;
+            visit(Entry::read(record, snapshot_id, sequence)?)
+        })?;
+        let expected: i128 = COUNTS.iter().map(|(files, _)| i128::from(self.number(*files))).sum();
+        (!is_short || found == expected).then_some(())
+    }
+
+    /// The URLs of the live files in the manifest `file`.
+    pub(super) fn live_paths(&self, file: Bytes) -> Option<Vec<String>> {
+        let mut paths = Vec::new();
+        self.entries(file, &mut |entry| {
+            if entry.status != Status::Deleted {
+                paths.push(entry.path()?.to_owned());
+            }
+            Some(())
+        })?;
+        Some(paths)
+    }
+}
+
+/// What the files of one manifest have in common.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Group {
+    pub(super) spec_id: i32,
+    pub(super) holds_deletes: bool,
+}
+
+pub(super) fn read_list(file: Bytes) -> Option<Vec<Listed>> {
+    let mut all = Vec::new();
+    avro::read(file, &mut |record| {
+        record.get(PATH).text()?;
+        all.push(Listed(record));
+        Some(())
+    })?;
+    Some(all)
+}
+
+pub(super) fn write_list(
+    manifests: &[Arc<Manifest>],
+    id: i64,
+    parent: Option<i64>,
+    sequence: i64,
+) -> Bytes {
+    let (id, sequence) = (id.to_string(), sequence.to_string());
+    let parent = parent.map_or("null".to_owned(), |id| id.to_string());
+    let header = [
+        ("format-version", "2"),
+        ("snapshot-id", &id),
+        ("parent-snapshot-id", &parent),
+        ("sequence-number", &sequence),
+    ];
+    let mut container = Container::new(LIST_SCHEMA.trim_end(), &header);
+    for manifest in manifests {
+        container.push(&manifest.record);
+    }
+    container.finish()
+}
+
+/// A stored manifest, with its live files.
+pub(super) struct Manifest {
+    pub(super) listed: Listed,
+    pub(super) files: Vec<Arc<LiveFile>>,
+    pub(super) totals: Totals,
+    /// `listed`, encoded once for all the lists that will hold it.
+    record: Vec<u8>,
+}
+
+impl Manifest {
+    fn new(mut listed: Listed, files: Vec<Arc<LiveFile>>) -> Option<Self> {
+        let (sequence, content) = (listed.number(SEQUENCE), listed.number(CONTENT));
+        let sequence_min = files.iter().map(|file| file.sequence).min().unwrap_or(sequence);
+        for (id, number) in [(SEQUENCE, sequence), (SEQUENCE_MIN, sequence_min), (CONTENT, content)]
+        {
+            listed.0.set(id, Datum::Integer(number));
+        }
+        let mut record = Vec::new();
+        LIST_ENCODING.encode(&listed.0, &mut record)?;
+        Some(Self { listed, totals: Totals::of(&mut files.iter()), files, record })
+    }
+
+    pub(super) fn read(listed: Listed, file: Bytes, format: &Format) -> Option<Self> {
+        let mut tally = Tally::default();
+        listed.entries(file, &mut |entry| {
+            entry.describe(format).map(|file| tally.add(entry.status, file))
+        })?;
+        tally.into_manifest(listed)
+    }
+
+    /// A manifest of new files only, for an attempt with another sequence number.
+    pub(super) fn at_sequence(&self, sequence: i64) -> Self {
+        let mut listed = self.listed.clone();
+        listed.0.set(SEQUENCE, Datum::Integer(sequence));
+        let files =
+            self.files.iter().map(|file| Arc::new(LiveFile { sequence, ..LiveFile::clone(file) }));
+        Self::new(listed, files.collect()).expect("invariant: the record was encoded before")
+    }
+}
+
+#[derive(Default)]
+struct Tally {
+    /// Files and rows, for each status.
+    counts: [(u64, u64); 3],
+    live: Vec<Arc<LiveFile>>,
+}
+
+impl Tally {
+    fn add(&mut self, status: Status, file: LiveFile) {
+        let (files, rows) = &mut self.counts[status as usize];
+        (*files, *rows) = (*files + 1, rows.saturating_add(file.rows));
+        if status != Status::Deleted {
+            self.live.push(Arc::new(file));
+        }
+    }
+
+    fn into_manifest(self, mut listed: Listed) -> Option<Manifest> {
+        for ((files_id, rows_id), (files, rows)) in COUNTS.into_iter().zip(self.counts) {
+            listed.0.set(files_id, count(files));
+            listed.0.set(rows_id, count(rows));
+        }
+        Manifest::new(listed, self.live)
+    }
+}
+
+/// A manifest that is being written.
+pub(super) struct Writer {
+    format: Arc<Format>,
+    holds_deletes: bool,
+    snapshot_id: i64,
+    sequence: i64,
+    container: Container,
+    tally: Tally,
+    /// The values of each partition field.
+    values: Vec<BTreeSet<Option<Scalar>>>,
+}
+
+impl Writer {
+    pub(super) fn new(
+        format: Arc<Format>,
+        holds_deletes: bool,
+        snapshot_id: i64,
+        sequence: i64,
+    ) -> Self {
+        let (container, values) =
+            (format.container(holds_deletes), vec![BTreeSet::new(); format.fields.len()]);
+        Self {
+            format,
+            holds_deletes,
+            snapshot_id,
+            sequence,
+            container,
+            tally: Tally::default(),
+            values,
+        }
+    }
+
+    pub(super) fn add(&mut self, file: &DataFile) -> Option<()> {
+        self.push(Entry::added(file, &self.format, self.snapshot_id, self.sequence))
+    }
+
+    /// Takes over the live entries of another manifest with their sequence numbers, and marks the `removed` ones.
+    pub(super) fn carry(
+        &mut self,
+        listed: &Listed,
+        file: Bytes,
+        removed: &BTreeSet<&str>,
+    ) -> Option<()> {
+        listed.entries(file, &mut |mut entry| {
+            if entry.status == Status::Deleted {
+                return Some(());
+            }
+            entry.status = Status::Existing;
+            if removed.contains(entry.path()?) {
+                (entry.status, entry.snapshot_id) = (Status::Deleted, self.snapshot_id);
+            }
+            self.push(entry)
+        })
+    }
+
+    fn push(&mut self, entry: Entry) -> Option<()> {
+        let file = entry.describe(&self.format)?;
+        for (values, value) in self.values.iter_mut().zip(&file.partition) {
+            values.insert(value.clone());
+        }
+        self.tally.add(entry.status, file);
+        let mut record = Vec::new();
+        self.format.encoding.encode(&entry.into_record(), &mut record)?;
+        self.container.push(&record);
+        Some(())
+    }
+
+    pub(super) fn finish(self, url: &str) -> (Manifest, Bytes) {
+        let file = self.container.finish();
+        let listed = Listed(Datum::Record(vec![
+            (PATH, Datum::string(url)),
+            (LENGTH, count(file.len() as u64)),
+            (SPEC_ID, Datum::Integer(self.format.spec_id.into())),
+            (CONTENT, Datum::Integer(self.holds_deletes.into())),
+            (SEQUENCE, Datum::Integer(self.sequence)),
+            (SNAPSHOT_ID, Datum::Integer(self.snapshot_id)),
+            (PARTITIONS, Datum::List(self.values.iter().map(field_summary).collect())),
+        ]));
+        (
+            self.tally
+                .into_manifest(listed)
+                .expect("invariant: the record has every required field"),
+            file,
+        )
+    }
+}
+
+fn field_summary(values: &BTreeSet<Option<Scalar>>) -> Datum {
+    let mut ordered = values.iter().flatten().filter(|value| !value.is_nan());
+    let bound =
+        |value: Option<&Scalar>| value.map_or(Datum::Null, |it| Datum::Bytes(it.to_bytes().into()));
+    Datum::Record(vec![
+        (HAS_NULL, Datum::Boolean(values.contains(&None))),
+        (HAS_NAN, Datum::Boolean(values.iter().flatten().any(Scalar::is_nan))),
+        (LOWER_BOUND, bound(ordered.clone().next())),
+        (UPPER_BOUND, bound(ordered.next_back())),
+    ])
+}

@@ -1,0 +1,374 @@
+//! A table's metadata, and the updates that Purlin makes to it. Pure.
+//!
+//! Members and snapshots are kept as the JSON text that was read. So unknown fields survive, and a
+//! commit only copies the history.
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub(super) const MAIN: &str = "main";
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Snapshot {
+    #[serde(rename = "snapshot-id")]
+    pub(super) id: i64,
+    #[serde(rename = "parent-snapshot-id")]
+    pub(super) parent: Option<i64>,
+    #[serde(rename = "sequence-number", default)]
+    pub(super) sequence: i64,
+    pub(super) timestamp_ms: i64,
+    pub(super) manifest_list: String,
+    #[serde(skip)]
+    text: String,
+}
+
+impl Snapshot {
+    pub(super) fn parse(text: &str) -> Option<Arc<Self>> {
+        Some(Arc::new(Self { text: text.to_owned(), ..serde_json::from_str(text).ok()? }))
+    }
+}
+
+/// A part of a commit.
+#[cfg_attr(test, derive(Clone))]
+pub(super) enum Update {
+    /// Adds a schema, and makes it the current one.
+    Schema {
+        schema: Value,
+        last_column_id: i64,
+    },
+    /// Adds a snapshot, and moves `main` to it.
+    Snapshot(Arc<Snapshot>),
+    Property(String, String),
+    RemoveRef(String),
+    RemoveSnapshots(BTreeSet<i64>),
+}
+
+#[derive(Clone)]
+pub(super) struct Metadata {
+    /// All but those below.
+    members: BTreeMap<String, Arc<str>>,
+    properties: Value,
+    /// Includes `main`, if there is a current snapshot.
+    refs: Value,
+    snapshots: Vec<Arc<Snapshot>>,
+}
+
+fn parsed(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// The items of a JSON array, or none.
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The members of a JSON object, unparsed.
+pub(super) fn raw_members(text: &str) -> Option<BTreeMap<String, &RawValue>> {
+    serde_json::from_str(text).ok()
+}
+
+fn raw_items(text: &str) -> Option<Vec<&str>> {
+    let items: Option<Vec<&RawValue>> = serde_json::from_str(text).ok()?;
+    Some(items.unwrap_or_default().into_iter().map(RawValue::get).collect())
+}
+
+impl Metadata {
+    /// An error continues a sentence that starts with the table. Snapshots of `known` are not parsed again.
+    pub(super) fn parse(text: &str, known: Option<&Self>) -> Result<Self, String> {
+        const CORRUPT: &str = "has corrupt metadata";
+        let mut members = raw_members(text).ok_or(CORRUPT)?;
+        let version = members.get("format-version").and_then(|it| parsed(it.get()).as_u64());
+        if let Some(version) = Some(version.ok_or(CORRUPT)?).filter(|version| *version != 2) {
+            return Err(format!(
+                "has format version {version}, but Purlin writes only version 2; use a table of that version"
+            ));
+        }
+        let mut take = |key| members.remove(key).map_or("null", RawValue::get);
+        let (properties, refs) = (parsed(take("properties")), parsed(take("refs")));
+        let mut snapshots = Vec::new();
+        for text in raw_items(take("snapshots")).ok_or(CORRUPT)? {
+            let same =
+                known.and_then(|it| it.snapshots.get(snapshots.len())).filter(|it| it.text == text);
+            snapshots.push(same.cloned().or_else(|| Snapshot::parse(text)).ok_or(CORRUPT)?);
+        }
+        let object = |value: Value| match value {
+            Value::Null => Ok(json!({})),
+            Value::Object(_) => Ok(value),
+            _ => Err(CORRUPT),
+        };
+        let members = members.into_iter().map(|(key, value)| (key, value.get().into())).collect();
+        let mut metadata =
+            Self { members, properties: object(properties)?, refs: object(refs)?, snapshots };
+        let current = metadata.get("current-snapshot-id").as_i64().filter(|id| *id != -1);
+        if let (Some(id), Value::Null) = (current, &metadata.refs[MAIN]) {
+            metadata.refs[MAIN] = metadata.main_at(id);
+        }
+        // Taking a table for empty would drop its files.
+        let is_whole = (metadata.refs[MAIN].is_null() || metadata.current().is_some())
+            && ["table-uuid", "location"].iter().all(|key| metadata.get(key).is_string());
+        if is_whole { Ok(metadata) } else { Err(CORRUPT.to_owned()) }
+    }
+
+    /// A member, or null.
+    pub(super) fn get(&self, key: &str) -> Value {
+        self.members.get(key).map_or(Value::Null, |text| parsed(text))
+    }
+
+    pub(super) fn number(&self, key: &str) -> i64 {
+        self.get(key).as_i64().unwrap_or(0)
+    }
+
+    pub(super) fn string(&self, key: &str) -> String {
+        self.get(key).as_str().unwrap_or_default().to_owned()
+    }
+
+    pub(super) fn property(&self, key: &str) -> Option<&str> {
+        self.properties[key].as_str()
+    }
+
+    /// As in Iceberg for Java, any value but `true` means false.
+    pub(super) fn flag(&self, key: &str) -> Option<bool> {
+        self.property(key).map(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Branches and tags, by name.
+    pub(super) fn refs(&self) -> impl Iterator<Item = (&String, &Value)> {
+        self.refs.as_object().into_iter().flatten()
+    }
+
+    pub(super) fn snapshots(&self) -> &[Arc<Snapshot>] {
+        &self.snapshots
+    }
+
+    pub(super) fn snapshot(&self, id: i64) -> Option<&Snapshot> {
+        self.snapshots.iter().rfind(|snapshot| snapshot.id == id).map(|it| &**it)
+    }
+
+    pub(super) fn current(&self) -> Option<&Snapshot> {
+        self.snapshot(self.refs[MAIN]["snapshot-id"].as_i64()?)
+    }
+
+    /// Whether `main` is known to have been moved to a history without the snapshot `id`.
+    pub(super) fn is_rolled_back(&self, id: i64) -> bool {
+        let Some(lost) = self.snapshot(id) else { return false };
+        let ancestors = std::iter::successors(self.current(), |it| self.snapshot(it.parent?));
+        let fork = ancestors
+            .take(self.snapshots.len())
+            .find(|it| it.sequence <= lost.sequence || it.parent.is_none());
+        fork.map_or(self.current().is_none(), |fork| fork.id != id)
+    }
+
+    /// The item of the member `list` whose `key` is `id`, or null.
+    pub(super) fn find(&self, list: &str, key: &str, id: i64) -> Value {
+        self.list(list)
+            .into_iter()
+            .rev()
+            .map(parsed)
+            .find(|item| item[key] == id)
+            .unwrap_or_default()
+    }
+
+    /// The items of a member, unparsed.
+    pub(super) fn list(&self, key: &str) -> Vec<&str> {
+        self.members.get(key).and_then(|text| raw_items(text)).unwrap_or_default()
+    }
+
+    fn set(&mut self, key: &str, json: &dyn ToString) {
+        self.members.insert(key.to_owned(), json.to_string().into());
+    }
+
+    /// Appends to a member without parsing it.
+    fn push(&mut self, key: &str, item: &Value) {
+        let open = self
+            .members
+            .get(key)
+            .and_then(|text| text.strip_suffix(']'))
+            .map_or("[", str::trim_end);
+        let list = format!("{open}{}{item}]", if open == "[" { "" } else { "," });
+        self.set(key, &list);
+    }
+
+    /// The reference `main` at another snapshot, with its retention.
+    fn main_at(&self, id: i64) -> Value {
+        let mut main = self.refs[MAIN].clone();
+        (main["type"], main["snapshot-id"]) = ("branch".into(), id.into());
+        main
+    }
+
+    /// The time of the next commit. Readers refuse a history that goes back, and time travel needs distinct times.
+    pub(super) fn next_time_ms(&self, now_ms: i64) -> i64 {
+        let last_ms = self.current().map_or(0, |it| it.timestamp_ms.saturating_add(1));
+        now_ms.max(last_ms).max(self.number("last-updated-ms"))
+    }
+
+    /// Adds the file that holds this metadata to the log, which keeps `count` entries.
+    pub(super) fn log_file(&mut self, url: &str, count: usize) {
+        self.push(
+            "metadata-log",
+            &json!({ "timestamp-ms": self.number("last-updated-ms"), "metadata-file": url }),
+        );
+        let log = self.list("metadata-log");
+        let log = format!("[{}]", log[log.len().saturating_sub(count)..].join(","));
+        self.set("metadata-log", &log);
+    }
+
+    /// Does what a catalog does with `updates`.
+    pub(super) fn apply(&mut self, updates: &[Update], now_ms: i64) {
+        let mut time_ms = self.next_time_ms(now_ms);
+        for update in updates {
+            match update {
+                Update::Schema { schema, last_column_id } => {
+                    self.push("schemas", schema);
+                    self.set("current-schema-id", &schema["schema-id"]);
+                    self.set("last-column-id", last_column_id);
+                }
+                Update::Snapshot(snapshot) => {
+                    time_ms = snapshot.timestamp_ms;
+                    self.snapshots.push(Arc::clone(snapshot));
+                    self.refs[MAIN] = self.main_at(snapshot.id);
+                    self.set("current-snapshot-id", &snapshot.id);
+                    self.set("last-sequence-number", &snapshot.sequence);
+                    self.push(
+                        "snapshot-log",
+                        &json!({ "timestamp-ms": time_ms, "snapshot-id": snapshot.id }),
+                    );
+                }
+                Update::Property(key, value) => self.properties[key] = value.as_str().into(),
+                Update::RemoveRef(name) => {
+                    drop(self.refs.as_object_mut().map(|refs| refs.remove(name)))
+                }
+                Update::RemoveSnapshots(ids) => self.remove_snapshots(ids),
+            }
+        }
+        self.set("last-updated-ms", &time_ms);
+    }
+
+    fn remove_snapshots(&mut self, ids: &BTreeSet<i64>) {
+        let is_gone =
+            |item: &&str| parsed(item)["snapshot-id"].as_i64().is_some_and(|id| ids.contains(&id));
+        self.snapshots.retain(|snapshot| !ids.contains(&snapshot.id));
+        // A gap in the log would make time travel return a snapshot that was not current then.
+        let log = self.list("snapshot-log");
+        let log =
+            format!("[{}]", log[log.iter().rposition(is_gone).map_or(0, |at| at + 1)..].join(","));
+        self.set("snapshot-log", &log);
+        for key in ["statistics", "partition-statistics"] {
+            let mut files = self.list(key);
+            if files.iter().any(is_gone) {
+                files.retain(|file| !is_gone(file));
+                let files = format!("[{}]", files.join(","));
+                self.set(key, &files);
+            }
+        }
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        let mut text = format!(r#"{{"properties":{},"refs":{}"#, self.properties, self.refs);
+        for (key, value) in &self.members {
+            text.extend([",", &Value::from(key.as_str()).to_string(), ":", value]);
+        }
+        text.push_str(r#","snapshots":["#);
+        text.reserve(
+            self.snapshots.last().map_or(0, |last| last.text.len() * self.snapshots.len()),
+        );
+        let mut separator = "";
+        for snapshot in &self.snapshots {
+            text.push_str(separator);
+            text.push_str(&snapshot.text);
+            separator = ",";
+        }
+        text + "]}"
+    }
+
+    /// The body of a REST catalog's commit on this base.
+    pub(super) fn commit_request(&self, updates: &[Update]) -> Value {
+        let assert_ref = |name: &str| json!({ "type": "assert-ref-snapshot-id", "ref": name, "snapshot-id": self.refs[name]["snapshot-id"] });
+        let mut requirements = vec![
+            json!({ "type": "assert-table-uuid", "uuid": self.get("table-uuid") }),
+            json!({ "type": "assert-current-schema-id", "current-schema-id": self.number("current-schema-id") }),
+            json!({ "type": "assert-last-assigned-field-id", "last-assigned-field-id": self.number("last-column-id") }),
+        ];
+        if !crate::commit::Bug::NoAssertionOfMain.is_planted() {
+            requirements.push(assert_ref(MAIN));
+        }
+        let mut actions = Vec::new();
+        for update in updates {
+            match update {
+                Update::Schema { schema, last_column_id } => actions.extend([
+                    json!({ "action": "add-schema", "schema": schema, "last-column-id": last_column_id }),
+                    json!({ "action": "set-current-schema", "schema-id": -1 }),
+                ]),
+                Update::Snapshot(snapshot) => {
+                    let mut main = self.main_at(snapshot.id);
+                    (main["action"], main["ref-name"]) = ("set-snapshot-ref".into(), MAIN.into());
+                    actions.extend([json!({ "action": "add-snapshot", "snapshot": parsed(&snapshot.text) }), main]);
+                }
+                Update::Property(key, value) => actions.push(json!({ "action": "set-properties", "updates": { key: value } })),
+                Update::RemoveRef(name) => actions.push(json!({ "action": "remove-snapshot-ref", "ref-name": name })),
+                Update::RemoveSnapshots(ids) => {
+                    // Another writer could move a tag to one of these snapshots.
+                    requirements.extend(self.refs().filter(|(name, _)| *name != MAIN).map(|(name, _)| assert_ref(name)));
+                    // Older catalogs take only one snapshot per action.
+                    actions.extend(ids.iter().map(|id| json!({ "action": "remove-snapshots", "snapshot-ids": [id] })));
+                }
+            }
+        }
+        json!({ "requirements": requirements, "updates": actions })
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A line of ten snapshots, one per millisecond, with these members.
+    pub(in crate::iceberg) fn history(members: &str) -> Metadata {
+        let text = format!(r#"{{"format-version":2,"table-uuid":"u","location":"/t",{members}}}"#);
+        let mut metadata = Metadata::parse(&text, None).expect("valid");
+        for id in 1..=10 {
+            let snapshot = json!({
+                "snapshot-id": id, "parent-snapshot-id": id - 1, "sequence-number": id,
+                "timestamp-ms": id, "manifest-list": "list", "novel": true,
+            });
+            metadata.apply(
+                &[Update::Snapshot(Snapshot::parse(&snapshot.to_string()).expect("valid"))],
+                0,
+            );
+        }
+        metadata
+    }
+
+    #[test]
+    fn unknown_fields_stay_and_logs_follow_the_snapshots() {
+        let mut metadata = history(
+            r#""novel":[1.10],"snapshot-log":[ ],"statistics":[{"snapshot-id":8},{"snapshot-id":1}]"#,
+        );
+        metadata.apply(&[Update::RemoveSnapshots([8].into())], 0);
+        let text = Metadata::parse(&metadata.to_text(), None).expect("valid").to_text();
+        assert!(text.contains(r#""novel":[1.10]"#) && text.matches(r#""novel":true"#).count() == 9);
+        assert_eq!(metadata.list("snapshot-log").len(), 2);
+        assert_eq!(metadata.get("statistics"), json!([{ "snapshot-id": 1 }]));
+        for (old, new) in [
+            (r#"version":2"#, r#"version":3"#),
+            (r#"version":2"#, r#"version":1"#),
+            (r#""snapshots""#, r#""lost""#),
+        ] {
+            assert!(Metadata::parse(&text.replace(old, new), None).is_err(), "{new}");
+        }
+    }
+
+    #[test]
+    fn a_rollback_differs_from_an_expiry() {
+        let mut metadata = history(r#""refs":null"#);
+        metadata.apply(&[Update::RemoveSnapshots([5].into())], 0);
+        metadata.refs[MAIN] = metadata.main_at(8);
+        assert_eq!(
+            [4, 5, 7, 8, 9].map(|id| metadata.is_rolled_back(id)),
+            [false, false, false, false, true]
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Which files the table's snapshots lead to. A file is dead once the last of those snapshots is gone.
+//!
+//! Each list and manifest is read once, and references are counted. So an expiry costs as much as it
+//! removes, whatever tags, branches and other writers have made of the history.
+
+use super::contents::{READS_MAX, corrupt, fetch};
+use super::manifest::{self, Listed};
+use super::metadata::Metadata;
+use crate::store::{Store, file_name};
+use ahash::{AHashMap, AHashSet};
+use purlin_connect::connect::Error;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Manifest lists that one step reads.
+const STEP_LISTS: usize = 128;
+
+/// The counts are those of `Arc`: `nodes` holds one, and each parent another.
+struct Node {
+    url: Arc<str>,
+    children: Vec<Arc<Node>>,
+}
+
+#[derive(Default)]
+pub(super) struct References {
+    /// The manifest lists, by URL.
+    roots: BTreeMap<String, Arc<Node>>,
+    nodes: AHashMap<Arc<str>, Arc<Node>>,
+    /// The number of nodes with each file name. Engines spell a URL in several ways, so the name decides what is dead.
+    names: AHashMap<Box<str>, usize>,
+}
+
+impl References {
+    fn node(&mut self, url: &str, children: Vec<Arc<Node>>) -> Arc<Node> {
+        Arc::clone(self.nodes.entry(url.into()).or_insert_with_key(|url| {
+            *self.names.entry(file_name(url).into()).or_default() += 1;
+            Arc::new(Node { url: Arc::clone(url), children })
+        }))
+    }
+
+    /// Reads some of the new snapshots. Returns whether it knows them all.
+    pub(super) async fn follow(
+        &mut self,
+        store: &Store,
+        metadata: &Metadata,
+    ) -> Result<bool, Error> {
+        let lists = metadata.snapshots().iter().map(|it| it.manifest_list.as_str());
+        let unknown: Vec<&str> = lists.filter(|url| !self.nodes.contains_key(*url)).collect();
+        for batch in unknown[..unknown.len().min(STEP_LISTS)].chunks(READS_MAX) {
+            let mut lists = Vec::new();
+            for (url, file) in batch.iter().zip(fetch(store, batch.to_vec()).await?) {
+                lists.push(manifest::read_list(file).ok_or_else(|| corrupt(url))?);
+            }
+            self.read_manifests(store, &lists).await?;
+            for (url, list) in batch.iter().zip(lists) {
+                let children = list.iter().map(|it| Arc::clone(&self.nodes[it.url()])).collect();
+                let root = self.node(url, children);
+                self.roots.insert((*url).to_owned(), root);
+            }
+        }
+        Ok(unknown.len() <= STEP_LISTS)
+    }
+
+    async fn read_manifests(&mut self, store: &Store, lists: &[Vec<Listed>]) -> Result<(), Error> {
+        let mut seen = AHashSet::new();
+        let unknown: Vec<&Listed> = lists
+            .iter()
+            .flatten()
+            .filter(|it| !self.nodes.contains_key(it.url()) && seen.insert(it.url()))
+            .collect();
+        for batch in unknown.chunks(READS_MAX) {
+            let urls = batch.iter().map(|it| it.url()).collect();
+            for (listed, file) in batch.iter().zip(fetch(store, urls).await?) {
+                let paths = listed.live_paths(file).ok_or_else(|| corrupt(listed.url()))?;
+                let children = paths.iter().map(|path| self.node(path, Vec::new())).collect();
+                self.node(listed.url(), children);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has(&self, url: &str) -> bool {
+        self.names.contains_key(file_name(url))
+    }
+
+    /// Forgets the snapshots that `metadata` no longer has. Returns each one's list, with the files that died with it.
+    pub(super) fn release(&mut self, metadata: &Metadata) -> Vec<(String, Vec<String>)> {
+        let kept: AHashSet<&str> =
+            metadata.snapshots().iter().map(|it| it.manifest_list.as_str()).collect();
+        let gone: Vec<String> =
+            self.roots.keys().filter(|url| !kept.contains(url.as_str())).cloned().collect();
+        assert_eq!(
+            self.roots.len(),
+            kept.len() + gone.len(),
+            "invariant: every snapshot was followed"
+        );
+        let release = |list: String| {
+            let (mut pending, mut dead) = (Vec::from_iter(self.roots.remove(&list)), Vec::new());
+            while let Some(node) = pending.pop() {
+                // Held only here and in `nodes`.
+                if Arc::strong_count(&node) == 2 {
+                    self.nodes.remove(&node.url);
+                    pending.extend(node.children.iter().cloned());
+                    let name = file_name(&node.url);
+                    match self.names.get_mut(name) {
+                        Some(count) if *count > 1 => *count -= 1,
+                        _ => {
+                            self.names.remove(name);
+                            dead.push(node.url.to_string());
+                        }
+                    }
+                }
+            }
+            (list, dead)
+        };
+        gone.into_iter().map(release).collect()
+    }
+}

@@ -1,0 +1,99 @@
+//! The storage settings and credentials that a catalog hands out with a table. Pure.
+
+use crate::iceberg::metadata::items;
+use crate::store::Variables;
+use serde_json::{Map, Value};
+use std::time::Duration;
+
+/// Iceberg's properties, with the variables that mean the same. A later row wins.
+const VARIABLES: [(&str, &str); 8] = [
+    ("s3.access-key-id", "AWS_ACCESS_KEY_ID"),
+    ("s3.secret-access-key", "AWS_SECRET_ACCESS_KEY"),
+    ("s3.session-token", "AWS_SESSION_TOKEN"),
+    ("s3.endpoint", "AWS_ENDPOINT_URL"),
+    ("client.region", "AWS_REGION"),
+    ("s3.region", "AWS_REGION"),
+    ("gcs.oauth2.token", "GOOGLE_BEARER_TOKEN"),
+    ("adls.sas-token", "AZURE_STORAGE_SAS_KEY"),
+];
+
+/// Bounds of the time until a renewal. The upper one is a third of AWS's shortest session.
+const RENEWAL_MS_MIN: i64 = 500;
+const RENEWAL_MS_MAX: i64 = 300_000;
+
+#[derive(Default)]
+pub(super) struct Grants {
+    pub(super) config: Map<String, Value>,
+    /// The table's `storage-credentials`.
+    pub(super) by_prefix: Value,
+}
+
+impl Grants {
+    /// Half of the time that the first credential to expire has left.
+    pub(super) fn renewal(&self, now_ms: i64) -> Duration {
+        let specific = items(&self.by_prefix).iter().filter_map(|it| it["config"].as_object());
+        let ends =
+            specific.chain([&self.config]).flatten().filter(|(key, _)| key.contains("expires-at"));
+        let end_ms =
+            ends.filter_map(|(_, value)| value.as_str()?.parse().ok()).min().unwrap_or(i64::MAX);
+        Duration::from_millis(
+            (end_ms.saturating_sub(now_ms) / 2)
+                .clamp(RENEWAL_MS_MIN, RENEWAL_MS_MAX)
+                .unsigned_abs(),
+        )
+    }
+
+    pub(super) fn variables(&self, url: &str) -> Variables {
+        let directory = format!("{url}/");
+        let length = |grant: &&Value| {
+            grant["prefix"].as_str().filter(|it| directory.starts_with(it)).map(str::len)
+        };
+        let closest =
+            items(&self.by_prefix).iter().filter(|it| length(it).is_some()).max_by_key(length);
+        let get = |key: &str| {
+            closest.and_then(|it| it["config"].get(key)).or(self.config.get(key))?.as_str()
+        };
+        let mut variables = Variables::new();
+        let mut set = |name: &str, value: Option<&str>| {
+            if let Some(value) = value {
+                variables.retain(|(other, _)| other != name);
+                variables.push((name.to_owned(), value.to_owned()));
+            }
+        };
+        for (key, name) in VARIABLES {
+            set(name, get(key));
+        }
+        // As in abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH.
+        if let Some((_, host)) = url.split('/').nth(2).and_then(|it| it.split_once('@')) {
+            let account = host.split('.').next().unwrap_or(host);
+            set("AZURE_STORAGE_ACCOUNT_NAME", Some(account));
+            set(
+                "AZURE_STORAGE_SAS_KEY",
+                [host, account].iter().find_map(|it| get(&format!("adls.sas-token.{it}"))),
+            );
+        }
+        variables
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_longest_prefix_wins_and_the_first_expiry() {
+        let by_prefix = json!([
+            { "prefix": "s3://lake/a/", "config": { "s3.session-token": "a", "s3.session-token-expires-at-ms": "9000" } },
+            { "prefix": "s3", "config": { "s3.session-token": "any" } },
+            { "prefix": "abfss", "config": { "adls.sas-token.shop.example": "sas" } },
+        ]);
+        let grants =
+            Grants { config: Map::from_iter([("client.region".into(), "r".into())]), by_prefix };
+        let values = |url| grants.variables(url).into_iter().map(|(_, it)| it).collect::<Vec<_>>();
+        assert_eq!(values("s3://lake/a/file"), ["a", "r"]);
+        assert_eq!(values("s3://lake/ab"), ["any", "r"]);
+        assert_eq!(values("abfss://lake@shop.example/a"), ["r", "shop", "sas"]);
+        assert_eq!(grants.renewal(1000), Duration::from_secs(4));
+    }
+}

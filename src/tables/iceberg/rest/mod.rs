@@ -1,0 +1,270 @@
+//! A table in a catalog that speaks Iceberg's REST protocol.
+
+mod grants;
+mod session;
+mod settings;
+
+pub(super) use settings::{Login, RestSettings};
+
+use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
+use super::metadata::{Metadata, Update, raw_members};
+use crate::store::{Store, Variables, Vendor, is_below};
+use grants::Grants;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::sync::Mutex;
+use purlin_connect::connect::{Error, Reply};
+use reqwest::StatusCode;
+use serde_json::{Map, Value, json};
+use session::{Response, Session};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// Old metadata files that are remembered for upkeep, which may never run.
+const UNLOGGED_MAX: usize = 1_000;
+
+pub(super) struct Rest {
+    endpoint: Arc<Endpoint>,
+    store: Store,
+    /// Metadata files that this writer's commits have pushed out of the log. Not every catalog deletes them.
+    unlogged: Vec<String>,
+}
+
+/// What the catalog shares with the store, which renews its credentials here.
+struct Endpoint {
+    settings: Arc<RestSettings>,
+    session: Session,
+    /// The catalog's defaults, the pipeline's settings and the catalog's overrides, in that order.
+    config: Map<String, Value>,
+    namespaces_url: String,
+    tables_url: String,
+    table_url: String,
+    /// With the time to renew them.
+    grants: Mutex<(Grants, Instant)>,
+}
+
+fn encoded(text: &str) -> String {
+    utf8_percent_encode(text, RESERVED).to_string()
+}
+
+fn members(object: &Value) -> Map<String, Value> {
+    object.as_object().cloned().unwrap_or_default()
+}
+
+impl Rest {
+    pub(super) async fn connect(
+        settings: &Arc<RestSettings>,
+        instance_credentials: bool,
+    ) -> Result<Self, Error> {
+        let session = Session::new(settings, instance_credentials)?;
+        let query = settings
+            .warehouse
+            .as_ref()
+            .map(|it| format!("?warehouse={}", encoded(it)))
+            .unwrap_or_default();
+        let response = session.send(&format!("{}/v1/config{query}", settings.url), None).await?;
+        let json = response.accepted("give its configuration")?.json();
+        let mut config = members(&json["defaults"]);
+        config.extend(settings.prefix.clone().map(|prefix| ("prefix".to_owned(), prefix.into())));
+        config.extend(members(&json["overrides"]));
+
+        // The login must not move from TLS to plain text.
+        let is_safe = |uri: &&str| {
+            settings::http_url(uri)
+                .is_ok_and(|it| it.scheme() == "https" || settings.url.starts_with("http:"))
+        };
+        let root = json["overrides"]["uri"]
+            .as_str()
+            .filter(is_safe)
+            .unwrap_or(&settings.url)
+            .trim_end_matches('/');
+        let get = |key: &str| config.get(key).and_then(Value::as_str);
+        let namespaces_url = match get("prefix").unwrap_or_default().trim_matches('/') {
+            "" => format!("{root}/v1/namespaces"),
+            prefix => format!("{root}/v1/{prefix}/namespaces"),
+        };
+        let levels: Vec<String> = settings.namespace.iter().map(|level| encoded(level)).collect();
+        let tables_url = format!(
+            "{namespaces_url}/{}/tables",
+            levels.join(get("namespace-separator").unwrap_or("%1F"))
+        );
+        let endpoint = Arc::new(Endpoint {
+            settings: Arc::clone(settings),
+            session,
+            config,
+            namespaces_url,
+            table_url: format!("{tables_url}/{}", encoded(&settings.table)),
+            tables_url,
+            grants: Mutex::new((Grants::default(), Instant::now())),
+        });
+        let store = Store::new(instance_credentials).with_vendor(endpoint.clone());
+        Ok(Self { endpoint, store, unlogged: Vec::new() })
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+}
+
+impl Endpoint {
+    fn action(&self, verb: &str) -> String {
+        format!("{verb} table {}", self.settings.name())
+    }
+
+    fn needs_grants(&self) -> bool {
+        let (_, due) = *self.grants.lock();
+        due <= Instant::now()
+    }
+
+    async fn load(&self) -> Result<Option<Response>, Error> {
+        let response = self.session.send(&self.table_url, None).await?;
+        // The 404 of a gateway whose catalog is down does not mean that the table is gone.
+        if response.status == StatusCode::NOT_FOUND && response.json()["error"].is_object() {
+            return Ok(None);
+        }
+        let response = response.accepted(&self.action("load"))?;
+        // Each load may bring other keys, and each change of keys costs new connections.
+        if self.needs_grants()
+            && let Some(raw) = raw_members(&response.body)
+        {
+            let get = |key: &str| -> Value {
+                raw.get(key).and_then(|it| serde_json::from_str(it.get()).ok()).unwrap_or_default()
+            };
+            let mut grants =
+                Grants { config: self.config.clone(), by_prefix: get("storage-credentials") };
+            let config = get("config");
+            grants.config.extend(members(&config));
+            if let Some(token) = config["token"].as_str() {
+                self.session.use_token(token);
+            }
+            let due = Instant::now() + grants.renewal(SystemClock.now().0);
+            *self.grants.lock() = (grants, due);
+        }
+        Ok(Some(response))
+    }
+
+    fn metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
+        let text = raw_members(&response.body).and_then(|mut all| all.remove("metadata"));
+        let text = text.ok_or_else(|| {
+            Error::Outage(format!(
+                "{} did not respond as an Iceberg catalog does",
+                self.settings.url
+            ))
+        })?;
+        Metadata::parse(text.get(), known)
+            .map_err(|cause| Error::Fatal(format!("table {} {cause}", self.settings.name())))
+    }
+
+    /// Creates the namespace with its parents, unless it exists.
+    async fn create_namespace(&self) -> Result<(), Error> {
+        let url =
+            self.tables_url.strip_suffix("/tables").expect("invariant: `connect` appends that");
+        // A login that may not look may still create tables.
+        if self.session.send(url, None).await?.status != StatusCode::NOT_FOUND {
+            return Ok(());
+        }
+        let levels = &self.settings.namespace;
+        for depth in 1..=levels.len() {
+            let body = json!({ "namespace": levels[..depth], "properties": {} });
+            let response = self.session.send(&self.namespaces_url, Some(&body)).await?;
+            if depth == levels.len() && response.status != StatusCode::CONFLICT {
+                response.accepted(&self.action("create the namespace of"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Vendor for Endpoint {
+    fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables> {
+        Box::pin(async {
+            if self.needs_grants() {
+                self.load().await?;
+            }
+            let (grants, _) = &*self.grants.lock();
+            Ok(grants.variables(url))
+        })
+    }
+}
+
+/// The files at the start of `base`'s log that are no longer in that of `next`.
+fn unlogged(base: &Metadata, next: &Metadata) -> Vec<String> {
+    let file = |entry: &str| {
+        Some(serde_json::from_str::<Value>(entry).ok()?["metadata-file"].as_str()?.to_owned())
+    };
+    let mut files = Vec::new();
+    let oldest = next.list("metadata-log").first().copied().and_then(file);
+    for url in base.list("metadata-log").into_iter().filter_map(file) {
+        if Some(&url) == oldest.as_ref() {
+            return files;
+        }
+        files.push(url);
+    }
+    // Logs that do not overlap prove nothing.
+    Vec::new()
+}
+
+impl Catalog for Rest {
+    fn load(&mut self) -> Reply<'_, Option<Metadata>> {
+        Box::pin(async {
+            self.endpoint.load().await?.map(|it| self.endpoint.metadata(&it, None)).transpose()
+        })
+    }
+
+    fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()> {
+        Box::pin(async {
+            let endpoint = &self.endpoint;
+            endpoint.create_namespace().await?;
+            let mut body = json!({
+                "name": endpoint.settings.table,
+                "schema": table.schema.to_json(),
+                "partition-spec": table.spec.to_json(),
+                "properties": table.properties,
+                "stage-create": false,
+            });
+            body["properties"]["format-version"] = "2".into();
+            let response = endpoint.session.send(&endpoint.tables_url, Some(&body)).await?;
+            match (response.status, response.accepted(&endpoint.action("create"))) {
+                (StatusCode::CONFLICT, _) | (_, Ok(_)) => Ok(()),
+                (StatusCode::BAD_REQUEST, Err(error)) => Err(Error::Fatal(error.to_string())),
+                (_, Err(error)) => Err(error),
+            }
+        })
+    }
+
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, Option<Metadata>> {
+        Box::pin(async {
+            let (endpoint, mut body) = (&self.endpoint, base.commit_request(updates));
+            body["identifier"] = json!({ "namespace": endpoint.settings.namespace, "name": endpoint.settings.table });
+            let response = endpoint.session.send(&endpoint.table_url, Some(&body)).await?;
+            if response.status == StatusCode::CONFLICT {
+                return Ok(None);
+            }
+            let next = endpoint
+                .metadata(&response.accepted(&endpoint.action("commit to"))?, Some(base))?;
+            if self.unlogged.len() < UNLOGGED_MAX {
+                self.unlogged.extend(unlogged(base, &next));
+            }
+            Ok(Some(next))
+        })
+    }
+
+    fn prune<'a>(&'a mut self, current: &'a Metadata) -> Reply<'a, ()> {
+        Box::pin(async {
+            let is_on = current.flag(PRUNE_PROPERTY) == Some(true)
+                && current.flag("gc.enabled") != Some(false);
+            self.unlogged.retain(|url| {
+                is_on && is_below(url, current.string("location").trim_end_matches('/'))
+            });
+            self.store.remove(&self.unlogged).await?;
+            self.unlogged.clear();
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! The keys of a sink that name a REST catalog's table, and its login.
+
+use purlin_connect::connect::{Error, Secret, Settings};
+use std::path::PathBuf;
+use url::Url;
+
+pub(in crate::iceberg) struct RestSettings {
+    /// Without `/v1`, and without a final slash.
+    pub(in crate::iceberg) url: String,
+    pub(in crate::iceberg) namespace: Vec<String>,
+    pub(in crate::iceberg) table: String,
+    pub(in crate::iceberg) warehouse: Option<String>,
+    pub(super) prefix: Option<String>,
+    pub(super) ca_file: Option<PathBuf>,
+    pub(in crate::iceberg) login: Login,
+}
+
+pub(in crate::iceberg) enum Login {
+    None,
+    Token(Secret),
+    /// The client credentials grant of OAuth 2.
+    Client {
+        credential: Secret,
+        token_url: String,
+        scope: String,
+    },
+    Sigv4 {
+        service: String,
+        region: Option<String>,
+    },
+}
+
+pub(super) fn http_url(text: &str) -> Result<Url, &'static str> {
+    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.ok_or("must be a URL that begins with https:// or http://")?;
+    if !url.username().is_empty() || url.password().is_some() {
+        return Err("must not hold a login; use `token` or `credential`");
+    }
+    Ok(url)
+}
+
+fn catalog_url(text: &str) -> Result<Url, &'static str> {
+    let url = Some(http_url(text)?).filter(|url| url.query().is_none() && url.fragment().is_none());
+    url.ok_or("must have no `?` or `#`; a warehouse goes into `warehouse`")
+}
+
+fn identifier(text: &str) -> Result<(Vec<String>, String), &'static str> {
+    let is_name = |part: &str| {
+        !part.is_empty()
+            && part.trim() == part
+            && !part.contains(|it: char| it.is_control() || "\"`".contains(it))
+    };
+    let parts = text.rsplit_once('.').filter(|_| text.split('.').all(is_name));
+    let (namespace, table) = parts.ok_or("must be NAMESPACE.TABLE, such as \"shop.orders\"")?;
+    Ok((namespace.split('.').map(str::to_owned).collect(), table.to_owned()))
+}
+
+/// The service and region in a host such as `glue.eu-west-1.amazonaws.com`.
+fn aws_scope(host: &str) -> Option<(&str, &str)> {
+    let mut labels = host.split_once(".amazonaws.com")?.0.trim_end_matches(".vpce").rsplit('.');
+    let region = labels.next()?;
+    Some((labels.next()?.trim_end_matches("-fips"), region))
+}
+
+/// `sigv4` is `true`, or the name of the service. The empty name stands for that of the host.
+fn signing_name(settings: &mut Settings<'_>) -> Result<Option<String>, Error> {
+    if let Ok(is_on) = settings.boolean("sigv4") {
+        return Ok((is_on == Some(true)).then(String::new));
+    }
+    let is_name = |name: &String| {
+        !matches!(&**name, "true" | "false")
+            && name.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    let name = settings.string("sigv4").ok().flatten().filter(is_name).map(Some);
+    name.ok_or_else(|| {
+        settings.invalid("sigv4", "must be true, or a service's name such as \"glue\"")
+    })
+}
+
+impl RestSettings {
+    /// `None` if there is no `catalog`.
+    pub(in crate::iceberg) fn parse(settings: &mut Settings<'_>) -> Result<Option<Self>, Error> {
+        let used = settings.used();
+        let (catalog, table) =
+            (settings.parsed("catalog", catalog_url)?, settings.parsed("table", identifier)?);
+        let (warehouse, prefix) = (settings.string("warehouse")?, settings.string("prefix")?);
+        let (token, credential) = (settings.secret("token")?, settings.secret("credential")?);
+        let (token_url, scope) =
+            (settings.parsed("token_url", http_url)?, settings.string("scope")?);
+        let (sigv4, ca_file) = (signing_name(settings)?, settings.path("ca_file")?);
+        let Some(catalog) = catalog else {
+            let example = "catalog = \"https://catalog.example.com\", because it has keys that only a catalog takes";
+            return if settings.used() == used {
+                Ok(None)
+            } else {
+                Err(settings.missing("catalog", example))
+            };
+        };
+        let (namespace, table) =
+            table.ok_or_else(|| settings.missing("table", "table = \"shop.orders\""))?;
+        if credential.is_none() && (token_url.is_some() || scope.is_some()) {
+            return Err(settings.missing("credential", "credential = \"CLIENT_ID:SECRET\""));
+        }
+        let url = catalog.as_str().trim_end_matches('/').trim_end_matches("/v1").to_owned();
+        let login = match (token, credential, sigv4) {
+            (None, None, None) => Login::None,
+            (Some(token), None, None) => {
+                let token = token.expose().trim();
+                if token.is_empty() || !token.bytes().all(|it| it.is_ascii_graphic()) {
+                    return Err(settings.invalid("token", "must be one word, without `Bearer`"));
+                }
+                Login::Token(Secret::new(token))
+            }
+            (None, Some(credential), None) => Login::Client {
+                credential,
+                token_url: token_url.map_or_else(|| format!("{url}/v1/oauth/tokens"), String::from),
+                scope: scope.unwrap_or_else(|| "catalog".to_owned()),
+            },
+            (None, None, Some(name)) => {
+                let (service, region) = catalog.host_str().and_then(aws_scope).unzip();
+                let service = if name.is_empty() {
+                    service.unwrap_or("execute-api").to_owned()
+                } else {
+                    name
+                };
+                Login::Sigv4 { service, region: region.map(str::to_owned) }
+            }
+            _ => {
+                return Err(settings
+                    .invalid("catalog", "takes only one of `token`, `credential` and `sigv4`"));
+            }
+        };
+        Ok(Some(Self { url, namespace, table, warehouse, prefix, ca_file, login }))
+    }
+
+    /// As in `shop.orders`.
+    pub(in crate::iceberg) fn name(&self) -> String {
+        format!("{}.{}", self.namespace.join("."), self.table)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_gives_the_scope_of_a_signature() {
+        assert_eq!(aws_scope("glue.eu-west-1.amazonaws.com"), Some(("glue", "eu-west-1")));
+        assert_eq!(
+            aws_scope("a.execute-api.cn-north-1.amazonaws.com.cn"),
+            Some(("execute-api", "cn-north-1"))
+        );
+        assert_eq!(aws_scope("catalog.example.com"), None);
+    }
+
+    #[test]
+    fn keys_that_do_not_fit_together_are_refused() {
+        let parse = |text: &str| RestSettings::parse(&mut Settings::parse("file", text)?);
+        let base = "catalog = 'http://127.0.0.1/api/v1/'\ntable = 'a.b.c'\n";
+        let parsed = parse(base).ok().flatten().expect("valid");
+        assert_eq!((&*parsed.url, parsed.namespace.len()), ("http://127.0.0.1/api", 2));
+        for (text, cause) in [
+            ("token = 'hunter2'".to_owned(), "needs `catalog`"),
+            (base.replace("a.b.c", "c"), "NAMESPACE.TABLE"),
+            (base.replace("//", "//me:hunter2@"), "must not hold a login"),
+            (format!("{base}scope = 'all'"), "needs `credential`"),
+            (format!("{base}sigv4 = 'true'"), "must be true, or"),
+            (format!("{base}token = 'Bearer hunter2'"), "one word"),
+            (format!("{base}token = 'hunter2'\nsigv4 = true"), "only one of"),
+        ] {
+            let error = parse(&text).err().expect(cause).to_string();
+            assert!(error.contains(cause) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}

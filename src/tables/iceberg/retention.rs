@@ -1,0 +1,104 @@
+//! Which snapshots, tags and branches have expired, by the retention policy of Iceberg's specification. Pure.
+
+use super::metadata::{MAIN, Metadata, Snapshot, Update};
+use crate::commit::Bug;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
+
+/// Purlin's addition: snapshots of `main` beyond this number expire, however young they are.
+pub(super) const COUNT_PROPERTY: &str = "purlin.history.max-snapshots";
+
+/// Iceberg's default.
+const AGE_MS: i64 = 5 * 86_400_000;
+
+/// Snapshots that one commit removes.
+pub(super) const EXPIRED_MAX: usize = 500;
+
+/// No updates if nothing has expired.
+pub(super) fn expire(metadata: &Metadata, now_ms: i64) -> Vec<Update> {
+    // A limit that cannot be read keeps everything.
+    let limit = |key, default| {
+        metadata.property(key).map_or(default, |text| {
+            text.trim().parse().ok().filter(|it| *it >= 0).unwrap_or(i64::MAX)
+        })
+    };
+    let age_ms = |snapshot: &Snapshot| now_ms.saturating_sub(snapshot.timestamp_ms);
+    let by_id: BTreeMap<i64, &Snapshot> =
+        metadata.snapshots().iter().map(|it| (it.id, &**it)).collect();
+    let table_age_ms = limit(AGE_PROPERTY, AGE_MS);
+    // For each snapshot that a reference leads to, whether any keeps it.
+    let (mut reached, mut updates) = (BTreeMap::new(), Vec::new());
+    for (name, reference) in metadata.refs() {
+        let Some(&head) = reference["snapshot-id"].as_i64().and_then(|id| by_id.get(&id)) else {
+            continue;
+        };
+        let own = |key: &str, default| reference[key].as_i64().unwrap_or(default);
+        if name != MAIN
+            && age_ms(head)
+                > own("max-ref-age-ms", limit("history.expire.max-ref-age-ms", i64::MAX))
+        {
+            updates.push(Update::RemoveRef(name.clone()));
+        } else if reference["type"] == "tag" {
+            *reached.entry(head.id).or_insert(false) |= !Bug::ExpireTagged.is_planted();
+        } else {
+            let count_min =
+                own("min-snapshots-to-keep", limit("history.expire.min-snapshots-to-keep", 1))
+                    .max(1);
+            let count_max = if name == MAIN { limit(COUNT_PROPERTY, i64::MAX) } else { i64::MAX };
+            let age_ms_max = own("max-snapshot-age-ms", table_age_ms);
+            let ancestors = std::iter::successors(Some(head), |it| by_id.get(&it.parent?).copied());
+            for (count, snapshot) in (1..).zip(ancestors.take(by_id.len())) {
+                let is_kept =
+                    count <= count_min || (count <= count_max && age_ms(snapshot) <= age_ms_max);
+                *reached.entry(snapshot.id).or_insert(false) |= is_kept;
+            }
+        }
+    }
+    let is_kept =
+        |it: &Snapshot| reached.get(&it.id).copied().unwrap_or_else(|| age_ms(it) <= table_age_ms);
+    let mut expired: Vec<_> =
+        by_id.values().filter(|it| !is_kept(it)).map(|it| (it.sequence, it.id)).collect();
+    expired.sort_unstable();
+    let expired: BTreeSet<i64> = expired.into_iter().take(EXPIRED_MAX).map(|(_, id)| id).collect();
+    if !expired.is_empty() || !updates.is_empty() {
+        updates.push(Update::RemoveSnapshots(expired));
+    }
+    updates
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::iceberg::metadata::tests::history;
+
+    #[test]
+    fn properties_tags_and_branches_decide() {
+        let (age, count) =
+            (format!(r#""{AGE_PROPERTY}":"2""#), format!(r#""{COUNT_PROPERTY}":"2""#));
+        let all: Vec<i64> = (1..=10).collect();
+        let cases: [(&str, &str, &[i64]); 8] = [
+            ("", "", &all),
+            (&age.replace('2', "2h"), "", &all),
+            (&age, "", &[8, 9, 10]),
+            (&count, "", &[9, 10]),
+            (&format!(r#"{count},"history.expire.min-snapshots-to-keep":"4""#), "", &[7, 8, 9, 10]),
+            (&count, r#""t":{"type":"tag","snapshot-id":3}"#, &[3, 9, 10]),
+            (&count, r#""t":{"type":"tag","snapshot-id":3,"max-ref-age-ms":6}"#, &[9, 10]),
+            (
+                &age,
+                r#""b":{"type":"branch","snapshot-id":4,"min-snapshots-to-keep":2}"#,
+                &[3, 4, 8, 9, 10],
+            ),
+        ];
+        for (properties, refs, kept) in cases {
+            let mut metadata =
+                history(&format!(r#""properties":{{{properties}}},"refs":{{{refs}}}"#));
+            metadata.apply(&expire(&metadata, 10), 10);
+            let ids: Vec<i64> = metadata.snapshots().iter().map(|it| it.id).collect();
+            assert_eq!(ids, kept, "{properties} {refs}");
+            assert!(metadata.refs().all(|(_, it)| kept.iter().any(|id| it["snapshot-id"] == *id)));
+            assert!(expire(&metadata, 10).is_empty());
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! An Iceberg table, as the sink uses it. After an error, the sink loads it again.
+
+use super::catalog::NewTable;
+use super::contents::{Formats, unwritable};
+use super::metadata::Metadata;
+use super::transaction::{SchemaVersion, Transaction};
+use super::upkeep::Upkeep;
+use super::view::{Access, View};
+use super::{Change, LiveFile};
+use crate::commit::{Names, Outcome, Position, Proposal, drive, stopped};
+use crate::store::Store;
+use crate::types::{PartitionSpec, Schema};
+use purlin_connect::connect::{Error, Reply};
+use std::sync::Arc;
+
+pub(crate) struct Table {
+    view: View,
+    /// What this writer has committed last. Before its claim, what it has read.
+    position: Position,
+    is_claimed: bool,
+    names: Names,
+    columns: Columns,
+    formats: Formats,
+    upkeep: Upkeep,
+}
+
+/// What the sink writes its files with. Another writer's change takes effect when the sink adopts it.
+struct Columns {
+    version: SchemaVersion,
+    schema: Schema,
+    spec: PartitionSpec,
+}
+
+impl Columns {
+    fn of(metadata: &Metadata) -> Result<Self, Error> {
+        let version = SchemaVersion::of(metadata);
+        let schema = Schema::from_json(&metadata.find("schemas", "schema-id", version.id));
+        let spec = PartitionSpec::from_json(&metadata.find(
+            "partition-specs",
+            "spec-id",
+            metadata.number("default-spec-id"),
+        ));
+        Ok(Self {
+            version,
+            schema: schema.map_err(|it| unwritable(&it))?,
+            spec: spec.map_err(|it| unwritable(&it))?,
+        })
+    }
+}
+
+impl Table {
+    /// A missing table is created if `new` describes it.
+    pub(super) async fn open(
+        mut access: Access,
+        new: Option<&NewTable>,
+    ) -> Result<Option<Self>, Error> {
+        let mut metadata = access.load().await?;
+        if let (None, Some(new)) = (&metadata, new) {
+            access.catalog.create(new).await?;
+            metadata = access.load().await?;
+        }
+        let Some(metadata) = metadata else { return Ok(None) };
+        let view = View::new(access, metadata)?;
+        Ok(Some(Self {
+            position: view.position().clone(),
+            is_claimed: false,
+            names: view.names(0),
+            columns: Columns::of(view.metadata())?,
+            formats: Formats::default(),
+            upkeep: Upkeep::default(),
+            view,
+        }))
+    }
+
+    pub(crate) fn position(&self) -> &Position {
+        &self.position
+    }
+
+    pub(crate) fn schema(&self) -> &Schema {
+        &self.columns.schema
+    }
+
+    /// New fields take ids above this one.
+    pub(crate) fn last_column_id(&self) -> i32 {
+        self.columns.version.last_column_id as i32
+    }
+
+    pub(crate) fn spec(&self) -> &PartitionSpec {
+        &self.columns.spec
+    }
+
+    pub(crate) fn property(&self, key: &str) -> Option<&str> {
+        self.view.metadata().property(key)
+    }
+
+    pub(crate) fn location(&self) -> String {
+        self.view.location()
+    }
+
+    pub(crate) fn store(&self) -> &Store {
+        &self.view.access.store
+    }
+
+    pub(crate) fn names(&self) -> &Names {
+        &self.names
+    }
+
+    /// The URL of a new Parquet file. `partition_path` may be empty.
+    pub(crate) fn new_file(&self, partition_path: &str, label: &str) -> String {
+        let slash = if partition_path.is_empty() { "" } else { "/" };
+        format!(
+            "{}/{partition_path}{slash}{}",
+            self.view.data_directory(),
+            self.names.file(label, "parquet")
+        )
+    }
+
+    /// The live data and delete files, once the table was claimed or refreshed.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<LiveFile>> {
+        self.view.contents().files()
+    }
+
+    /// Rises when another writer is found to have changed the live files.
+    pub(crate) fn foreign_changes(&self) -> u64 {
+        self.view.foreign_changes()
+    }
+
+    /// The time of the current snapshot.
+    pub(crate) fn committed_ms(&self) -> Option<i64> {
+        self.view.metadata().current().map(|snapshot| snapshot.timestamp_ms)
+    }
+
+    /// Takes over another writer's schema and spec. Returns whether either has changed.
+    pub(crate) fn adopt(&mut self) -> Result<bool, Error> {
+        let metadata = self.view.metadata();
+        let has_changed = SchemaVersion::of(metadata) != self.columns.version
+            || metadata.number("default-spec-id") != i64::from(self.columns.spec.id);
+        if has_changed {
+            self.columns = Columns::of(metadata)?;
+        }
+        Ok(has_changed)
+    }
+
+    /// Commits the next epoch, which fences other instances. They may have moved the position until then.
+    pub(crate) async fn claim(&mut self) -> Result<(), Error> {
+        self.view.access.catalog.probe().await?;
+        self.view.reload().await?;
+        let claim = self.view.access.instance.claim(&self.position);
+        self.settle(&claim, &Change::default()).await?;
+        self.view.access.instance.claimed(&self.position);
+        (self.names, self.is_claimed) = (self.view.names(self.position.epoch()), true);
+        self.view.access.catalog.publish().await
+    }
+
+    pub(super) async fn forget(mut self) -> Result<(), Error> {
+        self.view.reload().await?;
+        let forget = self.view.access.instance.forget(false);
+        self.settle(&forget, &Change::default()).await?;
+        self.view.access.catalog.publish().await
+    }
+
+    /// Reads other writers' commits. Fails if another instance has taken over.
+    pub(crate) async fn refresh(&mut self) -> Result<(), Error> {
+        self.view.reload().await?;
+        self.position.check(self.view.position()).map_err(stopped)
+    }
+
+    /// `change` must have been made for the files that the table shows at this call.
+    pub(crate) async fn commit(&mut self, change: &Change) -> Result<Outcome, Error> {
+        assert!(self.is_claimed, "invariant: a writer claims an epoch before it commits");
+        let id = self.view.access.instance.new_id();
+        let proposal =
+            Proposal::advance(&self.position, id, &change.advances, change.state.clone());
+        let outcome = self.settle(&proposal.map_err(stopped)?, change).await?;
+        self.view.access.catalog.publish().await?;
+        Ok(outcome)
+    }
+
+    fn settle<'a>(&'a mut self, proposal: &'a Proposal, change: &'a Change) -> Reply<'a, Outcome> {
+        Box::pin(async {
+            let mut transaction =
+                Transaction::new(&mut self.view, &mut self.formats, change, self.columns.version);
+            let outcome = drive(&mut transaction, proposal).await?;
+            if let (Outcome::Done, Some(written)) = (outcome, transaction.into_written()) {
+                self.position = written.position;
+                if let Some(schema) = &change.schema {
+                    self.columns.schema = Schema { id: written.schema.id as i32, ..schema.clone() };
+                    (self.columns.version, self.formats) = (written.schema, Formats::default());
+                }
+            }
+            Ok(outcome)
+        })
+    }
+
+    /// Does a bounded part of what is due, or of everything if `is_last`. Returns whether more is left.
+    pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
+        let may_merge = self.is_claimed
+            && self.view.metadata().flag("commit.manifest-merge.enabled") != Some(false);
+        if may_merge && !self.view.contents().merges().is_empty() {
+            self.commit(&Change { is_rewrite: true, ..Change::default() }).await?;
+        }
+        self.upkeep.step(&mut self.view, &self.position, &self.names, is_last).await
+    }
+}

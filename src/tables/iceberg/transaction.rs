@@ -1,0 +1,270 @@
+//! The attempts to commit one change: each writes a snapshot on the newest base.
+
+use super::Change;
+use super::contents::{Contents, Formats, READS_MAX, bins, corrupt, fetch};
+use super::manifest::{self, Group, Manifest, Writer};
+use super::metadata::{Metadata, Snapshot, Update};
+use super::summary::{Totals, summary};
+use super::view::View;
+use crate::commit::{Attempt, Ledger, Names, Position};
+use crate::files::{Content, DataFile};
+use crate::types::Schema;
+use purlin_connect::connect::{Error, Reply};
+use serde_json::json;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// New files in one manifest.
+const ADDED_MAX: usize = 1_000;
+
+/// Differs once any writer has changed the columns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SchemaVersion {
+    pub(super) id: i64,
+    pub(super) last_column_id: i64,
+}
+
+impl SchemaVersion {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        Self {
+            id: metadata.number("current-schema-id"),
+            last_column_id: metadata.number("last-column-id"),
+        }
+    }
+}
+
+/// What the last attempt has tried to store.
+pub(super) struct Written {
+    pub(super) position: Position,
+    pub(super) schema: SchemaVersion,
+}
+
+pub(super) struct Transaction<'a> {
+    view: &'a mut View,
+    formats: &'a mut Formats,
+    change: &'a Change,
+    /// The files and the schema that the change was made for.
+    planned: Contents,
+    schema: SchemaVersion,
+    /// The manifests of the new files, once they are stored.
+    added: Vec<Arc<Manifest>>,
+    written: Option<Written>,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(
+        view: &'a mut View,
+        formats: &'a mut Formats,
+        change: &'a Change,
+        schema: SchemaVersion,
+    ) -> Self {
+        Self {
+            planned: view.contents().clone(),
+            view,
+            formats,
+            change,
+            schema,
+            added: Vec::new(),
+            written: None,
+        }
+    }
+
+    pub(super) fn into_written(self) -> Option<Written> {
+        self.written
+    }
+
+    fn evolve(&self, schema: &Schema) -> Result<Update, Error> {
+        let metadata = self.view.metadata();
+        // The ids of the new fields may now mean other columns, so the files are of no use.
+        if SchemaVersion::of(metadata) != self.schema {
+            let name = &self.view.access.name;
+            return Err(Error::Outage(format!(
+                "another writer has changed the columns of {name}; writing the last rows again"
+            )));
+        }
+        let schemas = metadata.get("schemas");
+        let highest =
+            super::metadata::items(&schemas).iter().filter_map(|it| it["schema-id"].as_i64()).max();
+        let mut json = schema.to_json();
+        json["schema-id"] = (highest.unwrap_or(0) + 1).into();
+        Ok(Update::Schema {
+            schema: json,
+            last_column_id: self.schema.last_column_id.max(schema.highest_field_id().into()),
+        })
+    }
+}
+
+impl Ledger for Transaction<'_> {
+    fn stored(&self) -> &Position {
+        self.view.position()
+    }
+
+    fn reload(&mut self) -> Reply<'_, ()> {
+        // A schema that was not committed leaves its id to another.
+        *self.formats = Formats::default();
+        self.view.reload()
+    }
+
+    fn attempt(&mut self, to: Position) -> Reply<'_, Attempt> {
+        Box::pin(async move {
+            if !self.change.applies(&self.planned, self.view.contents()) {
+                return Ok(Attempt::Inapplicable);
+            }
+            let (view, mut updates) = (&*self.view, Vec::new());
+            let (access, mut metadata) = (&view.access, Cow::Borrowed(view.metadata()));
+            if let Some(schema) = &self.change.schema {
+                updates.push(self.evolve(schema)?);
+                metadata.to_mut().apply(&updates, 0);
+            }
+            let mut draft = Draft {
+                view,
+                metadata: &metadata,
+                formats: self.formats,
+                names: view.names(to.epoch()),
+                id: to.commit(),
+                sequence: metadata.number("last-sequence-number") + 1,
+            };
+            self.added = if self.added.is_empty() {
+                draft.add(&self.change.added).await?
+            } else {
+                self.added.iter().map(|it| Arc::new(it.at_sequence(draft.sequence))).collect()
+            };
+            let (snapshot, contents) = draft.finish(self.change, &self.added).await?;
+            updates.extend([
+                Update::Snapshot(snapshot),
+                Update::Property(access.property(), to.to_json().to_string()),
+            ]);
+            let result = Some((to.commit(), contents));
+            self.written = Some(Written { position: to, schema: SchemaVersion::of(&metadata) });
+            Ok(if self.view.commit(&updates, result).await? {
+                Attempt::Committed
+            } else {
+                Attempt::Raced
+            })
+        })
+    }
+}
+
+/// A snapshot whose files are being written.
+struct Draft<'a> {
+    view: &'a View,
+    /// The base, with the new schema.
+    metadata: &'a Metadata,
+    formats: &'a mut Formats,
+    names: Names,
+    id: i64,
+    sequence: i64,
+}
+
+impl Draft<'_> {
+    fn new_url(&self, label: &str) -> String {
+        format!("{}/{}", self.view.manifest_directory(), self.names.file(label, "avro"))
+    }
+
+    fn writer(&mut self, group: Group) -> Result<Writer, Error> {
+        Ok(Writer::new(
+            self.formats.get(self.metadata, group.spec_id)?,
+            group.holds_deletes,
+            self.id,
+            self.sequence,
+        ))
+    }
+
+    async fn store(&self, writer: Writer) -> Result<Arc<Manifest>, Error> {
+        let url = self.new_url("m");
+        let (manifest, file) = writer.finish(&url);
+        self.view.access.store.put(&url, file).await?;
+        Ok(Arc::new(manifest))
+    }
+
+    async fn add(&mut self, files: &[DataFile]) -> Result<Vec<Arc<Manifest>>, Error> {
+        let (mut groups, mut manifests) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for file in files {
+            let group =
+                Group { spec_id: file.spec_id, holds_deletes: file.content != Content::Data };
+            groups.entry(group).or_default().push(file);
+        }
+        for (group, files) in groups {
+            for files in files.chunks(ADDED_MAX) {
+                let mut writer = self.writer(group)?;
+                if files.iter().any(|file| writer.add(file).is_none()) {
+                    return Err(Error::Outage(
+                        "the table's partitions have changed; writing the last rows again".into(),
+                    ));
+                }
+                manifests.push(self.store(writer).await?);
+            }
+        }
+        Ok(manifests)
+    }
+
+    /// Combines manifests of one group.
+    async fn rewrite(
+        &mut self,
+        bin: &[Arc<Manifest>],
+        removed: &BTreeSet<&str>,
+    ) -> Result<Arc<Manifest>, Error> {
+        let mut writer = self.writer(bin[0].listed.group())?;
+        for batch in bin.chunks(READS_MAX) {
+            let urls = batch.iter().map(|it| it.listed.url()).collect();
+            for (manifest, file) in batch.iter().zip(fetch(&self.view.access.store, urls).await?) {
+                writer
+                    .carry(&manifest.listed, file, removed)
+                    .ok_or_else(|| corrupt(manifest.listed.url()))?;
+            }
+        }
+        self.store(writer).await
+    }
+
+    async fn finish(
+        mut self,
+        change: &Change,
+        added: &[Arc<Manifest>],
+    ) -> Result<(Arc<Snapshot>, Contents), Error> {
+        let (base, paths) = (self.view.contents(), change.removed());
+        let is_hit = |it: &&Arc<Manifest>| it.files.iter().any(|file| paths.contains(&*file.path));
+        let bins = match (paths.is_empty(), change.is_rewrite) {
+            (true, true) => base.merges(),
+            (true, false) => Vec::new(),
+            (false, _) => bins(base.manifests.iter().filter(is_hit).cloned().collect()),
+        };
+        let mut manifests = added.to_vec();
+        for bin in &bins {
+            manifests.push(self.rewrite(bin, &paths).await?);
+        }
+        let rewritten = bins.concat();
+        let stays = |it: &&Arc<Manifest>| {
+            !it.files.is_empty() && !rewritten.iter().any(|other| Arc::ptr_eq(it, other))
+        };
+        manifests.extend(base.manifests.iter().filter(stays).cloned());
+
+        let (list, parent) = (self.new_url("snap"), self.metadata.current().map(|it| it.id));
+        self.view
+            .access
+            .store
+            .put(&list, manifest::write_list(&manifests, self.id, parent, self.sequence))
+            .await?;
+
+        let sum = |all: &[Arc<Manifest>]| {
+            all.iter().map(|it| it.totals).fold(Totals::default(), Totals::plus)
+        };
+        let removed = Totals::of(
+            &mut rewritten.iter().flat_map(|it| &it.files).filter(|it| paths.contains(&*it.path)),
+        );
+        let mut json = json!({
+            "snapshot-id": self.id,
+            "sequence-number": self.sequence,
+            "timestamp-ms": self.metadata.next_time_ms(self.view.access.instance.now_ms()),
+            "manifest-list": list,
+            "schema-id": self.metadata.number("current-schema-id"),
+            "summary": summary(change.is_rewrite, sum(added), removed, sum(&manifests)),
+        });
+        if let Some(parent) = parent {
+            json["parent-snapshot-id"] = parent.into();
+        }
+        let snapshot =
+            Snapshot::parse(&json.to_string()).expect("invariant: it has the required fields");
+        Ok((snapshot, Contents { list, manifests }))
+    }
+}

@@ -1,0 +1,146 @@
+//! Expires snapshots, and deletes the files that are proven dead. There are two proofs:
+//!
+//! - A snapshot led to the file, and committed metadata has none left that does.
+//! - An earlier epoch of this pipeline wrote it, and after this epoch's claim no snapshot leads to it.
+
+use super::metadata::Update;
+use super::references::References;
+use super::retention::{self, EXPIRED_MAX};
+use super::view::View;
+use crate::commit::{Names, Position, stopped};
+use crate::store::is_below;
+use purlin_connect::connect::Error;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A round walks the whole history, so it waits for this many snapshots, or for `ROUND_INTERVAL`.
+const ROUND_SNAPSHOTS: i64 = 50;
+
+/// An idle pipeline also notices within this time that it was fenced, or its table dropped.
+const ROUND_INTERVAL: Duration = Duration::from_secs(30);
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(super) struct Upkeep {
+    references: References,
+    /// The lists of the snapshots that this writer has tried to expire since it last deleted files.
+    expired: BTreeSet<String>,
+    has_swept: bool,
+    /// The time and the table's sequence number.
+    last_round: Option<(Instant, i64)>,
+    last_warning: Option<Instant>,
+}
+
+impl Upkeep {
+    /// Returns whether there is more to do at once. Fails only if the writer cannot go on.
+    pub(super) async fn step(
+        &mut self,
+        view: &mut View,
+        held: &Position,
+        names: &Names,
+        is_last: bool,
+    ) -> Result<bool, Error> {
+        let sequence = view.metadata().number("last-sequence-number");
+        let is_due = |(time, then): (Instant, i64)| {
+            time.elapsed() >= ROUND_INTERVAL || sequence - then >= ROUND_SNAPSHOTS
+        };
+        let mut has_more = false;
+        if is_last || self.last_round.is_none_or(is_due) {
+            has_more = Box::pin(self.round(view, held, names)).await?;
+            self.last_round = (!has_more).then(|| (Instant::now(), sequence));
+        }
+        self.tolerate(view.prune().await);
+        Ok(has_more)
+    }
+
+    async fn round(
+        &mut self,
+        view: &mut View,
+        held: &Position,
+        names: &Names,
+    ) -> Result<bool, Error> {
+        let may_delete = |view: &View| view.metadata().flag("gc.enabled") != Some(false);
+        // A snapshot that cannot be read must still expire, so an error waits until after that.
+        if may_delete(view)
+            && self.references.follow(&view.access.store, view.metadata()).await == Ok(false)
+        {
+            return Ok(true);
+        }
+        view.reload().await?;
+        held.check(view.position()).map_err(stopped)?;
+        let before = view.metadata().snapshots().len();
+        if may_delete(view) {
+            self.expire(view).await?;
+        }
+        view.access.catalog.publish().await?;
+        held.check(view.position()).map_err(stopped)?;
+        if !may_delete(view) {
+            return Ok(false);
+        }
+        let deleted = self.delete(view, names).await;
+        Ok(self.tolerate(deleted) == Some(false)
+            || view.metadata().snapshots().len() + EXPIRED_MAX <= before)
+    }
+
+    /// Adds no snapshot, and leaves the position alone. After a failure, the next round tries again.
+    async fn expire(&mut self, view: &mut View) -> Result<(), Error> {
+        let updates = retention::expire(view.metadata(), view.access.instance.now_ms());
+        let Some(Update::RemoveSnapshots(ids)) = updates.last() else { return Ok(()) };
+        let lists = view
+            .metadata()
+            .snapshots()
+            .iter()
+            .filter(|it| ids.contains(&it.id))
+            .map(|it| &it.manifest_list);
+        self.expired.extend(lists.filter(|url| self.references.has(url)).cloned());
+        if self.tolerate(view.commit(&updates, None).await) != Some(true) {
+            view.reload().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `false` if more snapshots must be read first.
+    async fn delete(&mut self, view: &View, names: &Names) -> Result<bool, Error> {
+        let store = &view.access.store;
+        if !self.references.follow(store, view.metadata()).await? {
+            return Ok(false);
+        }
+        let (location, expired, mut dead) =
+            (view.location(), std::mem::take(&mut self.expired), Vec::new());
+        for (list, mut files) in self.references.release(view.metadata()) {
+            // An engine that expires a snapshot may mean to keep its files, and imported ones have other users.
+            files.retain(|url| {
+                names.label(url).is_some() || (expired.contains(&list) && is_below(url, &location))
+            });
+            dead.append(&mut files);
+        }
+        // The next epoch deletes those of the pipeline's files that a failure leaves here.
+        store.remove(&dead).await?;
+        if !self.has_swept && view.position().epoch() > 1 {
+            let is_orphan = |url: &str| names.is_of_earlier_epoch(url) && !self.references.has(url);
+            for directory in [view.data_directory(), view.manifest_directory()] {
+                store
+                    .remove_unfinished(&directory, &|name| names.is_of_earlier_epoch(name))
+                    .await?;
+                store.remove(&store.list(&directory, &is_orphan).await?).await?;
+            }
+            self.has_swept = true;
+        }
+        Ok(true)
+    }
+
+    /// Rows keep flowing while upkeep fails, as it does without the right to delete.
+    fn tolerate<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+        if let Err(error) = &result
+            && self.last_warning.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL)
+        {
+            self.last_warning = Some(Instant::now());
+            purlin_base::warn!(
+                "old snapshots or files stay for now: {error}; if others maintain the table, set `maintain = false`"
+            );
+        }
+        result.ok()
+    }
+}

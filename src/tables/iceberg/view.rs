@@ -1,0 +1,177 @@
+//! A writer's view of a table: the metadata that it last read or wrote, and what follows from that.
+
+use super::catalog::Catalog;
+use super::contents::Contents;
+use super::metadata::{Metadata, Update};
+use crate::commit::{Instance, Names, Position};
+use crate::store::Store;
+use purlin_connect::connect::{Error, Reply};
+
+/// The way to a table, which may not exist.
+pub(super) struct Access {
+    pub(super) catalog: Box<dyn Catalog>,
+    pub(super) store: Store,
+    pub(super) instance: Instance,
+    /// For messages, as in `table shop.orders`.
+    pub(super) name: String,
+    pub(super) pipeline: String,
+}
+
+impl Access {
+    /// Fails if the table is not the one that this instance has seen before.
+    pub(super) async fn load(&mut self) -> Result<Option<Metadata>, Error> {
+        let metadata = self.catalog.load().await?;
+        self.instance.recognise(
+            &self.name,
+            metadata.as_ref().map(|it| it.string("table-uuid")).as_deref(),
+        )?;
+        Ok(metadata)
+    }
+
+    pub(super) fn property(&self) -> String {
+        format!("purlin.pipeline.{}", self.pipeline)
+    }
+
+    fn position(&self, metadata: &Metadata) -> Result<Position, Error> {
+        let key = self.property();
+        let Some(text) = metadata.property(&key) else { return Ok(Position::default()) };
+        Position::from_json(&serde_json::from_str(text).unwrap_or_default()).ok_or_else(|| {
+            Error::Fatal(format!(
+                "the property {key} of {} is corrupt, or needs a newer Purlin",
+                self.name
+            ))
+        })
+    }
+}
+
+pub(super) struct View {
+    pub(super) access: Access,
+    metadata: Metadata,
+    position: Position,
+    contents: Contents,
+    /// The id and the result of the last attempt, which may yet turn out to have committed.
+    attempted: Option<(i64, Contents)>,
+    /// Whether the fields above may lag what the catalog has returned. Nothing is committed then.
+    is_stale: bool,
+    foreign_changes: u64,
+    /// The commit whose rollback was reported last.
+    rolled_back: i64,
+}
+
+impl View {
+    /// Has no contents until it is reloaded.
+    pub(super) fn new(access: Access, metadata: Metadata) -> Result<Self, Error> {
+        Ok(Self {
+            position: access.position(&metadata)?,
+            access,
+            metadata,
+            contents: Contents::default(),
+            attempted: None,
+            is_stale: true,
+            foreign_changes: 0,
+            rolled_back: 0,
+        })
+    }
+
+    pub(super) fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    pub(super) fn position(&self) -> &Position {
+        &self.position
+    }
+
+    pub(super) fn contents(&self) -> &Contents {
+        &self.contents
+    }
+
+    pub(super) fn foreign_changes(&self) -> u64 {
+        self.foreign_changes
+    }
+
+    pub(super) fn location(&self) -> String {
+        self.metadata.string("location").trim_end_matches('/').to_owned()
+    }
+
+    pub(super) fn names(&self, epoch: u64) -> Names {
+        Names::new(
+            &self.access.pipeline,
+            &self.metadata.string("table-uuid"),
+            epoch,
+            &self.access.instance,
+        )
+    }
+
+    fn directory(&self, kind: &str) -> String {
+        let chosen = self.metadata.property(&format!("write.{kind}.path"));
+        chosen.map_or_else(
+            || format!("{}/{kind}", self.location()),
+            |it| it.trim_end_matches('/').to_owned(),
+        )
+    }
+
+    pub(super) fn data_directory(&self) -> String {
+        self.directory("data")
+    }
+
+    /// Apart from the numbered versions, which every commit lists.
+    pub(super) fn manifest_directory(&self) -> String {
+        format!("{}/manifests", self.directory("metadata"))
+    }
+
+    pub(super) fn reload(&mut self) -> Reply<'_, ()> {
+        Box::pin(async {
+            self.is_stale = true;
+            let metadata = self
+                .access
+                .load()
+                .await?
+                .expect("invariant: a known table that is missing fails to load");
+            let commit = self.access.position(&metadata)?.commit();
+            if commit != self.rolled_back && metadata.is_rolled_back(commit) {
+                self.rolled_back = commit;
+                purlin_base::warn!(
+                    "{} was rolled back; the rows that it lost stay out, and the pipeline continues after them",
+                    self.access.name
+                );
+            }
+            self.accept(metadata).await
+        })
+    }
+
+    /// `result` has the id and the contents of the snapshot among `updates`. Returns `false` if there is a newer base.
+    pub(super) async fn commit(
+        &mut self,
+        updates: &[Update],
+        result: Option<(i64, Contents)>,
+    ) -> Result<bool, Error> {
+        if std::mem::replace(&mut self.is_stale, true) {
+            return Ok(false);
+        }
+        self.attempted = result;
+        let Some(metadata) = self.access.catalog.commit(&self.metadata, updates).await? else {
+            return Ok(false);
+        };
+        self.accept(metadata).await.map(|()| true)
+    }
+
+    async fn accept(&mut self, metadata: Metadata) -> Result<(), Error> {
+        let position = self.access.position(&metadata)?;
+        if let Some((_, contents)) =
+            self.attempted.take_if(|(commit, _)| *commit == position.commit())
+        {
+            self.contents = contents;
+        }
+        if metadata.current().map_or("", |it| &it.manifest_list) != self.contents.list {
+            let contents = Box::pin(self.contents.load(&self.access.store, &metadata)).await?;
+            self.foreign_changes += u64::from(!contents.difference(&self.contents).is_empty());
+            self.contents = contents;
+        }
+        (self.metadata, self.position, self.is_stale) = (metadata, position, false);
+        Ok(())
+    }
+
+    pub(super) fn prune(&mut self) -> Reply<'_, ()> {
+        self.access.catalog.prune(&self.metadata)
+    }
+}
