@@ -6,5 +6,8 @@ mod commit;
 mod files;
 mod iceberg;
 mod rows;
+mod sink;
 mod store;
 mod types;
+
+pub use sink::SINKS;

@@ -1,0 +1,120 @@
+//! What `purlin connect check` says about a table's columns.
+
+use super::mapper::{Format, Mapper, Vet, failure_of, has_own_schemas};
+use super::{fatal, upsert};
+use crate::rows::propose_columns;
+use crate::types::{PartitionSpec, Transform};
+use purlin_connect::connect::events::Object;
+use purlin_connect::connect::{Context, Error, Record, WriteError};
+
+/// Of a cause, which may quote a value.
+const CAUSE_CHARS_MAX: usize = 300;
+
+pub(super) fn query(sql: &str) -> String {
+    format!("query in DuckDB: {sql}")
+}
+
+/// Describes the columns that the sample would leave, and the records that do not fit them.
+pub(super) async fn columns(
+    mapper: &mut Mapper,
+    context: &Context,
+    vet: Vet,
+) -> Result<Vec<String>, Error> {
+    let proposal = proposal(mapper, &context.sample);
+    if let Err(error) = rehearse(mapper, context).await {
+        return Err(
+            proposal.map_or(error.clone(), |proposal| fatal(format!("{error}; {proposal}")))
+        );
+    }
+    let Some(format) = mapper.format() else {
+        return Ok(vec!["the columns will come from the first record's schema".to_owned()]);
+    };
+    let mut lines: Vec<String> =
+        format.schema().fields.iter().map(|field| format!("column {field}")).collect();
+    lines.push(partitions(format));
+    lines.extend(ignored_partitions(mapper));
+    lines.extend(proposal);
+    let converted = if mapper.options().is_upsert() {
+        upsert::rehearse(mapper, &context.sample)
+    } else {
+        mapper.rows(&context.sample, vet).map(drop)
+    };
+    if let Err(WriteError::Rejected(bad)) = converted
+        && let Some((index, cause)) = bad.first()
+    {
+        let (all, count, origin) =
+            (context.sample.len(), bad.len(), &context.sample[*index].origin);
+        let cause: String = cause.chars().take(CAUSE_CHARS_MAX).collect();
+        lines.push(format!(
+            "bad records among the first {all}: {count}; the first is {origin}: {cause}"
+        ));
+    }
+    Ok(lines)
+}
+
+async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
+    if !has_own_schemas(context) {
+        return mapper.foresee(&None).await;
+    }
+    mapper.prepare(&context.sample).await.map_err(failure_of)?;
+    for topic in &context.topics {
+        // A topic need not have a subject of the usual name, or one that this user may read.
+        if !context
+            .sample
+            .iter()
+            .any(|it| it.origin.partition().is_some_and(|(name, _)| **name == **topic))
+            && let Ok(source) = mapper.latest(&format!("{topic}-value")).await
+        {
+            mapper.accept();
+            mapper.foresee(&source).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A line for the pipeline file, if plain JSON has members without a column.
+fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
+    let options = mapper.options();
+    let stored = mapper.format().map_or(&[][..], |format| &format.schema().fields);
+    let has_column = |name: &str| stored.iter().chain(&options.columns).any(|it| it.name == name);
+    let mut rests = Vec::new();
+    for record in sample.iter().filter(|it| it.value_schema.is_none() && options.subject.is_none())
+    {
+        let row = if options.is_upsert() {
+            upsert::row_of(record)
+        } else {
+            record.value.as_deref().and_then(|value| Object::parse(value).ok())
+        };
+        let Some(mut rest) = row.as_ref().map(upsert::members_of) else { continue };
+        rest.retain(|(name, _)| !has_column(name));
+        rests.push(upsert::join(&rest));
+    }
+    let line = propose_columns(&rests.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+    Some(format!("members without a column go to _rest; review these types, and add them: {line}"))
+}
+
+fn partitions(format: &Format) -> String {
+    let items = format.spec.fields.iter().map(|field| {
+        let column = format.schema().field(field.source_id).map_or(&field.name, |it| &it.name);
+        match field.transform {
+            Transform::Identity => column.escape_debug().to_string(),
+            transform => format!("{transform}({})", column.escape_debug()),
+        }
+    });
+    match items.collect::<Vec<_>>().join(", ").as_str() {
+        "" => "not partitioned".to_owned(),
+        items => format!("partitioned by {items}"),
+    }
+}
+
+/// A warning if an existing table is not partitioned as the settings say.
+pub(super) fn ignored_partitions(mapper: &Mapper) -> Option<String> {
+    let format = mapper.format()?;
+    let wanted = PartitionSpec::new(mapper.options().partition_by.as_ref()?, format.schema());
+    let sources = |spec: &PartitionSpec| -> Vec<_> {
+        spec.fields.iter().map(|field| (field.source_id, field.transform)).collect()
+    };
+    (wanted.ok().as_ref().map(sources) != Some(sources(&format.spec))).then(|| {
+        format!("`partition_by` applies only to a new table; this one is {}", partitions(format))
+    })
+}

@@ -1,0 +1,305 @@
+//! The `iceberg` sink.
+
+use super::check;
+use super::mapper::{Mapper, has_own_schemas};
+use super::merge::Merger;
+use super::open_files::{Destination, OpenFiles};
+use super::options::{Options, parse_properties};
+use super::upsert::{self, Upserts};
+use crate::files::Content;
+use crate::iceberg::{Change, Location, Outcome, Table};
+use crate::store::Store;
+use futures::future::BoxFuture;
+use purlin_connect::connect::{
+    Advance, CommitInterval, Context, Error, Partition, Record, Reply, Report, Settings, Sink,
+    SinkConnector, StoredTopics, WriteError,
+};
+use purlin_messages::types::Offset;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const INDEX_BYTES_DEFAULT: u64 = 256 << 20;
+
+pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
+    let location = Arc::new(Location::parse(settings)?);
+    let options = Options::parse(settings, true)?;
+    let index_bytes_max = settings.integer("max_index_bytes", 1 << 10..=1 << 40)?;
+    if index_bytes_max.is_some() && !options.is_upsert() {
+        return Err(settings.invalid("max_index_bytes", "needs mode = \"upsert\""));
+    }
+    Ok(Box::new(Connector {
+        location,
+        options,
+        properties: parse_properties(settings)?,
+        maintains: settings.boolean("maintain")?.unwrap_or(true),
+        index_bytes_max: index_bytes_max.unwrap_or(INDEX_BYTES_DEFAULT),
+    }))
+}
+
+#[derive(Clone)]
+struct Connector {
+    location: Arc<Location>,
+    options: Options,
+    properties: BTreeMap<String, String>,
+    maintains: bool,
+    index_bytes_max: u64,
+}
+
+impl SinkConnector for Connector {
+    fn summary(&self) -> String {
+        format!("iceberg {}", self.location)
+    }
+
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    fn commit_interval(&self) -> CommitInterval {
+        CommitInterval::TABLE
+    }
+
+    fn is_typed(&self) -> bool {
+        true
+    }
+
+    fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut mapper = Mapper::open(&self.options, context).await?;
+            let state = match self.location.load(&context.pipeline).await? {
+                Some(table) => adopt(&mut mapper, &table).map(|()| "exists")?,
+                None => "will be created",
+            };
+            let mut lines = vec![format!("table {} {state}", self.location)];
+            lines.extend(check::columns(&mut mapper, context, |_, _| Ok(())).await?);
+            lines.push(check::query(&self.location.query()));
+            Ok(lines)
+        })
+    }
+
+    fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
+        Box::pin(async move {
+            let mut writer = Writer {
+                mapper: Mapper::open(&self.options, context).await?,
+                settings: self.clone(),
+                pipeline: context.pipeline.clone(),
+                report: context.report.clone(),
+                table: None,
+                unstored: BTreeMap::new(),
+                files: OpenFiles::default(),
+                upserts: None,
+                has_just_committed: false,
+                merger: Merger::new(context.report.clone()),
+            };
+            let table = self.location.load(&context.pipeline).await?;
+            // Settings that do not fit the table must not fence a working instance.
+            if let Some(table) = &table {
+                adopt(&mut writer.mapper, table)?;
+            }
+            if !has_own_schemas(context) {
+                writer.mapper.foresee(&None).await?;
+            }
+            match table {
+                Some(table) => writer.claim(table).await?,
+                None => writer.create().await?,
+            }
+            Ok(Box::new(writer) as _)
+        })
+    }
+
+    fn external_state(&self, _context: &Context) -> Option<String> {
+        Some(format!("offsets in table {}", self.location))
+    }
+
+    fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
+        Box::pin(self.location.forget(&context.pipeline))
+    }
+}
+
+impl Destination for Table {
+    fn store(&self) -> &Store {
+        self.store()
+    }
+
+    fn new_url(&self, label: &str) -> String {
+        self.new_file("", label)
+    }
+}
+
+fn adopt(mapper: &mut Mapper, table: &Table) -> Result<(), Error> {
+    mapper.adopt(table.schema(), Some(table.spec()), table.last_column_id())
+}
+
+struct Writer {
+    settings: Connector,
+    pipeline: String,
+    report: Arc<Report>,
+    mapper: Mapper,
+    /// `None` until a record tells the columns of a new table.
+    table: Option<Table>,
+    /// The offsets after the records that gave no row before the table existed.
+    unstored: BTreeMap<Partition, Offset>,
+    files: OpenFiles,
+    upserts: Option<Upserts>,
+    merger: Merger,
+    /// Whether the next upkeep can do without reading the table again.
+    has_just_committed: bool,
+}
+
+impl Writer {
+    /// Creates the table, if its columns are known.
+    async fn create(&mut self) -> Result<(), Error> {
+        let Some(format) = self.mapper.format() else { return Ok(()) };
+        let Connector { location, properties, .. } = &self.settings;
+        let table =
+            location.create(&self.pipeline, format.schema(), &format.spec, properties).await?;
+        self.claim(table).await
+    }
+
+    async fn claim(&mut self, mut table: Table) -> Result<(), Error> {
+        table.claim().await?;
+        table.adopt()?;
+        adopt(&mut self.mapper, &table)?;
+        if let Some(warning) = check::ignored_partitions(&self.mapper) {
+            purlin_base::warn!("{warning}");
+        }
+        if self.settings.options.is_upsert() {
+            self.upserts = Some(Upserts::new(&table, self.settings.index_bytes_max)?);
+        }
+        self.table = Some(table);
+        self.follow_table().await
+    }
+
+    /// Creates the table for the first rows, unless some of `records` are bad.
+    async fn create_for(&mut self, records: &[Record]) -> Result<(), WriteError> {
+        self.mapper.prepare(records).await?;
+        if self.settings.options.is_upsert() {
+            upsert::rehearse(&mut self.mapper, records)?;
+        } else {
+            self.mapper.rows(records, |_, _| Ok(()))?;
+        }
+        self.create().await?;
+        if self.table.as_ref().is_some_and(|table| !table.position().topics().is_empty()) {
+            return Err(Error::Outage("another instance has created the table".to_owned()).into());
+        }
+        Ok(())
+    }
+
+    /// Takes over what commits have changed. No row may be pending.
+    async fn follow_table(&mut self) -> Result<(), Error> {
+        let Some(table) = &mut self.table else { return Ok(()) };
+        if table.adopt()? {
+            adopt(&mut self.mapper, table)?;
+        }
+        if let Some(upserts) = &mut self.upserts {
+            upserts.follow(table, &self.mapper).await?;
+            self.report.set_gauge(
+                "index_bytes",
+                "Memory of the index of keys",
+                upserts.index_bytes(),
+            );
+        }
+        let data_files = table.files().filter(|file| file.content == Content::Data).count() as u64;
+        let delete_files = table.files().count() as u64 - data_files;
+        self.report.set_gauge("table_data_files", "Data files in the table", data_files);
+        self.report.set_gauge("table_delete_files", "Delete files in the table", delete_files);
+        Ok(())
+    }
+}
+
+impl Sink for Writer {
+    fn topics(&mut self) -> Reply<'_, StoredTopics> {
+        let topics = self.table.as_ref().map(|table| table.position().topics());
+        Box::pin(async { Ok(topics.unwrap_or_default()) })
+    }
+
+    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
+        let stored = self.table.as_ref().and_then(|table| table.position().offset(partition));
+        Box::pin(async move { Ok(stored.or(self.unstored.get(partition).copied())) })
+    }
+
+    fn write<'a>(
+        &'a mut self,
+        records: &'a [Record],
+        _advances: &'a [Advance],
+    ) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            if self.table.is_none() {
+                self.create_for(records).await?;
+            }
+            self.mapper.prepare(records).await?;
+            let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
+                return Ok(());
+            };
+            if let Some(upserts) = &mut self.upserts {
+                upserts.write(&mut self.mapper, records)?;
+            } else {
+                for row in self.mapper.rows(records, |_, _| Ok(()))? {
+                    self.files.push(table, &format, &row).await?;
+                }
+            }
+            self.mapper.accept();
+            Ok(())
+        })
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.files.wants_commit()
+            || self.mapper.is_full()
+            || self.upserts.as_ref().is_some_and(Upserts::wants_commit)
+    }
+
+    fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()> {
+        Box::pin(async move {
+            self.mapper.discard();
+            if self.table.is_none() || !self.unstored.is_empty() {
+                self.unstored.extend(advances.iter().map(|it| (it.partition.clone(), it.to)));
+            }
+            let Some(table) = &mut self.table else {
+                self.mapper.committed();
+                return Ok(());
+            };
+            let advances = if self.unstored.is_empty() {
+                advances.to_vec()
+            } else {
+                let unstored = std::mem::take(&mut self.unstored).into_iter();
+                unstored.map(|(partition, to)| Advance { partition, from: None, to }).collect()
+            };
+            let schema = self.mapper.format().map(|format| format.schema());
+            let schema = schema.filter(|schema| schema.fields != table.schema().fields).cloned();
+            let has_evolved = schema.is_some();
+            let change =
+                Change { added: self.files.finish().await?, schema, advances, ..Change::default() };
+            let outcome = match &mut self.upserts {
+                Some(upserts) => upserts.commit(table, &mut self.mapper, change).await?,
+                None => table.commit(&change).await?,
+            };
+            if matches!(outcome, Outcome::Conflict) {
+                return Err(Error::Outage(
+                    "the commit conflicts with those of another writer".into(),
+                ));
+            }
+            self.mapper.committed();
+            self.has_just_committed = true;
+            if has_evolved {
+                adopt(&mut self.mapper, table)?;
+            }
+            self.follow_table().await
+        })
+    }
+
+    fn upkeep(&mut self) -> Reply<'_, bool> {
+        Box::pin(async move {
+            let Some(table) = &mut self.table else { return Ok(false) };
+            if !std::mem::take(&mut self.has_just_committed) {
+                table.refresh().await?;
+            }
+            let mut has_more = false;
+            if self.settings.maintains {
+                has_more = self.merger.step(table, self.upserts.as_ref()).await?;
+                has_more |= table.upkeep(false).await?;
+            }
+            self.follow_table().await?;
+            Ok(has_more)
+        })
+    }
+}

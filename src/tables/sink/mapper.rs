@@ -1,0 +1,301 @@
+//! Follows the schemas of the records with that of the table, and converts records to rows.
+//!
+//! A batch is converted against a draft of the schema. The draft counts only once the batch is
+//! accepted, so a bad record never adds a column.
+
+use super::fatal;
+use super::options::Options;
+use crate::files::{Key, Layout};
+use crate::rows::{Converter, Envelope, Row};
+use crate::types::{Field, Incompatible, PartitionSpec, Schema, Wanted};
+use aws_lc_rs::digest::{SHA256, digest};
+use purlin_connect::connect::{Context, Error, Origin, Record, WriteError, WriterSchema};
+use purlin_records::schema_client::{Registry, Selector};
+use purlin_schema::schema::{SchemaId, Shape};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// So many schemas force a commit, after which they are forgotten.
+const SOURCES_MAX: usize = 256;
+
+/// The schema of a record's value. `None` stands for `subject`, or else for plain JSON.
+pub(super) type Source = Option<Arc<WriterSchema>>;
+
+/// What rows and files are written with.
+pub(super) struct Format {
+    pub(super) layout: Arc<Layout>,
+    pub(super) spec: PartitionSpec,
+    pub(super) key: Option<Key>,
+    /// A hash of the columns. As a part of file names, it tells which files can be merged.
+    pub(super) label: String,
+}
+
+impl Format {
+    fn new(
+        schema: &Schema,
+        spec: PartitionSpec,
+        key: &[String],
+    ) -> Result<Arc<Self>, Incompatible> {
+        let key = (!key.is_empty()).then(|| Key::new(schema, key)).transpose()?;
+        Ok(Arc::new(Self { layout: Layout::new(schema)?, spec, key, label: label_of(schema) }))
+    }
+
+    pub(super) fn key_columns(&self) -> &[Field] {
+        self.key.as_ref().map_or(&[], Key::columns)
+    }
+
+    pub(super) fn schema(&self) -> &Schema {
+        self.layout.schema()
+    }
+}
+
+/// See [`Format::label`].
+pub(super) fn label_of(schema: &Schema) -> String {
+    let hash = digest(&SHA256, schema.to_json()["fields"].to_string().as_bytes());
+    format!("{:012x}", hash.as_ref()[..6].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
+}
+
+pub(super) struct Mapper {
+    options: Options,
+    registry: Option<Registry>,
+    subject: Source,
+    /// `None` until the table exists, or a batch was accepted.
+    accepted: Option<Arc<Format>>,
+    draft: Option<Arc<Format>>,
+    last_column_id: i32,
+    wanted: BTreeMap<Source, Wanted>,
+    /// For the newest format, which has the columns of each of these sources.
+    converters: BTreeMap<Source, Converter>,
+    /// For tombstones, which have no schema.
+    key_converter: Option<Converter>,
+}
+
+impl Mapper {
+    pub(super) async fn open(options: &Options, context: &Context) -> Result<Self, Error> {
+        let mut mapper = Self {
+            options: options.clone(),
+            registry: context.registry.clone(),
+            subject: None,
+            accepted: None,
+            draft: None,
+            last_column_id: 0,
+            wanted: BTreeMap::new(),
+            converters: BTreeMap::new(),
+            key_converter: None,
+        };
+        if let Some(subject) = &options.subject {
+            mapper.subject = mapper.latest(subject).await?;
+        }
+        Ok(mapper)
+    }
+
+    pub(super) fn options(&self) -> &Options {
+        &self.options
+    }
+
+    fn registry(&self) -> Result<&Registry, Error> {
+        self.registry.as_ref().ok_or_else(|| fatal("the schema registry cannot be used"))
+    }
+
+    pub(super) async fn latest(&self, subject: &str) -> Result<Source, Error> {
+        let version = self.registry()?.version(subject, Selector::Latest, false).await?;
+        Ok(Some(Arc::new(WriterSchema { id: SchemaId::Id(version.id), message: Vec::new() })))
+    }
+
+    /// Continues from a stored schema. Without `spec`, the settings give the partitions.
+    pub(super) fn adopt(
+        &mut self,
+        schema: &Schema,
+        spec: Option<&PartitionSpec>,
+        last_column_id: i32,
+    ) -> Result<(), Error> {
+        self.accepted = Some(self.format_of(schema, spec).map_err(fatal)?);
+        self.last_column_id = last_column_id;
+        self.set_draft(None);
+        Ok(())
+    }
+
+    fn format_of(
+        &self,
+        schema: &Schema,
+        spec: Option<&PartitionSpec>,
+    ) -> Result<Arc<Format>, Incompatible> {
+        let spec = match spec {
+            Some(spec) => spec.clone(),
+            None => PartitionSpec::new(&self.options.partitions(), schema)?,
+        };
+        Format::new(schema, spec, &self.options.key)
+    }
+
+    fn set_draft(&mut self, draft: Option<Arc<Format>>) {
+        (self.draft, self.key_converter) = (draft, None);
+        self.converters.clear();
+    }
+
+    /// The draft, or else the accepted format.
+    pub(super) fn format(&self) -> Option<&Arc<Format>> {
+        self.draft.as_ref().or(self.accepted.as_ref())
+    }
+
+    /// Drafts a format that holds `records`.
+    pub(super) async fn prepare(&mut self, records: &[Record]) -> Result<(), WriteError> {
+        let mut sources: Vec<(usize, &Source)> = Vec::new();
+        for (index, record) in records.iter().enumerate() {
+            if record.value.is_some() && !sources.iter().any(|(_, it)| **it == record.value_schema)
+            {
+                sources.push((index, &record.value_schema));
+            }
+        }
+        self.draft_for(&sources).await
+    }
+
+    /// Drafts a format for a source before any of its records is read.
+    pub(super) async fn foresee(&mut self, source: &Source) -> Result<(), Error> {
+        self.draft_for(&[(0, source)]).await.map_err(failure_of)
+    }
+
+    /// Each source comes with the index of its first record.
+    async fn draft_for(&mut self, sources: &[(usize, &Source)]) -> Result<(), WriteError> {
+        let stop = |index| move |cause: Incompatible| WriteError::Stopped(index, fatal(cause));
+        self.discard();
+        let mut changed: Option<(usize, Schema)> = None;
+        for &(index, source) in sources {
+            if self.converters.contains_key(source) {
+                continue;
+            }
+            if !self.wanted.contains_key(source) {
+                let wanted = self.columns_of(source).await?.map_err(stop(index))?;
+                self.wanted.insert(source.clone(), wanted);
+            }
+            let wanted = &self.wanted[source];
+            let base = changed.as_ref().map(|(_, schema)| schema);
+            let next = match base.or(self.format().map(|format| format.schema())) {
+                Some(base) => base.evolved(wanted, self.last_column_id).map_err(stop(index))?,
+                None => Some(Schema::for_new_table(wanted)),
+            };
+            changed = next.map(|schema| (index, schema)).or(changed);
+        }
+        if let Some((index, schema)) = changed {
+            let draft = self.format_of(&schema, self.format().map(|format| &format.spec));
+            self.set_draft(Some(draft.map_err(stop(index))?));
+        }
+        for &(index, source) in sources {
+            self.converter(source).map_err(stop(index))?;
+        }
+        Ok(())
+    }
+
+    async fn columns_of(&self, source: &Source) -> Result<Result<Wanted, Incompatible>, Error> {
+        let Some(source) = source.as_ref().or(self.subject.as_ref()) else {
+            return Ok(Wanted::new(&self.options.columns, None));
+        };
+        let shape = self.registry()?.schema(source.id).await?.shape(&source.message);
+        Ok(shape.map_err(|error| Incompatible(error.to_string())).and_then(|shape| {
+            let is_event = shape.field("op").is_some() && shape.field("source").is_some();
+            let row = shape.field("after").filter(|_| is_event && self.options.is_upsert());
+            Wanted::new(&self.options.columns, Some(row.map_or(&shape, Shape::bare)))
+        }))
+    }
+
+    /// Keeps the draft, since rows have been written with it.
+    pub(super) fn accept(&mut self) {
+        self.accepted = self.draft.take().or(self.accepted.take());
+        for warning in self.converters.values_mut().flat_map(Converter::take_warnings) {
+            purlin_base::warn!("{warning}");
+        }
+    }
+
+    /// Drops a draft that was not accepted.
+    pub(super) fn discard(&mut self) {
+        if self.draft.is_some() {
+            self.set_draft(None);
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.wanted.len() > SOURCES_MAX
+    }
+
+    pub(super) fn committed(&mut self) {
+        if self.is_full() {
+            self.wanted.clear();
+            self.converters.clear();
+        }
+    }
+
+    fn new_converter(&self, wanted: &Wanted) -> Result<Converter, Incompatible> {
+        let format = self.format().expect("invariant: a batch is prepared before it is converted");
+        Converter::new(&format.layout, wanted, &format.spec, format.key.as_ref())
+    }
+
+    fn converter(&mut self, source: &Source) -> Result<&mut Converter, Incompatible> {
+        if !self.converters.contains_key(source) {
+            self.converters.insert(source.clone(), self.new_converter(&self.wanted[source])?);
+        }
+        Ok(self.converters.get_mut(source).expect("invariant: it was inserted"))
+    }
+
+    /// The row of a record that was prepared since the last commit, with `json` as its value.
+    pub(super) fn row(&mut self, record: &Record, json: &[u8]) -> Result<Row, String> {
+        let Origin::Topic { topic, partition, offset } = &record.origin else {
+            return Err("it is not from a topic".to_owned());
+        };
+        let envelope = Envelope {
+            topic,
+            partition: *partition,
+            offset: *offset,
+            timestamp_ms: record.timestamp_ms,
+            key: record.key.as_deref(),
+            headers: &record.headers,
+        };
+        let converter = self.converter(&record.value_schema).map_err(|cause| cause.to_string())?;
+        converter.row(json, &envelope).cloned()
+    }
+
+    /// The hash of the key columns in the object `json`.
+    pub(super) fn key_hash(&mut self, record: &Record, json: &[u8]) -> Result<u128, String> {
+        let converter = match record.value {
+            Some(_) => self.converter(&record.value_schema),
+            None => self.key_converter(),
+        };
+        converter.map_err(|cause| cause.to_string())?.key_hash(json)
+    }
+
+    fn key_converter(&mut self) -> Result<&mut Converter, Incompatible> {
+        let converter = match self.key_converter.take() {
+            Some(converter) => converter,
+            None => self.new_converter(&Wanted::new(&[], None)?)?,
+        };
+        Ok(self.key_converter.insert(converter))
+    }
+
+    /// The rows of prepared records, without tombstones. `vet` may find further faults.
+    pub(super) fn rows(&mut self, records: &[Record], vet: Vet) -> Result<Vec<Row>, WriteError> {
+        let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
+        let (mut rows, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        for (index, record) in records.iter().enumerate() {
+            let Some(value) = &record.value else { continue };
+            match self.row(record, value).and_then(|row| vet(&format, &row).map(|()| row)) {
+                Ok(row) => rows.push(row),
+                Err(cause) => rejected.push((index, cause)),
+            }
+        }
+        if rejected.is_empty() { Ok(rows) } else { Err(WriteError::Rejected(rejected)) }
+    }
+}
+
+/// A sink's own test of a row.
+pub(super) type Vet = fn(&Format, &Row) -> Result<(), String>;
+
+/// Whether values come with schemas, so that the settings alone do not tell the columns.
+pub(super) fn has_own_schemas(context: &Context) -> bool {
+    context.decodes && !context.transforms
+}
+
+/// The error where no runner can set records aside.
+pub(super) fn failure_of(error: WriteError) -> Error {
+    match error {
+        WriteError::Failed(error) | WriteError::Stopped(_, error) => error,
+        WriteError::Rejected(bad) => fatal(bad.first().map_or("", |(_, cause)| cause)),
+    }
+}

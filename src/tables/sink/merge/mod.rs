@@ -1,0 +1,134 @@
+//! Merges small data files, and rewrites those that have lost many rows.
+
+mod plan;
+
+use super::inventory::{Inventory, Item};
+use super::mapper::label_of;
+use super::open_files::{OpenFile, OpenFiles};
+use super::stored_file::{StoredFile, deleted_rows, unreadable};
+use super::upsert::Upserts;
+use crate::files::{FileWriter, Layout};
+use crate::iceberg::{Change, Outcome, Table};
+use plan::Candidate;
+use purlin_connect::connect::{Error, Report};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a file that could not be copied is left alone.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// After so many conflicts in a row, a run does not wait for its merges.
+const CONFLICTS_MAX: u32 = 3;
+
+pub(super) struct Merger {
+    report: Arc<Report>,
+    /// When each file failed. One bad file must stop neither new rows nor other merges.
+    failed: BTreeMap<String, Instant>,
+    conflicts: u32,
+}
+
+impl Merger {
+    pub(super) fn new(report: Arc<Report>) -> Self {
+        Self { report, failed: BTreeMap::new(), conflicts: 0 }
+    }
+
+    /// Makes at most one commit, and returns whether there may be more to do.
+    pub(super) async fn step(
+        &mut self,
+        table: &mut Table,
+        upserts: Option<&Upserts>,
+    ) -> Result<bool, Error> {
+        self.failed.retain(|_, since| since.elapsed() < RETRY_AFTER);
+        let inventory = Inventory::of(table);
+        let jobs = self.jobs(table, &inventory, upserts);
+        let (mut files, mut replaced) = (OpenFiles::default(), BTreeSet::new());
+        for inputs in &jobs {
+            let Some(output) = self.merge(table, inputs).await else { continue };
+            if output.writer.rows() > 0 {
+                files.add(output, inputs[0].file.partition.clone()).await?;
+            }
+            replaced.extend(inputs.iter().map(|item| item.file.path.as_str()));
+        }
+        if replaced.is_empty() {
+            return Ok(!jobs.is_empty());
+        }
+        let mut removed = inventory.spent_deletes(&replaced);
+        // A rollback could bring back a data file that needs these deletes.
+        let exclusive = !removed.is_empty();
+        removed.extend(replaced.into_iter().map(str::to_owned));
+        let added = files.finish().await?;
+        let change = Change { added, removed, is_rewrite: true, exclusive, ..Change::default() };
+        self.conflicts = match table.commit(&change).await? {
+            Outcome::Done => 0,
+            Outcome::Conflict => self.conflicts + 1,
+        };
+        Ok(self.conflicts < CONFLICTS_MAX)
+    }
+
+    fn jobs<'a>(
+        &self,
+        table: &Table,
+        inventory: &'a Inventory,
+        upserts: Option<&Upserts>,
+    ) -> Vec<Vec<&'a Item>> {
+        let (mut groups, mut items, mut candidates) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for item in &inventory.data {
+            let file = &*item.file;
+            if !item.is_readable() || self.failed.contains_key(&file.path) {
+                continue;
+            }
+            let group = table.names().label(&file.path).map(|label| {
+                *groups.entry((label, file.spec_id, &file.partition)).or_insert(items.len())
+            });
+            let deleted_rows = upserts.map_or(0, |upserts| upserts.deleted_rows(&file.path));
+            candidates.push(Candidate { group, bytes: file.bytes, rows: file.rows, deleted_rows });
+            items.push(item);
+        }
+        let jobs = plan::plan(&candidates).into_iter();
+        jobs.map(|inputs| inputs.into_iter().map(|index| items[index]).collect()).collect()
+    }
+
+    async fn merge(&mut self, table: &Table, inputs: &[&Item]) -> Option<OpenFile> {
+        let mut output = None;
+        for item in inputs {
+            if let Err(error) = copy(table, item, &mut output).await {
+                let text = format!("a file stays unmerged for now: {error}");
+                purlin_base::warn!("{text}");
+                self.report.set_last_error(&text);
+                self.failed.insert(item.file.path.clone(), Instant::now());
+                return None;
+            }
+        }
+        output
+    }
+}
+
+/// Appends the remaining rows of a file to `output`, which takes the columns of its first input.
+async fn copy(table: &Table, item: &Item, output: &mut Option<OpenFile>) -> Result<(), Error> {
+    let file = &*item.file;
+    let input = StoredFile::open(table.store(), file).await?;
+    let deleted = deleted_rows(table.store(), item).await?;
+    let output = match output {
+        Some(output) => output,
+        None => {
+            // Not every engine stores the schema. The copy fails if the columns are not these.
+            let schema = input.footer.schema().unwrap_or_else(|_| table.schema().clone());
+            let layout = Layout::new(&schema).map_err(|cause| unreadable(file, &cause))?;
+            let label =
+                table.names().label(&file.path).map_or_else(|| label_of(&schema), str::to_owned);
+            output.insert(OpenFile::new(table, FileWriter::new(&layout), &label, file.spec_id))
+        }
+    };
+    let expected = output.writer.rows() + file.rows - deleted.len() as u64;
+    for group in 0..input.footer.row_groups() {
+        let bytes = input.read(input.footer.range(group)).await?;
+        let copied = output.writer.copy(&input.footer, group, &bytes, &deleted);
+        copied.map_err(|cause| unreadable(file, &cause))?;
+        output.drain().await?;
+    }
+    if output.writer.rows() != expected {
+        return Err(unreadable(file, &"it has another number of rows than its manifest says"));
+    }
+    Ok(())
+}

@@ -1,0 +1,30 @@
+//! The two sinks: from records to rows, from rows to files, and from files to commits.
+//!
+//! Encoding runs in the runner's own task. It yields after each row group, so that the runner can
+//! report its status and notice signals.
+
+mod check;
+mod iceberg;
+mod inventory;
+mod mapper;
+mod merge;
+mod open_files;
+mod options;
+mod parquet;
+mod stored_file;
+mod upsert;
+
+use purlin_connect::connect::{Error, Sinks};
+
+/// The sinks, by the `type` that selects them in a pipeline file.
+pub const SINKS: Sinks = &[("iceberg", iceberg::parse), ("parquet", parquet::parse)];
+
+/// A data file ends at this size.
+const FILE_BYTES: u64 = 128 << 20;
+
+/// Requests to the store that run at once.
+const REQUESTS_MAX: usize = 16;
+
+fn fatal(cause: impl std::fmt::Display) -> Error {
+    Error::Fatal(cause.to_string())
+}

@@ -1,0 +1,183 @@
+//! The files of the next commit. Each partition has one open file, and all share one memory budget.
+
+use super::mapper::Format;
+use super::{FILE_BYTES, REQUESTS_MAX, fatal};
+use crate::files::{Content, DataFile, FileWriter};
+use crate::rows::Row;
+use crate::store::{Store, Upload};
+use crate::types::Partition;
+use bytes::Bytes;
+use futures::future::try_join_all;
+use purlin_connect::connect::Error;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const MEMORY_BYTES_MAX: usize = 96 << 20;
+const OPEN_FILES_MAX: usize = 4_096;
+/// To free memory, a file with less than this is closed, and a larger one ends its row group.
+const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
+/// Of closed files that wait to be sent together.
+const UNSENT_BYTES_MAX: usize = 16 << 20;
+/// So many closed files force a commit.
+const CLOSED_FILES_MAX: usize = 1_000;
+/// Summed over the files of a commit. Further files go without, which only makes filters read them.
+const COLUMN_METRICS_MAX: usize = 250_000;
+
+/// Where a sink puts new files.
+pub(super) trait Destination: Sync {
+    fn store(&self) -> &Store;
+
+    fn new_url(&self, label: &str) -> String;
+}
+
+#[derive(Default)]
+pub(super) struct OpenFiles {
+    /// Of all open files.
+    format: Option<Arc<Format>>,
+    open: BTreeMap<Partition, OpenFile>,
+    memory_bytes: usize,
+    closed: Vec<DataFile>,
+    column_metrics: usize,
+    unsent: Vec<Upload>,
+}
+
+/// A data file that is uploaded while it is written.
+pub(super) struct OpenFile {
+    pub(super) writer: FileWriter,
+    upload: Upload,
+    url: String,
+    spec_id: i32,
+}
+
+impl OpenFile {
+    pub(super) fn new(to: &dyn Destination, writer: FileWriter, label: &str, spec_id: i32) -> Self {
+        let url = to.new_url(label);
+        Self { writer, upload: to.store().upload(&url), url, spec_id }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.writer.memory_bytes() + self.upload.buffered()
+    }
+
+    /// Passes the ended row groups to the upload.
+    pub(super) async fn drain(&mut self) -> Result<(), Error> {
+        tokio::task::yield_now().await;
+        self.upload.write(self.writer.drain()).await
+    }
+}
+
+impl OpenFiles {
+    pub(super) async fn push(
+        &mut self,
+        to: &dyn Destination,
+        format: &Arc<Format>,
+        row: &Row,
+    ) -> Result<(), Error> {
+        if !self.format.as_ref().is_some_and(|open| Arc::ptr_eq(open, format)) {
+            Box::pin(self.close_all()).await?;
+            self.format = Some(format.clone());
+        }
+        let file = match self.open.get_mut(row.partition()) {
+            Some(file) => {
+                self.memory_bytes -= file.memory_bytes();
+                file
+            }
+            None => {
+                let file = OpenFile::new(
+                    to,
+                    FileWriter::new(&format.layout),
+                    &format.label,
+                    format.spec.id,
+                );
+                self.open.entry(row.partition().clone()).or_insert(file)
+            }
+        };
+        file.writer.push(row).map_err(fatal)?;
+        if file.writer.drainable_bytes() > 0 {
+            Box::pin(file.drain()).await?;
+        }
+        self.memory_bytes += file.memory_bytes();
+        if file.writer.written_bytes() >= FILE_BYTES {
+            Box::pin(self.close(row.partition())).await?;
+        }
+        while self.memory_bytes > MEMORY_BYTES_MAX || self.open.len() > OPEN_FILES_MAX {
+            Box::pin(self.shrink_largest()).await?;
+        }
+        Ok(())
+    }
+
+    async fn shrink_largest(&mut self) -> Result<(), Error> {
+        let largest = self.open.iter_mut().max_by_key(|(_, file)| file.memory_bytes());
+        let (partition, file) = largest.expect("invariant: only open files take memory");
+        let before = file.memory_bytes();
+        if file.writer.memory_bytes() >= ROW_GROUP_BYTES_MIN {
+            file.writer.end_row_group().map_err(fatal)?;
+            file.drain().await?;
+            self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
+            if file.memory_bytes() < before {
+                return Ok(());
+            }
+        }
+        let partition = partition.clone();
+        self.close(&partition).await
+    }
+
+    async fn close(&mut self, partition: &Partition) -> Result<(), Error> {
+        let (partition, file) = self.open.remove_entry(partition).expect("invariant: it is open");
+        self.memory_bytes -= file.memory_bytes();
+        self.add(file, partition).await
+    }
+
+    async fn close_all(&mut self) -> Result<(), Error> {
+        self.memory_bytes = 0;
+        while let Some((partition, file)) = self.open.pop_first() {
+            self.add(file, partition).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends a data file, and makes it a part of the commit.
+    pub(super) async fn add(&mut self, file: OpenFile, partition: Partition) -> Result<(), Error> {
+        let OpenFile { writer, upload, url: path, spec_id } = file;
+        let (rest, mut metrics) = writer.finish().map_err(fatal)?;
+        self.column_metrics += metrics.columns.len();
+        if self.column_metrics > COLUMN_METRICS_MAX {
+            metrics.columns = Vec::new();
+        }
+        let file = DataFile { content: Content::Data, path, spec_id, partition, metrics };
+        self.add_encoded(file, upload, rest).await
+    }
+
+    /// The same for a file whose upload lacks only `rest`.
+    pub(super) async fn add_encoded(
+        &mut self,
+        file: DataFile,
+        mut upload: Upload,
+        rest: Bytes,
+    ) -> Result<(), Error> {
+        tokio::task::yield_now().await;
+        upload.write(rest).await?;
+        self.closed.push(file);
+        self.unsent.push(upload);
+        let unsent_bytes: usize = self.unsent.iter().map(Upload::buffered).sum();
+        if self.unsent.len() >= REQUESTS_MAX || unsent_bytes >= UNSENT_BYTES_MAX {
+            self.send().await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self) -> Result<(), Error> {
+        try_join_all(self.unsent.drain(..).map(Upload::finish)).await.map(drop)
+    }
+
+    pub(super) fn wants_commit(&self) -> bool {
+        self.closed.len() >= CLOSED_FILES_MAX || self.column_metrics >= COLUMN_METRICS_MAX / 2
+    }
+
+    /// Ends and stores all files, and returns them.
+    pub(super) async fn finish(&mut self) -> Result<Vec<DataFile>, Error> {
+        self.close_all().await?;
+        self.send().await?;
+        Ok(std::mem::take(self).closed)
+    }
+}

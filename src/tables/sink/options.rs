@@ -1,0 +1,116 @@
+//! The settings that decide a table's columns, partitions and keys.
+
+use crate::types::{Field, PartitionBy, Reserved, Transform, Wanted};
+use purlin_connect::connect::{Error, Settings};
+use std::collections::BTreeMap;
+
+/// The settings that both sinks have.
+#[derive(Clone)]
+pub(super) struct Options {
+    pub(super) columns: Vec<Field>,
+    /// Its latest schema describes the values that have none of their own.
+    pub(super) subject: Option<String>,
+    pub(super) partition_by: Option<Vec<PartitionBy>>,
+    /// Empty unless the mode is `upsert`.
+    pub(super) key: Vec<String>,
+}
+
+impl Options {
+    pub(super) fn parse(settings: &mut Settings<'_>, can_upsert: bool) -> Result<Self, Error> {
+        let is_upsert = settings.choice("mode", &[("append", false), ("upsert", true)])?;
+        let key = match (is_upsert == Some(true), can_upsert) {
+            (true, false) => {
+                return Err(
+                    settings.invalid("mode", "can be \"upsert\" only with type = \"iceberg\"")
+                );
+            }
+            (false, false) => Vec::new(),
+            (is_upsert, true) => parse_key(settings, is_upsert)?,
+        };
+        let partition_by = settings.strings("partition_by")?.map(|items| {
+            let items: Result<_, String> = items.iter().map(|item| item.parse()).collect();
+            items.map_err(|cause| settings.invalid("partition_by", format!("is invalid: {cause}")))
+        });
+        Ok(Self {
+            partition_by: partition_by.transpose()?,
+            columns: parse_columns(settings)?,
+            subject: settings.string("subject")?,
+            key,
+        })
+    }
+
+    pub(super) fn is_upsert(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    /// `partition_by`, or its default.
+    pub(super) fn partitions(&self) -> Vec<PartitionBy> {
+        match &self.partition_by {
+            Some(items) => items.clone(),
+            None if self.is_upsert() => Vec::new(),
+            None => {
+                let column = Reserved::Timestamp.name().to_owned();
+                vec![PartitionBy { column, transform: Transform::Day }]
+            }
+        }
+    }
+}
+
+fn parse_key(settings: &mut Settings<'_>, is_upsert: bool) -> Result<Vec<String>, Error> {
+    let key = match (settings.strings("key")?, is_upsert) {
+        (None, true) => return Err(settings.missing("key", "key = [\"id\"]")),
+        (Some(_), false) => return Err(settings.invalid("key", "needs mode = \"upsert\"")),
+        (key, _) => key.unwrap_or_default(),
+    };
+    for (index, name) in key.iter().enumerate() {
+        if key[..index].contains(name) {
+            return Err(settings.invalid("key", format!("lists {name:?} twice")));
+        }
+        if Reserved::named(name).is_some() {
+            let cause = format!(
+                "cannot have {name}; name a column of your own, which gets the record's key if \
+                 the value lacks it"
+            );
+            return Err(settings.invalid("key", cause));
+        }
+    }
+    Ok(key)
+}
+
+fn parse_columns(settings: &mut Settings<'_>) -> Result<Vec<Field>, Error> {
+    let mut columns = Vec::new();
+    for (name, kind) in settings.pairs("columns")?.unwrap_or_default() {
+        let invalid =
+            |cause| settings.invalid("columns", format!("has a bad type for {name:?}: {cause}"));
+        columns.push(Field::new(&name, kind.parse().map_err(invalid)?));
+    }
+    Wanted::new(&columns, None)
+        .map_err(|cause| settings.invalid("columns", format!("is invalid: {cause}")))?;
+    Ok(columns)
+}
+
+/// Reads `properties`, and checks those that the sink obeys: a mistake would outlast its correction.
+pub(super) fn parse_properties(
+    settings: &mut Settings<'_>,
+) -> Result<BTreeMap<String, String>, Error> {
+    let mut properties = BTreeMap::new();
+    for (name, value) in settings.pairs("properties")?.unwrap_or_default() {
+        let rule = match name.as_str() {
+            "format-version" if value == "2" => continue,
+            "format-version" => "must be 2",
+            "gc.enabled" if value.to_lowercase().parse::<bool>().is_err() => {
+                "must be true or false"
+            }
+            _ if name.starts_with("purlin.") => "is reserved",
+            _ if name.starts_with("history.expire.") && !matches!(value.parse(), Ok(0_i64..)) => {
+                "must be a whole number"
+            }
+            _ => {
+                properties.insert(name, value);
+                continue;
+            }
+        };
+        return Err(settings.invalid("properties", format!("has {name:?}, which {rule}")));
+    }
+    Ok(properties)
+}

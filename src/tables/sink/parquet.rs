@@ -1,0 +1,263 @@
+//! The `parquet` sink: plain files in a directory for each partition.
+//!
+//! A file is staged under `_purlin/`, named by a commit, copied to its place, and then unstaged.
+//! That ends before the next commit, so only the last commit can have files left to publish.
+
+use super::mapper::{Format, Mapper, has_own_schemas};
+use super::open_files::{Destination, OpenFiles};
+use super::options::Options;
+use super::{REQUESTS_MAX, check, fatal};
+use crate::commit::{Instance, Journal, Position};
+use crate::rows::Row;
+use crate::store::{self, Store, file_name};
+use crate::types::{Scalar, Schema, Transform};
+use futures::future::{BoxFuture, try_join_all};
+use purlin_connect::connect::{
+    Advance, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
+    SinkConnector, StoredTopics, WriteError,
+};
+use purlin_messages::types::Offset;
+use serde_json::json;
+
+const STAGED: &str = "staged";
+/// The longest name of a directory on common file systems.
+const SEGMENT_BYTES_MAX: usize = 255;
+/// Of a partition's path. S3 allows 1,024 bytes with the prefix and the file's name.
+const PATH_BYTES_MAX: usize = 600;
+
+pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector>, Error> {
+    let url = settings.string("url")?;
+    let url = url.ok_or_else(|| settings.missing("url", "url = \"s3://lake/orders\""))?;
+    Ok(Box::new(Connector {
+        url: store::parse_url(&url).map_err(|cause| settings.invalid("url", cause))?,
+        store: Store::new(settings.boolean("instance_credentials")?.unwrap_or(false)),
+        options: Options::parse(settings, false)?,
+        instance: Instance::default(),
+    }))
+}
+
+struct Connector {
+    url: String,
+    store: Store,
+    options: Options,
+    instance: Instance,
+}
+
+impl Connector {
+    async fn inspect(&self, context: &Context) -> Result<Option<Position>, Error> {
+        Journal::inspect(&self.store, &self.url, &context.pipeline).await
+    }
+
+    /// Fences earlier instances, and finishes or removes what they have staged.
+    async fn claim(&self, context: &Context) -> Result<Directory, Error> {
+        let (store, url) = (self.store.clone(), self.url.clone());
+        let journal = Journal::claim(&store, &url, &context.pipeline, &self.instance).await?;
+        let staging = format!("{}/{STAGED}", journal.directory());
+        let directory = Directory { url, staging, store, journal };
+        directory.recover().await?;
+        Ok(directory)
+    }
+}
+
+/// Continues from the stored schema, so that no column has two incompatible types.
+fn resume(mapper: &mut Mapper, position: &Position) -> Result<(), Error> {
+    match &position.state()["schema"] {
+        serde_json::Value::Null => Ok(()),
+        json => mapper.adopt(&Schema::from_json(json).map_err(fatal)?, None, 0),
+    }
+}
+
+impl SinkConnector for Connector {
+    fn summary(&self) -> String {
+        format!("parquet {}", self.url)
+    }
+
+    fn is_shared(&self) -> bool {
+        false
+    }
+
+    fn commit_interval(&self) -> CommitInterval {
+        CommitInterval::TABLE
+    }
+
+    fn is_typed(&self) -> bool {
+        true
+    }
+
+    fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut mapper = Mapper::open(&self.options, context).await?;
+            if let Some(position) = self.inspect(context).await? {
+                resume(&mut mapper, &position)?;
+            }
+            let mut lines = vec![format!("files go to {}", self.url)];
+            lines.extend(check::columns(&mut mapper, context, vet_path).await?);
+            let path = self.url.trim_start_matches("file://").replace('\'', "''");
+            // DuckDB would guess a column's type from the names of the directories.
+            let has_column =
+                self.options.partitions().iter().any(|it| it.transform == Transform::Identity);
+            let hive = if has_column { ", hive_partitioning = false" } else { "" };
+            lines.push(check::query(&format!(
+                "SELECT * FROM read_parquet('{path}/**/*.parquet', union_by_name = true{hive})"
+            )));
+            Ok(lines)
+        })
+    }
+
+    fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
+        Box::pin(async move {
+            let mut mapper = Mapper::open(&self.options, context).await?;
+            let directory = self.claim(context).await?;
+            resume(&mut mapper, directory.journal.position())?;
+            if !has_own_schemas(context) {
+                mapper.foresee(&None).await?;
+            }
+            Ok(Box::new(Writer { directory, mapper, files: OpenFiles::default() }) as _)
+        })
+    }
+
+    fn external_state(&self, context: &Context) -> Option<String> {
+        Some(format!("offsets in {}/_purlin/{}", self.url, context.pipeline))
+    }
+
+    fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
+        Box::pin(async move {
+            if self.inspect(context).await?.is_none() {
+                return Ok(());
+            }
+            self.claim(context).await?;
+            Journal::forget(&self.store, &self.url, &context.pipeline).await
+        })
+    }
+}
+
+/// Rejects a row whose file could be committed, but never published.
+fn vet_path(format: &Format, row: &Row) -> Result<(), String> {
+    // Escaping makes a value at most four times as long.
+    let may_be_long = |value: &Scalar| match value {
+        Scalar::String(text) => text.len() > 24,
+        Scalar::Bytes(bytes) => bytes.len() > 24,
+        _ => false,
+    };
+    if row.partition().iter().flatten().any(may_be_long) {
+        let path = format.spec.path(format.schema(), row.partition());
+        if path.len() > PATH_BYTES_MAX || path.split('/').any(|it| it.len() > SEGMENT_BYTES_MAX) {
+            return Err("its value for `partition_by` is too long for a directory's name".into());
+        }
+    }
+    Ok(())
+}
+
+/// The destination, claimed by this instance.
+struct Directory {
+    url: String,
+    staging: String,
+    store: Store,
+    journal: Journal,
+}
+
+impl Destination for Directory {
+    fn store(&self) -> &Store {
+        &self.store
+    }
+
+    fn new_url(&self, label: &str) -> String {
+        format!("{}/{}", self.staging, self.journal.names().file(label, STAGED))
+    }
+}
+
+impl Directory {
+    /// Each file of the last commit: its staged URL, and its final one.
+    fn committed(&self) -> Vec<(String, String)> {
+        let paths = self.journal.position().state()["files"].as_array().into_iter().flatten();
+        let urls = |path| {
+            let staged = format!("{}/{}.{STAGED}", self.staging, file_name(path));
+            (staged, format!("{}/{path}.parquet", self.url))
+        };
+        paths.filter_map(serde_json::Value::as_str).map(urls).collect()
+    }
+
+    /// A file that is no longer staged has been published, and a user may have deleted it since.
+    async fn publish(&self, files: &[(String, String)]) -> Result<(), Error> {
+        for files in files.chunks(REQUESTS_MAX) {
+            try_join_all(files.iter().map(|(staged, url)| self.store.copy(staged, url))).await?;
+            let staged: Vec<String> = files.iter().map(|(staged, _)| staged.clone()).collect();
+            self.store.remove(&staged).await?;
+        }
+        Ok(())
+    }
+
+    async fn recover(&self) -> Result<(), Error> {
+        let is_old = |url: &str| self.journal.names().is_of_earlier_epoch(url);
+        let staged = self.store.list(&self.staging, &is_old).await?;
+        let mut unpublished = self.committed();
+        unpublished.retain(|(url, _)| staged.contains(url));
+        self.publish(&unpublished).await?;
+        self.store.remove(&staged).await?;
+        // Only an interrupted copy leaves anything among the published files.
+        let directory = if unpublished.is_empty() { &self.staging } else { &self.url };
+        self.store.remove_unfinished(directory, &is_old).await
+    }
+}
+
+struct Writer {
+    directory: Directory,
+    mapper: Mapper,
+    files: OpenFiles,
+}
+
+impl Sink for Writer {
+    fn topics(&mut self) -> Reply<'_, StoredTopics> {
+        Box::pin(async { Ok(self.directory.journal.position().topics()) })
+    }
+
+    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
+        Box::pin(async { Ok(self.directory.journal.position().offset(partition)) })
+    }
+
+    fn write<'a>(
+        &'a mut self,
+        records: &'a [Record],
+        _advances: &'a [Advance],
+    ) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            self.mapper.prepare(records).await?;
+            let rows = self.mapper.rows(records, vet_path)?;
+            self.mapper.accept();
+            let Some(format) = self.mapper.format() else { return Ok(()) };
+            for row in rows {
+                self.files.push(&self.directory, format, &row).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.files.wants_commit() || self.mapper.is_full()
+    }
+
+    fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()> {
+        Box::pin(async move {
+            self.mapper.discard();
+            let files = self.files.finish().await?;
+            let state = self.mapper.format().map(|format| {
+                let paths = files.iter().map(|file| {
+                    let name = file_name(&file.path).trim_end_matches(STAGED).trim_end_matches('.');
+                    match format.spec.path(format.schema(), &file.partition).as_str() {
+                        "" => name.to_owned(),
+                        directory => format!("{directory}/{name}"),
+                    }
+                });
+                json!({ "schema": format.schema().to_json(), "files": paths.collect::<Vec<_>>() })
+            });
+            self.directory.journal.commit(advances, state.unwrap_or_default()).await?;
+            self.mapper.committed();
+            self.directory.publish(&self.directory.committed()).await
+        })
+    }
+
+    /// An idle instance notices its successor here.
+    fn upkeep(&mut self) -> Reply<'_, bool> {
+        Box::pin(async { self.directory.journal.refresh().await.map(|()| false) })
+    }
+}

@@ -1,0 +1,253 @@
+//! The net effect of the records since the last commit: the last row of each key, or its deletion.
+
+use super::message::{Members, Message, join, members_of};
+use crate::rows::Row;
+use crate::sink::mapper::{Format, Mapper};
+use bytes::Bytes;
+use purlin_connect::connect::events::{Action, Object, Place, REMEDY, Truncations};
+use purlin_connect::connect::{Record, WriteError};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The memory of a changed key, besides its values.
+const KEY_BYTES: usize = 256;
+
+/// What is stored with the offsets.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    /// The table that this one is a copy of.
+    source: Option<String>,
+    truncations: Truncations,
+}
+
+/// A key's next row.
+pub(super) struct NewRow {
+    /// Its place in the order of arrival.
+    pub(super) serial: u64,
+    /// A later event may keep values from this.
+    pub(super) json: Vec<u8>,
+    pub(super) body: Body,
+}
+
+pub(super) enum Body {
+    Whole(Arc<Format>, Row),
+    Partial(Box<Partial>),
+}
+
+/// A row that keeps values of a committed row. They may be large, and so are read at the commit.
+pub(super) struct Partial {
+    /// The key of the committed row.
+    pub(super) base: u128,
+    pub(super) names: Vec<String>,
+    /// Without its value.
+    pub(super) record: Record,
+}
+
+#[derive(Default)]
+pub(super) struct Changes {
+    /// By the key's hash. `None` deletes the row.
+    pub(super) rows: BTreeMap<u128, Option<Arc<NewRow>>>,
+    /// Whether all committed rows go.
+    pub(super) is_truncated: bool,
+    pub(super) state: State,
+    serial: u64,
+    bytes: usize,
+}
+
+/// The present row of a key.
+#[derive(Clone)]
+enum Base {
+    Committed(u128),
+    Pending(Arc<NewRow>),
+}
+
+fn bytes_of(row: Option<&NewRow>) -> usize {
+    KEY_BYTES
+        + row.map_or(0, |row| match &row.body {
+            Body::Whole(_, whole) => row.json.len() + whole.bytes(),
+            Body::Partial(partial) => {
+                row.json.len() + size_of::<Partial>() + partial.record.bytes()
+            }
+        })
+}
+
+impl Changes {
+    pub(super) fn new(state: State) -> Self {
+        Self { state, ..Self::default() }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds all of the prepared `records`, or none. `is_committed` tells whether the table has a key.
+    pub(super) fn add(
+        &mut self,
+        mapper: &mut Mapper,
+        records: &[Record],
+        is_committed: &dyn Fn(u128) -> bool,
+    ) -> Result<(), WriteError> {
+        let Some(format) = mapper.format().cloned() else { return Ok(()) };
+        let own = Self { serial: self.serial, ..Self::new(self.state.clone()) };
+        let mut batch =
+            Batch { own, earlier: self, is_committed, mapper, format: &format, deleted: None };
+        let rejected: Vec<_> = (records.iter().enumerate())
+            .filter_map(|(index, record)| Some((index, batch.add(record).err()?)))
+            .collect();
+        if !rejected.is_empty() {
+            return Err(WriteError::Rejected(rejected));
+        }
+        let Self { rows, is_truncated, state, serial, .. } = batch.own;
+        if is_truncated {
+            self.truncate();
+        }
+        (self.state, self.serial) = (state, serial);
+        for (hash, row) in rows {
+            self.bytes += bytes_of(row.as_deref());
+            self.bytes -= self.rows.insert(hash, row).map_or(0, |old| bytes_of(old.as_deref()));
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self) {
+        (self.rows, self.bytes, self.is_truncated) = (BTreeMap::new(), 0, true);
+    }
+}
+
+/// The changes of one write, on top of the earlier ones.
+struct Batch<'a> {
+    own: Changes,
+    earlier: &'a Changes,
+    is_committed: &'a dyn Fn(u128) -> bool,
+    mapper: &'a mut Mapper,
+    format: &'a Arc<Format>,
+    /// The last delete event with its row. An insert in the same place is a change of key.
+    deleted: Option<(Place<'a>, Base)>,
+}
+
+impl<'a> Batch<'a> {
+    /// An error is the record's fault, and leaves no trace.
+    fn add(&mut self, record: &'a Record) -> Result<(), String> {
+        let message = Message::parse(record)?;
+        match (&message.source_table, &self.own.state.source) {
+            (Some(name), Some(source)) if name.is(source) => {}
+            // Tombstones bypass filters, so those of other tables are to be expected.
+            (Some(_), _) if record.value.is_none() => return Ok(()),
+            (Some(name), Some(source)) => {
+                return Err(format!(
+                    "it is from table {name}, but this table is a copy of {source}; filter it out"
+                ));
+            }
+            _ => {}
+        }
+        if let Some(place) = &message.place
+            && !self.own.state.truncations.admit(place, message.action == Action::Truncate)
+        {
+            return Ok(());
+        }
+        match message.action {
+            Action::Truncate => self.own.truncate(),
+            Action::Delete => {
+                let hash = self.mapper.key_hash(
+                    record,
+                    &join(&message.members(record, self.format.key_columns())?),
+                )?;
+                if message.place.is_some() {
+                    self.deleted = message.place.clone().zip(self.base(hash));
+                }
+                self.own.rows.insert(hash, None);
+            }
+            Action::Upsert => self.upsert(record, &message)?,
+        }
+        if let Some(name) = &message.source_table {
+            self.own.state.source.get_or_insert_with(|| name.to_string());
+        }
+        Ok(())
+    }
+
+    fn base(&self, hash: u128) -> Option<Base> {
+        for changes in [&self.own, self.earlier] {
+            match changes.rows.get(&hash) {
+                Some(row) => return row.clone().map(Base::Pending),
+                None if changes.is_truncated => return None,
+                None => {}
+            }
+        }
+        (self.is_committed)(hash).then_some(Base::Committed(hash))
+    }
+
+    fn upsert(&mut self, record: &Record, message: &Message<'_>) -> Result<(), String> {
+        if record.value_schema.is_none() && self.mapper.options().subject.is_none() {
+            message.refuse_debezium_encodings(self.format.schema())?;
+        }
+        let mut members = message.members(record, self.format.key_columns())?;
+        let before = message.before.as_ref().map(|row| join(&members_of(row)));
+        let old_hash = before.map(|json| self.mapper.key_hash(record, &json)).transpose()?;
+        let mut partial = None;
+        if !message.unchanged.is_empty() {
+            let hash = self.mapper.key_hash(record, &join(&members))?;
+            let moved =
+                self.deleted.as_ref().filter(|(place, _)| message.place.as_ref() == Some(place));
+            match moved
+                .map(|(_, base)| base.clone())
+                .or_else(|| self.base(old_hash.unwrap_or(hash)))
+            {
+                Some(base) => partial = inherit(&base, &message.unchanged, record, &mut members),
+                None if message.needs_row() => {
+                    return Err(format!(
+                        "it lacks an unchanged value, and the table has no row to keep that from; {REMEDY}"
+                    ));
+                }
+                None => {}
+            }
+        }
+        let json = join(&members);
+        let row = self.mapper.row(record, &json)?;
+        let hash = row.key_hash();
+        let body = partial.map_or_else(|| Body::Whole(self.format.clone(), row), Body::Partial);
+        self.own.serial += 1;
+        self.own.rows.extend(old_hash.map(|hash| (hash, None)));
+        self.own.rows.insert(hash, Some(Arc::new(NewRow { serial: self.own.serial, json, body })));
+        Ok(())
+    }
+}
+
+/// Adds the unchanged values that are in memory to `members`, and returns where the others are.
+fn inherit(
+    base: &Base,
+    unchanged: &[String],
+    record: &Record,
+    members: &mut Members<'_>,
+) -> Option<Box<Partial>> {
+    let mut names = unchanged.to_vec();
+    // The record's key may have supplied one.
+    names.retain(|name| !members.iter().any(|(member, _)| member == name));
+    let base = match base {
+        Base::Committed(hash) => *hash,
+        Base::Pending(row) => {
+            let old = Object::parse(&row.json).unwrap_or_default();
+            for name in &names {
+                members.extend(
+                    old.get(name).map(|it| (name.clone().into(), it.get().to_owned().into())),
+                );
+            }
+            let Body::Partial(partial) = &row.body else { return None };
+            names.retain(|name| partial.names.contains(name));
+            partial.base
+        }
+    };
+    (!names.is_empty()).then(|| Box::new(Partial { base, names, record: detach(record) }))
+}
+
+/// A copy without the value, which keeps no fetched batch in memory.
+fn detach(record: &Record) -> Record {
+    let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
+    let mut record = Record { key: copy(record.key.as_deref()), value: None, ..record.clone() };
+    for header in &mut record.headers {
+        header.key = Bytes::copy_from_slice(&header.key);
+        header.value = copy(header.value.as_deref());
+    }
+    record
+}

@@ -1,0 +1,176 @@
+//! Where the rows of each key are.
+//!
+//! The index follows the table's list of files, whoever has changed that. An entry whose row is
+//! deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
+
+use crate::files::Key;
+use crate::iceberg::LiveFile;
+use crate::sink::inventory::{Inventory, Item};
+use crate::sink::stored_file::{StoredFile, deleted_rows, unreadable};
+use crate::store::Store;
+use purlin_connect::connect::Error;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// An entry of 24 bytes in a tree whose nodes are two thirds full, with its share of dead entries.
+const ROW_BYTES: u64 = 48;
+
+/// A row, by its file's number in the index and its position in that file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RowId {
+    pub(super) file: u32,
+    pub(super) position: u32,
+}
+
+pub(super) struct IndexedFile {
+    pub(super) file: Arc<LiveFile>,
+    /// Ascending.
+    pub(super) deleted: Vec<u64>,
+    /// The files that `deleted` was read from.
+    delete_files: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Index {
+    /// A tree grows without a spike, and holds the repeated keys that another writer may leave.
+    entries: BTreeSet<(u64, u64, RowId)>,
+    files: BTreeMap<u32, IndexedFile>,
+    numbers: BTreeMap<String, u32>,
+    last_number: u32,
+    bytes_max: u64,
+}
+
+/// Two halves need less padding than a `u128`.
+fn entry(hash: u128, file: u32, position: u32) -> (u64, u64, RowId) {
+    ((hash >> 64) as u64, hash as u64, RowId { file, position })
+}
+
+fn is_live(files: &BTreeMap<u32, IndexedFile>, row: RowId) -> bool {
+    files.get(&row.file).is_some_and(|it| it.deleted.binary_search(&row.position.into()).is_err())
+}
+
+impl Index {
+    pub(super) fn new(bytes_max: u64) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.bytes_max);
+    }
+
+    /// The key's rows, oldest first.
+    pub(super) fn find(&self, hash: u128) -> impl Iterator<Item = RowId> {
+        let entries = self.entries.range(entry(hash, 0, 0)..=entry(hash, u32::MAX, u32::MAX));
+        entries.map(|(_, _, row)| *row).filter(|row| is_live(&self.files, *row))
+    }
+
+    pub(super) fn file(&self, number: u32) -> &IndexedFile {
+        &self.files[&number]
+    }
+
+    pub(super) fn deleted_rows(&self, path: &str) -> u64 {
+        self.numbers.get(path).map_or(0, |number| self.files[number].deleted.len() as u64)
+    }
+
+    pub(super) fn rows(&self) -> u64 {
+        self.files.values().map(|it| it.file.rows - it.deleted.len() as u64).sum()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.rows() * ROW_BYTES
+    }
+
+    /// Fails if a table of so many rows cannot be indexed.
+    pub(super) fn check_size(&self, rows: u64) -> Result<(), Error> {
+        let bytes = rows.saturating_mul(ROW_BYTES);
+        if bytes <= self.bytes_max {
+            return Ok(());
+        }
+        Err(Error::Fatal(format!(
+            "the index of {rows} keys needs {bytes} bytes of memory, and max_index_bytes is {}; \
+             raise that in [sink], to {ROW_BYTES} bytes for each row that the table will have",
+            self.bytes_max
+        )))
+    }
+
+    /// Notes a committed delete file, which saves reading it back.
+    pub(super) fn set_deleted(&mut self, number: u32, delete_file: String, deleted: Vec<u64>) {
+        let file = self.files.get_mut(&number).expect("invariant: deletes are for indexed files");
+        (file.deleted, file.delete_files) = (deleted, BTreeSet::from([delete_file]));
+    }
+
+    /// Reads the files and deletes that are new, and forgets those that are gone.
+    pub(super) async fn follow(
+        &mut self,
+        store: &Store,
+        inventory: &Inventory,
+        key: &Key,
+    ) -> Result<(), Error> {
+        let mut known = std::mem::take(&mut self.files);
+        let mut new = Vec::new();
+        for item in &inventory.data {
+            let old = self.numbers.get(&item.file.path).and_then(|it| known.remove_entry(it));
+            let (number, file) = with_deletes(store, item, old).await?;
+            let number = number.unwrap_or_else(|| {
+                self.last_number += 1;
+                self.numbers.insert(item.file.path.clone(), self.last_number);
+                new.push(self.last_number);
+                self.last_number
+            });
+            self.files.insert(number, file);
+        }
+        self.numbers.retain(|_, number| self.files.contains_key(number));
+        let rows = self.rows();
+        self.check_size(rows)?;
+        let coming: u64 = new.iter().map(|number| self.files[number].file.rows).sum();
+        if self.entries.len() as u64 + coming > rows + rows / 8 {
+            self.entries.retain(|(_, _, row)| is_live(&self.files, *row));
+        }
+        for number in new {
+            self.scan(store, number, key).await?;
+        }
+        Ok(())
+    }
+
+    async fn scan(&mut self, store: &Store, number: u32, key: &Key) -> Result<(), Error> {
+        let IndexedFile { file, deleted, .. } = &self.files[&number];
+        let stored = StoredFile::open(store, file).await?;
+        let mut positions = 0..u32::MAX;
+        for group in 0..stored.footer.row_groups() {
+            let chunks = stored.read_all(stored.footer.key_ranges(group, key)).await?;
+            let hashes = stored.footer.key_hashes(group, key, &chunks);
+            let hashes = hashes.map_err(|cause| unreadable(file, &cause))?;
+            for (hash, position) in hashes.into_iter().zip(&mut positions) {
+                if deleted.binary_search(&position.into()).is_err() {
+                    self.entries.insert(entry(hash, number, position));
+                }
+            }
+        }
+        if u64::from(positions.start) != file.rows {
+            return Err(unreadable(file, &"it has another number of rows than its manifest says"));
+        }
+        Ok(())
+    }
+}
+
+/// The file with its present deletes, and its old number if the entries under that are complete.
+async fn with_deletes(
+    store: &Store,
+    item: &Item,
+    old: Option<(u32, IndexedFile)>,
+) -> Result<(Option<u32>, IndexedFile), Error> {
+    let delete_files = item.position_deletes.iter().map(|it| it.path.clone()).collect();
+    let file = item.file.clone();
+    match old {
+        Some((number, old)) if old.delete_files == delete_files => {
+            Ok((Some(number), IndexedFile { file, ..old }))
+        }
+        old => {
+            let deleted = deleted_rows(store, item).await?;
+            // A rollback brings deleted rows back.
+            let old = old
+                .filter(|(_, old)| old.deleted.iter().all(|it| deleted.binary_search(it).is_ok()));
+            Ok((old.map(|(number, _)| number), IndexedFile { file, deleted, delete_files }))
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Reads one record as a change to a table: a change event, a plain row or a tombstone.
+
+use crate::types::{Field, Schema, Type};
+use purlin_connect::connect::Record;
+use purlin_connect::connect::events::{Action, Event, Key, Name, Object, Place, StandIns};
+use std::borrow::Cow;
+
+/// The members of a row, each with its JSON.
+pub(in crate::sink) type Members<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
+
+pub(super) struct Message<'a> {
+    pub(super) action: Action,
+    /// Without the members in `unchanged`.
+    pub(super) row: Object<'a>,
+    /// The members whose large values the source has omitted.
+    pub(super) unchanged: Vec<String>,
+    pub(super) source_table: Option<Name<'a>>,
+    pub(super) place: Option<Place<'a>>,
+    /// The old row of an update in a table without a key, where any column may have changed.
+    pub(super) before: Option<Object<'a>>,
+    /// `None` unless it is an event.
+    op: Option<Cow<'a, str>>,
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn parse(record: &'a Record) -> Result<Self, String> {
+        let value = record.value.as_deref().map(Object::parse).transpose();
+        let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
+        let event = value.as_ref().map(Event::of).transpose()?.flatten();
+        let mut message = Self {
+            action: if value.is_some() { Action::Upsert } else { Action::Delete },
+            row: Object::default(),
+            unchanged: Vec::new(),
+            source_table: event.as_ref().map_or_else(|| Name::in_header(record), Name::in_event),
+            place: None,
+            before: None,
+            op: None,
+        };
+        let (Object(members), stand_ins) = match event {
+            Some(event) => {
+                let before = event.before.filter(|_| event.op == "u" && record.key.is_none());
+                message.before = before.and_then(|json| Object::parse(json.get().as_bytes()).ok());
+                (message.action, message.place, message.op) =
+                    (event.action, event.place, Some(event.op));
+                (event.row, event.stand_ins)
+            }
+            None => (value.unwrap_or_default(), StandIns::of_row(record)),
+        };
+        for (name, json) in members {
+            if stand_ins.omits(&name, json, false)? {
+                message.unchanged.push(name.into_owned());
+            } else {
+                message.row.0.push((name, json));
+            }
+        }
+        Ok(message)
+    }
+
+    /// Whether it is bad without an old row. After a change of key, Purlin's source omits values
+    /// only if a later event removes the row.
+    pub(super) fn needs_row(&self) -> bool {
+        !self.unchanged.is_empty() && (self.op.as_deref() == Some("u") || self.place.is_none())
+    }
+
+    /// The members of its row, with the key columns that only the record's key has.
+    pub(super) fn members(&self, record: &Record, key: &[Field]) -> Result<Members<'a>, String> {
+        let mut members = members_of(&self.row);
+        let record_key = record.key.as_deref().map(Key::parse);
+        let has_source_key =
+            self.op.is_some() || (record.value.is_none() && self.source_table.is_some());
+        let source_key = record_key.as_ref().filter(|_| has_source_key);
+        if let Some(other) =
+            source_key.and_then(|it| it.other_columns(key.iter().map(|it| &*it.name)))
+        {
+            return Err(format!("the record's key is ({other}); list those columns in `key`"));
+        }
+        for Field { name, kind, .. } in key {
+            if members.iter().any(|(member, json)| member == name && json != "null") {
+                continue;
+            }
+            let json = match (&record_key, key.len()) {
+                (Some(Key::Columns(columns)), _) => columns.get(name).map(|it| it.get().to_owned()),
+                (Some(Key::Single(text)), 1) => Some(json_of_text(text, kind)),
+                (Some(Key::Binary), 1) => return Err("the key is not UTF-8".to_owned()),
+                _ => None,
+            };
+            let json = json.filter(|json| json != "null");
+            let json = json.ok_or_else(|| format!("key column {name:?} has no value"))?;
+            members.retain(|(member, _)| member != name);
+            members.push((name.clone().into(), json.into()));
+        }
+        Ok(members)
+    }
+
+    /// Without a schema, Debezium's events name neither the unit of a time nor a decimal's scale.
+    pub(super) fn refuse_debezium_encodings(&self, schema: &Schema) -> Result<(), String> {
+        if self.op.is_none() || self.place.is_some() {
+            return Ok(());
+        }
+        for field in &schema.fields {
+            let json = || self.row.get(&field.name).map_or("", |json| json.get());
+            let remedy = match field.kind {
+                Type::Time | Type::Timestamp | Type::Timestamptz
+                    if json().parse::<i64>().is_ok() =>
+                {
+                    "the unit of the time is unclear; set time.precision.mode=isostring"
+                }
+                // Digits alone are base64 too, but the text of a column with a scale has a point.
+                Type::Decimal { scale: 1.., .. }
+                    if json().starts_with('"') && !json().contains('.') =>
+                {
+                    "the decimal is in bytes, without its scale; set decimal.handling.mode=string"
+                }
+                _ => continue,
+            };
+            return Err(format!("column {:?}: {remedy} in Debezium", field.name));
+        }
+        Ok(())
+    }
+}
+
+fn json_of_text(text: &str, kind: &Type) -> String {
+    let is_literal = match kind {
+        Type::Boolean => text.parse::<bool>().is_ok(),
+        Type::Int | Type::Long => text.parse::<serde_json::Number>().is_ok(),
+        _ => false,
+    };
+    if is_literal { text.to_owned() } else { serde_json::Value::from(text).to_string() }
+}
+
+pub(in crate::sink) fn members_of<'a>(Object(members): &Object<'a>) -> Members<'a> {
+    members.iter().map(|(name, json)| (name.clone(), json.get().into())).collect()
+}
+
+/// The JSON object with these members.
+pub(in crate::sink) fn join(members: &Members<'_>) -> Vec<u8> {
+    let bytes: usize = members.iter().map(|(name, json)| name.len() + json.len() + 4).sum();
+    let mut object = Vec::with_capacity(bytes + 2);
+    object.push(b'{');
+    for (name, json) in members {
+        if object.len() > 1 {
+            object.push(b',');
+        }
+        serde_json::to_writer(&mut object, name).expect("invariant: a string is valid in JSON");
+        object.push(b':');
+        object.extend_from_slice(json.as_bytes());
+    }
+    object.push(b'}');
+    object
+}

@@ -1,0 +1,200 @@
+//! Upserts with position deletes.
+//!
+//! Changes are merged by key in memory. A commit adds the new rows, and deletes the rows that the
+//! index has for their keys. It holds only if no other writer has moved rows meanwhile; otherwise
+//! the index catches up, and the deletes are written again.
+//!
+//! A new delete file has all deleted positions of one data file, and replaces the earlier ones.
+
+mod changes;
+mod index;
+mod message;
+mod unchanged;
+
+pub(super) use message::{join, members_of};
+
+use super::fatal;
+use super::inventory::Inventory;
+use super::mapper::Mapper;
+use super::open_files::{Destination as _, OpenFiles};
+use crate::files::{Content, DataFile, write_position_deletes};
+use crate::iceberg::{Change, Outcome, Table};
+use changes::{Body, Changes, State};
+use index::Index;
+use message::Message;
+use purlin_connect::connect::events::Object;
+use purlin_connect::connect::{Error, Record, WriteError};
+use std::collections::{BTreeMap, BTreeSet};
+use unchanged::Lookup;
+
+/// Changes of this size force a commit.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+/// Of one commit, while other writers keep changing the table.
+const ATTEMPTS_MAX: usize = 10;
+
+/// The members of the row that a record writes or deletes.
+pub(super) fn row_of(record: &Record) -> Option<Object<'_>> {
+    Message::parse(record).ok().map(|message| message.row)
+}
+
+/// Finds the prepared records that are bad whichever rows the table has.
+pub(super) fn rehearse(mapper: &mut Mapper, records: &[Record]) -> Result<(), WriteError> {
+    Changes::default().add(mapper, records, &|_| true)
+}
+
+pub(super) struct Upserts {
+    index: Index,
+    /// The field ids that the index has hashed.
+    key_ids: Vec<i32>,
+    pending: Changes,
+}
+
+/// A delete file for the data file with the number `file`.
+struct Deletes {
+    file: u32,
+    url: String,
+    positions: Vec<u64>,
+}
+
+impl Upserts {
+    pub(super) fn new(table: &Table, index_bytes_max: u64) -> Result<Self, Error> {
+        let state: Option<State> = serde_json::from_value(table.position().state().clone())
+            .map_err(|error| {
+                fatal(format!("the pipeline's property in the table is corrupt: {error}"))
+            })?;
+        let pending = Changes::new(state.unwrap_or_default());
+        Ok(Self { index: Index::new(index_bytes_max), key_ids: Vec::new(), pending })
+    }
+
+    pub(super) fn index_bytes(&self) -> u64 {
+        self.index.bytes()
+    }
+
+    pub(super) fn deleted_rows(&self, path: &str) -> u64 {
+        self.index.deleted_rows(path)
+    }
+
+    /// Brings the index up to date. It must be called whenever the table's files may have changed.
+    pub(super) async fn follow(&mut self, table: &Table, mapper: &Mapper) -> Result<(), Error> {
+        let format = mapper.format().expect("invariant: a table has a format");
+        let key_ids: Vec<i32> = format.key_columns().iter().map(|field| field.id).collect();
+        if key_ids != self.key_ids {
+            self.key_ids = key_ids;
+            self.index.clear();
+        }
+        let key = format.key.as_ref().expect("invariant: upserts have a key");
+        self.index.follow(table.store(), &Inventory::of(table), key).await
+    }
+
+    pub(super) fn write(
+        &mut self,
+        mapper: &mut Mapper,
+        records: &[Record],
+    ) -> Result<(), WriteError> {
+        self.pending.add(mapper, records, &|hash| self.index.find(hash).next().is_some())
+    }
+
+    pub(super) fn wants_commit(&self) -> bool {
+        self.pending.bytes() >= PENDING_BYTES_MAX
+    }
+
+    /// Commits the pending changes together with `change`.
+    pub(super) async fn commit(
+        &mut self,
+        table: &mut Table,
+        mapper: &mut Mapper,
+        mut change: Change,
+    ) -> Result<Outcome, Error> {
+        self.check_size()?;
+        change.added = self.write_rows(table, mapper).await?;
+        change.state = Some(serde_json::to_value(&self.pending.state).map_err(fatal)?);
+        change.exclusive = true;
+        let data_files = change.added.len();
+        for _ in 0..ATTEMPTS_MAX {
+            change.added.truncate(data_files);
+            let deletes = self.delete_old_rows(table, &mut change).await?;
+            if matches!(table.commit(&change).await?, Outcome::Done) {
+                for Deletes { file, url, positions } in deletes {
+                    self.index.set_deleted(file, url, positions);
+                }
+                self.pending = Changes::new(std::mem::take(&mut self.pending.state));
+                return Ok(Outcome::Done);
+            }
+            self.follow(table, mapper).await?;
+        }
+        Ok(Outcome::Conflict)
+    }
+
+    fn check_size(&self) -> Result<(), Error> {
+        let added = self.pending.rows.values().flatten().count() as u64;
+        let kept = if self.pending.is_truncated { 0 } else { self.index.rows() };
+        self.index.check_size(kept + added).or_else(|_| {
+            let replaced = self.pending.rows.keys().flat_map(|hash| self.index.find(*hash)).count();
+            self.index.check_size(kept.saturating_sub(replaced as u64) + added)
+        })
+    }
+
+    async fn write_rows(&self, table: &Table, mapper: &mut Mapper) -> Result<Vec<DataFile>, Error> {
+        let mut rows: Vec<_> = self.pending.rows.values().flatten().collect();
+        // The source's order keeps a file's bounds narrow, and the rows of one format together.
+        rows.sort_unstable_by_key(|row| row.serial);
+        let (mut files, mut lookups) = (OpenFiles::default(), Vec::new());
+        for row in rows {
+            match &row.body {
+                Body::Whole(format, row) => files.push(table, format, row).await?,
+                Body::Partial(partial) => {
+                    let old = self.index.find(partial.base).last();
+                    let old = old.expect("invariant: the index is as it was at the write");
+                    lookups.push(Lookup { old, json: &row.json, partial });
+                }
+            }
+        }
+        unchanged::complete(lookups, &self.index, table, mapper, &mut files).await?;
+        files.finish().await
+    }
+
+    /// Writes the delete files, and completes `change` with them and with the files that go.
+    async fn delete_old_rows(
+        &self,
+        table: &Table,
+        change: &mut Change,
+    ) -> Result<Vec<Deletes>, Error> {
+        if self.pending.is_truncated {
+            change.removed = table.files().map(|file| file.path.clone()).collect();
+            return Ok(Vec::new());
+        }
+        change.removed.clear();
+        let mut by_file: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+        for row in self.pending.rows.keys().flat_map(|hash| self.index.find(*hash)) {
+            by_file.entry(row.file).or_default().push(row.position.into());
+        }
+        let (mut files, mut written, mut settled) =
+            (OpenFiles::default(), Vec::new(), BTreeSet::new());
+        for (file, mut positions) in by_file {
+            let indexed = self.index.file(file);
+            let data = &*indexed.file;
+            settled.insert(data.path.as_str());
+            positions.extend(&indexed.deleted);
+            if positions.len() as u64 == data.rows {
+                change.removed.push(data.path.clone());
+                continue;
+            }
+            positions.sort_unstable();
+            let (bytes, metrics) =
+                write_position_deletes(&[(&data.path, &positions)]).map_err(fatal)?;
+            let url = table.new_url("deletes");
+            let deletes = DataFile {
+                content: Content::PositionDeletes,
+                path: url.clone(),
+                spec_id: data.spec_id,
+                partition: data.partition.clone(),
+                metrics,
+            };
+            files.add_encoded(deletes, table.store().upload(&url), bytes).await?;
+            written.push(Deletes { file, url, positions });
+        }
+        change.removed.extend(Inventory::of(table).spent_deletes(&settled));
+        change.added.extend(files.finish().await?);
+        Ok(written)
+    }
+}

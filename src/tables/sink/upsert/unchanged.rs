@@ -1,0 +1,102 @@
+//! Completes rows with the large values that their events have omitted. Each row group is read once.
+
+use super::changes::Partial;
+use super::index::{Index, RowId};
+use super::message::{Members, join, members_of};
+use crate::iceberg::{LiveFile, Table};
+use crate::sink::fatal;
+use crate::sink::mapper::Mapper;
+use crate::sink::open_files::OpenFiles;
+use crate::sink::stored_file::{StoredFile, unreadable};
+use crate::types::{Reserved, Schema};
+use purlin_connect::connect::Error;
+use purlin_connect::connect::events::Object;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A partial row, with the committed row that has its other values.
+pub(super) struct Lookup<'a> {
+    pub(super) old: RowId,
+    pub(super) json: &'a [u8],
+    pub(super) partial: &'a Partial,
+}
+
+/// For each column, the JSON of its value in each of the rows that were read.
+type Columns<'a> = BTreeMap<&'a str, Vec<String>>;
+
+pub(super) async fn complete(
+    mut lookups: Vec<Lookup<'_>>,
+    index: &Index,
+    table: &Table,
+    mapper: &mut Mapper,
+    files: &mut OpenFiles,
+) -> Result<(), Error> {
+    let Some(format) = mapper.format().cloned() else { return Ok(()) };
+    lookups.sort_unstable_by_key(|lookup| lookup.old);
+    for mut rest in lookups.chunk_by(|a, b| a.old.file == b.old.file) {
+        let file = &*index.file(rest[0].old.file).file;
+        let stored = StoredFile::open(table.store(), file).await?;
+        let mut end = 0;
+        for group in 0..stored.footer.row_groups() {
+            let start = end;
+            end += stored.footer.rows(group) as usize;
+            let here;
+            (here, rest) =
+                rest.split_at(rest.partition_point(|it| (it.old.position as usize) < end));
+            if here.is_empty() {
+                continue;
+            }
+            let mut rows: Vec<usize> =
+                here.iter().map(|it| it.old.position as usize - start).collect();
+            rows.dedup();
+            let names = here.iter().flat_map(|it| &it.partial.names).map(String::as_str).collect();
+            let columns = read(&stored, file, group, format.schema(), names, &rows).await?;
+            for Lookup { old, json, partial } in here {
+                let mut members = members_of(&Object::parse(json).map_err(fatal)?);
+                let row = rows.partition_point(|row| start + row < old.position as usize);
+                fill(&mut members, &partial.names, &columns, row);
+                let row = mapper.row(&partial.record, &join(&members)).map_err(|cause| {
+                    fatal(format!(
+                        "cannot keep the unchanged values for {}: {cause}",
+                        partial.record.origin
+                    ))
+                })?;
+                files.push(table, &format, &row).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads the columns in `names`, and `_rest`.
+async fn read<'a>(
+    stored: &StoredFile<'_>,
+    file: &LiveFile,
+    group: usize,
+    schema: &'a Schema,
+    mut names: BTreeSet<&str>,
+    rows: &[usize],
+) -> Result<Columns<'a>, Error> {
+    names.insert(Reserved::Rest.name());
+    let mut columns = Columns::new();
+    for field in &schema.fields {
+        if names.contains(field.name.as_str()) {
+            let chunks = stored.read_all(stored.footer.column_ranges(group, field)).await?;
+            let values = stored.footer.json_values(group, field, &chunks, rows);
+            columns.insert(&field.name, values.map_err(|cause| unreadable(file, &cause))?);
+        }
+    }
+    Ok(columns)
+}
+
+/// A value is in `_rest` if it has no column, or had none when the old row was written.
+fn fill<'a>(members: &mut Members<'a>, names: &'a [String], columns: &Columns<'_>, row: usize) {
+    let value = |name: &str| columns.get(name)?.get(row).filter(|json| *json != "null");
+    let rest =
+        value(Reserved::Rest.name()).and_then(|json| serde_json::from_str::<String>(json).ok());
+    let rest =
+        rest.as_ref().and_then(|text| Object::parse(text.as_bytes()).ok()).unwrap_or_default();
+    for name in names {
+        let json = value(name).cloned().or_else(|| Some(rest.get(name)?.get().to_owned()));
+        members.extend(json.map(|json| (name.into(), json.into())));
+    }
+}
