@@ -1,8 +1,10 @@
 """The node that the tests of tables share."""
 
 import pytest
+from postgres import postgres  # noqa: F401
 from purlin_cluster import Cluster
 from readers import readers  # noqa: F401
+from sinks import sink  # noqa: F401
 
 
 @pytest.fixture(scope="session")

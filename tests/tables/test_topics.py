@@ -1,0 +1,92 @@
+"""Topics that are widened, recreated, restored, mirrored, compacted or written in transactions."""
+
+import json
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+from purlin_cluster import Cluster, eventually
+from sinks import Sink
+
+
+@pytest.mark.parametrize("kind", ["parquet", "iceberg"])
+def test_offsets_follow_the_topic(sink: Sink, kind: str, tmp_path: Path) -> None:
+    cluster, backup = sink.cluster, tmp_path / "backup"
+    sink.create_topic()
+    sink.configure(kind=kind)
+    sink.send_ids([0, 1])
+    sink.run()
+    cluster.run("topic", "alter", sink.name, "-p", 2)
+    sink.send_ids([2], partition=1)
+    cluster.run("cluster", "backup", backup, "-t", sink.name, "--without-schemas")
+    sink.send_ids([3], partition=1)
+    sink.run()
+
+    cluster.run("topic", "delete", sink.name, "--yes")
+    cluster.run("cluster", "restore", backup, "-t", sink.name, "--without-groups")
+    sink.send_ids([4], partition=1)
+    assert "was restored up to offset 1" in sink.run()
+    assert sink.ids() == [0, 1, 2, 3, 4]
+
+    cluster.run("topic", "delete", sink.name, "--yes")
+    sink.create_topic()
+    sink.send_ids([5])
+    assert "from its start" in sink.run()
+    cluster.run("connect", "delete", sink.file)
+    assert sink.ids() == [0, 1, 2, 3, 4, 5]
+    sink.run()
+    assert sink.ids() == [0, 1, 2, 3, 4, 5, 5]
+
+
+def test_a_pipeline_moves_to_a_mirror_where_the_topic_is_compacted(sink: Sink, tmp_path: Path) -> None:
+    sink.create_topic()
+    sink.configure()
+    sink.send_ids([0, 1], key="a")
+    sink.run()
+    sink.send_ids([2], key="b")
+    with Cluster(tmp_path / "standby", http=False, settings={"log.cleaner.backoff.ms": 100}) as standby:
+        standby.run(
+            "mirror", "create", sink.name, "--from", sink.cluster.bootstrap, "--topic", sink.name,
+            "--without-access", "--without-schemas",
+        )
+        standby.run("mirror", "verify", sink.name)
+        standby.run("mirror", "failover", sink.name, "--keep-source", "--yes")
+        sink.cluster = standby
+        sink.run()
+        assert sink.ids() == [0, 1, 2]
+
+        sink.send_ids([3, 4, 5], key="a")
+        sink.send([None], key="b")
+        standby.run("topic", "alter", sink.name, "-c", "cleanup.policy=compact", "-c", "max.compaction.lag.ms=100")
+        eventually(lambda: [it["offset"] for it in standby.consume(sink.name)] == [5, 6], "compaction")
+        sink.run()
+        assert sink.ids() == [0, 1, 2, 5]
+
+
+def test_aborted_transactions_give_no_rows(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure()
+    producer = Producer({"bootstrap.servers": sink.cluster.bootstrap, "transactional.id": sink.name})
+    producer.init_transactions(90)
+    for number in range(5):
+        producer.begin_transaction()
+        producer.produce(sink.name, json.dumps({"id": number}))
+        assert producer.flush(90) == 0
+        (producer.commit_transaction if number % 2 else producer.abort_transaction)(90)
+    sink.run()
+    assert sink.ids() == [1, 3]
+
+
+def test_a_table_waits_for_its_first_row(sink: Sink) -> None:
+    sink.create_topic(2)
+    sink.configure(f'partition_by = ["id"]\n[decode]\n[dead_letter]\ntopic = "{sink.name}-bad"', interval="100ms")
+    sink.send([None], key="a", partition=0)
+    sink.cluster.produce(sink.name, [{"value": "no JSON", "partition": 1}])
+    with sink.spawn() as run:
+        eventually(lambda: sink.status()["counts"]["dead_letters"] == 1)
+        sink.send([{"id": 1}], *sink.register({"id": "long"}), partition=0)
+        eventually(sink.ids)
+        assert run.end() == 0
+    sink.run()
+    assert sink.ids() == [1] and "_rest" not in sink.table().schema().column_names
+    assert len(sink.cluster.consume(f"{sink.name}-bad")) == 1

@@ -1,0 +1,185 @@
+"""With upserts, the table equals its source."""
+
+import json
+import random
+from pathlib import Path
+from typing import Any
+
+import pytest
+from postgres import Postgres
+from purlin_cluster import eventually
+from sinks import Sink, avro_record, follow_page
+
+UPSERT = 'mode = "upsert"\nkey = ["id"]\n'
+NOTES = UPSERT + 'columns = { id = "long", note = "string" }\n'
+UNCHANGED = "__debezium_unavailable_value"
+
+
+def event(op: str, sequence: int, table: str = "t", **row: Any) -> dict[str, Any]:
+    """As the PostgreSQL source writes it."""
+    source = {
+        "schema": "public", "table": table, "generation": "g", "sequence": json.dumps([str(sequence), "1"]),
+        "unchanged": [name for name, value in row.items() if value == UNCHANGED],
+    }
+    return {"op": op, "source": source, "before" if op == "d" else "after": row}
+
+
+def compact(sink: Sink) -> None:
+    """Another engine moves every row to another file and position."""
+    table = sink.table()
+    rows = table.scan().to_arrow().sort_by([("id", "descending")])
+    table.overwrite(rows)
+
+
+def test_the_example_of_the_manual(sink: Sink, postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    follow_page("docs/using/TABLE_UPSERTS.md", sink, SHOP_URL=postgres.url)
+
+
+def test_the_table_equals_the_database(sink: Sink, postgres: Postgres, tmp_path: Path) -> None:
+    columns = {
+        "id": "int", "shop": "string", "price": "decimal(8,2)", "seen": "timestamptz", "day": "date",
+        "tags": "list<int>", "body": "string", "image": "binary",
+    }
+    capture = tmp_path / "capture.toml"
+    capture.write_text(
+        f'name = "{sink.name}-capture"\n[source]\ntype = "postgres"\nurl = "{postgres.url}"\ntable = "items"\n'
+        f'[sink]\ntype = "topic"\ntopic = "{sink.name}"\n'
+    )
+    sink.create_topic(3)
+    declared = "".join(f'{name} = "{kind}"\n' for name, kind in columns.items())
+    sink.configure(f'mode = "upsert"\nkey = ["shop", "id"]\n[sink.columns]\n{declared}')
+
+    def insert(first: int, last: int) -> str:
+        return f"""INSERT INTO items SELECT n, 's' || n % 2, n / 4.0, now(), current_date - n, ARRAY[n, NULL],
+            repeat(n || 'é"', 900), repeat(n || 'x', 1500)::bytea, repeat(n || 'y', 1500) FROM generate_series({first}, {last}) n;"""
+
+    def follow(script: str) -> None:
+        postgres.sql(script)
+        sink.cluster.run("connect", "run", capture, "--exit-at-end")
+        assert "unmerged" not in sink.run()
+        rows = json.loads(postgres.sql("SELECT json_agg(items ORDER BY id) FROM items"), parse_float=str)
+        expected = sink.readers.normal(sink.path, [row | {"image": row["image"][2:]} for row in rows], list(columns))
+        assert sink.readers.all(sink.path, columns=list(columns)) == expected
+        assert sink.select("id, _rest ->> 'extra'") == [(row["id"], row["extra"]) for row in rows]
+
+    follow(f"""CREATE TABLE items (id int, shop text, price numeric(8,2), seen timestamptz, day date, tags int[],
+            body text, image bytea, extra text, PRIMARY KEY (id, shop));
+        ALTER TABLE items ALTER body SET STORAGE EXTERNAL, ALTER image SET STORAGE EXTERNAL, ALTER extra SET STORAGE EXTERNAL;
+        {insert(1, 30)}""")
+    follow(f"""{insert(31, 33)} UPDATE items SET price = -price WHERE id IN (1, 2, 31); UPDATE items SET body = NULL WHERE id = 2;
+        DELETE FROM items WHERE id IN (3, 32); UPDATE items SET id = id + 100 WHERE id IN (4, 5); UPDATE items SET id = 4 WHERE id = 104""")
+    assert sink.files(1) and UNCHANGED in str(sink.cluster.consume(sink.name))
+    compact(sink)
+    follow("UPDATE items SET tags = '{}' WHERE id % 2 = 0")
+    assert not sink.files(1), "the other engine's file is rewritten too"
+    follow(f"UPDATE items SET price = 0; TRUNCATE items; {insert(25, 35)} DELETE FROM items WHERE id = 26")
+    sink.cluster.run("connect", "delete", capture)
+
+
+def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(NOTES, interval="1h")
+    sink.send({"id": it, "note": "old"} for it in range(12))
+    sink.run()
+    sink.send([{"id": 0, "note": "new"}, None, {"id": 12, "note": "new"}], key="1")
+    with sink.spawn() as run:
+        eventually(lambda: sink.status()["uncommitted"] == 3)
+        compact(sink)
+        table = sink.table()
+        table.append(table.scan("id = 0").to_arrow())
+        assert run.end() == 0, run.output
+    assert sink.select("id, note") == [(0, "new"), *((it, "old") for it in range(2, 12)), (12, "new")]
+
+
+@pytest.mark.parametrize("rounds", [16, pytest.param(300, marks=pytest.mark.full)])
+def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> None:
+    rng, model = random.Random(rounds), {}
+
+    def change(round: int) -> None:
+        records = []
+        for key in [*rng.choices(range(8 * round + 1), k=6), *range(8 * round, 8 * round + 8)]:
+            model[key] = rng.choice([None, "a", "a", "a", "b"])
+            records.append({"key": str(key), "value": model[key] and json.dumps({"note": model[key]})})
+        sink.cluster.produce(sink.name, records)
+
+    def is_equal() -> bool:
+        return sink.select("id, note") == sorted(it for it in model.items() if it[1])
+
+    sink.create_topic(2)
+    sink.configure(NOTES + 'partition_by = ["note"]', interval="100ms")
+    for first in range(0, rounds, 8):
+        with sink.spawn():
+            for round in range(first, first + 8):
+                change(round)
+                eventually(is_equal)
+            change(round)
+    sink.run()
+    assert is_equal() and len(sink.readers.all(sink.path)) == len(sink.ids())
+    data, deletes = sink.files(), sink.files(1)
+    assert len(deletes) <= len(data) <= 18
+    assert 3 * sum(it.record_count for it in deletes) < sum(it.record_count for it in data)
+
+
+def test_a_truncation_applies_once_and_drops_earlier_events(sink: Sink) -> None:
+    sink.create_topic(2)
+    sink.configure(NOTES)
+    sink.send([event("c", 1, id=1), event("t", 5), event("c", 6, id=3)], partition=0)
+    sink.run()
+    sink.send([event("c", 2, id=2), event("t", 5), event("c", 7, id=4)], partition=1)
+    sink.run()
+    assert sink.ids() == [3, 4]
+
+
+def test_doubtful_records_are_bad_and_change_nothing(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(
+        UPSERT + f'columns = {{ id = "long", note = "string", at = "timestamp" }}\n[dead_letter]\ntopic = "{sink.name}-bad"'
+    )
+    sink.send([event("c", 1, id=1, note="one"), event("c", 2, id=2, note="two")])
+    sink.run()
+    debezium = {"op": "c", "source": {"schema": "public", "table": "t"}}
+    bad = {
+        "no row to keep": event("u", 3, id=9, note=UNCHANGED),
+        "copy of public.t": event("t", 4, table="other"),
+        "has no value": {"note": "no key"},
+        "not a JSON object": [1],
+        "no header": {"id": 1, "note": UNCHANGED},
+        "unit of the time": debezium | {"after": {"id": 1, "at": 1_700_000_000_000}},
+    }
+    rekeyed = [event("d", 5, id=2), event("c", 5, id=3, note=UNCHANGED)]
+    sink.send([*bad.values(), *rekeyed, debezium | {"after": {"id": 4, "at": "2030-01-01T00:00:00"}}])
+    sink.send([event("d", 6, id=1)], key='{"id":1,"shop":2}')
+    sink.send([None], "-H", "purlin.table=public.other", key='{"id":1}')
+    sink.run()
+    assert sink.select("id, note") == [(1, "one"), (3, "two"), (4, None)]
+    for cause, letter in zip([*bad, "key is (id, shop)"], sink.cluster.consume(f"{sink.name}-bad"), strict=True):
+        assert cause in str(letter["headers"])
+
+
+def test_events_with_a_schema_evolve_the_table(sink: Sink) -> None:
+    def send(fields: dict[str, str], *rows: dict[str, Any]) -> None:
+        envelope = {"after": avro_record("Row", fields), "source": avro_record("Source", {"table": "string"}), "op": "string"}
+        sink.send(({"op": "u", "source": {"table": "t"}, "after": row} for row in rows), *sink.register(envelope))
+
+    sink.create_topic()
+    sink.configure(UPSERT + "[decode]")
+    send({"id": "int"}, *({"id": it} for it in range(8)))
+    sink.run()
+    send({"id": "long", "note": "string"}, {"id": 7, "note": "new"})
+    sink.send([None], key="0")
+    sink.run()
+    assert sink.select("id, note") == [*((it, None) for it in range(1, 7)), (7, "new")]
+
+
+def test_a_full_index_stops_the_pipeline_until_it_is_raised(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(NOTES + "max_index_bytes = 4800")
+    for _ in range(2):
+        sink.send_ids(range(100))
+        sink.run()
+    sink.send_ids([100])
+    assert "101 keys needs 4848 bytes" in sink.run(status=1)
+    sink.configure(NOTES + "max_index_bytes = 4848")
+    sink.run()
+    assert sink.ids() == list(range(101))
