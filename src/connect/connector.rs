@@ -217,8 +217,8 @@ pub trait Sink: Send {
 
     /// Does a bounded amount of maintenance, and returns whether more remains. It is called only
     /// while all that was written is committed: after commits, every few seconds while idle, and
-    /// until nothing remains before a run to the end ends.
-    fn upkeep(&mut self) -> Reply<'_, bool> {
+    /// with `is_last` until nothing remains before a run to the end ends.
+    fn upkeep(&mut self, _is_last: bool) -> Reply<'_, bool> {
         Box::pin(async { Ok(false) })
     }
 }

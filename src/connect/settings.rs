@@ -69,6 +69,14 @@ impl<'a> Settings<'a> {
         )
     }
 
+    /// As [`Self::strings`], but it may be empty.
+    pub fn list(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
+        match self.get(key).map(Spanned::into_inner) {
+            Some(DeValue::Array(items)) if items.is_empty() => Ok(Some(Vec::new())),
+            _ => self.strings(key),
+        }
+    }
+
     /// A table of strings, in the file's order. The parts of a dotted key are joined, and a number
     /// or a boolean counts as its text.
     pub fn pairs(&mut self, key: &'static str) -> Result<Option<Vec<(String, String)>>, Error> {

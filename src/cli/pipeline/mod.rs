@@ -93,7 +93,7 @@ impl From<connect::Error> for Failure {
 }
 
 fn load(file: &Path) -> Result<Pipeline, connect::Error> {
-    Pipeline::load(file, &[])
+    Pipeline::load(file, purlin_tables::SINKS)
 }
 
 async fn check(args: CheckArgs) -> Result<(), Failure> {

@@ -177,7 +177,7 @@ impl Export<'_> {
             let has_more = tokio::select! {
                 biased;
                 () = shutdown.wait() => return Ok(false),
-                result = self.sink.upkeep() => result.map_err(|error| self.report.blame_sink(error))?,
+                result = self.sink.upkeep(deadline.is_none()) => result.map_err(|error| self.report.blame_sink(error))?,
             };
             self.report.update(|status| status.upkeep_us += began.elapsed().as_micros() as u64);
             if !has_more {

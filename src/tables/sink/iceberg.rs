@@ -287,7 +287,7 @@ impl Sink for Writer {
         })
     }
 
-    fn upkeep(&mut self) -> Reply<'_, bool> {
+    fn upkeep(&mut self, is_last: bool) -> Reply<'_, bool> {
         Box::pin(async move {
             let Some(table) = &mut self.table else { return Ok(false) };
             if !std::mem::take(&mut self.has_just_committed) {
@@ -296,7 +296,7 @@ impl Sink for Writer {
             let mut has_more = false;
             if self.settings.maintains {
                 has_more = self.merger.step(table, self.upserts.as_ref()).await?;
-                has_more |= table.upkeep(false).await?;
+                has_more |= table.upkeep(is_last && !has_more).await?;
             }
             self.follow_table().await?;
             Ok(has_more)

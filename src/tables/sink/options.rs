@@ -27,7 +27,7 @@ impl Options {
             (false, false) => Vec::new(),
             (is_upsert, true) => parse_key(settings, is_upsert)?,
         };
-        let partition_by = settings.strings("partition_by")?.map(|items| {
+        let partition_by = settings.list("partition_by")?.map(|items| {
             let items: Result<_, String> = items.iter().map(|item| item.parse()).collect();
             items.map_err(|cause| settings.invalid("partition_by", format!("is invalid: {cause}")))
         });

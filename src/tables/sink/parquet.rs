@@ -257,7 +257,7 @@ impl Sink for Writer {
     }
 
     /// An idle instance notices its successor here.
-    fn upkeep(&mut self) -> Reply<'_, bool> {
+    fn upkeep(&mut self, _is_last: bool) -> Reply<'_, bool> {
         Box::pin(async { self.directory.journal.refresh().await.map(|()| false) })
     }
 }
