@@ -58,7 +58,7 @@ export class Cluster {
   async startNode(id, extra = []) {
     const known = this.nodes[id - 1]
     const how = known ? ['start'] : id === 1 ? ['init'] : ['join', '--seed', this.nodes[0].rpc]
-    const ports = ['kafka', 'rpc', 'admin'].flatMap((port) => [`--${port}`, known?.[port] ?? '127.0.0.1:0'])
+    const ports = ['kafka', 'rpc', 'admin', 'http'].flatMap((port) => [`--${port}`, known?.[port] ?? '127.0.0.1:0'])
     const child = this.#spawn(['node', ...how, '--data-dir', `node-${id}`, '--rack', `zone-${'abc'[id - 1]}`, ...ports, ...extra], ['ignore', 'pipe', 'pipe'])
     let log = ''
     child.stderr.on('data', (text) => (log = (log + text).slice(-4000)))

@@ -2,6 +2,7 @@
 
 import { actionsAreOff, actionsWithLogins, actionsWithoutSecurity } from './actions.mjs'
 import { browser, cluster, logIn, step } from './browser.mjs'
+import { events } from './events.mjs'
 import { emptyCluster, everyPage, failures, largeCluster } from './pages.mjs'
 import { schemas, schemasAreOff, schemasWithLogins, secureNode } from './schemas.mjs'
 import { search } from './search.mjs'
@@ -15,8 +16,9 @@ const loaded = () => step('three loaded nodes', async () => {
 })
 const data = [secureNode, schemas, shareGroups, tiers, schemasWithLogins]
 const suites = {
-  pages: [loaded, everyPage, search, schemasAreOff, actionsAreOff, failures, emptyCluster, actionsWithoutSecurity, actionsWithLogins, ...data],
+  pages: [loaded, everyPage, search, schemasAreOff, actionsAreOff, events, failures, emptyCluster, actionsWithoutSecurity, actionsWithLogins, ...data],
   data,
+  events: [() => cluster.start(), events],
   large: [loaded, largeCluster],
 }
 for (const part of suites[process.argv[2]]) await part()
