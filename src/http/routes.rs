@@ -2,6 +2,7 @@
 
 use crate::call::Arrival;
 use crate::confluent::consumers;
+use crate::confluent::produce;
 use crate::{Call, Caller, Error, Response, json, respond};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -47,6 +48,14 @@ static ROUTES: &[Route] = routes! {
     GET "/v1/openapi.json" "openapi" => openapi,
 
     // Confluent's writes.
+    POST "/topics/*" "v2_produce" => produce::v2::post,
+    POST "/topics/*/partitions/*" "v2_produce" => produce::v2::post,
+    GET "/v3/clusters" "v3_clusters" => produce::clusters::list,
+    GET "/v3/clusters/*" "v3_clusters" => produce::clusters::get,
+    POST "/v3/clusters/*/topics/*/records" "v3_produce" => produce::v3::post,
+    GET "/kafka/v3/clusters" "v3_clusters" => produce::clusters::list,
+    GET "/kafka/v3/clusters/*" "v3_clusters" => produce::clusters::get,
+    POST "/kafka/v3/clusters/*/topics/*/records" "v3_produce" => produce::v3::post,
 
     // Confluent's metadata and consumers.
     GET "/brokers" "v2_metadata" => crate::confluent::topics::brokers,

@@ -3,10 +3,13 @@
 pub(crate) mod consumers;
 mod error;
 mod formats;
+pub(crate) mod produce;
 pub(crate) mod topics;
 
 use crate::{Response, respond};
 use axum::http::StatusCode;
+
+const MEDIA_TYPE: &str = MEDIA_TYPE;
 
 const MEDIA_TYPE: &str = "application/vnd.kafka.v2+json";
 

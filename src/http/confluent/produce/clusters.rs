@@ -6,7 +6,8 @@ use std::future::{Ready, ready};
 
 pub(crate) fn list(call: Call) -> Ready<Result<Response, Error>> {
     let metadata = value!({ "self": list_url(&call), "next": null });
-    let list = value!({ "kind": "KafkaClusterList", "metadata": metadata, "data": [cluster(&call)] });
+    let list =
+        value!({ "kind": "KafkaClusterList", "metadata": metadata, "data": [cluster(&call)] });
     ready(Ok(json(list.to_string())))
 }
 

@@ -54,7 +54,8 @@ mod tests {
             let tail: String = (0..6).map(|_| pieces[random.below(10) as usize]).collect();
             let text = format!(" {{{tail}");
             let (mut scanner, bytes) = (Scanner::default(), text.as_bytes());
-            let end = (0..=bytes.len()).find_map(|known| scanner.first_end(&bytes[..known]).expect(&text));
+            let end = (0..=bytes.len())
+                .find_map(|known| scanner.first_end(&bytes[..known]).expect(&text));
             assert_eq!(Scanner::default().first_end(bytes), Ok(end), "{text}");
             let mut parsed = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
             if let Some(Ok(_)) = parsed.next() {

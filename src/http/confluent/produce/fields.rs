@@ -37,7 +37,11 @@ impl Codec {
         self.encoder.as_ref().is_some_and(|encoder| encoder.schema_id().is_some())
     }
 
-    pub(super) fn encode(&self, json: &str, allowance: &Allowance<'_>) -> Result<Option<Bytes>, String> {
+    pub(super) fn encode(
+        &self,
+        json: &str,
+        allowance: &Allowance<'_>,
+    ) -> Result<Option<Bytes>, String> {
         match &self.encoder {
             Some(encoder) => encoder.encode(json, allowance),
             None => serde_json::from_str::<Option<String>>(json)
@@ -54,21 +58,44 @@ impl Codec {
 }
 
 impl<'a> Field<'a> {
- pub(super) fn data(&self) -> &'a str { self.data.map_or("null", RawValue::get) }
+    pub(super) fn data(&self) -> &'a str {
+        self.data.map_or("null", RawValue::get)
+    }
 
     /// Whether one codec serves both.
     pub(super) fn is_like(&self, other: &Self) -> bool {
-        (&self.kind, &self.subject, &self.subject_name_strategy, self.schema_id, self.schema_version, &self.schema)
-            == (&other.kind, &other.subject, &other.subject_name_strategy, other.schema_id, other.schema_version, &other.schema)
+        (
+            &self.kind,
+            &self.subject,
+            &self.subject_name_strategy,
+            self.schema_id,
+            self.schema_version,
+            &self.schema,
+        ) == (
+            &other.kind,
+            &other.subject,
+            &other.subject_name_strategy,
+            other.schema_id,
+            other.schema_version,
+            &other.schema,
+        )
     }
 
-    pub(super) async fn codec(&self, registry: &Registry, topic: &str, part: Part) -> Result<Codec, Error> {
+    pub(super) async fn codec(
+        &self,
+        registry: &Registry,
+        topic: &str,
+        part: Part,
+    ) -> Result<Codec, Error> {
         let kind = self.kind.as_deref().map(str::to_ascii_uppercase);
         let ways = [self.schema_id.is_some(), self.schema_version.is_some(), self.schema.is_some()];
-        let names_schema = ways.contains(&true) || self.subject.is_some() || self.subject_name_strategy.is_some();
+        let names_schema =
+            ways.contains(&true) || self.subject.is_some() || self.subject_name_strategy.is_some();
         let encoder = match kind.as_deref() {
             _ if ways.iter().filter(|is_given| **is_given).count() > 1 => {
-                return Err(Error::bad_request("give only one of schema_id, schema_version and schema"));
+                return Err(Error::bad_request(
+                    "give only one of schema_id, schema_version and schema",
+                ));
             }
             Some(kind @ ("BINARY" | "JSON" | "STRING")) if names_schema => {
                 return Err(Error::bad_request(format!("the type {kind} has no schema")));
@@ -81,17 +108,27 @@ impl<'a> Field<'a> {
                 return Box::pin(self.schema_codec(registry, topic, part)).await;
             }
             Some(_) => {
-                return Err(Error::bad_request("type must be BINARY, JSON, STRING, AVRO, PROTOBUF or JSONSCHEMA"));
+                return Err(Error::bad_request(
+                    "type must be BINARY, JSON, STRING, AVRO, PROTOBUF or JSONSCHEMA",
+                ));
             }
         };
         Ok(Codec { encoder, description: json!({ "type": kind }) })
     }
 
-    async fn schema_codec(&self, registry: &Registry, topic: &str, part: Part) -> Result<Codec, Error> {
-        let format = self.kind.as_deref().and_then(Format::from_name).and_then(Format::schema_format);
+    async fn schema_codec(
+        &self,
+        registry: &Registry,
+        topic: &str,
+        part: Part,
+    ) -> Result<Codec, Error> {
+        let format =
+            self.kind.as_deref().and_then(Format::from_name).and_then(Format::schema_format);
         let source = match (self.schema_id, &self.schema, format) {
             (Some(id), ..) => Some(registry.source(SchemaId::Id(id)).await?),
-            (_, Some(text), Some(format)) => Some(Source { format, text: text.as_str().into(), references: Vec::new() }),
+            (_, Some(text), Some(format)) => {
+                Some(Source { format, text: text.as_str().into(), references: Vec::new() })
+            }
             (_, Some(_), None) => return Err(Error::bad_request("a schema needs its type")),
             (_, None, _) => None,
         };
@@ -112,22 +149,36 @@ impl<'a> Field<'a> {
         })
     }
 
-    async fn subject_by_strategy(&self, registry: &Registry, topic: &str, part: Part, source: Option<&Source>) -> Result<String, Error> {
+    async fn subject_by_strategy(
+        &self,
+        registry: &Registry,
+        topic: &str,
+        part: Part,
+        source: Option<&Source>,
+    ) -> Result<String, Error> {
         let prefix = match self.subject_name_strategy.as_deref() {
             None | Some("TOPIC_NAME") => return Ok(format!("{topic}-{}", part.name())),
             Some("RECORD_NAME") => String::new(),
             Some("TOPIC_RECORD_NAME") => format!("{topic}-"),
             Some(_) => {
-                return Err(Error::bad_request("subject_name_strategy must be TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME"));
+                return Err(Error::bad_request(
+                    "subject_name_strategy must be TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME",
+                ));
             }
         };
-        let unnamed = || Error::bad_request("this strategy needs schema or schema_id of a named record");
+        let unnamed =
+            || Error::bad_request("this strategy needs schema or schema_id of a named record");
         let name = registry.parse("", source.ok_or_else(unnamed)?).await?.record_name(&[]);
         Ok(prefix + &name.ok_or_else(unnamed)?)
     }
 
     /// Registers a schema that is given as text, unless the subject has it.
-    async fn version(&self, registry: &Registry, subject: &str, source: Option<&Source>) -> Result<Version, Error> {
+    async fn version(
+        &self,
+        registry: &Registry,
+        subject: &str,
+        source: Option<&Source>,
+    ) -> Result<Version, Error> {
         let Some(source) = source else {
             let selector = self.schema_version.map_or(Selector::Latest, Selector::Number);
             return Ok(registry.version(subject, selector, false).await?);
@@ -137,6 +188,8 @@ impl<'a> Field<'a> {
             registry.register(subject, source, false).await?;
             found = registry.look_up(subject, source, false).await?;
         }
-        found.ok_or_else(|| Error::bad_request(format!("subject '{subject:.200}' does not have this schema")))
+        found.ok_or_else(|| {
+            Error::bad_request(format!("subject '{subject:.200}' does not have this schema"))
+        })
     }
 }

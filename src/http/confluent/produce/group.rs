@@ -78,9 +78,15 @@ impl<'a> Reader<'a> {
         Ok((record, accepted))
     }
 
-    async fn encode(&mut self, part: Part, field: Field<'a>, json_bytes: usize) -> Result<(Option<Bytes>, Value), Error> {
+    async fn encode(
+        &mut self,
+        part: Part,
+        field: Field<'a>,
+        json_bytes: usize,
+    ) -> Result<(Option<Bytes>, Value), Error> {
         let data = field.data();
-        let known = self.codecs.iter().position(|(of, like, _)| *of == part && like.is_like(&field));
+        let known =
+            self.codecs.iter().position(|(of, like, _)| *of == part && like.is_like(&field));
         if known.is_none() {
             let codec = field.codec(self.registry, &self.target.rules().name, part).await;
             self.codecs.truncate(CODECS_MAX - 1);
@@ -99,7 +105,12 @@ impl<'a> Reader<'a> {
 }
 
 /// With a `key`, one bad record fails all, since every attempt must make the same batches.
-pub(super) async fn write(call: &Call, target: Target, objects: &[Bytes], key: Option<Key>) -> Result<Reports, Error> {
+pub(super) async fn write(
+    call: &Call,
+    target: Target,
+    objects: &[Bytes],
+    key: Option<Key>,
+) -> Result<Reports, Error> {
     let session = call.session().await?;
     let mut records = Records::new(objects.first().cloned().unwrap_or_default());
     let bytes = objects.iter().map(|json| json.len() + REPORT_BYTES).sum();
@@ -110,7 +121,9 @@ pub(super) async fn write(call: &Call, target: Target, objects: &[Bytes], key: O
         tokio::task::consume_budget().await;
         let read = reader.read(json).await;
         match read.and_then(|(record, accepted)| records.push(record).map(|()| accepted)) {
-            Err(error) if key.is_some() => return Err(error.at(&format!("record {}", verdicts.len() + 1))),
+            Err(error) if key.is_some() => {
+                return Err(error.at(&format!("record {}", verdicts.len() + 1)));
+            }
             verdict => verdicts.push(verdict),
         }
     }
@@ -132,12 +145,18 @@ pub(super) async fn write(call: &Call, target: Target, objects: &[Bytes], key: O
     Ok(Reports { text: payment.attach(text), failure })
 }
 
-fn report(head: &str, accepted: &Accepted, Outcome { partition, result }: Outcome) -> Result<String, Error> {
+fn report(
+    head: &str,
+    accepted: &Accepted,
+    Outcome { partition, result }: Outcome,
+) -> Result<String, Error> {
     let stored = result.map_err(|error| Error::clone(&error))?;
     let ms = stored.append_time.map_or(accepted.timestamp_ms, |time| time.0);
     let time = Value::from(jiff::Timestamp::from_millisecond(ms).ok().map(|it| it.to_string()));
     let (offset, fields) = (stored.offset, &accepted.fields);
-    Ok(format!(r#"{head},"partition_id":{partition},"offset":{offset},"timestamp":{time}{fields}}}"#) + "\r\n")
+    Ok(format!(
+        r#"{head},"partition_id":{partition},"offset":{offset},"timestamp":{time}{fields}}}"#
+    ) + "\r\n")
 }
 
 pub(super) fn failure_report(error: &Error) -> String {

@@ -30,9 +30,11 @@ fn headers(list: Option<&RawValue>) -> Result<Vec<Header>, String> {
     if text.len() > Records::HEADERS_BYTES_MAX {
         return Err(format!("headers: more than {} bytes", Records::HEADERS_BYTES_MAX));
     }
-    let list: Vec<PostedHeader<'_>> = serde_json::from_str(text).map_err(|error| format!("headers: {error}"))?;
+    let list: Vec<PostedHeader<'_>> =
+        serde_json::from_str(text).map_err(|error| format!("headers: {error}"))?;
     let header = |PostedHeader { name, value }| {
-        let value = Encoder::Binary.encode(value.map_or("null", RawValue::get), &Allowance::unlimited());
+        let value =
+            Encoder::Binary.encode(value.map_or("null", RawValue::get), &Allowance::unlimited());
         let value = value.map_err(|cause| format!("header '{name:.40}': {cause}"))?;
         Ok(Header { key: name.into(), value })
     };

@@ -55,8 +55,10 @@ fn at_record(error: Error, index: usize) -> Error {
 fn format_of(call: &Call) -> Result<Format, Error> {
     let given = call.header("content-type").unwrap_or(MEDIA_TYPE);
     let bare = given.split(';').next().unwrap_or_default().trim();
-    let general = [MEDIA_TYPE, "application/vnd.kafka+json", "application/json", "application/octet-stream"];
-    let binary = || general.iter().any(|it| it.eq_ignore_ascii_case(bare)).then_some(Format::Binary);
+    let general =
+        [MEDIA_TYPE, "application/vnd.kafka+json", "application/json", "application/octet-stream"];
+    let binary =
+        || general.iter().any(|it| it.eq_ignore_ascii_case(bare)).then_some(Format::Binary);
     Format::from_media_type(given).or_else(binary).ok_or_else(|| {
         let message = "Content-Type must be application/vnd.kafka.FORMAT.v2+json, with json, binary, \
                        avro, protobuf or jsonschema";
@@ -65,15 +67,24 @@ fn format_of(call: &Call) -> Result<Format, Error> {
 }
 
 /// `None` if the format needs a schema, and the request has none for this part.
-async fn encoder(call: &Call, format: Format, body: &Body<'_>, part: Part) -> Result<Option<Encoder>, Error> {
+async fn encoder(
+    call: &Call,
+    format: Format,
+    body: &Body<'_>,
+    part: Part,
+) -> Result<Option<Encoder>, Error> {
     let Some(kind) = format.schema_format() else {
         return Ok(Some(if format == Format::Json { Encoder::Json } else { Encoder::Binary }));
     };
     let registry = &call.session().await?.registry;
     let subject = format!("{}-{}", call.name(0), part.name());
-    match part.pick((body.key_schema_id, &body.key_schema), (body.value_schema_id, &body.value_schema)) {
+    match part
+        .pick((body.key_schema_id, &body.key_schema), (body.value_schema_id, &body.value_schema))
+    {
         (Some(id), _) => Box::pin(Encoder::by_id(registry, Some(kind), id)).await.map(Some),
-        (None, Some(text)) => Box::pin(Encoder::by_text(registry, kind, &subject, text)).await.map(Some),
+        (None, Some(text)) => {
+            Box::pin(Encoder::by_text(registry, kind, &subject, text)).await.map(Some)
+        }
         (None, None) => Ok(None),
     }
 }
@@ -113,7 +124,8 @@ impl Shape<'_> {
     async fn read(&self, list: &str, records: &mut Records) -> Result<(), Error> {
         let mut parse = |allowance: &Allowance<'_>| {
             records.clear();
-            let all: Vec<&RawValue> = serde_json::from_str(list).map_err(|it| invalid(it.to_string()))?;
+            let all: Vec<&RawValue> =
+                serde_json::from_str(list).map_err(|it| invalid(it.to_string()))?;
             all.iter().enumerate().try_for_each(|(index, json)| {
                 records.push(self.record(json, allowance).map_err(|it| at_record(it, index))?)
             })
@@ -131,17 +143,19 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let mut key = Key::of(&call, call.name(0))?;
     let target = Target::open(call.caller(), call.name(0)).await?;
     let partition = Some(call.name(1)).filter(|it| !it.is_empty()).map(str::parse).transpose();
-    let partition = partition.map_err(|_| Error::not_found("a partition is a number").confluent(40402))?;
+    let partition =
+        partition.map_err(|_| Error::not_found("a partition is a number").confluent(40402))?;
     let bytes = call.body().await?;
     if let Some(key) = &mut key {
         key.cover("partition", call.name(1).as_bytes());
         key.cover(format.name(), &bytes);
     }
     let json = without_bom(&bytes);
-    let body: Body<'_> = object(json).map_err(|cause| match serde_json::from_slice::<IgnoredAny>(json) {
-        Ok(_) => invalid(cause),
-        Err(error) => Error::bad_request(format!("the body is not JSON: {error}")),
-    })?;
+    let body: Body<'_> =
+        object(json).map_err(|cause| match serde_json::from_slice::<IgnoredAny>(json) {
+            Ok(_) => invalid(cause),
+            Err(error) => Error::bad_request(format!("the body is not JSON: {error}")),
+        })?;
     let list = body.records.get();
     let count = serde_json::from_str::<Vec<IgnoredAny>>(list).map_or(0, |all| all.len());
     if count == 0 {
@@ -158,7 +172,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     shape.read(list, &mut records).await?;
     let (ids, payment) = (shape.schema_ids(), records.payment());
     let outcomes = target.write(records, key).await;
-    let outcomes = outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, at_record))?;
+    let outcomes =
+        outcomes.map_err(|Fault { record, error }| record.into_iter().fold(error, at_record))?;
     let failure = Outcome::worst(&outcomes);
     let text = payment.attach(render(&outcomes, ids, failure));
     Ok(match failure {
@@ -171,11 +186,18 @@ fn render(outcomes: &[Outcome], schema_ids: [Option<i32>; 2], failure: Option<&E
     let mut text = r#"{"offsets":["#.to_owned();
     for Outcome { partition, result } in outcomes {
         let _ = match result {
-            Ok(stored) => write!(text, r#"{{"partition":{partition},"offset":{},"error_code":null,"error":null}},"#, stored.offset),
+            Ok(stored) => write!(
+                text,
+                r#"{{"partition":{partition},"offset":{},"error_code":null,"error":null}},"#,
+                stored.offset
+            ),
             Err(error) => {
                 let code = if error.is_retriable() { RETRIABLE_KAFKA_ERROR } else { KAFKA_ERROR };
                 let message = Value::from(error.message());
-                write!(text, r#"{{"partition":null,"offset":null,"error_code":{code},"error":{message}}},"#)
+                write!(
+                    text,
+                    r#"{{"partition":null,"offset":null,"error_code":{code},"error":{message}}},"#
+                )
             }
         };
     }

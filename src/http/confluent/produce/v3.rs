@@ -31,7 +31,9 @@ const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
 const STALL: Duration = Duration::from_secs(2);
 
 fn malformed() -> Error {
-    Error::bad_request("expected whole JSON objects, one after the other, without a list around them")
+    Error::bad_request(
+        "expected whole JSON objects, one after the other, without a list around them",
+    )
 }
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
@@ -47,7 +49,9 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let (mut objects, mut rest) = (Vec::new(), body);
     while objects.is_empty() || !rest.trim_ascii_start().is_empty() {
         if objects.len() == GROUP_MAX {
-            return Err(Error::too_large(format!("more than {GROUP_MAX} records need Transfer-Encoding: chunked")));
+            return Err(Error::too_large(format!(
+                "more than {GROUP_MAX} records need Transfer-Encoding: chunked"
+            )));
         }
         let end = Scanner::default().first_end(&rest).ok().flatten().ok_or_else(malformed)?;
         objects.push(rest.split_to(end));
@@ -101,7 +105,9 @@ impl Upload {
             error = caller.ended(&[]) => return Err(error),
             () = Target::pace(caller) => {}
         }
-        let written = async { group::write(&self.call, Target::open(caller, topic).await?, &objects, None).await };
+        let written = async {
+            group::write(&self.call, Target::open(caller, topic).await?, &objects, None).await
+        };
         let text = match written.await {
             Ok(reports) => reports.text,
             Err(error) => group::failure_report(&error).repeat(objects.len()).into(),
@@ -160,7 +166,11 @@ impl Upload {
         }
         if self.buffer.len() > self.lease.as_ref().map_or(UNPAID_BYTES_MAX, |(_, paid)| *paid) {
             // The second step pays for the largest record, so that no large buffer waits unpaid.
-            let paid = if self.lease.take().is_some() { 2 * BODY_BYTES_MAX } else { self.buffer.len() + GATHERED_BYTES_MAX };
+            let paid = if self.lease.take().is_some() {
+                2 * BODY_BYTES_MAX
+            } else {
+                self.buffer.len() + GATHERED_BYTES_MAX
+            };
             self.lease = Some((memory.for_body(paid).await?, paid));
         }
         Ok(())
