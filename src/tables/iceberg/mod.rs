@@ -15,6 +15,8 @@ mod metadata;
 mod references;
 mod rest;
 mod retention;
+#[cfg(test)]
+mod simulation;
 mod summary;
 mod table;
 mod transaction;

@@ -89,14 +89,6 @@ impl Table {
         &self.columns.spec
     }
 
-    pub(crate) fn property(&self, key: &str) -> Option<&str> {
-        self.view.metadata().property(key)
-    }
-
-    pub(crate) fn location(&self) -> String {
-        self.view.location()
-    }
-
     pub(crate) fn store(&self) -> &Store {
         &self.view.access.store
     }
@@ -105,29 +97,14 @@ impl Table {
         &self.names
     }
 
-    /// The URL of a new Parquet file. `partition_path` may be empty.
-    pub(crate) fn new_file(&self, partition_path: &str, label: &str) -> String {
-        let slash = if partition_path.is_empty() { "" } else { "/" };
-        format!(
-            "{}/{partition_path}{slash}{}",
-            self.view.data_directory(),
-            self.names.file(label, "parquet")
-        )
+    /// The URL of a new Parquet file. Readers find its partition in the manifest, and not in its path.
+    pub(crate) fn new_file(&self, label: &str) -> String {
+        format!("{}/{}", self.view.data_directory(), self.names.file(label, "parquet"))
     }
 
     /// The live data and delete files, once the table was claimed or refreshed.
     pub(crate) fn files(&self) -> impl Iterator<Item = &Arc<LiveFile>> {
         self.view.contents().files()
-    }
-
-    /// Rises when another writer is found to have changed the live files.
-    pub(crate) fn foreign_changes(&self) -> u64 {
-        self.view.foreign_changes()
-    }
-
-    /// The time of the current snapshot.
-    pub(crate) fn committed_ms(&self) -> Option<i64> {
-        self.view.metadata().current().map(|snapshot| snapshot.timestamp_ms)
     }
 
     /// Takes over another writer's schema and spec. Returns whether either has changed.
@@ -162,7 +139,8 @@ impl Table {
     /// Reads other writers' commits. Fails if another instance has taken over.
     pub(crate) async fn refresh(&mut self) -> Result<(), Error> {
         self.view.reload().await?;
-        self.position.check(self.view.position()).map_err(stopped)
+        self.position.check(self.view.position()).map_err(stopped)?;
+        self.view.access.catalog.publish().await
     }
 
     /// `change` must have been made for the files that the table shows at this call.

@@ -53,7 +53,6 @@ pub(super) struct View {
     attempted: Option<(i64, Contents)>,
     /// Whether the fields above may lag what the catalog has returned. Nothing is committed then.
     is_stale: bool,
-    foreign_changes: u64,
     /// The commit whose rollback was reported last.
     rolled_back: i64,
 }
@@ -68,7 +67,6 @@ impl View {
             contents: Contents::default(),
             attempted: None,
             is_stale: true,
-            foreign_changes: 0,
             rolled_back: 0,
         })
     }
@@ -83,10 +81,6 @@ impl View {
 
     pub(super) fn contents(&self) -> &Contents {
         &self.contents
-    }
-
-    pub(super) fn foreign_changes(&self) -> u64 {
-        self.foreign_changes
     }
 
     pub(super) fn location(&self) -> String {
@@ -163,9 +157,7 @@ impl View {
             self.contents = contents;
         }
         if metadata.current().map_or("", |it| &it.manifest_list) != self.contents.list {
-            let contents = Box::pin(self.contents.load(&self.access.store, &metadata)).await?;
-            self.foreign_changes += u64::from(!contents.difference(&self.contents).is_empty());
-            self.contents = contents;
+            self.contents = Box::pin(self.contents.load(&self.access.store, &metadata)).await?;
         }
         (self.metadata, self.position, self.is_stale) = (metadata, position, false);
         Ok(())

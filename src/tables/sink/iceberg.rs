@@ -121,7 +121,7 @@ impl Destination for Table {
     }
 
     fn new_url(&self, label: &str) -> String {
-        self.new_file("", label)
+        self.new_file(label)
     }
 }
 

@@ -112,12 +112,12 @@ impl Store {
         Self { vendor: Some(vendor), ..self }
     }
 
-    /// A store whose `file://` URLs lead to `bucket`.
+    /// A store whose `file://` URLs lead to the bucket that goes with the vendor's variables.
     #[cfg(test)]
-    pub(crate) fn simulated(bucket: Bucket) -> Self {
-        let store = Self::new(false);
-        store.clients.lock().insert(("file:///".to_owned(), Vec::new()), bucket);
-        store
+    pub(crate) fn simulated(buckets: [(Variables, Bucket); 2]) -> Self {
+        let clients =
+            buckets.map(|(variables, bucket)| (("file:///".to_owned(), variables), bucket));
+        Self { clients: Arc::new(Mutex::new(clients.into())), ..Self::new(false) }
     }
 
     async fn locate<'a>(&self, url: &'a str) -> Result<(Bucket, &'a str), Error> {

@@ -1,0 +1,252 @@
+//! Runs the real commits and upkeep in simulated time, among kills, faults and other writers.
+//! docs/contributing/SIMULATION.md describes it.
+
+mod world;
+mod writers;
+
+use super::metadata::{Metadata, items};
+use super::{Table, manifest};
+use crate::commit::{Bug, Instance, Journal, PLANTED};
+use crate::store::Store;
+use purlin_base::testing::seed;
+use purlin_connect::connect::Error;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+use world::{URL, World};
+
+const PIPELINE: &str = "pipeline";
+const FOREIGN: &str = "foreign";
+
+/// A run lasts for this many audits, about a second apart.
+const AUDITS: usize = 6;
+
+/// A broken invariant, or an error where no fault was injected.
+type Verdict<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+struct Run {
+    world: World,
+    is_journal: bool,
+    /// The notes of the commits that a writer was told are done.
+    confirmed: RefCell<Vec<Value>>,
+    tagged: RefCell<Vec<i64>>,
+}
+
+fn require(holds: bool, otherwise: &str) -> Verdict {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
+
+/// The files that any snapshot leads to.
+async fn reachable(store: &Store, metadata: &Metadata) -> Verdict<BTreeSet<String>> {
+    let mut urls = BTreeSet::new();
+    for snapshot in metadata.snapshots() {
+        urls.insert(snapshot.manifest_list.clone());
+        for listed in manifest::read_list(store.get(&snapshot.manifest_list).await?)
+            .ok_or("a corrupt list")?
+        {
+            if urls.insert(listed.url().to_owned()) {
+                urls.extend(
+                    listed
+                        .live_paths(store.get(listed.url()).await?)
+                        .ok_or("a corrupt manifest")?,
+                );
+            }
+        }
+    }
+    Ok(urls)
+}
+
+impl Run {
+    fn below(&self, bound: u64) -> u64 {
+        self.world.faults.below(bound)
+    }
+
+    async fn pause(&self, ms_max: u64) {
+        sleep(Duration::from_millis(1 + self.below(ms_max))).await;
+    }
+
+    /// Starts one process after another, and kills each at a random time.
+    async fn supervise(&self, name: &str, gap_ms_max: u64) -> Verdict {
+        loop {
+            self.pause(gap_ms_max).await;
+            let (lifetime, instance) =
+                (Duration::from_millis(self.below(5000)), self.world.instance());
+            timeout(lifetime, self.process(name, &instance)).await.unwrap_or(Ok(()))?;
+        }
+    }
+
+    async fn process(&self, name: &str, instance: &Instance) -> Verdict {
+        loop {
+            let result = match name {
+                _ if self.is_journal => Box::pin(self.journal(instance)).await,
+                PIPELINE => Box::pin(self.pipeline(instance)).await,
+                _ => Box::pin(self.foreign(instance)).await,
+            };
+            match result {
+                Ok(()) | Err(Error::Fenced) => return Ok(()),
+                Err(Error::Outage(_)) => self.pause(50).await,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    fn frozen(&self) -> Self {
+        Self {
+            world: self.world.frozen(),
+            confirmed: self.confirmed.clone(),
+            tagged: self.tagged.clone(),
+            ..*self
+        }
+    }
+
+    fn audit_notes(&self, notes: &[Value]) -> Verdict {
+        require(
+            self.confirmed.borrow().iter().all(|note| notes.contains(note)),
+            "a confirmed commit is lost",
+        )
+    }
+
+    /// Returns the files that no snapshot leads to.
+    async fn audit(&self) -> Verdict<Vec<String>> {
+        let (store, instance) = (self.world.store(), self.world.instance());
+        if self.is_journal {
+            let position = Journal::inspect(&store, URL, PIPELINE).await?.unwrap_or_default();
+            let notes = items(position.state());
+            require(
+                notes.iter().filter_map(|it| it["row"].as_i64()).eq(0..writers::end(&position)),
+                "rows are lost or repeated",
+            )?;
+            return self.audit_notes(notes).map(|()| Vec::new());
+        }
+        let access = |name| self.world.access(name, &instance);
+        let Some(metadata) = access(PIPELINE).load().await? else {
+            return self.audit_notes(&[]).map(|()| Vec::new());
+        };
+        let mut table = Table::open(access(PIPELINE), None).await?.ok_or("no table")?;
+        let foreign = Table::open(access(FOREIGN), None).await?.ok_or("no table")?;
+        let notes = [items(table.position().state()), items(foreign.position().state())].concat();
+        self.audit_notes(&notes)?;
+        for note in &notes {
+            let Some(id) = note["column"].as_i64() else { continue };
+            let name = table.schema().field(id as i32).and_then(|field| field.name.parse().ok());
+            require(name == note["id"].as_u64(), "a column is lost, or its id was used twice")?;
+        }
+
+        table.refresh().await?;
+        let mut rows: Vec<i64> = writers::scan(&table).await?.into_values().flatten().collect();
+        rows.extend(notes.iter().filter_map(|note| note["deleted"].as_i64()));
+        rows.sort_unstable();
+        require(
+            rows.into_iter().eq(0..writers::end(table.position())),
+            "rows are lost or repeated",
+        )?;
+
+        require(
+            self.tagged.borrow().iter().all(|id| metadata.snapshot(*id).is_some()),
+            "a tagged snapshot is gone",
+        )?;
+        let (mut live, mut stored) =
+            (reachable(&store, &metadata).await?, store.list(URL, &|_| true).await?);
+        stored.retain(|url| !live.remove(url));
+        require(live.is_empty(), "a live file was deleted").map(|()| stored)
+    }
+
+    /// One run without faults must clean up after all the others.
+    async fn recover(&self) -> Verdict {
+        let mut table = self.claim(PIPELINE, &self.world.instance()).await?;
+        while table.upkeep(true).await? {}
+        let mut others = self.audit().await?;
+        require(others.iter().all(|url| table.names().label(url).is_none()), "an orphan is left")?;
+        if self.world.has_catalog() {
+            return Ok(());
+        }
+        let hint: u64 = str::from_utf8(
+            &table.store().get(&format!("{URL}/metadata/version-hint.text")).await?,
+        )?
+        .parse()?;
+        others.retain(|url| url.ends_with(".metadata.json"));
+        let last = BTreeSet::from(
+            [hint - 1, hint].map(|number| format!("{URL}/metadata/v{number}.metadata.json")),
+        );
+        require(BTreeSet::from_iter(others) == last, "the hint is wrong, or old versions are left")
+    }
+
+    async fn watch(&self) -> Verdict {
+        for _ in 0..AUDITS {
+            self.pause(2000).await;
+            Box::pin(self.frozen().audit()).await?;
+        }
+        if self.is_journal { Ok(()) } else { Box::pin(self.frozen().recover()).await }
+    }
+}
+
+/// Returns the confirmed commits. Of five seeds, two have a directory, two a catalog, and one a journal.
+fn simulate(seed: u64) -> Verdict<Vec<Value>> {
+    let world = World::new(seed, seed % 5 >= 3);
+    let run = Run {
+        world,
+        is_journal: seed % 5 == 2,
+        confirmed: RefCell::default(),
+        tagged: RefCell::default(),
+    };
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            verdict = run.watch() => verdict,
+            verdict = run.supervise(PIPELINE, 500) => verdict,
+            verdict = run.supervise(PIPELINE, 3000) => verdict,
+            verdict = run.supervise(FOREIGN, 500) => verdict,
+        }
+    })?;
+    Ok(run.confirmed.take())
+}
+
+#[test]
+fn no_row_is_lost_or_repeated() {
+    let seconds = std::env::var("PURLIN_TEST_TABLES_SECONDS")
+        .map_or(0, |it| it.parse().expect("a number of seconds"));
+    let (start, first) = (Instant::now(), seed::get(0));
+    let (mut runs, mut commits) = (0, 0);
+    while runs < 5 || start.elapsed().as_secs() < seconds {
+        let seed = first + runs;
+        let Ok(Ok(confirmed)) =
+            std::panic::catch_unwind(|| simulate(seed).inspect_err(|it| eprintln!("{it}")))
+        else {
+            panic!(
+                "repeat with: PURLIN_TEST_SEED={seed} cargo test -p purlin-tables no_row_is_lost"
+            );
+        };
+        (runs, commits) = (runs + 1, commits + confirmed.len());
+    }
+    println!("{runs} runs with {commits} confirmed commits");
+    assert!(commits > 0);
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    assert_eq!(simulate(0).expect("a clean run"), simulate(0).expect("a clean run"));
+}
+
+/// Each search starts at a seed that has found the bug before.
+#[test]
+fn planted_bugs_are_found() {
+    for (bug, first) in [
+        (Bug::RetryWithoutLooking, 0),
+        (Bug::IgnoreEpoch, 0),
+        (Bug::NoAssertionOfMain, 0),
+        (Bug::RewriteDespiteDeletes, 0),
+        (Bug::SweepOwnEpoch, 0),
+        (Bug::ExpireTagged, 0),
+        (Bug::TrustRecreatedVersion, 0),
+    ] {
+        PLANTED.set(Some(bug));
+        let found = (first..first + 500).find_map(|seed| Some((seed, simulate(seed).err()?)));
+        PLANTED.set(None);
+        let (seed, cause) = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
+        println!("{bug:?}: seed {seed}: {cause}");
+    }
+}

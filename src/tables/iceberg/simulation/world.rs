@@ -1,0 +1,240 @@
+//! A store and a REST catalog in memory, whose requests fail, pause, arrive late or lose their response.
+
+use crate::commit::{Instance, Versions};
+use crate::iceberg::catalog::{Catalog, NewTable};
+use crate::iceberg::directory::Directory;
+use crate::iceberg::metadata::{Metadata, Update, items};
+use crate::iceberg::view::Access;
+use crate::store::{Store, Variables, Vendor};
+use purlin_base::env::clock::ManualClock;
+use purlin_base::env::rng::Seeded;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::TimestampMs;
+use purlin_connect::connect::{Error, Reply};
+use purlin_storage::bucket::faulty::{Fault, Script, Server};
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const URL: &str = "file:///table";
+
+/// The faults of one run. The rates are per thousand requests.
+#[derive(Debug)]
+pub(super) struct Faults {
+    rng: Mutex<Seeded>,
+    failures: u64,
+    pauses: u64,
+}
+
+impl Faults {
+    pub(super) fn below(&self, bound: u64) -> u64 {
+        self.rng.lock().below(bound)
+    }
+
+    /// Delays a message, or drops it. `weight` multiplies the rates.
+    async fn disturb(&self, weight: u64) -> Result<(), Error> {
+        let ms_max = if self.below(1000) < weight * self.pauses { 2000 } else { 10 };
+        tokio::time::sleep(Duration::from_millis(1 + self.below(ms_max))).await;
+        if self.below(1000) < weight * self.failures {
+            Err(Error::Outage("503".into()))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The store asks its vendor before each request, so this is where a request meets its fault.
+impl Vendor for Faults {
+    fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables> {
+        Box::pin(async {
+            self.disturb(if url.contains("/v") { 3 } else { 1 }).await?;
+            Ok(if self.below(1000) < 5 * self.failures { lossy() } else { Vec::new() })
+        })
+    }
+}
+
+/// Selects the client whose writes take effect, and then report an error.
+fn lossy() -> Variables {
+    vec![Default::default()]
+}
+
+impl Script for Faults {
+    fn admit(&self) -> Option<Duration> {
+        (self.below(2) == 0).then_some(Duration::ZERO)
+    }
+
+    fn put(&self, _: &str) -> (bool, bool) {
+        (true, false)
+    }
+}
+
+#[derive(Clone, Default)]
+struct CatalogState {
+    table: Option<Metadata>,
+    /// Commits that are still on their way, although their senders have given up.
+    late: Vec<(Value, Vec<Update>)>,
+}
+
+impl CatalogState {
+    fn commit(&mut self, request: &Value, updates: &[Update]) -> Option<Metadata> {
+        let table = self.table.as_mut()?;
+        let holds = |it: &Value| match it["type"].as_str().expect("a type") {
+            "assert-table-uuid" => it["uuid"] == table.get("table-uuid"),
+            "assert-current-schema-id" => it["current-schema-id"] == table.get("current-schema-id"),
+            "assert-last-assigned-field-id" => {
+                it["last-assigned-field-id"] == table.get("last-column-id")
+            }
+            "assert-ref-snapshot-id" => {
+                let found = table.refs().find(|(name, _)| it["ref"] == **name);
+                it["snapshot-id"].as_i64()
+                    == found.and_then(|(_, found)| found["snapshot-id"].as_i64())
+            }
+            other => panic!("unknown requirement {other}"),
+        };
+        items(&request["requirements"]).iter().all(holds).then(|| {
+            table.apply(updates, 0);
+            table.clone()
+        })
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct World {
+    pub(super) faults: Arc<Faults>,
+    is_faulty: bool,
+    objects: Server,
+    catalog: Option<Arc<Mutex<CatalogState>>>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, has_catalog: bool) -> Self {
+        let mut rng = Seeded::new(seed);
+        let faults = Arc::new(Faults {
+            failures: rng.below(12),
+            pauses: rng.below(12),
+            rng: Mutex::new(rng),
+        });
+        Self {
+            faults,
+            is_faulty: true,
+            objects: Server::default(),
+            catalog: has_catalog.then(Arc::default),
+        }
+    }
+
+    /// A copy of this moment, without faults.
+    pub(super) fn frozen(&self) -> Self {
+        let catalog = self.catalog.as_ref().map(|it| Arc::new(Mutex::new(it.lock().clone())));
+        Self {
+            faults: Arc::clone(&self.faults),
+            is_faulty: false,
+            objects: self.objects.fork(),
+            catalog,
+        }
+    }
+
+    pub(super) fn has_catalog(&self) -> bool {
+        self.catalog.is_some()
+    }
+
+    pub(super) fn store(&self) -> Store {
+        let store = Store::simulated([
+            (Vec::new(), self.objects.client(Fault::None)),
+            (lossy(), self.objects.scripted(self.faults.clone())),
+        ]);
+        if self.is_faulty { store.with_vendor(self.faults.clone()) } else { store }
+    }
+
+    /// A new process. Its clock is up to two days off, so some expire every snapshot that they may.
+    pub(super) fn instance(&self) -> Instance {
+        let clock = ManualClock::at(TimestampMs(self.faults.below(2 * 86_400_000) as i64));
+        Instance::new(self.faults.below(u64::MAX), Arc::new(clock))
+    }
+
+    pub(super) fn access(&self, pipeline: &str, instance: &Instance) -> Access {
+        let store = self.store();
+        let catalog: Box<dyn Catalog> = if self.has_catalog() {
+            Box::new(self.clone())
+        } else {
+            Box::new(Directory::new(&store, URL, instance))
+        };
+        Access {
+            catalog,
+            store,
+            instance: instance.clone(),
+            name: "the table".into(),
+            pipeline: pipeline.into(),
+        }
+    }
+
+    /// Tags the current snapshot, and returns its id if that has surely worked.
+    pub(super) async fn tag(&self) -> Option<i64> {
+        let tagged = |text: &[u8]| {
+            let mut json: Value = serde_json::from_slice(text).expect("JSON");
+            let id = json["refs"]["main"]["snapshot-id"].as_i64()?;
+            json["refs"][id.to_string()] = serde_json::json!({ "type": "tag", "snapshot-id": id });
+            Some((id, json.to_string()))
+        };
+        if let Some(catalog) = &self.catalog {
+            let table = &mut catalog.lock().table;
+            let (id, text) = tagged(table.as_ref()?.to_text().as_bytes())?;
+            *table = Metadata::parse(&text, None).ok();
+            return Some(id);
+        }
+        let mut versions =
+            Versions::new(&self.store(), format!("{URL}/metadata"), ".metadata.json");
+        let (id, text) = tagged(&versions.load().await.ok()??)?;
+        versions.append(text.into()).await.ok()?.then_some(id)
+    }
+
+    /// One way between a writer and the catalog.
+    async fn travel(&self) -> Result<&Mutex<CatalogState>, Error> {
+        let catalog = self.catalog.as_ref().expect("a catalog");
+        if self.is_faulty {
+            self.faults.disturb(3).await?;
+            let mut state = catalog.lock();
+            if let Some((request, updates)) = state.late.pop_if(|_| self.faults.below(3) == 0) {
+                state.commit(&request, &updates);
+            }
+        }
+        Ok(catalog)
+    }
+}
+
+impl Catalog for World {
+    fn load(&mut self) -> Reply<'_, Option<Metadata>> {
+        Box::pin(async {
+            let table = self.travel().await?.lock().table.clone();
+            self.travel().await.map(|_| table)
+        })
+    }
+
+    fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()> {
+        Box::pin(async {
+            let first =
+                Metadata::parse(&table.first_metadata("uuid", URL, 0), None).expect("valid");
+            self.travel().await?.lock().table.get_or_insert(first);
+            self.travel().await.map(drop)
+        })
+    }
+
+    fn commit<'a>(
+        &'a mut self,
+        base: &'a Metadata,
+        updates: &'a [Update],
+    ) -> Reply<'a, Option<Metadata>> {
+        Box::pin(async {
+            let (request, catalog) = (base.commit_request(updates), self.travel().await?);
+            if self.is_faulty && self.faults.below(10) == 0 {
+                catalog.lock().late.push((request, updates.to_vec()));
+                return Err(Error::Outage("timed out".into()));
+            }
+            let next = catalog.lock().commit(&request, updates);
+            self.travel().await.map(|_| next)
+        })
+    }
+
+    fn prune<'a>(&'a mut self, _: &'a Metadata) -> Reply<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+}

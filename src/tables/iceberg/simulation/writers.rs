@@ -1,0 +1,182 @@
+//! What the simulated pipeline and the foreign writer do.
+//!
+//! A data file has a row on each line, which is the row's offset. A delete file has lines of `URL ROW`.
+
+use super::world::URL;
+use super::{FOREIGN, PIPELINE, Run};
+use crate::commit::{Instance, Journal, Position};
+use crate::files::{Content, DataFile, Metrics};
+use crate::iceberg::catalog::NewTable;
+use crate::iceberg::location::with_defaults;
+use crate::iceberg::metadata::items;
+use crate::iceberg::retention::COUNT_PROPERTY;
+use crate::iceberg::{Change, Outcome, Table};
+use crate::types::{Field, PartitionSpec, Schema, Type};
+use purlin_base::types::{Offset, TopicId};
+use purlin_connect::connect::{Advance, Error, Partition};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+fn partition() -> Partition {
+    Partition { topic: "topic".into(), topic_id: TopicId([1; 16]), index: 0 }
+}
+
+pub(super) fn end(position: &Position) -> i64 {
+    position.offset(&partition()).map_or(0, |offset| offset.0)
+}
+
+fn advance(position: &Position, to: i64) -> Vec<Advance> {
+    vec![Advance { partition: partition(), from: position.offset(&partition()), to: Offset(to) }]
+}
+
+/// A writer's state lists what it has done, and is committed with it.
+fn noting(position: &Position, note: Value) -> Value {
+    items(position.state()).iter().cloned().chain([note]).collect()
+}
+
+/// The rows of each live data file, without the deleted ones.
+pub(super) async fn scan(table: &Table) -> Result<BTreeMap<String, Vec<i64>>, Error> {
+    let reads = table.files().map(|file| table.store().get(&file.path));
+    let contents = futures::future::try_join_all(reads).await?;
+    let (mut rows, mut deleted) = (BTreeMap::<_, Vec<i64>>::new(), BTreeSet::new());
+    for (file, content) in table.files().zip(&contents) {
+        let lines = str::from_utf8(content).expect("text").lines();
+        if file.content == Content::Data {
+            rows.entry(file.path.clone())
+                .or_default()
+                .extend(lines.map(|it| it.parse::<i64>().expect("a row")));
+        } else {
+            let applies = |line: &&str| {
+                table.files().any(|it| line.starts_with(&it.path) && it.sequence <= file.sequence)
+            };
+            deleted.extend(lines.filter(applies));
+        }
+    }
+    for (path, rows) in &mut rows {
+        rows.retain(|row| !deleted.contains(&*format!("{path} {row}")));
+    }
+    Ok(rows)
+}
+
+async fn upload(table: &Table, content: Content, lines: Vec<String>) -> Result<DataFile, Error> {
+    let path = table.new_file("");
+    table.store().put(&path, lines.join("\n").into()).await?;
+    let metrics = Metrics { rows: lines.len() as u64, ..Metrics::default() };
+    Ok(DataFile { content, path, spec_id: 0, partition: Vec::new(), metrics })
+}
+
+async fn compact(table: &mut Table) -> Result<(), Error> {
+    let rows = scan(table).await?.values().flatten().map(i64::to_string).collect();
+    let added = vec![upload(table, Content::Data, rows).await?];
+    let removed = table.files().map(|file| file.path.clone()).collect();
+    table.commit(&Change { added, removed, is_rewrite: true, ..Change::default() }).await.map(drop)
+}
+
+impl Run {
+    pub(super) async fn claim(&self, pipeline: &str, instance: &Instance) -> Result<Table, Error> {
+        let short = [(COUNT_PROPERTY, "3"), ("write.metadata.previous-versions-max", "1")];
+        let new = NewTable {
+            schema: Schema {
+                fields: vec![Field::required(1, "offset", Type::Long)],
+                ..Schema::default()
+            },
+            spec: PartitionSpec { id: 0, fields: Vec::new() },
+            properties: with_defaults(&short.map(|(key, value)| (key.into(), value.into())).into()),
+        };
+        let mut table =
+            Table::open(self.world.access(pipeline, instance), Some(&new)).await?.expect("created");
+        table.claim().await.map(|()| table)
+    }
+
+    /// Commits with a note, which must be stored for good once the commit is confirmed.
+    async fn commit(
+        &self,
+        table: &mut Table,
+        mut change: Change,
+        mut note: Value,
+    ) -> Result<(), Error> {
+        note["id"] = self.below(1 << 50).into();
+        if self.below(8) == 0 {
+            let (mut schema, id) = (table.schema().clone(), table.last_column_id() + 1);
+            schema.fields.push(Field::required(id, &note["id"].to_string(), Type::Long));
+            (change.schema, note["column"]) = (Some(schema), id.into());
+        }
+        change.state = Some(noting(table.position(), note.clone()));
+        if table.commit(&change).await? == Outcome::Done {
+            self.confirmed.borrow_mut().push(note);
+        }
+        table.adopt().map(drop)
+    }
+
+    pub(super) async fn pipeline(&self, instance: &Instance) -> Result<(), Error> {
+        let mut table = self.claim(PIPELINE, instance).await?;
+        loop {
+            let from = end(table.position());
+            let to = from + 1 + self.below(3) as i64;
+            let added = vec![
+                upload(&table, Content::Data, (from..to).map(|it| it.to_string()).collect())
+                    .await?,
+            ];
+            // Upkeep must leave alone the file that waits for its commit.
+            match self.below(6) {
+                0 => compact(&mut table).await?,
+                choice => drop(table.upkeep(choice == 1).await?),
+            }
+            let change =
+                Change { added, advances: advance(table.position(), to), ..Change::default() };
+            self.commit(&mut table, change, json!({})).await?;
+            self.pause(100).await;
+        }
+    }
+
+    pub(super) async fn foreign(&self, instance: &Instance) -> Result<(), Error> {
+        let mut table = self.claim(FOREIGN, instance).await?;
+        loop {
+            self.pause(300).await;
+            table.refresh().await?;
+            match self.below(8) {
+                0 => compact(&mut table).await?,
+                1 => drop(table.upkeep(true).await?),
+                2 => {
+                    let tagged = self.world.tag().await;
+                    self.tagged.borrow_mut().extend(tagged);
+                }
+                _ => {
+                    let files = scan(&table).await?;
+                    let Some((path, row)) =
+                        files.iter().find_map(|(path, rows)| Some((path, rows.first()?)))
+                    else {
+                        continue;
+                    };
+                    let added = vec![
+                        upload(&table, Content::PositionDeletes, vec![format!("{path} {row}")])
+                            .await?,
+                    ];
+                    self.commit(
+                        &mut table,
+                        Change { added, ..Change::default() },
+                        json!({ "deleted": row }),
+                    )
+                    .await?;
+                }
+            }
+        }
+    }
+
+    /// As the `parquet` sink does, with a note in place of each file.
+    pub(super) async fn journal(&self, instance: &Instance) -> Result<(), Error> {
+        let mut journal = Journal::claim(&self.world.store(), URL, PIPELINE, instance).await?;
+        loop {
+            let row = end(journal.position());
+            let note = json!({ "id": self.below(1 << 50), "row": row });
+            journal
+                .commit(
+                    &advance(journal.position(), row + 1),
+                    noting(journal.position(), note.clone()),
+                )
+                .await?;
+            self.confirmed.borrow_mut().push(note);
+            self.pause(100).await;
+        }
+    }
+}
