@@ -8,6 +8,7 @@
 # connect to 127.0.0.1:19092, 29092 and 39092, and find the console at http://127.0.0.1:19644.
 # For TLS and logins, add `-f deploy/compose.secure.yaml`.
 # For the schema registry, add `-f deploy/compose.registry.yaml`.
+# For records and queues over HTTP, add `-f deploy/compose.http.yaml`.
 #
 # Each command works again after a restart: `--or-start` starts the node that the volume holds.
 # If node1 loses its volume while another node runs, it refuses to create a second cluster. Replace

@@ -215,7 +215,7 @@ def manifests():
 
 def lifecycle(work):
     """The default values, which turn security on."""
-    values = {"config": {"log.retention.ms": 604800001}, "schemaRegistry": {"enabled": True}}
+    values = {"config": {"log.retention.ms": 604800001}, "schemaRegistry": {"enabled": True}, "http": {"enabled": True}}
     release = Release(work, values)
     release.start()
     until_healthy(*release.login())
@@ -230,7 +230,9 @@ def lifecycle(work):
     assert [get(f"{address(1)}:9644", "/metrics", tls, headers)[0] for headers in ({}, basic)] == [401, 200]
     assert [get(f"{address(1)}:8081", "/subjects", tls, headers)[0] for headers in ({}, basic)] == [401, 200]
     assert {"name": "registry", "port": 8081} in release.manifests["Service", "purlin"]["spec"]["ports"]
-    print("helm: first start, with TLS, a login, the schema registry and zones as racks")
+    assert [get(f"{address(1)}:8082", "/topics", tls, headers)[0] for headers in ({}, basic)] == [401, 200]
+    assert {"name": "http", "port": 8082} in release.manifests["Service", "purlin"]["spec"]["ports"]
+    print("helm: first start, with TLS, a login, the schema registry, the HTTP port and zones as racks")
 
     release.stop()
     values = {"bootstrap": False, "external": {"enabled": True, "domain": "example.test"}}

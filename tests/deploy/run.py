@@ -46,6 +46,7 @@ def compose(work, secure=False):
     services = YAML(typ="safe").load(DEPLOY / "compose.yaml")["services"]
     overrides = YAML(typ="safe").load(DEPLOY / "compose.secure.yaml")["services"]
     registry = YAML(typ="safe").load(DEPLOY / "compose.registry.yaml")["services"]
+    http = YAML(typ="safe").load(DEPLOY / "compose.http.yaml")["services"]
     address = {name: f"127.0.9.{place}" for place, name in enumerate(services, start=11)}
     login = ["--command-config", f"{work}/node2/admin.properties"] if secure else []
 
@@ -62,7 +63,7 @@ def compose(work, secure=False):
         return shlex.split(command)
 
     def environment(name):
-        given = (services[name]["environment"] | (overrides if secure else registry)[name]["environment"]).items()
+        given = (services[name]["environment"] | (overrides if secure else registry)[name]["environment"] | http[name]["environment"]).items()
         return {key: re.sub(r"\$\{(\w+).*\}", r"the value of \1", value).replace("/var/lib/purlin", f"{work}/{name}")
                 .replace("0.0.0.0", address[name]) for key, value in given}
 
@@ -86,6 +87,7 @@ def compose(work, secure=False):
     purlin("produce", "orders", "-b", f"{address['node1']}:9092", *login, given="one\ntwo\n")
     if not secure:
         assert [get(f"{its}:8081", "/schemas/types")[0] for its in address.values()] == [200] * len(address)
+        assert [get(f"{its}:8082", "/v1/topics/orders/records")[0] for its in address.values()] == [200] * len(address)
     with contextlib.ExitStack() as relays:
         for name in services:
             relays.enter_context(relay(published(name, 9094), f"{address[name]}:9094"))

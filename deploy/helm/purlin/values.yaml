@@ -56,6 +56,10 @@ external:
 schemaRegistry:
   enabled: false
 
+# Records and queues over HTTP, on port 8082 of every pod and of the Services inside Kubernetes.
+http:
+  enabled: false
+
 storage:
   size: 100Gi
   # Empty for the default class.

@@ -51,6 +51,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if (.Values.schemaRegistry).enabled }}
 "purlin.schema.registry.listener" = "0.0.0.0:8081"
 {{- end }}
+{{- if (.Values.http).enabled }}
+"purlin.http.listener" = "0.0.0.0:8082"
+{{- end }}
 {{- with (.Values.tieredStorage).url }}
 {{- if hasKey $.Values.config "purlin.remote.url" }}{{ fail "set tieredStorage.url or purlin.remote.url in config, not both" }}{{ end }}
 "purlin.remote.url" = {{ toJson . }}

@@ -16,6 +16,9 @@ spec:
     {{- if (.Values.schemaRegistry).enabled }}
     - { name: registry, port: 8081 }
     {{- end }}
+    {{- if (.Values.http).enabled }}
+    - { name: http, port: 8082 }
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -29,6 +32,9 @@ spec:
     - { name: admin, port: 9644 }
     {{- if (.Values.schemaRegistry).enabled }}
     - { name: registry, port: 8081 }
+    {{- end }}
+    {{- if (.Values.http).enabled }}
+    - { name: http, port: 8082 }
     {{- end }}
 {{- if .Values.external.enabled }}
 {{- range $ordinal := until (int .Values.replicas) }}

@@ -156,6 +156,9 @@ spec:
             {{- if (.Values.schemaRegistry).enabled }}
             - { name: registry, containerPort: 8081 }
             {{- end }}
+            {{- if (.Values.http).enabled }}
+            - { name: http, containerPort: 8082 }
+            {{- end }}
             {{- if .Values.external.enabled }}
             - { name: external, containerPort: {{ .Values.external.port }} }
             {{- end }}
