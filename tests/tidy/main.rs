@@ -62,6 +62,11 @@ const ARROWS: &[(&str, &str)] = &[
         "mirror",
         "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client handles tiering",
     ),
+    (
+        "purlin_http",
+        "types env protocol metrics security settings config http schema schema_client typed json_record spelling time",
+    ),
+    ("purlin_tables", "types env protocol security schema schema_client typed bucket connect"),
     ("bench", "types env protocol plot client"),
     ("schema_client", "types env protocol security schema client"),
     (
@@ -191,7 +196,8 @@ fn arrows_against_the_floors(source: &Source) -> Vec<String> {
     let row = ARROWS.iter().find(|(name, _)| *name == from).expect("found above").1;
     let allowed: Vec<&str> = row.split(' ').collect();
     let mut complaints = Vec::new();
-    let is_ours = |root: &str| root == "crate" || root.starts_with("purlin_");
+    let is_flat = scan::FLAT_CRATES.contains(&from);
+    let is_ours = |root: &str| (root == "crate" && !is_flat) || root.starts_with("purlin_");
     for path in source.paths.iter().filter(|path| is_ours(&path.segments[0])) {
         let target = &path.segments[1..];
         let Some(first) = target.first() else { continue };
@@ -624,6 +630,12 @@ mod faults {
                 arrows_against_the_floors(&source("src/replication/partition/mod.rs", text));
             assert!(found.is_empty(), "{text}: {found:?}");
         }
+    }
+
+    #[test]
+    fn a_flat_crate_is_one_module() {
+        let found = |text| arrows_against_the_floors(&source("src/http/read/a.rs", text)).len();
+        assert_eq!(["use purlin_net::rpc::Pool;", "use crate::rpc::Own;"].map(found), [1, 0]);
     }
 
     #[test]

@@ -96,11 +96,18 @@ pub fn is_crate_of_one_module(name: &str) -> bool {
     crate::root().join("src").join(name).join("mod.rs").exists()
 }
 
+/// Crates whose files lie directly below `lib.rs`. Each counts as one module, named as the crate is imported.
+pub const FLAT_CRATES: &[&str] = &["purlin_http", "purlin_tables"];
+
 fn module_of(name: &str) -> Vec<String> {
     let path = name.strip_prefix("src/").unwrap_or(name);
     let path = path.strip_suffix(".rs").unwrap_or(path);
     let mut module: Vec<String> = path.split('/').map(str::to_owned).collect();
-    if let [member, first, ..] = module.as_slice()
+    let imported = format!("purlin_{}", module[0]);
+    if FLAT_CRATES.contains(&imported.as_str()) {
+        module[0] = imported;
+        module.pop_if(|last| last == "lib");
+    } else if let [member, first, ..] = module.as_slice()
         && name.starts_with("src/")
         && (!is_crate_of_one_module(member) || ["lib", "limits"].contains(&first.as_str()))
     {
