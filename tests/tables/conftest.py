@@ -4,6 +4,7 @@ import pytest
 from postgres import postgres  # noqa: F401
 from purlin_cluster import Cluster
 from readers import readers  # noqa: F401
+from servers import reference, seaweed  # noqa: F401
 from sinks import sink  # noqa: F401
 
 
