@@ -1,6 +1,6 @@
 //! The encoders that `schema` and `key_schema` name.
 //!
-//! Each request asks the registry for the latest version, as its caller. Only the parsing is shared.
+//! Each request asks the registry for its version, as its caller. Only the parsing is shared.
 
 use crate::{Call, Error, Params};
 use purlin_base::env::sync::Mutex;
@@ -40,18 +40,21 @@ pub(super) async fn load(call: &Call, params: &Params) -> Result<Encoders, Error
     let mut encoders = Encoders::default();
     for (name, encoder) in [("key_schema", &mut encoders.key), ("schema", &mut encoders.value)] {
         if let Some(subject) = params.text(name)? {
-            *encoder = Some(latest(call, subject).await.map_err(|error| error.at(name))?);
+            *encoder = Some(named(call, subject).await.map_err(|error| error.at(name))?);
         }
     }
     Ok(encoders)
 }
 
-async fn latest(call: &Call, subject: &str) -> Result<Encoder, Error> {
+/// `name` is `SUBJECT` or `SUBJECT:VERSION`.
+async fn named(call: &Call, name: &str) -> Result<Encoder, Error> {
+    let versioned = name.rsplit_once(':').and_then(|(subject, it)| Some((subject, it.parse().ok()?)));
+    let (subject, selector) = versioned.unwrap_or((name, Selector::Latest));
     if subject.is_empty() {
         return Err(Error::bad_request("name a subject"));
     }
     let (session, parsed) = (call.session().await?, call.port().state::<Parsed>());
-    let version = session.registry.version(subject, Selector::Latest, false).await?;
+    let version = session.registry.version(subject, selector, false).await?;
     if let Some(encoder) = parsed.get(&version) {
         return Ok(encoder);
     }

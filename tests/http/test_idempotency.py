@@ -1,0 +1,171 @@
+"""`Idempotency-Key`: one record and one offset, wherever and whenever the retry arrives."""
+
+import socket
+import ssl
+import struct
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import httpx
+import pytest
+from purlin_cluster import ADMIN_PASSWORD, Cluster, eventually
+from writing import places, post, refusal, values
+
+BUDGET = 128 << 20
+SPREAD = "".join(f'{{"key":"k{n}","value":"{n}"}}\n' for n in range(12))
+
+
+@pytest.fixture(scope="module")
+def own_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    settings = {"purlin.memory.bytes": BUDGET, "log.cleaner.backoff.ms": 200}
+    with Cluster(tmp_path_factory.mktemp("keys"), settings=settings) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def small(own_node: Cluster) -> Cluster:
+    """A node with the least memory, which a test may restart, or give another lifetime of keys."""
+    set_lifetime(own_node, 600)
+    return own_node
+
+
+def set_lifetime(cluster: Cluster, seconds: float) -> None:
+    cluster.run("cluster", "config", "set", f"purlin.http.idempotency.ms={int(seconds * 1000)}")
+
+
+def call_kafka(cluster: Cluster, request: bytes) -> bytes:
+    with socket.create_connection(tuple(cluster.bootstrap.split(":")), 90) as link, link.makefile("rb") as responses:
+        link.sendall(struct.pack(">i", len(request)) + request)
+        return responses.read(*struct.unpack(">i", responses.read(4)))
+
+
+def described_producers(cluster: Cluster, topic: str) -> int:
+    """How many producers DescribeProducers lists for partition 0."""
+    place = topic.encode() + struct.pack(">bi", 2, 0)
+    response = call_kafka(cluster, struct.pack(">hhihbbb", 61, 0, 0, -1, 0, 2, len(topic) + 1) + place + b"\0\0")
+    error, _, length = struct.unpack_from(">hbB", response.split(place)[1])
+    assert error == 0
+    return length - 1
+
+
+def test_one_key_is_one_record_at_all_nodes_and_after_a_crash(three: Cluster, name: str) -> None:
+    three.create_topic(name, 2)
+    with ThreadPoolExecutor(6) as pool:
+        (place,) = set(pool.map(lambda node: places(post(node, name, "tea", "k"))[0], three.nodes * 2))
+    spread = places(post(three, name, SPREAD, "many", input="jsonl"))
+    three.run("topic", "alter", name, "--partitions", 5)
+    leader = three.leader(name, place[0])
+    leader.kill()
+    for node in sorted(three.nodes, key=lambda node: node is leader):
+        if node is leader:
+            three.heal()
+        assert eventually(lambda node=node: places(post(node, name, "tea", '"k"'))) == [place]
+        assert eventually(lambda node=node: places(post(node, name, SPREAD, "many", input="jsonl"))) == spread
+    assert sorted(values(three, name)) == sorted([place, *spread])
+
+
+def test_a_key_with_another_request_is_refused(single: Cluster, name: str) -> None:
+    single.create_topic(name, 3, {"compression.type": "zstd", "max.message.bytes": 500})
+    first = places(post(single, name, "tea", "k", header="a:b", delay="1m"))
+    for body, params in [("coffee", {"header": "a:b"}), ("tea", {"header": "a:c"}), (SPREAD, {"input": "jsonl"})]:
+        assert "another body" in refusal(post(single, name, body, "k", delay="1m", **params), 422)
+    assert places(post(single, name, "tea", "k", delay="1m", header="a:b")) == first
+    several_batches = places(post(single, name, SPREAD * 9, "long", input="jsonl"))
+    assert places(post(single, name, SPREAD * 9, "long", input="jsonl")) == several_batches
+    assert sorted(values(single, name)) == sorted(first + several_batches)
+    assert described_producers(single, name) == 0
+    places(post(single, name, "without a key", partition=0))
+    assert described_producers(single, name) == 1
+
+
+def test_each_user_has_keys_of_their_own(secure: Cluster, name: str, tmp_path: Path) -> None:
+    secure.create_topic(name)
+    (tmp_path / "password").write_text(ADMIN_PASSWORD)
+    secure.run("user", "create", name, "--password-file", tmp_path / "password")
+    secure.run("acl", "add", "--user", name, "--operation", "write", "--topic", name)
+    with httpx.Client(verify=ssl.create_default_context(cafile=secure.ca_file), timeout=90, trust_env=False) as client:
+        def write(user: str, url: str, topic: str = name) -> httpx.Response:
+            return client.post(f"{url}/v1/topics/{topic}/records", content="tea", auth=(user, ADMIN_PASSWORD),
+                               headers={"Idempotency-Key": "k"})
+
+        for url in (node.url for node in secure.nodes):
+            assert places(write("admin", url)) == [(0, 0)]
+            assert eventually(lambda url=url: places(write(name, url))) == [(0, 1)]
+        assert "Write" in refusal(write(name, secure.url, "absent"), 403)
+
+
+def test_a_key_outlives_its_compacted_record_but_no_restore(small: Cluster, name: str, tmp_path: Path) -> None:
+    small.create_topic(name, 1, {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0})
+    places(post(small, name, "first", key="other"))
+    assert places(post(small, name, "old", "k", key="ann")) == [(0, 1)]
+    small.run("cluster", "backup", tmp_path / "backup")
+    eventually(lambda: places(post(small, name, "new", key="ann")) and (0, 1) not in values(small, name))
+    node = small.node(1)
+    for loses_snapshots in (False, True):
+        node.kill()
+        for snapshot in node.data.glob(f"logs/{name}-0/*.snapshot") if loses_snapshots else ():
+            snapshot.unlink()
+        node.start()
+        assert eventually(lambda: places(post(small, name, "old", "k", key="ann"))) == [(0, 1)]
+        refusal(post(small, name, "other", "k", key="ann"), 422)
+    small.run("topic", "delete", name, "--yes")
+    small.run("cluster", "restore", tmp_path / "backup", "--topic", name)
+    assert values(small, name) == {(0, 0): b"first", (0, 1): b"old"}
+    assert places(post(small, name, "old", "k", key="ann")) == [(0, 2)]
+
+
+def test_a_retry_keeps_its_partitions_when_new_keys_get_the_added_ones(small: Cluster, name: str) -> None:
+    small.create_topic(name, 2)
+    small.run("topic", "alter", name, "--partitions", 5)
+    # The addition has to be older than the lifetime, and the key younger.
+    time.sleep(8)
+    first = places(post(small, name, SPREAD, "k", input="jsonl"))
+    assert {partition for partition, _ in first} == {0, 1}
+    set_lifetime(small, 8)
+    assert places(post(small, name, SPREAD, "k", input="jsonl")) == first
+    assert max(places(post(small, name, SPREAD, "new", input="jsonl")))[0] > 1
+
+
+def crc_table() -> list[int]:
+    table = list(range(256))
+    for _ in range(8):
+        table = [it >> 1 ^ 0x82F63B78 * (it & 1) for it in table]
+    return table
+
+
+def flood(cluster: Cluster, topic: str, count: int) -> None:
+    """Sends the batches of `count` keys to the Kafka port, a thousand at a time, which is far cheaper than posts."""
+    table, now = crc_table(), int(time.time() * 1000)
+
+    def row(number: int) -> bytes:
+        rest, crc = struct.pack(">hiqqqhii", 0, 0, now, now, 3 << 61 | number, 1, 0, 1) + b"\x0c\0\0\0\1\0\0", 0xFFFFFFFF
+        for byte in rest:
+            crc = table[(crc ^ byte) & 255] ^ crc >> 8
+        return struct.pack(">iiqiibI", 0, len(rest) + 21, 0, len(rest) + 9, -1, 2, crc ^ 0xFFFFFFFF) + rest
+
+    head = struct.pack(">hhihhhiih", 0, 3, 0, -1, -1, -1, 30_000, 1, len(topic)) + topic.encode() + struct.pack(">i", 1000)
+    for first in range(0, count, 1000):
+        call_kafka(cluster, head + b"".join(map(row, range(first, first + 1000))))
+
+
+@pytest.mark.parametrize("count", [23_000, pytest.param(1_000_000, marks=pytest.mark.full)])
+def test_a_flood_of_keys_costs_only_new_keys_of_its_partition(small: Cluster, name: str, count: int) -> None:
+    small.create_topic(name, 2)
+    first = places(post(small, name, "tea", "k", partition=0))
+    assert "idempotency keys" not in small.run("cluster", "health").stdout
+    flood(small, name, count)
+    eventually(lambda: f"idempotency keys: {name}-0" in small.run("cluster", "health").stdout)
+    full = post(small, name, "tea", "new", partition=0)
+    assert "purlin.http.idempotency.ms" in refusal(full, 429) and full.headers["Retry-After"]
+    assert places(post(small, name, "tea", "k", partition=0)) == first
+    assert places(post(small, name, "tea", "elsewhere", partition=1)) == [(1, 0)]
+    places(post(small, name, "without a key", partition=0))
+    small.produce(name, [{"partition": 0, "value": "of an idempotent Kafka producer"}])
+    assert described_producers(small, name) == 2
+    assert small.node(1).process.memory() < BUDGET
+
+    set_lifetime(small, 1)
+    eventually(lambda: places(post(small, name, "tea", "k", partition=0)) != first)
+    eventually(lambda: "idempotency keys" not in small.run("cluster", "health").stdout)

@@ -1,0 +1,171 @@
+"""`POST /v1/topics/T/records`: bodies, parameters, checks and failures."""
+
+import gzip
+import itertools
+import json
+import os
+import re
+import shlex
+import subprocess
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from purlin_cluster import BINARY, ROOT, Cluster, eventually
+from writing import ORDER, places, post, refusal, register, stored, values
+
+
+def test_curl_stores_the_bytes_of_its_body(single: Cluster, name: str) -> None:
+    url, wanted = f"{single.url}/v1/topics/{single.create_topic(name)}/records", []
+    numbers, large = b'{"id": 12345678901234567890123, "price": 1.10}', os.urandom(700_000)
+    for value, flags in [
+        (b"", "-X POST"),
+        (b"", "-d ''"),
+        (b"a=1&b=%20+", "-d a=1&b=%20+"),
+        (bytes(range(256)), "--data-binary @-"),
+        (b"\xef\xbb\xbfone\r\ntwo\n\n", "--data-binary @-"),
+        (numbers, "--data-binary @- -H Content-Type:application/json"),
+        (numbers, "--data-binary @- -H Content-Encoding:gzip"),
+        (large, "--data-binary @- -H Transfer-Encoding:chunked"),
+        (large, "--data-binary @- -H Expect:100-continue --expect100-timeout 600"),
+    ]:
+        body = gzip.compress(value) if "gzip" in flags else value
+        said = subprocess.check_output(["curl", "-sS", "--noproxy", "*", url, *shlex.split(flags)], input=body, timeout=90)
+        assert json.loads(said) == {"offsets": [{"partition": 0, "offset": len(wanted)}]}, flags
+        wanted.append(value)
+    assert list(values(single, name).values()) == wanted
+
+
+def test_lines_become_the_records_that_the_command_line_makes(single: Cluster, name: str) -> None:
+    twin = single.create_topic(f"{single.create_topic(name, 3)}_twin", 3)
+    register(single, name, ORDER)
+    register(single, f"{name}-key", '"string"')
+    jsonl = "\ufeff" + "".join(f'{{"key":"k{n}","value":{{"n": {n}.10}}}}\r\n\r\n' for n in range(9))
+    jsonl += '{"partition":2,"value":null,"headers":[{"key":"h","value":"/w==","value_encoding":"base64"}]}'
+    for body, params, flags in [
+        (jsonl, {"input": "jsonl", "key": "d", "header": ["a:b:c", "a:"]}, "-i jsonl -k d -H a=b:c -H a="),
+        ("one\r\n\n three\n", {"input": "lines", "partition": 1}, "-p 1"),
+        ('{"id":9007199254740993,"note":"x"}\n\n{"id":1,"note":null}',
+         {"input": "lines", "schema": f"{name}:1", "key_schema": f"{name}-key", "key": "ann"},
+         f"--schema {name} --key-schema {name}-key -k ann"),
+    ]:
+        places(post(single, name, body, **params))
+        single.run("produce", twin, *flags.split(), input=body.encode())
+    ours, theirs = ({place: (it.key(), it.value(), it.headers()) for place, it in stored(single, topic).items()}
+                    for topic in (name, twin))
+    assert len(ours) == 15 and ours == theirs
+
+    before = time.time()
+    (place,) = places(post(single, name, '{"value":"job","timestamp":"2020-01-01"}', input="jsonl", delay="10m"))
+    job = stored(single, name)[place]
+    assert job.timestamp()[1] == 1577836800000
+    assert before - 1 < int(job.headers()[0][1]) / 1000 - 600 < time.time()
+
+
+def test_a_bad_last_line_or_parameter_writes_nothing(single: Cluster, name: str) -> None:
+    single.create_topic(name, 3, {"cleanup.policy": "compact,delete", "max.message.bytes": 1000})
+    good = "".join(f'{{"key":"k{n}","value":"{n:0300}"}}\n' for n in range(20)) + "\n"
+    for last, status, cause in [
+        ('{"key":"k","value":', 400, "no JSON"),
+        ('{"key":"k","vlaue":"v"}', 400, "did you mean 'value'"),
+        ('{"item":"tea"}', 400, "input=lines"),
+        ('{"value":"v"}', 400, "no key"),
+        ('{"key":"k","value":"v","timestamp":99999999999999}', 400, "message.timestamp.after.max.ms"),
+        ('{"key":"k","value":"v","partition":3}', 404, "no partition 3"),
+        (json.dumps({"key": "k", "value": "v" * 930}), 413, "allows 1000"),
+    ]:
+        assert re.match(f"line 22: .*{cause}", refusal(post(single, name, good + last, input="jsonl"), status))
+    for parameter, value, status in [
+        ("kye", "a", 400), ("header", "a=b", 400), ("partition", -1, 400), ("input", "csv", 400), ("delay", 5, 400),
+        ("delay", "30d", 400), ("schema", "", 400), ("key_schema", "absent", 404),
+    ]:
+        assert parameter in refusal(post(single, name, "v", key="k", **{parameter: value}), status)
+    assert "Idempotency-Key" in refusal(post(single, name, "v", "", key="k"), 400)
+    assert "100000 records" in refusal(post(single, name, "\n" * 100_001, key="k", input="lines"), 413)
+    assert "does not exist" in refusal(post(single, f"{name}_absent", "v"), 404)
+    assert f"{name}_absent" not in single.run("topic", "list").stdout
+    assert values(single, name) == {}
+
+    # The limit is on a record, so the request takes several batches in each partition.
+    written = places(post(single, name, good + json.dumps({"key": "k", "value": "v" * 929}), input="jsonl"))
+    assert values(single, name) == dict(zip(written, [b"%0300d" % n for n in range(20)] + [b"v" * 929]))
+    assert sorted(written) == sorted(written, key=lambda place: place[0])
+
+
+def test_validation_refuses_a_whole_request_and_none_beside_it(single: Cluster, name: str) -> None:
+    single.create_topic(name, 2, {"confluent.value.schema.validation": "true"})
+    prefix = register(single, f"{name}-value", '"string"').to_bytes(5, "big")
+    lines = '{"partition":0,"value":null}\n{"partition":1,"value":"plain"}'
+    assert refusal(post(single, name, lines, input="jsonl"), 400).startswith("line 2: schema validation")
+    assert refusal(post(single, name, '"a"\n{}', input="lines", schema=f"{name}-value"), 400).startswith("line 2: ")
+    with ThreadPoolExecutor(8) as pool:
+        responses = list(pool.map(lambda body: post(single, name, body), [prefix + b"\x02a", b"plain"] * 12))
+    assert [it.status_code for it in responses] == [200, 400] * 12
+    places(post(single, name, '"a"\n', schema=f"{name}-value"))
+    assert list(values(single, name).values()) == [prefix + b"\x02a"] * 13
+
+
+def test_writers_share_batches_and_notice_no_change_of_leader(three: Cluster, name: str) -> None:
+    three.create_topic(name)
+    three.run("partition", "reassign", f"{name}:0", "--to", "2,3,1")
+    three.run("partition", "elect", "--all")
+    serial, acknowledged = itertools.count(), []
+
+    def write(stop: threading.Event) -> None:
+        is_last = False
+        while not is_last:
+            is_last, value = stop.wait(0.1 - time.time() % 0.1), b"%d" % next(serial)
+            acknowledged.append((*places(post(three.node(1), name, value)), value))
+
+    def move() -> None:
+        three.run("partition", "reassign", f"{name}:0", "--to", "3,2,1")
+        three.run("partition", "elect", "--all")
+        assert three.leader(name).id == 3
+
+    for change in (move, three.node(3).kill):
+        stop, before = threading.Event(), len(acknowledged)
+        with ThreadPoolExecutor(8) as pool:
+            writers = [pool.submit(write, stop) for _ in range(8)]
+            try:
+                eventually(lambda before=before: len(acknowledged) > before + 8)
+                change()
+            finally:
+                stop.set()
+            for writer in writers:
+                writer.result()
+    assert sorted(values(three, name).items()) == sorted(acknowledged)
+    dump = three.run("log", "dump", next(three.node(1).data.glob(f"logs/{name}-0/*.log"))).stdout
+    assert 0 < dump.count("baseOffset") < len(acknowledged), dump
+
+
+def test_a_retry_completes_what_a_partition_that_was_down_left_out(three: Cluster, name: str) -> None:
+    three.create_topic(name, 3, replicas=1)
+    hosts = [three.leader(name, partition) for partition in range(3)]
+    assert len(set(hosts)) == 3
+    body = "".join(f'{{"partition":{n % 3},"value":"{n}"}}\n' for n in range(6))
+    hosts[1].stop()
+    failed = post(hosts[0], name, body, "k", input="jsonl")
+    assert places(failed, 503) == [(0, 0), (1, None), (2, 0), (0, 1), (1, None), (2, 1)]
+    assert failed.json()["offsets"][1]["error"] == failed.json()["error"]["code"] and failed.headers["Retry-After"]
+    three.heal()
+    written = places(post(hosts[2], name, body, "k", input="jsonl"))
+    assert values(three, name) == {place: b"%d" % n for n, place in enumerate(written)}
+
+
+def test_the_manual_shows_what_its_commands_print(tmp_path: Path) -> None:
+    page = (ROOT / "docs/using/HTTP.md").read_text()
+    steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", page, re.MULTILINE)
+    assert len(steps) > 6
+
+    def steady(text: str) -> str:
+        return re.sub(r'"timestamp":\d+|"after":"[^"]+"', "", text).strip()
+
+    (tmp_path / "purlin").symlink_to(BINARY)
+    with Cluster(tmp_path) as cluster:
+        cluster.create_topic("orders")
+        environment = cluster.environment | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+        for command, shown in steps:
+            words = ["bash", "-c", command.replace("localhost:8082", cluster.node(1).http)]
+            said = subprocess.check_output(words, env=environment, cwd=tmp_path, text=True, timeout=90)
+            assert steady(said) == steady(shown), said
