@@ -9,8 +9,6 @@ pub(crate) mod topics;
 use crate::{Response, respond};
 use axum::http::StatusCode;
 
-const MEDIA_TYPE: &str = MEDIA_TYPE;
-
 const MEDIA_TYPE: &str = "application/vnd.kafka.v2+json";
 
 /// A response of v2 without embedded data.

@@ -48,7 +48,8 @@ pub(super) async fn load(call: &Call, params: &Params) -> Result<Encoders, Error
 
 /// `name` is `SUBJECT` or `SUBJECT:VERSION`.
 async fn named(call: &Call, name: &str) -> Result<Encoder, Error> {
-    let versioned = name.rsplit_once(':').and_then(|(subject, it)| Some((subject, it.parse().ok()?)));
+    let versioned =
+        name.rsplit_once(':').and_then(|(subject, it)| Some((subject, it.parse().ok()?)));
     let (subject, selector) = versioned.unwrap_or((name, Selector::Latest));
     if subject.is_empty() {
         return Err(Error::bad_request("name a subject"));
