@@ -1,4 +1,7 @@
 //! File names that prove who wrote a file: `PIPELINE-SCOPE-EPOCH-LABEL-RANDOM.SUFFIX`.
+//!
+//! Some stores take manifests only under the usual names, `UUID-mN.avro` and `snap-ID-N-UUID.avro`.
+//! There, the UUID starts with the scope, and N is the epoch.
 
 use super::{Bug, Instance};
 use crate::store::file_name;
@@ -11,6 +14,7 @@ const NAME_CHARS_MAX: usize = 64;
 #[derive(Clone)]
 pub(crate) struct Names {
     prefix: String,
+    uuid_prefix: String,
     epoch: u64,
     instance: Instance,
 }
@@ -23,7 +27,13 @@ impl Names {
         // Readers of a directory skip names that start with a dot or an underscore.
         let name: String =
             pipeline.trim_start_matches(['.', '_']).chars().take(NAME_CHARS_MAX).collect();
-        Self { prefix: format!("{name}-{scope:012x}-"), epoch, instance: instance.clone() }
+        let uuid_prefix = format!("{:08x}-{:04x}-", scope >> 16, scope & 0xffff);
+        Self {
+            uuid_prefix,
+            prefix: format!("{name}-{scope:012x}-"),
+            epoch,
+            instance: instance.clone(),
+        }
     }
 
     /// A new name. `label` has only letters and digits.
@@ -31,6 +41,18 @@ impl Names {
         assert!(self.epoch > 0, "invariant: a writer claims an epoch before it uploads");
         let (id, suffix) = (self.instance.new_id(), suffix.trim_start_matches('.'));
         format!("{}{}-{label}-{id:016x}.{suffix}", self.prefix, self.epoch)
+    }
+
+    pub(crate) fn manifest(&self) -> String {
+        format!("{}-m{}.avro", self.uuid(), self.epoch)
+    }
+
+    pub(crate) fn manifest_list(&self, snapshot_id: i64) -> String {
+        format!("snap-{snapshot_id}-{}-{}.avro", self.epoch, self.uuid())
+    }
+
+    fn uuid(&self) -> String {
+        format!("{}{}", self.uuid_prefix, &self.instance.new_uuid()[self.uuid_prefix.len()..])
     }
 
     /// The file's label, if this pipeline wrote it.
@@ -45,6 +67,13 @@ impl Names {
     }
 
     fn parse<'a>(&self, url: &'a str) -> Option<(u64, &'a str)> {
+        if let Some(stem) = file_name(url).strip_suffix(".avro") {
+            let (epoch, uuid) = match stem.strip_prefix("snap-") {
+                Some(rest) => rest.split_once('-').and_then(|(_, rest)| rest.split_once('-'))?,
+                None => stem.split_once("-m").map(|(uuid, epoch)| (epoch, uuid))?,
+            };
+            return uuid.starts_with(&self.uuid_prefix).then_some((epoch.parse().ok()?, ""));
+        }
         let (epoch, rest) = file_name(url).strip_prefix(&self.prefix)?.split_once('-')?;
         let (label, _) = rest.split_once('-')?;
         Some((epoch.parse().ok()?, label))
@@ -59,13 +88,16 @@ mod tests {
     fn only_an_earlier_epoch_of_this_pipeline_and_table_counts() {
         let names =
             |pipeline, table, epoch| Names::new(pipeline, table, epoch, &Instance::default());
-        let url = format!("s3://lake/data/{}", names("a-1", "t", 9).file("x", "parquet"));
-        assert_eq!(names("a-1", "t", 1).label(&url), Some("x"));
-        assert!(names("a-1", "t", 10).is_of_earlier_epoch(&url));
-        for (pipeline, table, epoch) in
-            [("a-1", "t", 9), ("a", "t", 10), ("_a-1", "t", 10), ("a-1", "u", 10)]
-        {
-            assert!(!names(pipeline, table, epoch).is_of_earlier_epoch(&url));
+        let own = names("a-1", "t", 9);
+        assert_eq!(own.label(&own.file("x", "parquet")), Some("x"));
+        for name in [own.file("", "parquet"), own.manifest(), own.manifest_list(1)] {
+            let url = format!("s3://lake/{name}");
+            assert!(names("a-1", "t", 10).is_of_earlier_epoch(&url));
+            for (pipeline, table, epoch) in
+                [("a-1", "t", 9), ("a", "t", 10), ("_a-1", "t", 10), ("a-1", "u", 10)]
+            {
+                assert!(!names(pipeline, table, epoch).is_of_earlier_epoch(&url));
+            }
         }
     }
 }

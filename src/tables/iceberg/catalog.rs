@@ -22,6 +22,11 @@ pub(super) trait Catalog: Send + Sync {
         updates: &'a [Update],
     ) -> Reply<'a, Option<Metadata>>;
 
+    /// What follows `metadata` in the path of a manifest's directory.
+    fn manifest_subdirectory(&self) -> &'static str {
+        ""
+    }
+
     /// Tests that commits are atomic here.
     fn probe(&self) -> Reply<'_, ()> {
         Box::pin(async { Ok(()) })

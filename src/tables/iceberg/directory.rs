@@ -103,6 +103,11 @@ impl Catalog for Directory {
         })
     }
 
+    /// Every commit lists the versions, which must not get slower as manifests pile up.
+    fn manifest_subdirectory(&self) -> &'static str {
+        "/manifests"
+    }
+
     fn probe(&self) -> Reply<'_, ()> {
         Box::pin(self.versions.probe(&self.instance))
     }

@@ -158,8 +158,8 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    fn new_url(&self, label: &str) -> String {
-        format!("{}/{}", self.view.manifest_directory(), self.names.file(label, "avro"))
+    fn url(&self, name: &str) -> String {
+        format!("{}/{name}", self.view.manifest_directory())
     }
 
     fn writer(&mut self, group: Group) -> Result<Writer, Error> {
@@ -172,7 +172,7 @@ impl Draft<'_> {
     }
 
     async fn store(&self, writer: Writer) -> Result<Arc<Manifest>, Error> {
-        let url = self.new_url("m");
+        let url = self.url(&self.names.manifest());
         let (manifest, file) = writer.finish(&url);
         self.view.access.store.put(&url, file).await?;
         Ok(Arc::new(manifest))
@@ -239,7 +239,8 @@ impl Draft<'_> {
         };
         manifests.extend(base.manifests.iter().filter(stays).cloned());
 
-        let (list, parent) = (self.new_url("snap"), self.metadata.current().map(|it| it.id));
+        let (list, parent) =
+            (self.url(&self.names.manifest_list(self.id)), self.metadata.current().map(|it| it.id));
         self.view
             .access
             .store

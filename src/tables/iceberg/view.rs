@@ -108,9 +108,8 @@ impl View {
         self.directory("data")
     }
 
-    /// Apart from the numbered versions, which every commit lists.
     pub(super) fn manifest_directory(&self) -> String {
-        format!("{}/manifests", self.directory("metadata"))
+        self.directory("metadata") + self.access.catalog.manifest_subdirectory()
     }
 
     pub(super) fn reload(&mut self) -> Reply<'_, ()> {
