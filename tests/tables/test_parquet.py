@@ -1,12 +1,14 @@
 """The `parquet` sink shows each row once, wherever it is interrupted."""
 
+import itertools
 import shutil
-import signal
 from pathlib import Path
 
 import pytest
 from purlin_cluster import eventually
-from sinks import ID, Sink, follow_page
+from pyarrow import BufferReader, parquet
+from servers import Proxy, Request, Response, Seaweed
+from sinks import Sink, follow_page
 
 
 def test_the_example_of_the_manual(sink: Sink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -61,3 +63,37 @@ def test_any_text_can_name_a_partition_unless_it_is_too_long(sink: Sink) -> None
     assert "too long for a directory" in sink.run(status=1)
     assert sink.select("city") == [(it,) for it in cities]
     assert len(list(sink.path.glob("city=*/*.parquet"))) == len(cities)
+
+
+def test_a_kill_after_each_write_to_a_bucket(sink: Sink, seaweed: Seaweed) -> None:
+    def ids() -> list[int]:
+        files = (parquet.ParquetFile(BufferReader(seaweed.read(it))) for it in seaweed.urls(url) if it.endswith(".parquet"))
+        return sorted(number for file in files for number in file.read()["id"].to_pylist())
+
+    def kill(request: Request) -> Response | None:
+        response = request.forward()
+        # Counts from the first upload: an earlier kill leaves only a claim.
+        is_upload = request.method == "PUT" and request.path.endswith(".staged")
+        if is_upload or (writes and request.method not in ("GET", "HEAD")):
+            writes.append(request.path)
+            if len(writes) == count:
+                run.kill()
+                return None
+        return response
+
+    url = f"s3://plain/{sink.name}"
+    sink.create_topic()
+    sink.configure(kind="parquet", url=url)
+    with Proxy(seaweed.url, kill) as proxy:
+        for count in itertools.count(1):
+            writes: list[str] = []
+            sink.send_ids([2 * count - 2, 2 * count - 1], days=2)
+            with sink.spawn("--exit-at-end", env={"AWS_ENDPOINT_URL": proxy.url}) as run:
+                assert run.wait(90) <= 0, run.output
+            found = ids()
+            assert len(found) == len(set(found))
+            if run.returncode == 0:
+                break
+    assert count > 6, "two uploads, the commit, two copies and a deletion"
+    assert found == list(range(2 * count))
+    assert not seaweed.urls(f"{url}/_purlin/{sink.name}/staged")

@@ -92,6 +92,24 @@ def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
     assert sink.select("id, note") == [(0, "new"), *((it, "old") for it in range(2, 12)), (12, "new")]
 
 
+def test_a_row_that_a_rollback_brings_back_is_replaced(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(NOTES, interval="100ms")
+    sink.send_ids(range(9))
+    sink.run()
+    whole = sink.table().current_snapshot().snapshot_id
+    sink.send([None], key="0")
+    sink.run()
+    sink.send_ids([9])
+    with sink.spawn() as run:
+        eventually(lambda: sink.ids() == list(range(1, 10)))
+        sink.table().manage_snapshots().rollback_to_snapshot(whole).commit()
+        sink.send([{"id": 0, "note": "new"}])
+        eventually(lambda: (0, "new") in sink.select("id, note"))
+        assert run.end() == 0
+    assert sink.ids() == list(range(9))
+
+
 @pytest.mark.parametrize("rounds", [16, pytest.param(300, marks=pytest.mark.full)])
 def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> None:
     rng, model = random.Random(rounds), {}

@@ -28,8 +28,12 @@ impl Item {
 
 impl Inventory {
     pub(super) fn of(table: &Table) -> Self {
+        Self::new(table.files().cloned().collect())
+    }
+
+    fn new(files: Vec<Arc<LiveFile>>) -> Self {
         let (mut data, deletes): (Vec<_>, Vec<_>) =
-            table.files().cloned().partition(|file| file.content == Content::Data);
+            files.into_iter().partition(|file| file.content == Content::Data);
         data.sort_by_key(|file| file.sequence);
         // Most delete files name one data file, and need no comparison with the others.
         let mut by_target: BTreeMap<Option<&[u8]>, Vec<Arc<LiveFile>>> = BTreeMap::new();
@@ -61,5 +65,45 @@ impl Inventory {
             others.flat_map(|item| &item.position_deletes).map(|it| it.path.as_str()).collect();
         let deletes = self.deletes.iter().filter(|it| it.content == Content::PositionDeletes);
         deletes.filter(|it| !needed.contains(it.path.as_str())).map(|it| it.path.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(
+        path: &str,
+        content: Content,
+        sequence: i64,
+        targets: Option<(&str, &str)>,
+    ) -> Arc<LiveFile> {
+        Arc::new(LiveFile {
+            path: path.to_owned(),
+            content,
+            is_parquet: true,
+            spec_id: 0,
+            partition: Vec::new(),
+            rows: 1,
+            bytes: 1,
+            sequence,
+            targets: targets.map(|(lower, upper)| (lower.into(), upper.into())),
+        })
+    }
+
+    #[test]
+    fn deletes_stay_while_a_file_needs_them() {
+        let inventory = Inventory::new(vec![
+            file("a", Content::Data, 1, None),
+            file("b", Content::Data, 2, None),
+            file("equal", Content::EqualityDeletes, 2, None),
+            file("only a", Content::PositionDeletes, 3, Some(("a", "a"))),
+            file("both", Content::PositionDeletes, 3, Some(("a", "b"))),
+            file("any", Content::PositionDeletes, 3, None),
+        ]);
+        assert_eq!(Vec::from_iter(inventory.data.iter().map(Item::is_readable)), [false, true]);
+        assert!(inventory.spent_deletes(&["b"].into()).is_empty());
+        assert_eq!(inventory.spent_deletes(&["a"].into()), ["only a"]);
+        assert_eq!(inventory.spent_deletes(&["a", "b"].into()), ["only a", "both", "any"]);
     }
 }
