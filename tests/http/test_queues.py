@@ -4,16 +4,18 @@ import json
 import select
 import socket
 import ssl
+import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse
+from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 from confluent_kafka import Producer
-from purlin_cluster import Cluster, Node, eventually
+from purlin_cluster import BINARY, ROOT, Cluster, Node, eventually
 
 Job = dict[str, Any]
 CLIENT = httpx.Client(timeout=90, trust_env=False)
@@ -176,7 +178,12 @@ def test_kafka_workers_keep_all_partitions_and_share_the_jobs(three: Cluster, na
     for queue.node in three.nodes:
         assert queue.receive() == []
     with three.spawn("consume", name, "--share", name) as worker:
-        eventually(lambda: any(len(it["partitions"]) == 3 for it in queue.members() if "http" not in it["client_id"]))
+
+        def assignments() -> list[list[str]]:
+            assert queue.receive() == []
+            return [it["partitions"] for it in queue.members() if it["client"] != "purlin-http" and it["partitions"]]
+
+        assert eventually(assignments) == [[f"{name}:0,1,2"]]
         waiting, sent = queue.begin(queue.node), []
 
         def done() -> list[str]:
@@ -323,6 +330,14 @@ def test_bad_input_is_named_and_changes_nothing(single: Cluster, name: str) -> N
     queue.name = f"{name}_consumers"
     single.run("group", "seek", queue.name, "--to", "earliest", "--topic", name)
     assert queue.post("receive", params={"topic": name}).status_code == 409
+
+
+def test_the_manual_prints_what_it_shows(single: Cluster, tmp_path: Path) -> None:
+    lines = (ROOT / "docs/using/HTTP_QUEUES.md").read_text().split("```console\n")[1].split("```")[0].splitlines()
+    script = "\n".join(line[2:] for line in lines if line.startswith("$ ")).replace("localhost:8082", single.url)
+    script = f'purlin() {{ "{BINARY}" "$@" >&2; }}\n{script}'
+    output = subprocess.check_output(["bash", "-ec", script], cwd=tmp_path, env=single.environment, text=True)
+    assert output.replace("\n", "") == "".join(line for line in lines if not line.startswith("$ "))
 
 
 def test_callers_with_different_rights_are_one_member(secure: Cluster, name: str) -> None:
