@@ -90,6 +90,7 @@ def test_unknown_routes_are_explained_and_share_one_label(small: Cluster) -> Non
     assert metric(small.node(1), 'purlin_http_requests_total{route="other",status="404"}') == 2
 
 
+@pytest.mark.full
 def test_more_addresses_than_sessions_are_all_served(small: Cluster) -> None:
     for number in range(600):
         with get(small.node(1), "/brokers", {}, f"127.1.{number // 200}.{number % 200 + 1}") as response:
