@@ -68,7 +68,7 @@ impl Response {
         let advice = match self.status.as_u16() {
             401 | 419 => "; check `token`, `credential` or `sigv4`",
             403 => "; grant that to the pipeline's login",
-            300..400 | 404 => "; check `catalog`, `warehouse` and `prefix`",
+            300..=399 | 404 => "; check `catalog`, `warehouse` and `prefix`",
             _ => "",
         };
         Err(Error::Outage(format!(

@@ -21,7 +21,7 @@ const PIPELINE: &str = "pipeline";
 const FOREIGN: &str = "foreign";
 
 /// A run lasts for this many audits, about a second apart.
-const AUDITS: usize = 6;
+const AUDITS: usize = 10;
 
 /// A broken invariant, or an error where no fault was injected.
 type Verdict<T = ()> = Result<T, Box<dyn std::error::Error>>;
@@ -72,7 +72,7 @@ impl Run {
         loop {
             self.pause(gap_ms_max).await;
             let (lifetime, instance) =
-                (Duration::from_millis(self.below(5000)), self.world.instance());
+                (Duration::from_millis(self.below(8000)), self.world.instance());
             timeout(lifetime, self.process(name, &instance)).await.unwrap_or(Ok(()))?;
         }
     }
@@ -198,7 +198,7 @@ fn simulate(seed: u64) -> Verdict<Vec<Value>> {
             biased;
             verdict = run.watch() => verdict,
             verdict = run.supervise(PIPELINE, 500) => verdict,
-            verdict = run.supervise(PIPELINE, 3000) => verdict,
+            verdict = run.supervise(PIPELINE, 5000) => verdict,
             verdict = run.supervise(FOREIGN, 500) => verdict,
         }
     })?;

@@ -13,6 +13,7 @@ use purlin_base::types::TimestampMs;
 use purlin_connect::connect::{Error, Reply};
 use purlin_storage::bucket::faulty::{Fault, Script, Server};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ pub(super) struct Faults {
     rng: Mutex<Seeded>,
     failures: u64,
     pauses: u64,
+    /// The numbered versions that a request has named.
+    versions: Mutex<BTreeSet<String>>,
 }
 
 impl Faults {
@@ -47,7 +50,9 @@ impl Faults {
 impl Vendor for Faults {
     fn variables<'a>(&'a self, url: &'a str) -> Reply<'a, Variables> {
         Box::pin(async {
-            self.disturb(if url.contains("/v") { 3 } else { 1 }).await?;
+            // The first request for a version is the commit itself.
+            let is_commit = url.ends_with("json") && self.versions.lock().insert(url.to_owned());
+            self.disturb(if is_commit { 15 } else { 1 }).await?;
             Ok(if self.below(1000) < 5 * self.failures { lossy() } else { Vec::new() })
         })
     }
@@ -113,6 +118,7 @@ impl World {
             failures: rng.below(12),
             pauses: rng.below(12),
             rng: Mutex::new(rng),
+            versions: Mutex::default(),
         });
         Self {
             faults,
