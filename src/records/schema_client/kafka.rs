@@ -51,8 +51,14 @@ impl Kafka {
     }
 
     async fn connection(&self, node: &str) -> Result<Connection, Failed> {
-        let address =
-            Address::parse(node).map_err(|error| Failed::Unreachable(error.to_string()))?;
+        // Within a node, brokers have addresses that a user could not type.
+        let brokers = self.cluster.snapshot().brokers;
+        let mut known =
+            brokers.values().map(|it| &it.address).chain(&self.cluster.options().bootstrap);
+        let known = known.find(|it| it.to_string() == node).cloned();
+        let address = known
+            .map_or_else(|| Address::parse(node), Ok)
+            .map_err(|error| Failed::Unreachable(error.to_string()))?;
         let mut slot = self.connection.lock().await;
         match &*slot {
             Some(open) if !open.is_closed() && *open.address() == address => Ok(open.clone()),
