@@ -1,6 +1,6 @@
 //! The sender of a request, and whether its login and rights still hold.
 
-use crate::{Error, Port, Session};
+use crate::{Error, Port, Session, network};
 use purlin_net::http::Login;
 use purlin_security::security::access::{self, Operation, Principal, Resource};
 use std::net::IpAddr;
@@ -40,6 +40,21 @@ impl Caller {
 
     pub async fn session(&self) -> Result<Arc<Session>, Error> {
         self.port.sessions().open(self.port.host(), self.identity()).await
+    }
+
+    /// A session for reading `topic`, which thousands of browsers may share. Brokers see their network's
+    /// address, so the reader must go on checking its own right with [`Self::ended`].
+    pub async fn reading_session(&self, topic: &str, decodes: bool) -> Result<Arc<Session>, Error> {
+        self.require(Operation::Read, Resource::topic(topic))?;
+        // Only brokers check the rights to schemas.
+        let may_share = !(decodes && self.port.policy().restricts(self.principal()));
+        let rules = self.port.host().rules().filter(|_| may_share);
+        let shared =
+            rules.map(|rules| network::representative(rules.acls(), self.identity(), topic));
+        self.port
+            .sessions()
+            .open(self.port.host(), shared.as_ref().unwrap_or(self.identity()))
+            .await
     }
 
     /// Decides by this node's ACLs, and audits a denial. Brokers check again what reaches them.

@@ -8,7 +8,8 @@
 //!
 //! Invariants:
 //! - Any node answers any request, and 200 means that all of it was done.
-//! - Data is reached only as a Kafka client with the caller's principal and address.
+//! - Data is reached only as a Kafka client with the caller's principal and address. Readers at
+//!   addresses that the ACLs treat alike share one.
 //! - Bodies and records in responses are paid for from the node's memory budget.
 
 mod body;
@@ -21,6 +22,7 @@ mod host;
 mod listener;
 mod memory;
 mod metrics;
+mod network;
 pub mod origin;
 mod params;
 mod port;

@@ -1,0 +1,64 @@
+//! Which addresses the ACLs treat alike, so that their readers can share one client.
+
+use purlin_security::security::access::{Acls, Operation, Policy, Resource, Session};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::LazyLock;
+
+/// Another node may enforce ACLs that this one does not, or have other super users.
+static STRICT: LazyLock<Policy> = LazyLock::new(|| {
+    Policy::from_settings(|name| (name == "authorizer.class.name").then_some("standard"))
+});
+
+/// `address` without its last `bits`.
+fn network(address: IpAddr, bits: u32) -> IpAddr {
+    match address {
+        IpAddr::V4(it) => Ipv4Addr::from_bits(it.to_bits() & u32::MAX.unbounded_shl(bits)).into(),
+        IpAddr::V6(it) => Ipv6Addr::from_bits(it.to_bits() & u128::MAX.unbounded_shl(bits)).into(),
+    }
+}
+
+/// The caller at the first address of its widest network for which the same ACLs decide on reading `topic`.
+pub(crate) fn representative(acls: &Acls, caller: &Session, topic: &str) -> Session {
+    let decisions = |session: &Session| {
+        [Operation::Read, Operation::Describe]
+            .map(|it| STRICT.decide(acls, session, it, Resource::topic(topic)))
+    };
+    let (own, width) = (decisions(caller), if caller.address.is_ipv4() { 32 } else { 128 });
+    let networks = (1..=width).rev().step_by(4).map(|bits| network(caller.address, bits));
+    let mut candidates = networks.map(|address| Session { address, ..caller.clone() });
+    candidates.find(|it| decisions(it) == own).unwrap_or_else(|| caller.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use purlin_security::security::access::{
+        Acl, PatternType, Permission, Principal, ResourceType,
+    };
+
+    #[test]
+    fn addresses_share_a_client_unless_an_acl_tells_them_apart() {
+        let mut acls = Acls::default();
+        for (host, permission) in
+            [("10.1.0.0/16", Permission::Allow), ("10.1.2.3", Permission::Deny)]
+        {
+            acls.insert(&Acl {
+                resource_type: ResourceType::Topic,
+                pattern_type: PatternType::Literal,
+                name: "t".to_owned(),
+                principal: "User:*".to_owned(),
+                host: host.to_owned(),
+                operation: Operation::Read,
+                permission,
+            });
+        }
+        let shared = ["10.1.2.4", "10.1.9.9", "10.1.2.3", "10.2.0.1", "fd00::1"].map(|address| {
+            let (principal, address) =
+                (Principal::anonymous(), address.parse().expect("an address"));
+            representative(&acls, &Session { principal, address, listener: "http".into() }, "t")
+                .address
+                .to_string()
+        });
+        assert_eq!(shared, ["10.1.0.0", "10.1.0.0", "10.1.2.3", "0.0.0.0", "::"]);
+    }
+}
