@@ -154,6 +154,38 @@ def test_a_hanging_request_holds_back_only_its_key(hook: Hook) -> None:
     assert hook.offset() == 33
 
 
+def test_other_keys_pass_a_slow_one_only_within_the_window(hook: Hook) -> None:
+    hook.hang_at("a0")
+    hook.configure("timeout = '5m'")
+    hook.produce("a0")
+    hook.cluster.run("produce", hook.name, input=("b" * 1_000_000 + "\n") * 36)
+    with hook.spawn("--exit-at-end") as pipeline:
+        eventually(lambda: len(hook.accepted()) >= 34)
+        assert not hook.offset() and len(hook.posts) == 35
+        hook.released.set()
+        assert pipeline.wait(90) == 0
+    assert len(hook.posts) == hook.offset() == 37
+
+
+@pytest.mark.full
+def test_a_paused_instance_leaves_its_records_to_its_successor(hook: Hook) -> None:
+    values = [f"a{number}" for number in range(200)]
+    hook.respond = lambda _: (hook.released.wait(0.3), 200)[1]
+    hook.produce(*values)
+    with hook.spawn() as first:
+        eventually(hook.accepted)
+        first.send_signal(signal.SIGSTOP)
+        hook.released.set()
+        hook.run()
+        assert sorted(set(hook.accepted())) == sorted(values)
+        hook.posts.clear()
+        first.send_signal(signal.SIGCONT)
+        hook.produce("a-last")
+        eventually(lambda: hook.tries("a-last") and hook.offset() == 201)
+    # It goes on only until the response to its first heartbeat.
+    assert len(hook.posts) < 20
+
+
 @pytest.mark.parametrize("seconds", [0, pytest.param(3600, marks=pytest.mark.full)])
 def test_a_refused_login_is_an_outage_and_a_rejection_one_dead_letter(hook: Hook, seconds: int) -> None:
     hook.secret, hook.respond = OTHER_SECRET, lambda post: 422 if post.body == "b1" else 200

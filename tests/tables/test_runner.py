@@ -1,0 +1,98 @@
+"""When a pipeline commits to a table, what it reports, and the example of docs/using/TABLES.md."""
+
+import re
+import time
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import pytest
+from purlin_cluster import Process, eventually
+from sinks import DAY_MS, ID, Sink, follow_page
+
+METRICS = ("--metrics", "127.0.0.1:0")
+
+
+def metrics(pipeline: Process) -> dict[str, int]:
+    pipeline.wait_for("metrics=")
+    address = re.search(r"metrics=(\S+)", pipeline.output)[1]
+    with urllib.request.urlopen(f"http://{address}/metrics") as response:
+        return {name: int(value) for name, value in re.findall(r"purlin_connect_(\w+)\{.*\} (\d+)", response.read().decode())}
+
+
+def describe(sink: Sink) -> dict[str, Any]:
+    return sink.cluster.json("connect", "describe", sink.name)
+
+
+def test_from_a_csv_file_to_sql(sink: Sink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    follow_page("docs/using/TABLES.md", sink)
+
+
+def test_rows_wait_for_the_interval_but_not_at_sigterm(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(interval="1h")
+    sink.send_ids(range(3), days=3)
+    began_ms = time.time() * 1000
+    with sink.spawn(*METRICS) as pipeline:
+        eventually(lambda: metrics(pipeline)["uncommitted_records"] == 3)
+        sink.send_ids([3])
+        eventually(lambda: describe(sink)["uncommitted"] == 4)
+        waiting = describe(sink)
+        assert (waiting["lag"], waiting["records"], waiting["last_commit_ms"], sink.ids()) == (4, 0, None, [])
+        assert pipeline.end() == 0
+    assert (sink.ids(), sink.status()["commits"]) == ([0, 1, 2, 3], 1)
+
+    # A run without records keeps the times of the one before.
+    assert "0 records read" in sink.run()
+    done = describe(sink)
+    assert (done["lag"], done["uncommitted"], done["newest_record_ms"]) == (0, 0, 2 * DAY_MS)
+    assert done["last_commit_ms"] >= began_ms
+    assert "newest record: 1970-01-03T00:00:00Z" in sink.cluster.run("connect", "describe", sink.name).stdout
+
+
+def test_waiting_rows_outlive_their_topic(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(interval="1h")
+    sink.send_ids([1])
+    with sink.spawn(*METRICS) as pipeline:
+        eventually(lambda: metrics(pipeline)["uncommitted_records"])
+        sink.cluster.run("topic", "delete", sink.name)
+        sink.create_topic()
+        eventually(lambda: sink.ids() == [1])
+
+
+def test_an_outage_repeats_no_dead_letter(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(f'{ID}[dead_letter]\ntopic = "{sink.name}-bad"', interval="200ms")
+    sink.send_ids([0])
+    with sink.spawn(*METRICS) as pipeline:
+        eventually(lambda: metrics(pipeline)["commits_total"])
+        # A file in the place of the next day's directory fails each commit, but not the opening of the table.
+        obstacle = Path(str(next(sink.path.rglob("*=1970-01-01"))).replace("1970-01-01", "1970-01-02"))
+        obstacle.touch()
+        sink.send([{"id": 1}, {"id": "two"}], timestamp=DAY_MS)
+        eventually(lambda: metrics(pipeline)["retries_total"] >= 3)
+        failing = metrics(pipeline)
+        assert (failing["sink_failing"], failing["records_read_total"], failing["dead_letters_total"]) == (1, 1, 0)
+        obstacle.unlink()
+        eventually(lambda: (now := metrics(pipeline))["records_read_total"] == 3 and not now["sink_failing"])
+        assert metrics(pipeline)["newest_record_timestamp_seconds"] == DAY_MS // 1000
+        assert pipeline.end() == 0
+    assert "1970-01-02" in describe(sink)["last_error"]
+    assert sink.ids() == [0, 1]
+    assert len(sink.cluster.consume(f"{sink.name}-bad")) == sink.status()["counts"]["dead_letters"] == 1
+
+
+def test_a_bad_record_commits_the_rows_before_it(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(interval="1h")
+    sink.send([{"id": 1}, {"id": 9.5}, {"id": 3}])
+    assert "at offset 1" in sink.run(status=1)
+    assert (sink.ids(), describe(sink)["lag"]) == ([1], 2)
+
+
+@pytest.mark.parametrize("interval", ["99ms", "61m"])
+def test_a_table_has_its_own_range_of_intervals(sink: Sink, interval: str) -> None:
+    sink.configure(interval=interval)
+    assert "`commit_interval` must be from 100ms to 3600000ms" in sink.check(status=2)
