@@ -1,6 +1,8 @@
 """When a pipeline commits to a table, what it reports, and the example of docs/using/TABLES.md."""
 
+import os
 import re
+import resource
 import time
 import urllib.request
 from pathlib import Path
@@ -62,26 +64,28 @@ def test_waiting_rows_outlive_their_topic(sink: Sink) -> None:
         eventually(lambda: sink.ids() == [1])
 
 
-def test_an_outage_repeats_no_dead_letter(sink: Sink) -> None:
+@pytest.mark.parametrize("kind", ["iceberg", "file"])
+def test_an_outage_repeats_no_dead_letter(sink: Sink, kind: str) -> None:
     sink.create_topic()
-    sink.configure(f'{ID}[dead_letter]\ntopic = "{sink.name}-bad"', interval="200ms")
-    sink.send_ids([0])
-    with sink.spawn(*METRICS) as pipeline:
-        eventually(lambda: metrics(pipeline)["commits_total"])
-        # A file in the place of the next day's directory fails each commit, but not the opening of the table.
-        obstacle = Path(str(next(sink.path.rglob("*=1970-01-01"))).replace("1970-01-01", "1970-01-02"))
-        obstacle.touch()
-        sink.send([{"id": 1}, {"id": "two"}], timestamp=DAY_MS)
+    settings = ID if kind == "iceberg" else "[transform]\njq = '.id |= tonumber'\n"
+    sink.configure(f'{settings}[dead_letter]\ntopic = "{sink.name}-bad"', kind, interval="200ms")
+    if kind == "file":
+        sink.file.write_text(sink.file.read_text().replace('url = "file://', 'path = "'))
+    # The process inherits that Python ignores SIGXFSZ. So the sink opens, but cannot write a large row.
+    with sink.spawn(*METRICS, restore_signals=False) as pipeline:
+        pipeline.wait_for("ready")
+        unlimited = resource.prlimit(pipeline.pid, resource.RLIMIT_FSIZE, (50_000, resource.RLIM_INFINITY))
+        sink.send([{"id": 1, "padding": os.urandom(60_000).hex()}, {"id": "two"}], timestamp=DAY_MS)
         eventually(lambda: metrics(pipeline)["retries_total"] >= 3)
         failing = metrics(pipeline)
-        assert (failing["sink_failing"], failing["records_read_total"], failing["dead_letters_total"]) == (1, 1, 0)
-        obstacle.unlink()
-        eventually(lambda: (now := metrics(pipeline))["records_read_total"] == 3 and not now["sink_failing"])
+        resource.prlimit(pipeline.pid, resource.RLIMIT_FSIZE, unlimited)
+        eventually(lambda: metrics(pipeline)["records_written_total"] == 1)
+        assert len(sink.cluster.consume(f"{sink.name}-bad")) == metrics(pipeline)["dead_letters_total"] == 1
+        assert (failing["sink_failing"], failing["records_written_total"]) == (1, 0)
+        eventually(lambda: not metrics(pipeline)["sink_failing"])
         assert metrics(pipeline)["newest_record_timestamp_seconds"] == DAY_MS // 1000
         assert pipeline.end() == 0
-    assert "1970-01-02" in describe(sink)["last_error"]
-    assert sink.ids() == [0, 1]
-    assert len(sink.cluster.consume(f"{sink.name}-bad")) == sink.status()["counts"]["dead_letters"] == 1
+    assert "File too large" in describe(sink)["last_error"]
 
 
 def test_a_bad_record_commits_the_rows_before_it(sink: Sink) -> None:

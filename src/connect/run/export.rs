@@ -27,6 +27,9 @@ const ROUND_MAX: Duration = Duration::from_secs(1);
 /// How often an idle sink gets its upkeep.
 const IDLE_UPKEEP: Duration = Duration::from_secs(10);
 
+/// A sink that has had nothing to commit for so long counts as recovered.
+const RECOVERED_AFTER: Duration = Duration::from_secs(10);
+
 /// So many dead letters force a commit, since they are remembered until then.
 const UNCOMMITTED_DEAD_LETTERS_MAX: u64 = 100_000;
 
@@ -110,7 +113,8 @@ impl Export<'_> {
     async fn pump(&mut self) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let mut input = VecDeque::new();
-        let mut due = Instant::now();
+        let opened = Instant::now();
+        let mut due = opened;
         self.claim().await?;
         while !runner.options.shutdown.has_begun() {
             if self.pending.is_none() {
@@ -137,7 +141,9 @@ impl Export<'_> {
             if self.pending.is_none() && matches!(result, Ok(()) | Err(Error::Record { .. })) {
                 self.reader.put_back(&input);
                 self.reader.done();
-                self.report.update(|status| status.sink_failing = false);
+                if opened.elapsed() >= RECOVERED_AFTER {
+                    self.report.update(|status| status.sink_failing = false);
+                }
             }
             result?;
             if self.reader.tend().await? {
@@ -309,7 +315,10 @@ impl Export<'_> {
         let Some(Pending { advances, work }) = self.pending.take() else { return Ok(()) };
         let began = Instant::now();
         self.sink.commit(&advances).await.map_err(|error| self.report.blame_sink(error))?;
-        self.report.update(|status| status.commit_us += began.elapsed().as_micros() as u64);
+        self.report.update(|status| {
+            status.commit_us += began.elapsed().as_micros() as u64;
+            status.sink_failing = false;
+        });
         for claim in self.claims.values_mut().filter(|claim| claim.next > claim.committed) {
             (claim.stored, claim.committed) = (Some(claim.next), claim.next);
             claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(claim.next));
