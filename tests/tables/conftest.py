@@ -1,6 +1,7 @@
 """The node that the tests of tables share."""
 
 import pytest
+from lakes import lake  # noqa: F401
 from postgres import postgres  # noqa: F401
 from purlin_cluster import Cluster
 from readers import readers  # noqa: F401
