@@ -10,7 +10,7 @@ from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.table import StaticTable, Table
 from sinks import ID, Sink
 
-SHORT_HISTORY = 'properties = { "purlin.history.max-snapshots" = "2", "write.metadata.previous-versions-max" = "2" }\n'
+SHORT_HISTORY = 'properties = { "history.expire.purlin-max-snapshots" = "2", "write.metadata.previous-versions-max" = "2" }\n'
 
 
 class Lake:

@@ -47,7 +47,7 @@ def tag_first_row(lake: Lake) -> int:
 
 @places("directory", full("reference"), full("seaweed"))
 def test_manifests_are_merged_and_a_tag_stays(lake: Lake) -> None:
-    lake.configure('properties = { "purlin.history.max-snapshots" = "3" }')
+    lake.configure('properties = { "history.expire.purlin-max-snapshots" = "3" }')
     tagged = tag_first_row(lake)
     # Files of different days are not merged, so that each commit leaves a manifest.
     commit_often(lake, 105, days=1000)

@@ -94,6 +94,9 @@ const PURE: &[&str] = &[
     "coordinator::group",
     "coordinator::txn",
     "delivery::state",
+    "tables::commit::rules",
+    "tables::iceberg::change",
+    "tables::iceberg::retention",
     "schema",
 ];
 

@@ -58,7 +58,7 @@ impl Catalog for Directory {
                     name.ends_with(SUFFIX) && (!name.starts_with('v') || name.contains(".gz"))
                 };
                 if self.store.names(self.versions.directory()).await?.iter().any(is_foreign) {
-                    return Err(self.refusal("has the metadata files of a catalog; set `catalog` and `table` instead of `url`"));
+                    return Err(self.refusal("has the metadata files of a catalog, or compressed ones; set `catalog` and `table` instead of `url`"));
                 }
                 return Ok(None);
             };

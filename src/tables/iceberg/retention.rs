@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
 
 /// Purlin's addition: snapshots of `main` beyond this number expire, however young they are.
-pub(super) const COUNT_PROPERTY: &str = "purlin.history.max-snapshots";
+pub(super) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 
 /// Iceberg's default.
 const AGE_MS: i64 = 5 * 86_400_000;

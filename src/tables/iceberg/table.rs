@@ -170,6 +170,11 @@ impl Table {
         })
     }
 
+    /// A failure of the upkeep that has not stopped the pipeline.
+    pub(crate) fn take_warning(&mut self) -> Option<String> {
+        self.upkeep.take_warning()
+    }
+
     /// Does a bounded part of what is due, or of everything if `is_last`. Returns whether more is left.
     pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
         let may_merge = self.is_claimed

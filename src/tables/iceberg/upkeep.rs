@@ -20,7 +20,8 @@ const ROUND_SNAPSHOTS: i64 = 50;
 /// An idle pipeline also notices within this time that it was fenced, or its table dropped.
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+/// Between two warnings, and between two attempts to list the whole table.
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Upkeep {
@@ -28,6 +29,8 @@ pub(super) struct Upkeep {
     /// The lists of the snapshots that this writer has tried to expire since it last deleted files.
     expired: BTreeSet<String>,
     has_swept: bool,
+    last_sweep: Option<Instant>,
+    warning: Option<String>,
     /// The time and the table's sequence number.
     last_round: Option<(Instant, i64)>,
     last_warning: Option<Instant>,
@@ -118,7 +121,9 @@ impl Upkeep {
         }
         // The next epoch deletes those of the pipeline's files that a failure leaves here.
         store.remove(&dead).await?;
-        if !self.has_swept && view.position().epoch() > 1 {
+        let is_due = self.last_sweep.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
+        if is_due && !self.has_swept && view.position().epoch() > 1 {
+            self.last_sweep = Some(Instant::now());
             let is_orphan = |url: &str| names.is_of_earlier_epoch(url) && !self.references.has(url);
             for directory in [view.data_directory(), view.manifest_directory()] {
                 store
@@ -131,15 +136,21 @@ impl Upkeep {
         Ok(true)
     }
 
+    pub(super) fn take_warning(&mut self) -> Option<String> {
+        self.warning.take()
+    }
+
     /// Rows keep flowing while upkeep fails, as it does without the right to delete.
     fn tolerate<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         if let Err(error) = &result
-            && self.last_warning.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL)
+            && self.last_warning.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
         {
             self.last_warning = Some(Instant::now());
-            purlin_base::warn!(
+            let warning = format!(
                 "old snapshots or files stay for now: {error}; if others maintain the table, set `maintain = false`"
             );
+            purlin_base::warn!("{warning}");
+            self.warning = Some(warning);
         }
         result.ok()
     }

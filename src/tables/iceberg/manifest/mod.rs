@@ -291,3 +291,53 @@ fn field_summary(values: &BTreeSet<Option<Scalar>>) -> Datum {
         (UPPER_BOUND, bound(ordered.next_back())),
     ])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::files::{Content, Metrics};
+    use crate::iceberg::metadata::tests::history;
+
+    fn partitioned_by(kind: &str) -> Arc<Format> {
+        let members = r#""schemas":[{"schema-id":0,"fields":[{"id":1,"name":"1 €","type":"KIND"}]}],
+            "partition-specs":[{"spec-id":0,"fields":[{"source-id":1,"name":"1 €","transform":"identity"}]}]"#;
+        Arc::new(Format::of(&history(&members.replace("KIND", kind)), 0).expect("valid"))
+    }
+
+    #[test]
+    fn a_rewrite_keeps_sequence_numbers_and_widens_partitions() {
+        for (narrow, wide, value, bound) in [
+            ("int", "long", Scalar::Int(-2), Some(&(-2_i64).to_le_bytes()[..])),
+            ("decimal(4,2)", "decimal(20,2)", Scalar::Decimal(-2), Some(&[0xfe])),
+            ("float", "double", Scalar::Float(f32::NAN), None),
+        ] {
+            let mut writer = Writer::new(partitioned_by(narrow), false, 10, 1);
+            for (path, value) in [("kept", Some(value)), ("removed", None)] {
+                let (path, partition, metrics) = (path.to_owned(), vec![value], Metrics::default());
+                writer
+                    .add(&DataFile { content: Content::Data, path, spec_id: 0, partition, metrics })
+                    .expect("it fits");
+            }
+            let (first, file) = writer.finish("first");
+            let first = first.at_sequence(3);
+            let header = partitioned_by(narrow).container(false).finish();
+            assert_eq!(first.listed.live_paths(header), None, "a file that lacks its blocks");
+
+            let mut writer = Writer::new(partitioned_by(wide), false, 11, 7);
+            writer.carry(&first.listed, file, &["removed"].into()).expect("it reads");
+            let (second, file) = writer.finish("second");
+            let listed = read_list(write_list(&[Arc::new(second)], 11, None, 7))
+                .expect("it reads")
+                .remove(0);
+            assert_eq!(
+                (listed.number(SEQUENCE_MIN), COUNTS.map(|(id, _)| listed.number(id))),
+                (3, [1, 0, 1])
+            );
+            assert_eq!(listed.0.get(PARTITIONS).items()[0].get(UPPER_BOUND).bytes(), bound);
+            assert_eq!(
+                Manifest::read(listed, file, &partitioned_by(wide)).expect("it reads").files,
+                first.files[..1]
+            );
+        }
+    }
+}
