@@ -136,7 +136,7 @@ def test_writers_share_batches_and_notice_no_change_of_leader(three: Cluster, na
                 writer.result()
     assert sorted(values(three, name).items()) == sorted(acknowledged)
     dump = three.run("log", "dump", next(three.node(1).data.glob(f"logs/{name}-0/*.log"))).stdout
-    assert 0 < dump.count("baseOffset") < len(acknowledged), dump
+    assert 0 < dump.count("base_offset") < len(acknowledged)
 
 
 def test_a_retry_completes_what_a_partition_that_was_down_left_out(three: Cluster, name: str) -> None:
