@@ -251,3 +251,28 @@ def test_tables_that_cannot_be_written_safely_are_refused(lake: Lake, tmp_path: 
         version.rename(version.with_name(f"00000-{version.name}"))
     assert "set `catalog` and `table`" in lake.run(status=1)
     assert lake.stored() == stored
+
+
+@places("reference")
+def test_a_table_moves_into_a_catalog_with_its_position(lake: Lake) -> None:
+    lake.sink.configure()
+    lake.send()
+    lake.run()
+    lake.catalog.create_namespace_if_not_exists("shop")
+    lake.catalog.register_table(lake.name, lake.sink.table().metadata_location.removeprefix("file://"))
+    lake.configure()
+    lake.send()
+    lake.run()
+    lake.assert_exact()
+
+
+@places("reference")
+def test_manifests_of_format_version_1_are_carried_over(lake: Lake) -> None:
+    rows = pa.table({"id": [-1]})
+    lake.catalog.create_namespace_if_not_exists("shop")
+    lake.catalog.create_table(lake.name, rows.schema, properties={"format-version": "1"}).append(rows)
+    assert "format version 1" in lake.run(status=1)
+    lake.table().transaction().upgrade_table_version(2).commit_transaction()
+    lake.send()
+    lake.run()
+    assert lake.ids() == [-1, 0]
