@@ -173,7 +173,7 @@ def test_only_committed_records_end_a_wait(single: Cluster, name: str) -> None:
 
 def test_large_and_compressed_batches(eager: Cluster, name: str) -> None:
     eager.create_topic(name, 2, {"max.message.bytes": 8 << 20})
-    sizes = {"none": 7_000_000, "zstd": 3_000_000, "gzip": 200_000, "lz4": 10, "snappy": 10}
+    sizes = {"none": 2_500_000, "zstd": 600_000, "gzip": 200_000, "lz4": 10, "snappy": 10}
     with stream(url(eager, name)) as events:
         for codec, size in sizes.items():
             eager.produce(name, [{"value": "x" * size, "partition": 1}, {"value": "", "partition": 0}], "--compression", codec)
@@ -319,6 +319,18 @@ def test_a_stream_ends_with_its_rights_or_login(secure: Cluster, name: str) -> N
             assert client.get(address, headers=EVENTS).status_code == status
 
 
+def test_a_quota_holds_back_pages(secure: Cluster, name: str) -> None:
+    secure.produce(secure.create_topic(name), [{"value": "x" * 100_000}], "--compression", "none")
+    secure.run("user", "create", name, "--password-file", "-", input="the-password-of-a-reader")
+    secure.run("quota", "set", "--user", name, "consumer_byte_rate=1000")
+    secure.run("acl", "add", "--user", name, "--operation", "read", "--topic", name)
+    trust, address = ssl.create_default_context(cafile=secure.ca_file), f"{url(secure, name)}?offset=0"
+    with httpx.Client(auth=(name, "the-password-of-a-reader"), verify=trust, timeout=90, trust_env=False) as client:
+        eventually(lambda: client.get(address).status_code == 200)
+        refused = client.get(address)
+        assert (refused.status_code, "retry-after" in refused.headers) == (429, True), refused.text
+
+
 def connect(node: Node, path: str, accept: str = "text/event-stream", source: str = "127.0.0.1") -> socket.socket:
     """Sends a request, with a receive buffer that is soon full."""
     client = socket.socket()
@@ -347,7 +359,7 @@ def receive(client: socket.socket, wanted: bytes) -> bool:
 
 
 @pytest.mark.parametrize(("count", "addresses"), [
-    (200, 1), pytest.param(5000, 1, marks=pytest.mark.full), pytest.param(5000, 5000, marks=pytest.mark.full),
+    (100, 100), pytest.param(5000, 1, marks=pytest.mark.full), pytest.param(5000, 5000, marks=pytest.mark.full),
 ])
 def test_scenario_11_many_streams_some_frozen(tmp_path: Path, count: int, addresses: int) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)

@@ -105,7 +105,7 @@ impl Query {
         output_bytes: usize,
     ) -> Result<Scan, Error> {
         caller.check(&self.rights())?;
-        let session = caller.session().await?;
+        let session = caller.reading_session(&self.topic, self.decodes).await?;
         let mut attempts_left = if matches!(self.start, Start::At(_)) { START_ATTEMPTS } else { 1 };
         loop {
             let Cursor { topic_id, is_whole, turn, positions } =

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 const POLL_BYTES: usize = 64 * 1024;
 
-/// Polls are short after a change, because woken readers return soon, and then grow.
+/// Polls are short after a change, because woken readers return soon.
 const WAIT_FIRST: Duration = Duration::from_millis(10);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -101,6 +101,11 @@ impl Poll {
             });
             !waiters.is_empty()
         });
+    }
+
+    /// Whether all readers of a partition were woken recently, and none is back.
+    fn expects_readers(&self) -> bool {
+        self.partitions.values().any(|(_, waiters)| waiters.is_empty())
     }
 
     fn rows(&self) -> Vec<Row> {
@@ -206,7 +211,13 @@ impl Tails {
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
             let has_woken = self.deliver(node, &rows, slices, &pool);
-            wait = if has_woken { WAIT_FIRST } else { (wait * 4).min(WAIT_MAX) };
+            wait = if has_woken {
+                WAIT_FIRST
+            } else if self.0.lock().get(&node).is_some_and(Poll::expects_readers) {
+                (wait * 4).min(WAIT_MAX)
+            } else {
+                WAIT_MAX
+            };
         }
     }
 
