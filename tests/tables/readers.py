@@ -113,6 +113,9 @@ class Readers:
 
     def java(self, table: Path | str, where: Where = None, columns: Columns = None) -> Rows:
         condition = where and {"term": where[0], "type": OPERATORS[where[1]][1]} | {"value": it for it in where[2:]}
+        if where and where[1] in ("<", "<="):
+            # Java's generic reader takes null for the least value.
+            condition = {"type": "and", "left": condition, "right": {"term": where[0], "type": "not-null"}}
         return self.normal(table, self.ask_java(table, where=condition, columns=columns), columns)
 
     def sql(self, query: str, *values: Any) -> Rows:

@@ -169,8 +169,8 @@ def assert_filters(sink: Sink, rows: list[dict[str, Any]], column: str, signs: t
     values = [row[column] for row in rows if row[column] not in (None, "NaN", float("-inf"))]
     for sign in signs:
         compare, edge = {"<=": (operator.le, min(values)), ">=": (operator.ge, max(values))}[sign]
-        # The engines disagree on the order of NaN.
-        if any(row[column] == "NaN" for row in rows):
+        # The engines disagree on the order of NaN and of UUIDs.
+        if any(row[column] in ("NaN", *UUIDS) for row in rows):
             sign, compare = "=", operator.eq
         expected = [row["_offset"] for row in rows if row[column] is not None and compare(row[column], edge)]
         found = sink.readers.all(sink.path, (column, sign, edge), ["_offset", column])

@@ -79,7 +79,8 @@ impl Footer {
                 (
                     id,
                     leaf.physical_type(),
-                    leaf.type_length(),
+                    (leaf.physical_type() == Physical::FIXED_LEN_BYTE_ARRAY)
+                        .then(|| leaf.type_length()),
                     leaf.max_def_level(),
                     leaf.max_rep_level(),
                 )

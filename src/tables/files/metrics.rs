@@ -11,6 +11,16 @@ use parquet::file::metadata::RowGroupMetaData;
 /// The characters or bytes of a bound, as in Iceberg's default `truncate(16)`.
 const BOUND_LENGTH_MAX: usize = 16;
 
+/// Java orders UUIDs as signed numbers and other readers as bytes, so no bounds suit them all.
+/// A shortened `fixed` makes pyarrow hang.
+pub(super) fn has_safe_bounds(kind: &Type) -> bool {
+    match kind {
+        Type::Uuid => false,
+        Type::Fixed(length) => *length as usize <= BOUND_LENGTH_MAX,
+        _ => true,
+    }
+}
+
 pub(super) fn of(layout: &Layout, groups: &[RowGroupMetaData], bytes: u64) -> Metrics {
     let measured = layout.leaves().iter().enumerate().filter(|(_, leaf)| leaf.has_metrics);
     Metrics {
@@ -43,11 +53,8 @@ fn of_column(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Option<C
             }
         }
     }
-    // Readers expect the whole length of a `fixed`.
-    if !matches!(leaf.kind, Type::Fixed(length) if length as usize > BOUND_LENGTH_MAX) {
-        let lower = extremes.iter().min().map(|it| it.clone().shortened(BOUND_LENGTH_MAX));
-        let upper = extremes.iter().max().and_then(|it| it.rounded_up(BOUND_LENGTH_MAX));
-        [metrics.lower, metrics.upper] = [lower, upper].map(|it| it.as_ref().map(Scalar::to_bytes));
-    }
+    let lower = extremes.iter().min().map(|it| it.clone().shortened(BOUND_LENGTH_MAX));
+    let upper = extremes.iter().max().and_then(|it| it.rounded_up(BOUND_LENGTH_MAX));
+    [metrics.lower, metrics.upper] = [lower, upper].map(|it| it.as_ref().map(Scalar::to_bytes));
     Some(metrics)
 }

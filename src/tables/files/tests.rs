@@ -79,6 +79,22 @@ fn a_merge_leaves_out_deleted_rows_and_keeps_the_order() {
 }
 
 #[test]
+fn a_row_group_that_is_too_large_is_not_copied() {
+    let wanted = declared("f: fixed[1000000]");
+    for (rows, fits) in [(100, true), (200, false)] {
+        // The estimate counts nulls as values.
+        let mut input = Sample::new(&wanted, &[]);
+        for _ in 0..rows {
+            input.push("{}").expect("a row");
+        }
+        let file = input.finish();
+        let footer = Footer::parse(&file).expect("a footer");
+        let bytes = &fetch(&file, &[footer.range(0)])[0];
+        assert_eq!(Sample::new(&wanted, &[]).writer.copy(&footer, 0, bytes, &[]).is_ok(), fits);
+    }
+}
+
+#[test]
 fn a_key_keeps_its_hash_when_columns_widen_or_are_renamed() {
     let names = ["i", "d", "s", "t"].map(str::to_owned);
     let mut old = Sample::new(&declared("i: int, d: decimal(5,2), s: string, t: string"), &names);

@@ -11,11 +11,15 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::metadata::KeyValue;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::types::SchemaDescriptor;
 use std::mem::take;
 use std::sync::Arc;
 
 /// Before compression. Ending a row group briefly takes as much again.
 const ROW_GROUP_BYTES: usize = 16 << 20;
+
+/// A row group is copied whole, and other engines write far larger ones.
+const COPIED_BYTES_MAX: usize = 128 << 20;
 
 /// A column with more distinct values is left to zstd, which is faster than a large dictionary.
 const DICTIONARY_BYTES_MAX: usize = 64 << 10;
@@ -68,7 +72,11 @@ impl FileWriter {
         let (first, rows) = ((0..group).map(|it| footer.rows(it)).sum::<u64>(), footer.rows(group));
         let deleted = &deleted[deleted.partition_point(|it| *it < first)..];
         let deleted = &deleted[..deleted.partition_point(|it| *it < first + rows)];
-        self.reserve(footer.decoded_bytes(group))?;
+        let decoded = footer.decoded_bytes(group);
+        if decoded > COPIED_BYTES_MAX {
+            return Err(Error(format!("a row group would take {} MiB of memory", decoded >> 20)));
+        }
+        self.reserve(decoded)?;
         self.distribute();
         let (start, mut kept) = (footer.range(group).start, Vec::new());
         for (leaf, column) in self.columns.iter_mut().enumerate() {
@@ -169,19 +177,28 @@ impl FileWriter {
     fn file(&mut self) -> Result<&mut SerializedFileWriter<Vec<u8>>, Error> {
         let file = match self.file.take() {
             Some(file) => file,
-            None => {
-                Box::new(SerializedFileWriter::new(Vec::new(), self.layout.root(), properties())?)
-            }
+            None => Box::new(SerializedFileWriter::new(
+                Vec::new(),
+                self.layout.root(),
+                properties(&self.layout),
+            )?),
         };
         Ok(self.file.insert(file))
     }
 }
 
-fn properties() -> Arc<WriterProperties> {
-    let builder = WriterProperties::builder()
+fn properties(layout: &Layout) -> Arc<WriterProperties> {
+    let mut builder = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::default()))
         .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_offset_index_disabled(true);
+    let descriptor = SchemaDescriptor::new(layout.root());
+    for (leaf, column) in layout.leaves().iter().zip(descriptor.columns()) {
+        if !metrics::has_safe_bounds(&leaf.kind) {
+            builder = builder
+                .set_column_statistics_enabled(column.path().clone(), EnabledStatistics::None);
+        }
+    }
     Arc::new(builder.build())
 }
