@@ -30,19 +30,20 @@ def is_commit(request: Request) -> bool:
     return b"purlin.pipeline." in request.body
 
 
-@places("bucket", "seaweed", full("reference"))
+@places("bucket", full("seaweed"), full("reference"))
 @pytest.mark.parametrize("requests", ["writes", full("all")])
 def test_a_kill_at_each_request(lake: Lake, requests: str) -> None:
-    left, lock, victim = 0, threading.Lock(), None
+    left, lock, victim, is_after_list = 0, threading.Lock(), None, False
 
     def kill(request: Request) -> Response:
-        nonlocal left
+        nonlocal left, is_after_list
         with lock:
             response = request.forward()
             if requests == "all" or request.method not in ("GET", "HEAD"):
                 left -= 1
                 if left == 0:
                     victim.kill()
+                    is_after_list = "/snap-" in request.path
             return response
 
     with intercepted(lake, kill):
@@ -54,14 +55,15 @@ def test_a_kill_at_each_request(lake: Lake, requests: str) -> None:
                 if victim.wait(90) == 0:
                     break
             assert victim.returncode == -9, victim.output
-            if requests == "all":
+            # The first kill after a manifest list interrupts a claim.
+            if requests == "all" or (is_after_list and not lake.offset()):
                 lake.run()
                 lake.assert_exact()
     assert count > 6
     lake.assert_exact()
 
 
-@places("bucket", "seaweed", "reference")
+@places("bucket", "seaweed", full("reference"))
 def test_lost_responses(lake: Lake) -> None:
     seen, losses = set(), itertools.cycle([None, Response(503), Response(504)])
 
@@ -82,7 +84,7 @@ def test_lost_responses(lake: Lake) -> None:
 
 @pytest.mark.parametrize(
     ("lake", "held", "versions"),
-    [("bucket", "commit", 4), ("bucket", "hint", 4), ("seaweed", "commit", 1), ("reference", "commit", 1),
+    [("bucket", "commit", 4), ("bucket", "hint", 4), ("seaweed", "commit", 1), full("reference", "commit", 1),
      full("bucket", "commit", 200), full("bucket", "hint", 200)],
     indirect=["lake"],
 )
@@ -115,7 +117,7 @@ def test_an_instance_pauses_in_a_commit(lake: Lake, held: str, versions: int) ->
     lake.assert_exact()
 
 
-@places("reference")
+@places("seaweed")
 def test_an_outage_does_not_undo_a_takeover(lake: Lake) -> None:
     with Proxy(lake.catalog.uri) as proxy:
         lake.configure(catalog_url=proxy.url)
@@ -143,7 +145,7 @@ def test_a_store_without_conditional_writes_is_refused(lake: Lake) -> None:
     assert lake.store.urls(lake.url) == set()
 
 
-@places("directory", "reference", full("seaweed"))
+@places("directory", full("reference"), full("seaweed"))
 def test_the_work_of_another_engine_stays(lake: Lake) -> None:
     lake.configure('properties = { "write.avro.compression-codec" = "zstd" }')
     with lake.spawn() as pipeline:
@@ -168,7 +170,7 @@ def test_the_work_of_another_engine_stays(lake: Lake) -> None:
     assert not [name for name in lake.audit() if name.startswith(lake.sink.name)]
 
 
-@places("reference", "seaweed")
+@places("seaweed", full("reference"))
 def test_two_writers_give_one_id_to_different_columns(lake: Lake) -> None:
     def add_theirs(request: Request) -> Response:
         if b"add-schema" in request.body and "theirs" not in lake.table().schema().column_names:
@@ -183,7 +185,7 @@ def test_two_writers_give_one_id_to_different_columns(lake: Lake) -> None:
     assert lake.table().scan(selected_fields=("ours", "theirs")).to_arrow().to_pylist() == [{"ours": "x", "theirs": None}]
 
 
-@places("directory", "reference", "seaweed")
+@places("directory", "seaweed", full("reference"))
 def test_a_dropped_table_stops_the_run(lake: Lake) -> None:
     with lake.spawn() as pipeline:
         lake.deliver(pipeline)
@@ -199,7 +201,7 @@ def test_a_dropped_table_stops_the_run(lake: Lake) -> None:
     assert lake.ids() == [0, 1]
 
 
-@places("directory", "reference")
+@places("directory", full("reference"))
 def test_rolled_back_rows_stay_out(lake: Lake) -> None:
     with lake.spawn() as pipeline:
         lake.deliver(pipeline)
@@ -253,7 +255,7 @@ def test_tables_that_cannot_be_written_safely_are_refused(lake: Lake, tmp_path: 
     assert lake.stored() == stored
 
 
-@places("reference")
+@places(full("reference"))
 def test_a_table_moves_into_a_catalog_with_its_position(lake: Lake) -> None:
     lake.sink.configure()
     lake.send()
@@ -266,7 +268,7 @@ def test_a_table_moves_into_a_catalog_with_its_position(lake: Lake) -> None:
     lake.assert_exact()
 
 
-@places("reference")
+@places(full("reference"))
 def test_manifests_of_format_version_1_are_carried_over(lake: Lake) -> None:
     rows = pa.table({"id": [-1]})
     lake.catalog.create_namespace_if_not_exists("shop")

@@ -33,7 +33,7 @@ def commit_often(lake: Lake, count: int, days: int) -> dict[int, tuple[float, fl
         # No later record pushes this one out.
         lake.deliver(pipeline)
         assert pipeline.end() == 0
-        assert "WARN" not in pipeline.output.replace("WARN purlin::development", "")
+        assert "WARN" not in pipeline.output
     return spent
 
 
@@ -45,23 +45,28 @@ def tag_first_row(lake: Lake) -> int:
     return snapshot
 
 
-@places("directory", full("reference"), full("seaweed"))
-def test_manifests_are_merged_and_a_tag_stays(lake: Lake) -> None:
-    lake.configure('properties = { "history.expire.purlin-max-snapshots" = "3" }')
+@pytest.mark.parametrize(
+    ("lake", "limit"),
+    [("directory", 10), full("directory", 100), full("reference", 100), full("seaweed", 100)],
+    indirect=["lake"],
+)
+def test_manifests_are_merged_and_a_tag_stays(lake: Lake, limit: int) -> None:
+    lower = f'"commit.manifest.min-count-to-merge" = {limit}\n"write.metadata.previous-versions-max" = {limit}'
+    lake.configure(f'[sink.properties]\n"history.expire.purlin-max-snapshots" = 3\n{lower if limit < 100 else ""}')
     tagged = tag_first_row(lake)
     # Files of different days are not merged, so that each commit leaves a manifest.
-    commit_often(lake, 105, days=1000)
+    commit_often(lake, limit + 3, days=1000)
     assert len(lake.table().snapshots()) < 60
     lake.run()
     table = lake.table()
     manifests = table.current_snapshot().manifests(table.io)
-    assert (len(table.snapshots()), len(manifests) < 20) == (4, True)
-    assert len({entry.sequence_number for it in manifests for entry in it.fetch_manifest_entry(table.io)}) > 100
-    assert sum(name.endswith(".metadata.json") for name in lake.stored()) <= 101
+    assert (len(table.snapshots()), len(manifests) <= limit) == (4, True)
+    assert len({entry.sequence_number for it in manifests for entry in it.fetch_manifest_entry(table.io)}) > limit
+    assert sum(name.endswith(".metadata.json") for name in lake.stored()) <= limit + 1
     assert lake.ids(snapshot_id=tagged) == [0]
     lake.assert_exact()
     if not lake.store:
-        assert lake.sink.readers.all(table.metadata_location, ("id", "=", 50), ["id"]) == [{"id": 50}]
+        assert lake.sink.readers.all(table.metadata_location, ("id", "=", 5), ["id"]) == [{"id": 5}]
 
 
 @pytest.mark.full

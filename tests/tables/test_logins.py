@@ -21,7 +21,7 @@ def refusal(status: int, message: str) -> Response:
     return Response.of(status, {"error": {"message": message, "type": "Refused", "code": status}})
 
 
-@places("reference")
+@places("seaweed")
 @pytest.mark.parametrize("outage_seconds", [0, full(3600)])
 def test_expired_tokens_refusals_and_outages(lake: Lake, outage_seconds: int) -> None:
     tokens, fault = [], None
@@ -58,39 +58,42 @@ def test_expired_tokens_refusals_and_outages(lake: Lake, outage_seconds: int) ->
     assert lake.sink.cluster.consume(dead) == []
 
 
-@places("reference")
+@places("seaweed", full("reference"))
 def test_a_token_a_private_ca_and_the_prefix_of_a_warehouse(lake: Lake, tmp_path: Path) -> None:
     def guard(request: Request) -> Response:
         if request.headers.pop("authorization", None) != "Bearer hunter2":
             return refusal(401, "who are you?")
         if request.path == "/api/v1/config?warehouse=a%20b":
             request.path = "/v1/config"
-            # They include the separator of namespaces, without which this catalog refuses a nested one.
+            # They include the separator of namespaces, which the reference catalog needs.
             overrides = json.loads(request.forward().body)["overrides"] | {"prefix": "x/y%3Az"}
             return Response.of(200, {"defaults": {"prefix": "default"}, "overrides": overrides})
-        request.path = request.path.replace("/api/v1/x/y%3Az/", "/v1/")
+        request.path = request.path.replace("/api/v1/x/y%3Az/", "/v1/lake/" if lake.store else "/v1/")
         return request.forward()
+
+    def check(status: int) -> str:
+        return lake.sink.cluster.run("connect", "check", lake.sink.file, status=status, env=lake.environment).stdout
 
     certificate, key = tmp_path / "ca.pem", tmp_path / "key.pem"
     command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=catalog -addext subjectAltName=IP:127.0.0.1"
     subprocess.run([*command.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
-    lake.name, settings = f"nested.levels.{lake.sink.name}", 'warehouse = "a b"\nprefix = "mine"\n'
+    lake.name, settings = f"nested.levels.{lake.sink.name}", 'warehouse = "a b"\n'
     with Proxy(lake.catalog.uri, guard, tls) as proxy:
         for advice, line in [("certificate", f'ca_file = "{certificate}"\n'), ("check `token`", 'token = "hunter2"')]:
             lake.configure(settings, f"{proxy.url}/api/")
-            assert advice in lake.sink.check(status=1)
+            assert advice in check(status=1)
             settings += line
         lake.configure(settings, f"{proxy.url}/api/")
-        assert "hunter2" not in lake.sink.check()
+        assert "hunter2" not in check(status=0)
         assert not lake.catalog.namespace_exists("nested")
         lake.send()
         lake.run()
     lake.assert_exact()
 
 
-@places("reference")
+@places("seaweed", full("reference"))
 def test_sigv4(lake: Lake) -> None:
     def verify(request: Request) -> Response:
         pattern = r"AWS4-HMAC-SHA256 Credential=test/(\d+/us-east-1/glue/aws4_request), SignedHeaders=(\S+), Signature=(\w+)"
@@ -106,7 +109,7 @@ def test_sigv4(lake: Lake) -> None:
 
     lake.name = f"signed.levels.{lake.sink.name}"
     with Proxy(lake.catalog.uri, verify) as proxy:
-        lake.configure('sigv4 = "glue"\nwarehouse = "arn:a/b"', proxy.url)
+        lake.configure('sigv4 = "glue"\nwarehouse = "s3://lake"', proxy.url)
         with lake.spawn(AWS_SESSION_TOKEN="a-session") as pipeline:
             lake.deliver(pipeline)
     assert lake.ids() == [0]

@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// Manifests or lists that are read at once.
 pub(super) const READS_MAX: usize = 8;
 
-/// Small manifests are merged above this number of manifests.
+/// Small manifests are merged above this number of manifests, unless the table gives another.
 const MANIFESTS_MAX: usize = 100;
 
 /// Fewer are not merged, or a table with many full manifests would merge after every commit.
@@ -107,14 +107,18 @@ impl Contents {
     }
 
     /// Sets of small manifests that should each become one.
-    pub(super) fn merges(&self) -> Vec<Vec<Arc<Manifest>>> {
-        if self.manifests.len() <= MANIFESTS_MAX {
+    pub(super) fn merges(&self, metadata: &Metadata) -> Vec<Vec<Arc<Manifest>>> {
+        let given = metadata.property("commit.manifest.min-count-to-merge");
+        let count_max = given.and_then(|it| it.parse().ok()).unwrap_or(MANIFESTS_MAX);
+        if self.manifests.len() <= count_max
+            || metadata.flag("commit.manifest-merge.enabled") == Some(false)
+        {
             return Vec::new();
         }
         let small = self.manifests.iter().filter(|it| it.listed.bytes() < MANIFEST_BYTES / 2);
         let mut bins = bins(small.cloned().collect());
         bins.retain(|bin| bin.len() > 1);
-        if bins.iter().map(Vec::len).sum::<usize>() < MERGED_MIN {
+        if bins.iter().map(Vec::len).sum::<usize>() < MERGED_MIN.min(count_max) {
             bins.clear();
         }
         bins

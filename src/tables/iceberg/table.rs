@@ -177,9 +177,7 @@ impl Table {
 
     /// Does a bounded part of what is due, or of everything if `is_last`. Returns whether more is left.
     pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
-        let may_merge = self.is_claimed
-            && self.view.metadata().flag("commit.manifest-merge.enabled") != Some(false);
-        if may_merge && !self.view.contents().merges().is_empty() {
+        if !self.view.contents().merges(self.view.metadata()).is_empty() {
             self.commit(&Change { is_rewrite: true, ..Change::default() }).await?;
         }
         self.upkeep.step(&mut self.view, &self.position, &self.names, is_last).await

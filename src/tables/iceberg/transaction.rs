@@ -121,7 +121,8 @@ impl Ledger for Transaction<'_> {
                 view,
                 metadata: &metadata,
                 formats: self.formats,
-                names: view.names(to.epoch()),
+                // A claim's files carry the epoch before it, so that the winner can delete those of failed claims.
+                names: view.names(view.position().epoch()),
                 id: to.commit(),
                 sequence: metadata.number("last-sequence-number") + 1,
             };
@@ -225,7 +226,7 @@ impl Draft<'_> {
         let (base, paths) = (self.view.contents(), change.removed());
         let is_hit = |it: &&Arc<Manifest>| it.files.iter().any(|file| paths.contains(&*file.path));
         let bins = match (paths.is_empty(), change.is_rewrite) {
-            (true, true) => base.merges(),
+            (true, true) => base.merges(self.metadata),
             (true, false) => Vec::new(),
             (false, _) => bins(base.manifests.iter().filter(is_hit).cloned().collect()),
         };

@@ -122,7 +122,7 @@ impl Upkeep {
         // The next epoch deletes those of the pipeline's files that a failure leaves here.
         store.remove(&dead).await?;
         let is_due = self.last_sweep.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL);
-        if is_due && !self.has_swept && view.position().epoch() > 1 {
+        if is_due && !self.has_swept {
             self.last_sweep = Some(Instant::now());
             let is_orphan = |url: &str| names.is_of_earlier_epoch(url) && !self.references.has(url);
             for directory in [view.data_directory(), view.manifest_directory()] {

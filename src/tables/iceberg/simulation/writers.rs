@@ -74,7 +74,11 @@ async fn compact(table: &mut Table) -> Result<(), Error> {
 
 impl Run {
     pub(super) async fn claim(&self, pipeline: &str, instance: &Instance) -> Result<Table, Error> {
-        let short = [(COUNT_PROPERTY, "3"), ("write.metadata.previous-versions-max", "1")];
+        let short = [
+            (COUNT_PROPERTY, "3"),
+            ("commit.manifest.min-count-to-merge", "4"),
+            ("write.metadata.previous-versions-max", "1"),
+        ];
         let new = NewTable {
             schema: Schema {
                 fields: vec![Field::required(1, "offset", Type::Long)],
