@@ -17,7 +17,7 @@ use crate::security::tls::Pipe;
 use crate::security::trust::Trust;
 use crate::settings::{broker, topic};
 use crate::types::findings as codes;
-use crate::types::health::Finding;
+use crate::types::health::{Finding, Impact};
 use crate::types::memory::Pool;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicId};
@@ -143,24 +143,22 @@ impl Gateway {
 
     pub(super) fn finding(&self) -> Option<Finding> {
         let port = self.address.get().and(self.port.get())?;
-        let (cause, next) = if self.node.is_upgraded() {
-            port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
-            let (total, each) = self.node.connections_max();
-            (
-                format!(
-                    "it may have {total} connections, {} of them from one address",
-                    each.min(total)
-                ),
-                "spread the clients over more nodes, or raise the lowest of purlin.http.max.connections, \
-                 max.connections.per.ip, the open file limit and purlin.memory.bytes",
-            )
-        } else {
-            let next = "upgrade every node, then run `purlin cluster upgrade finalize`";
-            ("the cluster's upgrade is not finalized".to_owned(), next)
-        };
-        Some(
-            codes::HTTP_REFUSING.finding(format!("the HTTP port refuses clients: {cause}; {next}")),
-        )
+        if !self.node.is_upgraded() {
+            // A rolling upgrade waits for health before it can be finalized.
+            return Some(codes::HTTP_REFUSING.with_impact(Impact::Notice).finding(
+                "the HTTP port refuses clients until the upgrade is complete; upgrade every node, \
+                 then run `purlin cluster upgrade finalize`",
+            ));
+        }
+        port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
+        let (total, each) = self.node.connections_max();
+        Some(codes::HTTP_REFUSING.finding(format!(
+            "the HTTP port refuses clients: it may have {total} connections, {} of them from one \
+             address; spread the clients over more nodes, or raise the lowest of \
+             purlin.http.max.connections, max.connections.per.ip, the open file limit and \
+             purlin.memory.bytes",
+            each.min(total)
+        )))
     }
 }
 
