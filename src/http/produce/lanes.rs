@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// Batches of one lane that may be in flight.
-const SENDERS_MAX: usize = 4;
+const SENDERS_MAX: usize = 8;
 
 /// This much is worth a batch beside the one in flight.
 const PARALLEL_BYTES_MIN: usize = 64 * 1024;
