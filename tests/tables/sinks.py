@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from purlin_cluster import BINARY, ROOT, Cluster, Process
+from purlin_cluster import BINARY, ROOT, Cluster, Process, eventually
 from pyiceberg.catalog.noop import NoopCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.table import CommitTableResponse, StaticTable, Table
@@ -71,6 +71,18 @@ class Sink:
 
     def status(self) -> dict[str, Any]:
         return self.cluster.json("connect", "describe", self.name)["statuses"][0]
+
+    def wait_for_commit(self, records: int) -> None:
+        """Until the table's offsets add up to `records`. That is much cheaper than repeating a query."""
+
+        def committed() -> int:
+            hint = self.path / "metadata/version-hint.text"
+            assert hint.exists()
+            properties = json.loads(hint.with_name(f"v{hint.read_text()}.metadata.json").read_text())["properties"]
+            topics = json.loads(properties.get(f"purlin.pipeline.{self.name}", "{}")).get("topics", {})
+            return sum(sum(topic["offsets"].values()) for topic in topics.values())
+
+        eventually(lambda: committed() == records, "a commit")
 
     def select(self, columns: str) -> list[tuple[Any, ...]]:
         if not any(self.path.rglob("*.parquet")):

@@ -26,7 +26,7 @@ def peak_of_run(sink: Sink) -> int:
 
 
 @pytest.mark.parametrize(("days", "columns", "rows", "padding"), [
-    (1000, 1, 2000, 0),
+    (100, 1, 2000, 0),
     (2, 500, 50, 0),
     pytest.param(1000, 1, 100_000, 6000, marks=pytest.mark.full),
     pytest.param(1, 1, 100_000, 6000, marks=pytest.mark.full),

@@ -3,7 +3,6 @@
 from collections import Counter
 from pathlib import Path
 
-from purlin_cluster import eventually
 from sinks import ID, Sink
 
 
@@ -16,7 +15,7 @@ def test_ten_small_files_become_one(sink: Sink) -> None:
     with sink.spawn() as run:
         for end in range(2, 22, 2):
             sink.send_ids([end - 2, end - 1], days=2)
-            eventually(lambda end=end: len(sink.ids()) == end)
+            sink.wait_for_commit(end)
         assert run.end() == 0
     assert files_by_day() == {0: 10, 1: 10}
     lost = next(Path(it.file_path.removeprefix("file://")) for it in sink.files() if it.partition[0] == 1)

@@ -85,7 +85,7 @@ def test_a_table_waits_for_its_first_row(sink: Sink) -> None:
     with sink.spawn() as run:
         eventually(lambda: sink.status()["counts"]["dead_letters"] == 1)
         sink.send([{"id": 1}], *sink.register({"id": "long"}), partition=0)
-        eventually(sink.ids)
+        sink.wait_for_commit(3)
         assert run.end() == 0
     sink.run()
     assert sink.ids() == [1] and "_rest" not in sink.table().schema().column_names

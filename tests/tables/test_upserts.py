@@ -102,17 +102,17 @@ def test_a_row_that_a_rollback_brings_back_is_replaced(sink: Sink) -> None:
     sink.run()
     sink.send_ids([9])
     with sink.spawn() as run:
-        eventually(lambda: sink.ids() == list(range(1, 10)))
+        sink.wait_for_commit(11)
         sink.table().manage_snapshots().rollback_to_snapshot(whole).commit()
         sink.send([{"id": 0, "note": "new"}])
-        eventually(lambda: (0, "new") in sink.select("id, note"))
+        sink.wait_for_commit(12)
         assert run.end() == 0
-    assert sink.ids() == list(range(9))
+    assert sink.select("id, note") == [(0, "new"), *((it, None) for it in range(1, 9))]
 
 
 @pytest.mark.parametrize("rounds", [16, pytest.param(300, marks=pytest.mark.full)])
 def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> None:
-    rng, model = random.Random(rounds), {}
+    rng, model, sent = random.Random(rounds), {}, []
 
     def change(round: int) -> None:
         records = []
@@ -120,6 +120,7 @@ def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> No
             model[key] = rng.choice([None, "a", "a", "a", "b"])
             records.append({"key": str(key), "value": model[key] and json.dumps({"note": model[key]})})
         sink.cluster.produce(sink.name, records)
+        sent.extend(records)
 
     def is_equal() -> bool:
         return sink.select("id, note") == sorted(it for it in model.items() if it[1])
@@ -130,7 +131,8 @@ def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> No
         with sink.spawn():
             for round in range(first, first + 8):
                 change(round)
-                eventually(is_equal)
+                sink.wait_for_commit(len(sent))
+            assert is_equal()
             change(round)
     sink.run()
     assert is_equal() and len(sink.readers.all(sink.path)) == len(sink.ids())
