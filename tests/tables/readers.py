@@ -36,7 +36,7 @@ OPERATORS = {
     ">=": (expressions.GreaterThanOrEqual, "gt-eq"),
     "is null": (expressions.IsNull, "is-null"),
     "is not null": (expressions.NotNull, "not-null"),
-    "= 'NaN'": (expressions.IsNaN, "is-nan"),
+    "is nan": (expressions.IsNaN, "is-nan"),
 }
 
 FROM_TEXT: dict[str, Callable[[str], Any]] = {
@@ -108,7 +108,8 @@ class Readers:
         query, values = f"select {names} from iceberg_scan('{_path(table)}')", where[2:] if where else ()
         if where:
             column = ".".join(f'"{part}"' for part in where[0].split("."))
-            query += f" where {column} {where[1]} {'?' * len(values)}"
+            test = f"isnan({column})" if where[1] == "is nan" else f"{column} {where[1]} {'?' * len(values)}"
+            query += f" where {test}"
         return self.normal(table, self.sql(query, *values), columns)
 
     def java(self, table: Path | str, where: Where = None, columns: Columns = None) -> Rows:

@@ -193,12 +193,15 @@ def test_every_type_is_read_as_it_was_sent(sink: Sink, source: str, filters: str
         assert f"column {name}: {kind}\n" in checked
     assert sink.run().count("nanoseconds are cut") == 1
     rows = assert_rows(sink, expected)
-    # Bounds depend only on the column's type, and the declared columns have every type.
+    # Bounds depend only on the column's type, so CI divides the types among the sources.
+    share = {"avro": ("int", "time"), "protobuf": ("float",), "json": ("double",)}.get(source, (
+        "decimal(9,2)", "decimal(19,2)", "timestamptz", "string", "uuid", "binary", "fixed[70]",
+    ))
     for name, (_, kind, _) in columns.items():
-        if "<" not in kind and (filters == "all" or source == "declared" or kind == "double"):
+        if "<" not in kind and (filters == "all" or kind in share):
             assert_filters(sink, rows, name)
     if source == "declared":
-        for where, count in [(("c3", "= 'NaN'"), 1), (("c0", "is null"), 4), (("c0", "is not null"), 2)]:
+        for where, count in [(("c3", "is nan"), 1), (("c0", "is null"), 4), (("c0", "is not null"), 2)]:
             assert len(sink.readers.all(sink.path, where, [where[0]])) == count
 
 
@@ -315,7 +318,9 @@ def test_an_existing_table_keeps_its_types_and_partitions(sink: Sink) -> None:
     assert len(sink.cluster.consume(f"{sink.name}-bad")) == 1
     rows = assert_rows(sink, [row, row | {"tags": []}])
     for column in ("id", "user", "name", "at"):
-        assert sink.readers.all(sink.path, (column, "=", rows[0][column])) == rows
+        # DuckDB 1.5 misses the bucket of a UUID and a month before 1970, also in the files of pyiceberg.
+        for read in [sink.readers.all] if column in ("id", "name") else [sink.readers.java, sink.readers.pyiceberg]:
+            assert read(sink.path, (column, "=", rows[0][column])) == rows
 
 
 def test_a_value_that_is_no_record_has_one_column(sink: Sink) -> None:
