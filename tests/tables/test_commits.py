@@ -33,17 +33,16 @@ def is_commit(request: Request) -> bool:
 @places("bucket", full("seaweed"), full("reference"))
 @pytest.mark.parametrize("requests", ["writes", full("all")])
 def test_a_kill_at_each_request(lake: Lake, requests: str) -> None:
-    left, lock, victim, is_after_list = 0, threading.Lock(), None, False
+    left, lock, victim = 0, threading.Lock(), None
 
     def kill(request: Request) -> Response:
-        nonlocal left, is_after_list
+        nonlocal left
         with lock:
             response = request.forward()
             if requests == "all" or request.method not in ("GET", "HEAD"):
                 left -= 1
                 if left == 0:
                     victim.kill()
-                    is_after_list = "/snap-" in request.path
             return response
 
     with intercepted(lake, kill):
@@ -55,11 +54,19 @@ def test_a_kill_at_each_request(lake: Lake, requests: str) -> None:
                 if victim.wait(90) == 0:
                     break
             assert victim.returncode == -9, victim.output
-            # The first kill after a manifest list interrupts a claim.
-            if requests == "all" or (is_after_list and not lake.offset()):
+            if requests == "all":
                 lake.run()
                 lake.assert_exact()
     assert count > 6
+    lake.assert_exact()
+
+
+@places("bucket")
+def test_an_interrupted_claim_leaves_no_orphan(lake: Lake) -> None:
+    with intercepted(lake, lambda it: Response(403) if is_commit(it) else it.forward()), lake.spawn() as pipeline:
+        pipeline.wait_for("403")
+    assert lake.audit()
+    lake.run(**lake.store.environment)
     lake.assert_exact()
 
 
@@ -278,3 +285,14 @@ def test_manifests_of_format_version_1_are_carried_over(lake: Lake) -> None:
     lake.send()
     lake.run()
     assert lake.ids() == [-1, 0]
+
+
+@places("directory")
+def test_a_manifest_of_several_uuid_partitions_hides_no_row(lake: Lake) -> None:
+    rows = [{"id": f"{digit}0000000-0000-0000-0000-000000000000"} for digit in "1f"]
+    lake.sink.configure('columns = { id = "uuid" }\npartition_by = ["id"]')
+    lake.sink.send(rows)
+    lake.run()
+    assert lake.sink.readers.duckdb(lake.url, columns=["id"]) == rows
+    for row in rows:
+        assert lake.sink.readers.java(lake.url, ("id", "=", row["id"]), ["id"]) == [row]

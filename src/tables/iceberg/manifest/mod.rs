@@ -11,7 +11,7 @@ pub(super) use format::Format;
 use super::avro::{self, Container, Datum, Encoding};
 use super::summary::Totals;
 use crate::files::DataFile;
-use crate::types::Scalar;
+use crate::types::{Scalar, Type};
 use bytes::Bytes;
 use entry::{Entry, Status, count};
 use std::collections::BTreeSet;
@@ -261,6 +261,14 @@ impl Writer {
     }
 
     pub(super) fn finish(self, url: &str) -> (Manifest, Bytes) {
+        // Readers disagree on the order of UUIDs, and take missing bounds to mean that all values are null.
+        let mut fields = self.format.fields.iter().zip(&self.values);
+        let summaries = if fields.any(|((_, kind), values)| *kind == Type::Uuid && values.len() > 1)
+        {
+            Datum::Null
+        } else {
+            Datum::List(self.values.iter().map(field_summary).collect())
+        };
         let file = self.container.finish();
         let listed = Listed(Datum::Record(vec![
             (PATH, Datum::string(url)),
@@ -269,7 +277,7 @@ impl Writer {
             (CONTENT, Datum::Integer(self.holds_deletes.into())),
             (SEQUENCE, Datum::Integer(self.sequence)),
             (SNAPSHOT_ID, Datum::Integer(self.snapshot_id)),
-            (PARTITIONS, Datum::List(self.values.iter().map(field_summary).collect())),
+            (PARTITIONS, summaries),
         ]));
         (
             self.tally
