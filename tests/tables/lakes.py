@@ -85,7 +85,7 @@ class Lake:
         manifests = {it.manifest_path: it for snapshot in table.snapshots() for it in snapshot.manifests(table.io)}
         files = [entry.data_file.file_path for it in manifests.values() for entry in it.fetch_manifest_entry(table.io)]
         live = {Path(url).name for url in [*manifests, *files, *(it.manifest_list for it in table.snapshots())]}
-        assert live <= stored
+        assert live <= stored, live - stored
         versions = {name for name in stored if name.endswith(".metadata.json")}
         if not self.catalog:
             with table.io.new_input(f"{self.url}/metadata/version-hint.text").open() as hint:
@@ -93,8 +93,8 @@ class Lake:
         return stored - live - versions - {"version-hint.text"}
 
     def assert_exact(self) -> None:
-        assert self.ids() == list(range(self.sent))
-        assert self.audit() == set()
+        assert self.ids() == list(range(self.sent)), self.ids()
+        assert not self.audit(), self.audit()
 
 
 @pytest.fixture

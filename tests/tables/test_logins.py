@@ -79,7 +79,8 @@ def test_a_token_a_private_ca_and_the_prefix_of_a_warehouse(lake: Lake, tmp_path
     subprocess.run([*command.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certificate, key)
-    lake.name, settings = f"nested.levels.{lake.sink.name}", 'warehouse = "a b"\n'
+    lake.name = f"new.{lake.sink.name if lake.store else lake.name}"
+    settings = 'warehouse = "a b"\n'
     with Proxy(lake.catalog.uri, guard, tls) as proxy:
         for advice, line in [("certificate", f'ca_file = "{certificate}"\n'), ("check `token`", 'token = "hunter2"')]:
             lake.configure(settings, f"{proxy.url}/api/")
@@ -87,7 +88,7 @@ def test_a_token_a_private_ca_and_the_prefix_of_a_warehouse(lake: Lake, tmp_path
             settings += line
         lake.configure(settings, f"{proxy.url}/api/")
         assert "hunter2" not in check(status=0)
-        assert not lake.catalog.namespace_exists("nested")
+        assert not lake.catalog.namespace_exists("new")
         lake.send()
         lake.run()
     lake.assert_exact()
@@ -107,7 +108,7 @@ def test_sigv4(lake: Lake) -> None:
             digest = hmac.digest(digest, part.encode(), "sha256")
         return request.forward() if digest.hex() == signature else refusal(403, "a wrong signature")
 
-    lake.name = f"signed.levels.{lake.sink.name}"
+    lake.name = f"signed.{lake.sink.name if lake.store else lake.name}"
     with Proxy(lake.catalog.uri, verify) as proxy:
         lake.configure('sigv4 = "glue"\nwarehouse = "s3://lake"', proxy.url)
         with lake.spawn(AWS_SESSION_TOKEN="a-session") as pipeline:

@@ -121,6 +121,13 @@ impl Store {
     }
 
     async fn locate<'a>(&self, url: &'a str) -> Result<(Bucket, &'a str), Error> {
+        // SeaweedFS puts one into the location of a table in a nested namespace.
+        if url.contains(|it: char| it.is_ascii_control()) {
+            return Err(Error::Fatal(format!(
+                "cannot use {}, which has a control character; use a table in another location or namespace",
+                url.escape_debug()
+            )));
+        }
         let (root, name) = split(url);
         let variables = match &self.vendor {
             Some(vendor) => vendor.variables(url).await?,
@@ -293,6 +300,7 @@ mod tests {
         for byte in 0..4 {
             upload.write(vec![byte; 3 << 20].into()).await?;
         }
+        assert!(matches!(store.get(&format!("{root}/\u{1f}")).await, Err(Error::Fatal(_))));
         assert!(!store.copy(&url, &copy).await?);
         upload.finish().await?;
         assert!(directory.path().join("a=%2F b/large").exists());
