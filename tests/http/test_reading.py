@@ -369,10 +369,13 @@ def test_scenario_11_many_streams_some_frozen(tmp_path: Path, count: int, addres
         cluster.produce(cluster.create_topic("live", 3), numbered(3, 3))
         read_all(cluster, "backlog")
         memory, files, live = node.process.memory(), len(os.listdir(f"/proc/{node.process.pid}/fd")), []
+        opening: list[socket.socket] = []
         for n in range(count):
             source = f"127.0.{n % addresses // 250}.{n % addresses % 250 + 1}"
             client = stack.enter_context(connect(node, "live/records" if n % 20 else "backlog/records?offset=0", source=source))
-            assert receive(client, b"event: position")
+            opening.append(client)
+            if len(opening) == 100:
+                assert all(receive(opening.pop(), b"event: position") for _ in range(100))
             live += [client] if n % 20 else []
         for partition in range(3):
             cluster.produce("live", [{"value": f"news-{partition}", "partition": partition}])
