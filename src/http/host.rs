@@ -16,8 +16,6 @@ use std::sync::Arc;
 pub struct TopicFacts {
     pub id: TopicId,
     pub partitions: usize,
-    /// Its effective `max.message.bytes`.
-    pub batch_bytes_max: usize,
 }
 
 /// The node that serves the port. The methods without a future are cheap enough for each request.
@@ -40,8 +38,6 @@ pub trait Host: Send + Sync {
     fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>>;
 
     fn topics(&self) -> &dyn crate::Topics;
-
-    fn topic_name(&self, id: TopicId) -> Option<String>;
 
     /// Waits until this node's metadata has all that the quorum has committed by now.
     fn catch_up(&self) -> BoxFuture<'_, Result<(), crate::Error>>;

@@ -15,7 +15,7 @@ use crate::rpc::{Carries, Delegate};
 use crate::security::access::{Rules, Session};
 use crate::security::tls::Pipe;
 use crate::security::trust::Trust;
-use crate::settings::{broker, topic};
+use crate::settings::broker;
 use crate::types::findings as codes;
 use crate::types::health::{Finding, Impact};
 use crate::types::memory::Pool;
@@ -193,11 +193,9 @@ impl Host for Node {
     }
 
     fn topic(&self, name: &str) -> Option<TopicFacts> {
-        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let image = self.handles.metadata.image();
         let topic = image.topic_by_name(name)?;
-        let layers = image.config_layers(Some(topic), self.handles.node, &statics);
-        let batch_bytes_max = topic::MAX_MESSAGE_BYTES.get(&layers).try_into().unwrap_or(0);
-        Some(TopicFacts { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
+        Some(TopicFacts { id: topic.id, partitions: topic.partition_count() })
     }
 
     fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>> {
@@ -207,10 +205,6 @@ impl Host for Node {
 
     fn topics(&self) -> &dyn purlin_http::Topics {
         &self.topics
-    }
-
-    fn topic_name(&self, id: TopicId) -> Option<String> {
-        Some(self.handles.metadata.image().topic_by_id(id)?.name.to_string())
     }
 
     fn catch_up(&self) -> BoxFuture<'_, Result<(), purlin_http::Error>> {
