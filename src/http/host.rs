@@ -46,7 +46,7 @@ pub trait Host: Send + Sync {
     fn allows_origin(&self, origin: &str) -> bool;
 
     /// How many connections the port may have now: in all, and from one address.
-    fn connections_max(&self) -> (usize, usize);
+    fn connection_caps(&self) -> (usize, usize);
 
     /// Applies an address's connection quota, and accounts for a descriptor until the result is dropped.
     fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>>;

@@ -72,8 +72,8 @@ impl Handler for Listener {
         true
     }
 
-    fn connections_max(&self) -> (usize, usize) {
-        self.port.host().connections_max()
+    fn connection_caps(&self) -> (usize, usize) {
+        self.port.host().connection_caps()
     }
 
     fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {

@@ -29,7 +29,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("replica", "types"),
     ("partition", "types env protocol metrics config log rpc replica remote"),
     ("metadata::state", "types protocol security settings"),
-    ("handles", "types env config rpc partition metadata coordinator"),
+    ("handles", "types env security config rpc partition metadata coordinator"),
     (
         "delivery",
         "types env protocol metrics settings config security log rpc partition metadata coordinator handles",

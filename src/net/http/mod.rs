@@ -110,7 +110,7 @@ pub trait Handler: Send + Sync {
     }
 
     /// Further caps on connections: in all, and from one address.
-    fn connections_max(&self) -> (usize, usize) {
+    fn connection_caps(&self) -> (usize, usize) {
         (usize::MAX, usize::MAX)
     }
 
@@ -172,7 +172,7 @@ pub fn serve_until(
                 accepted = Listener::accept(&mut listener) => accepted,
                 () = stop.wait() => break,
             };
-            let (ip, (total, each)) = (address.ip().to_canonical(), port.handler.connections_max());
+            let (ip, (total, each)) = (address.ip().to_canonical(), port.handler.connection_caps());
             let is_surplus = !open.admit(ip, (total.min((limits.connections)()), each)).await;
             let activity = Arc::new(Activity::new());
             let (port, own) = (Arc::clone(&port), Arc::clone(&activity));

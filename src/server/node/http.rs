@@ -135,7 +135,7 @@ impl Gateway {
 
     pub(super) fn export_metrics(&self, out: &mut Page) {
         let Some(port) = self.port.get() else { return };
-        let (open, (most, _)) = (self.node.delegated.sockets(), self.node.connections_max());
+        let (open, (most, _)) = (self.node.delegated.sockets(), self.node.connection_caps());
         out.gauge("purlin_http_connections", "Open connections of the HTTP port.", open);
         out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", most);
         port.export_metrics(out);
@@ -151,7 +151,7 @@ impl Gateway {
             ));
         }
         port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
-        let (total, each) = self.node.connections_max();
+        let (total, each) = self.node.connection_caps();
         Some(codes::HTTP_REFUSING.finding(format!(
             "the HTTP port refuses clients: it may have {total} connections, {} of them from one \
              address; spread the clients over more nodes, or raise the lowest of \
@@ -219,7 +219,7 @@ impl Host for Node {
             .has(&image.config_layers(None, self.handles.node, &statics), origin)
     }
 
-    fn connections_max(&self) -> (usize, usize) {
+    fn connection_caps(&self) -> (usize, usize) {
         let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
         let layers = image.config_layers(None, self.handles.node, &statics);
         let (_, per_address) = layers.connection_limits();
