@@ -111,7 +111,7 @@ def test_sigv4(lake: Lake) -> None:
     lake.name = f"signed.{lake.sink.name if lake.store else lake.name}"
     with Proxy(lake.catalog.uri, verify) as proxy:
         lake.configure('sigv4 = "glue"\nwarehouse = "s3://lake"', proxy.url)
-        with lake.spawn(AWS_SESSION_TOKEN="a-session") as pipeline:
+        with lake.spawn(AWS_SESSION_TOKEN="" if lake.store else "a-session") as pipeline:
             lake.deliver(pipeline)
     assert lake.ids() == [0]
 

@@ -234,7 +234,7 @@ fn planted_bugs_are_found() {
         (Bug::RetryWithoutLooking, 3),
         (Bug::IgnoreEpoch, 0),
         (Bug::NoAssertionOfMain, 3),
-        (Bug::RewriteDespiteDeletes, 0),
+        (Bug::RewriteDespiteDeletes, 6),
         (Bug::SweepOwnEpoch, 0),
         (Bug::ExpireTagged, 0),
         (Bug::TrustRecreatedVersion, 1),
