@@ -436,7 +436,6 @@ impl TortureArgs {
             ("--file-system", self.file_system.is_some()),
             ("--tiered", self.tiered),
             ("--mirror", self.mirror),
-            ("--http", self.http),
             #[cfg(feature = "librdkafka")]
             ("--librdkafka", self.librdkafka),
         ];
