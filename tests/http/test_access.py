@@ -41,7 +41,8 @@ def tenant(cluster: Cluster, name: str) -> tuple[Node, Node, str]:
 
 
 def audited(node: Node, *words: str) -> None:
-    lines = lambda: node.process.output.splitlines()
+    def lines():
+        return node.process.output.splitlines()
     eventually(lambda: any(all(word in line for word in words) for line in lines()), f"an audit line with {words}")
 
 
@@ -110,8 +111,10 @@ def connect(address: str, source: str = HOME) -> socket.socket:
 
 def state_a_principal(connection: socket.socket, cluster: Cluster, node_id: int | None) -> bool:
     """Opens a tunnel as docs/contributing/FORMAT.md describes. Returns whether a request of `admin` got a response."""
-    text = lambda value: struct.pack("<Q", len(value)) + value
-    frame = lambda kind, body: struct.pack(">BQI", kind, 1, len(body)) + body
+    def text(value):
+        return struct.pack("<Q", len(value)) + value
+    def frame(kind, body):
+        return struct.pack(">BQI", kind, 1, len(body)) + body
     cluster_id = base64.urlsafe_b64decode(re.search(r"ready .* cluster=(\S+)", cluster.node(1).process.output)[1] + "==")
     node = b"\1" + struct.pack("<i", node_id) if node_id else b"\0"
     hello = b"\1\1" + cluster_id + node + bytes(16) + text(b"127.0.0.1:%d" % free_port()) + text(b"test") + b"\1\0\1\0\0"

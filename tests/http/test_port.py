@@ -100,7 +100,8 @@ def test_more_addresses_than_sessions_are_all_served(small: Cluster) -> None:
 
 def test_a_full_port_keeps_its_streams_and_says_so(small: Cluster, name: str) -> None:
     node, path = small.node(1), f"/v1/topics/{small.create_topic(name)}/records"
-    health = lambda: small.run("cluster", "health", "-o", "json", status=None).stdout
+    def health():
+        return small.run("cluster", "health", "-o", "json", status=None).stdout
     small.run("cluster", "config", "set", "purlin.http.max.connections=3")
     streams = [get(node, path, EVENTS) for _ in range(2)]
     idle = HTTPConnection(node.http, timeout=60)
