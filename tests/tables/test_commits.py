@@ -296,3 +296,18 @@ def test_a_manifest_of_several_uuid_partitions_hides_no_row(lake: Lake) -> None:
     assert lake.sink.readers.duckdb(lake.url, columns=["id"]) == rows
     for row in rows:
         assert lake.sink.readers.java(lake.url, ("id", "=", row["id"]), ["id"]) == [row]
+
+
+@places("directory")
+def test_an_old_pipeline_file_spares_a_table_that_has_moved_into_a_catalog(lake: Lake) -> None:
+    lake.send()
+    lake.run()
+    metadata = lake.sink.path / "metadata"
+    (metadata / "backup.metadata.json").write_text("{}")
+    theirs = metadata / "00000-5d6b1c1e-3f0a-4b7e-9c55-0e2f6a8d4b11.metadata.json"
+    shutil.copy(metadata / "v3.metadata.json", theirs)
+    stored = lake.stored()
+    assert theirs.name in lake.run(status=1)
+    assert lake.stored() == stored
+    theirs.unlink()
+    lake.run()

@@ -29,6 +29,8 @@ pub(crate) struct Versions {
     base: Option<Base>,
     /// The numbers in the last listing, in ascending order.
     listed: Vec<u64>,
+    /// The other names in it that have the suffix.
+    others: Vec<String>,
 }
 
 /// The version that was last read or written.
@@ -40,7 +42,14 @@ struct Base {
 
 impl Versions {
     pub(crate) fn new(store: &Store, directory: String, suffix: &'static str) -> Self {
-        Self { store: store.clone(), directory, suffix, base: None, listed: Vec::new() }
+        Self {
+            store: store.clone(),
+            directory,
+            suffix,
+            base: None,
+            listed: Vec::new(),
+            others: Vec::new(),
+        }
     }
 
     pub(crate) fn directory(&self) -> &str {
@@ -56,15 +65,22 @@ impl Versions {
         format!("{}/v{number}{}", self.directory, self.suffix)
     }
 
+    /// The files in the last listing that end as versions do, but are none.
+    pub(crate) fn others(&self) -> &[String] {
+        &self.others
+    }
+
     fn parse(&self, name: &str) -> Option<u64> {
         name.strip_prefix('v')?.strip_suffix(self.suffix)?.parse().ok()
     }
 
     /// Lists the versions, and returns the highest number, or 0.
     pub(crate) async fn highest(&mut self) -> Result<u64, Error> {
-        let names = self.store.names(&self.directory).await?;
+        let mut names = self.store.names(&self.directory).await?;
         self.listed = names.iter().filter_map(|name| self.parse(name)).collect();
         self.listed.sort_unstable();
+        names.retain(|name| name.ends_with(self.suffix) && self.parse(name).is_none());
+        self.others = names;
         Ok(self.listed.last().copied().unwrap_or(0))
     }
 

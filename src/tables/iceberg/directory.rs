@@ -33,6 +33,12 @@ fn versions_kept(metadata: &Metadata) -> u64 {
     previous.map_or(VERSIONS_KEPT, |count| u64::from(count.max(1)) + 1)
 }
 
+/// As in `00012-UUID.metadata.json`. A temporary file's bare UUID has its first dash after 8 digits.
+fn is_of_catalog(name: &str) -> bool {
+    name.split_once('-')
+        .is_some_and(|(number, _)| (5..8).contains(&number.len()) && number.parse::<u32>().is_ok())
+}
+
 impl Directory {
     pub(super) fn new(store: &Store, url: &str, instance: &Instance) -> Self {
         Self {
@@ -54,14 +60,18 @@ impl Catalog for Directory {
     fn load(&mut self) -> Reply<'_, Option<Metadata>> {
         Box::pin(async {
             let Some(content) = self.versions.load().await? else {
-                let is_foreign = |name: &String| {
-                    name.ends_with(SUFFIX) && (!name.starts_with('v') || name.contains(".gz"))
-                };
-                if self.store.names(self.versions.directory()).await?.iter().any(is_foreign) {
+                if !self.versions.others().is_empty() {
                     return Err(self.refusal("has the metadata files of a catalog, or compressed ones; set `catalog` and `table` instead of `url`"));
                 }
                 return Ok(None);
             };
+            // Two histories would share files, and the upkeep of each would delete those of the other.
+            if let Some(name) = self.versions.others().iter().find(|name| is_of_catalog(name)) {
+                return Err(self.refusal(&format!(
+                    "was changed by a catalog, which wrote metadata/{}; set `catalog` and `table` instead of `url`, or remove such files if no catalog has the table any more",
+                    name.escape_debug()
+                )));
+            }
             let metadata = Metadata::parse(std::str::from_utf8(&content).unwrap_or_default(), None);
             let metadata = metadata.map_err(|cause| self.refusal(&cause))?;
             // The upkeep of a copy would delete files of the original.
