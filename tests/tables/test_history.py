@@ -5,11 +5,12 @@ import re
 import statistics
 import time
 import urllib.request
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 from lakes import SHORT_HISTORY, Lake, full, places
-from purlin_cluster import free_port
+from purlin_cluster import eventually, free_port
 from sinks import DAY_MS
 
 
@@ -102,3 +103,46 @@ def test_only_settings_shorten_the_history(lake: Lake, settings: str, snapshots:
         lake.run()
     assert len(lake.table().snapshots()) == snapshots
     lake.assert_exact()
+
+
+def backdate(lake: Lake, count: int, age_ms: int) -> int:
+    """Replaces the history with `count` copies of the current snapshot, and returns its id."""
+    file = Path(lake.table().metadata_location.removeprefix("file://"))
+    metadata = json.loads(file.read_text())
+    head = metadata["snapshots"][-1]
+    head["timestamp-ms"] -= age_ms
+    ids = range(head["snapshot-id"] - count + 1, head["snapshot-id"] + 1)
+    snapshots = [head | {"snapshot-id": it, "parent-snapshot-id": it - 1} for it in ids]
+    file.write_text(json.dumps(metadata | {"snapshots": snapshots, "snapshot-log": []}))
+    return ids[-1]
+
+
+@places("directory")
+def test_a_quiet_table_keeps_the_snapshot_that_readers_have(lake: Lake) -> None:
+    lake.send()
+    lake.run()
+    head = backdate(lake, 3, 2 * DAY_MS)
+    reader = lake.table()
+    lake.run()
+    assert reader.scan().to_arrow().num_rows == 1
+    assert [it.snapshot_id for it in lake.table().snapshots()[:-1]] == [head]
+
+
+@places("directory")
+def test_an_age_that_is_raised_later_is_not_cut_short(lake: Lake) -> None:
+    lake.run()
+    backdate(lake, 2000, 0)
+    lake.run()
+    assert len(lake.table().snapshots()) == 2000
+    lake.table().transaction().set_properties({"history.expire.max-snapshot-age-ms": str(7 * DAY_MS)}).commit_transaction()
+    lake.run()
+    assert len(lake.table().snapshots()) == 2001
+
+
+@places("directory")
+def test_waiting_for_a_topic_adds_no_snapshots(lake: Lake) -> None:
+    lake.run()
+    lake.sink.file.write_text(lake.sink.file.read_text().replace('topic = "', 'topic = "absent-'))
+    with lake.spawn() as pipeline:
+        eventually(lambda: pipeline.output.count("retrying") >= 2)
+    assert len(lake.table().snapshots()) == 1

@@ -42,6 +42,10 @@ pub(super) async fn run(
     let context =
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
+    // Opening a table adds a snapshot and fences its writer, so it waits until the source can be read.
+    if connector.is_typed() {
+        Reader::open(&attempt, source, Mode::Alone).await?;
+    }
     let mut sink = connector.open(&context).await.map_err(|error| report.blame_sink(error))?;
     let dead_letters = DeadLetters::open(&attempt, sent).await?;
     let mode = if connector.is_shared() { Mode::Shared } else { Mode::Alone };

@@ -4,7 +4,7 @@ use super::Table;
 use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
 use super::directory::Directory;
 use super::rest::{Login, Rest, RestSettings};
-use super::retention::{AGE_PROPERTY, COUNT_PROPERTY};
+use super::retention::{AGE_PROPERTY, COUNT_AUTO, COUNT_PROPERTY, DAY_MS};
 use super::view::Access;
 use crate::commit::Instance;
 use crate::store::{Store, parse_url};
@@ -14,9 +14,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-
-/// Every commit rewrites the list of snapshots. This many last for a day of commits each minute, with their merges.
-const SNAPSHOTS_MAX: &str = "2000";
 
 /// Clones are one instance of the pipeline. It prints without secrets.
 #[derive(Clone)]
@@ -146,10 +143,10 @@ impl Location {
 
 /// The properties of a new table.
 pub(super) fn with_defaults(given: &BTreeMap<String, String>) -> Value {
-    let mut all = json!({ AGE_PROPERTY: "86400000", PRUNE_PROPERTY: "true", "write.parquet.compression-codec": "zstd" });
+    let mut all = json!({ AGE_PROPERTY: DAY_MS.to_string(), PRUNE_PROPERTY: "true", "write.parquet.compression-codec": "zstd" });
     // An age that the user has chosen is not cut short.
     if !given.contains_key(AGE_PROPERTY) {
-        all[COUNT_PROPERTY] = SNAPSHOTS_MAX.into();
+        all[COUNT_PROPERTY] = COUNT_AUTO.into();
     }
     for (key, value) in given {
         all[key] = value.as_str().into();

@@ -9,8 +9,16 @@ pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
 /// Purlin's addition: snapshots of `main` beyond this number expire, however young they are.
 pub(super) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 
+/// Stands for `AUTO_SNAPSHOTS_MAX`, until somebody asks for more than a day of history.
+pub(super) const COUNT_AUTO: &str = "auto";
+
+/// Every commit rewrites the list of snapshots. This many last for a day of commits each minute, with their merges.
+const AUTO_SNAPSHOTS_MAX: i64 = 2_000;
+
+pub(super) const DAY_MS: i64 = 86_400_000;
+
 /// Iceberg's default.
-const AGE_MS: i64 = 5 * 86_400_000;
+const AGE_MS: i64 = 5 * DAY_MS;
 
 /// Snapshots that one commit removes.
 pub(super) const EXPIRED_MAX: usize = 500;
@@ -45,12 +53,19 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64) -> Vec<Update> {
             let count_min =
                 own("min-snapshots-to-keep", limit("history.expire.min-snapshots-to-keep", 1))
                     .max(1);
-            let count_max = if name == MAIN { limit(COUNT_PROPERTY, i64::MAX) } else { i64::MAX };
             let age_ms_max = own("max-snapshot-age-ms", table_age_ms);
+            let count_max = match metadata.property(COUNT_PROPERTY).filter(|_| name == MAIN) {
+                Some(COUNT_AUTO) if age_ms_max <= DAY_MS => AUTO_SNAPSHOTS_MAX,
+                Some(COUNT_AUTO) | None => i64::MAX,
+                Some(_) => limit(COUNT_PROPERTY, i64::MAX),
+            };
+            // On a quiet table, an old snapshot was current a moment ago, and queries still read it.
+            let mut was_current = false;
             let ancestors = std::iter::successors(Some(head), |it| by_id.get(&it.parent?).copied());
             for (count, snapshot) in (1..).zip(ancestors.take(by_id.len())) {
-                let is_kept =
-                    count <= count_min || (count <= count_max && age_ms(snapshot) <= age_ms_max);
+                let is_recent = was_current || age_ms(snapshot) <= age_ms_max;
+                let is_kept = count <= count_min || (count <= count_max && is_recent);
+                was_current = age_ms(snapshot) < age_ms_max;
                 *reached.entry(snapshot.id).or_insert(false) |= is_kept;
             }
         }
