@@ -169,6 +169,21 @@ def test_assignments_positions_and_offsets(single: Cluster, name: str) -> None:
     assert consumer.code("GET", "records") == 40403
 
 
+@pytest.mark.parametrize("commit", ["automatic", "all", "posted"])
+def test_offsets_of_a_deleted_topic_skip_nothing_in_its_successor(single: Cluster, name: str, commit: str) -> None:
+    fill(single, name, 2)
+    first = Instance(single.nodes, name).subscribe(name)
+    assert first.take(2) == [0, 1]
+    single.run("topic", "delete", name, "--yes")
+    if commit == "all":
+        assert first.call("POST", "offsets") == []
+    fill(single, name, 3)
+    if commit == "posted":
+        assert first.code("POST", "offsets", {"offsets": [{"topic": name, "partition": 0, "offset": 1}]}) == 40903
+    assert first.take(1) == [0]
+    first.call("DELETE", "")
+
+
 AVRO = {"type": "record", "name": "shop.Order", "fields": [
     {"name": "note", "type": ["null", "string"]},
     {"name": "next", "type": ["null", "Order"], "default": None},

@@ -10,7 +10,7 @@ use super::requests::{Command, Commit, Partition, Poll, Settings, Subscription};
 use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, WRONG_FORMAT, coded};
 use crate::confluent::json;
 use crate::read::{Place, Position, Reader, Wait, decoder};
-use crate::{Caller, Error, Response, Session, no_content};
+use crate::{Caller, Error, Port, Response, Session, no_content};
 use futures::FutureExt as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{NodeId, Offset};
@@ -27,6 +27,7 @@ use tokio::time::{Instant, timeout};
 const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Instance {
+    port: Arc<Port>,
     session: Arc<Session>,
     group: String,
     settings: Settings,
@@ -62,8 +63,14 @@ fn membership_error(error: ClientError) -> Error {
 }
 
 impl Instance {
-    pub(super) fn new(session: Arc<Session>, group: String, settings: Settings) -> Self {
+    pub(super) fn new(
+        port: Arc<Port>,
+        session: Arc<Session>,
+        group: String,
+        settings: Settings,
+    ) -> Self {
         Self {
+            port,
             session,
             group,
             settings,
@@ -154,7 +161,8 @@ impl Instance {
     async fn unsubscribe(&mut self) {
         self.commit_quietly().await;
         self.leave().await;
-        *self = Self::new(Arc::clone(&self.session), self.group.clone(), self.settings);
+        let (port, session) = (Arc::clone(&self.port), Arc::clone(&self.session));
+        *self = Self::new(port, session, self.group.clone(), self.settings);
     }
 
     pub(super) async fn leave(&mut self) {
@@ -209,9 +217,18 @@ impl Instance {
         caller: &Caller,
         commits: Option<Vec<Commit>>,
     ) -> Result<Response, Error> {
-        let mut commits = commits.unwrap_or_else(|| self.positions.commits());
+        let is_all = commits.is_none();
+        let mut commits =
+            commits.unwrap_or_else(|| self.positions.current_commits(self.port.host()));
         for commit in &commits {
             readable(caller, &commit.partition).await?;
+            if self.positions.is_outdated(self.port.host(), &commit.partition) {
+                let (topic, _) = &commit.partition;
+                let message = format!(
+                    "nothing was committed, because '{topic}' was re-created; read records first"
+                );
+                return Err(coded(ILLEGAL_STATE, message));
+            }
         }
         // A client may list each record that it has processed.
         commits.sort_by(|a, b| a.partition.cmp(&b.partition).then(b.offset.cmp(&a.offset)));
@@ -219,13 +236,13 @@ impl Instance {
         offsets::commit(&*caller.session().await?, &self.group, &mut self.member, &commits).await?;
         self.unconfirmed.retain(|open| {
             let posted = commits.binary_search_by(|it| it.partition.cmp(&open.partition));
-            !posted.is_ok_and(|at| commits[at].offset >= open.offset)
+            !is_all && !posted.is_ok_and(|at| commits[at].offset >= open.offset)
         });
         Ok(json(&offsets::to_json(&commits)))
     }
 
     async fn commit_automatically(&mut self) -> Result<(), Error> {
-        let commits = self.positions.commits();
+        let commits = self.positions.current_commits(self.port.host());
         if self.settings.commits && commits != self.committed {
             offsets::commit(&self.session, &self.group, &mut self.member, &commits).boxed().await?;
             self.committed = commits;

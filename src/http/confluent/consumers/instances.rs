@@ -64,7 +64,7 @@ impl Instances {
             )));
         }
         let (sender, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        let instance = Instance::new(session, key.group.clone(), settings);
+        let instance = Instance::new(Arc::clone(port), session, key.group.clone(), settings);
         all.insert(key, sender);
         drop(spawn::spawn("http-consumer", run(Arc::clone(port), instance, requests).boxed()));
         Ok(())

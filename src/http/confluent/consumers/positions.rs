@@ -3,7 +3,7 @@
 use super::requests::{Commit, Partition};
 use crate::confluent::error::{ILLEGAL_STATE, coded};
 use crate::read::{Place, Position, find_places, find_topic};
-use crate::{Caller, Error};
+use crate::{Caller, Error, Host};
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
 use purlin_security::security::access::{Operation, Resource};
@@ -59,6 +59,19 @@ impl Positions {
             metadata: String::new(),
         };
         known.map(commit).collect()
+    }
+
+    /// Whether the position is in a topic that was deleted since.
+    pub(super) fn is_outdated(&self, host: &dyn Host, partition: &Partition) -> bool {
+        let Some(place) = self.0.get(partition) else { return false };
+        host.topic(&place.topic).is_none_or(|it| it.id != place.topic_id)
+    }
+
+    /// Leaves out deleted topics: their offsets would skip records of a successor with that name.
+    pub(super) fn current_commits(&self, host: &dyn Host) -> Vec<Commit> {
+        let mut commits = self.commits();
+        commits.retain(|it| !self.is_outdated(host, &it.partition));
+        commits
     }
 
     /// Moves all of these partitions, or none.
