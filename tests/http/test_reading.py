@@ -402,3 +402,10 @@ def test_frozen_readers_yield_only_when_others_need_their_memory(eager: Cluster,
         frozen = [freeze() for _ in range(8)]
         assert read_all(eager, name) == eager.consume(name)
         assert not receive(frozen[0], b"xend")
+
+
+def test_a_short_stream_moves_its_id_past_other_keys(single: Cluster, name: str) -> None:
+    single.produce(name, numbered(3), "--create")
+    with stream(url(single, name), offset="earliest", key="rare", wait="0s") as events:
+        *_, last = events
+    assert values(page(single, name, after=last.id)) == []

@@ -93,8 +93,7 @@ impl Stream<'_> {
         let (mut position_due, mut last_record) = (Instant::now(), Instant::now());
         while left > 0 {
             if Instant::now() >= position_due {
-                let event = format!("event: position\nid: {}\ndata: {{}}\n\n", self.scan.cursor());
-                self.send(event.into()).await;
+                self.send_position().await;
                 position_due = Instant::now() + POSITION_EVERY;
             }
             self.scan.outage.take().map_or(Ok(()), Err)?;
@@ -104,6 +103,10 @@ impl Stream<'_> {
             let wait = Wait::Until(idle_end.map_or(until, |end| end.min(until)));
             if self.scan.reader.peek(wait).await?.is_none() {
                 if idle_end.is_some_and(|end| Instant::now() >= end) {
+                    // Or the id of a rare key's reader would stay behind until retention overtakes it.
+                    if self.query.key.is_some() {
+                        self.send_position().await;
+                    }
                     break;
                 }
                 continue;
@@ -134,6 +137,11 @@ impl Stream<'_> {
             tokio::task::consume_budget().await;
         }
         Ok(())
+    }
+
+    async fn send_position(&mut self) {
+        let event = format!("event: position\nid: {}\ndata: {{}}\n\n", self.scan.cursor());
+        self.send(event.into()).await;
     }
 
     async fn send(&mut self, bytes: Bytes) {
