@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from lakes import SHORT_HISTORY, Lake, full, places
 from postgres import Postgres
 from purlin_cluster import eventually
 from sinks import Sink, avro_record, follow_page
@@ -203,3 +204,30 @@ def test_a_full_index_stops_the_pipeline_until_it_is_raised(sink: Sink) -> None:
     sink.configure(NOTES + "max_index_bytes = 4848")
     sink.run()
     assert sink.ids() == list(range(101))
+
+
+@places("seaweed", full("reference"))
+def test_upserts_through_a_catalog(lake: Lake) -> None:
+    def rows() -> list[tuple[Any, ...]]:
+        return sorted((it["id"], it["shop"], it["note"]) for it in lake.table().scan().to_arrow().to_pylist())
+
+    def declare(columns: str) -> None:
+        lake.configure(UPSERT + SHORT_HISTORY + 'partition_by = ["shop"]', interval="1h")
+        sink.file.write_text(sink.file.read_text().replace('id = "long"', columns))
+
+    sink = lake.sink
+    declare('id = "int", shop = "int"')
+    sink.send(event("c", 1, id=it, shop=1) for it in range(12))
+    lake.run()
+    # One commit widens the key and the partition, adds a column, and deletes from the old file.
+    declare('id = "long", shop = "long", note = "string"')
+    sink.send([event("u", 2, id=0, shop=2**40, note="kept"), event("d", 3, id=1)])
+    lake.run()
+    assert rows() == [(0, 2**40, "kept"), *((it, 1, None) for it in range(2, 12))]
+    sink.send([event("u", 4, id=0, shop=1, note=UNCHANGED), *(event("d", 5, id=it) for it in range(2, 11))])
+    assert "unmerged" not in lake.run()
+    assert rows() == [(0, 1, "kept"), (11, 1, None)]
+    assert lake.table().current_snapshot().summary["total-delete-files"] == "0"
+    sink.send([event("t", 6), event("c", 7, id=5)])
+    lake.run()
+    assert rows() == [(5, None, None)] and not lake.audit()
