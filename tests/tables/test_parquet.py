@@ -97,3 +97,16 @@ def test_a_kill_after_each_write_to_a_bucket(sink: Sink, seaweed: Seaweed) -> No
     assert count > 6, "two uploads, the commit, two copies and a deletion"
     assert found == list(range(2 * count))
     assert not seaweed.urls(f"{url}/_purlin/{sink.name}/staged")
+
+
+def test_settings_that_do_not_fit_fence_no_working_instance(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(kind="parquet", interval="100ms")
+    sink.send_ids([1])
+    with sink.spawn() as first:
+        eventually(lambda: sink.ids() == [1])
+        sink.configure('columns = { id = "string" }', "parquet")
+        assert '"id" is long' in sink.run(status=1)
+        sink.send_ids([2])
+        eventually(lambda: first.poll() is not None or sink.ids() == [1, 2])
+        assert first.end() == 0, first.output

@@ -4,6 +4,7 @@ import re
 from decimal import Decimal
 
 import pytest
+from purlin_cluster import eventually
 from sinks import ID, Sink
 
 
@@ -69,3 +70,19 @@ def test_a_subject_types_the_results_of_jq(sink: Sink) -> None:
     sink.configure(f'subject = "{sink.name}-value"\n[transform]\njq = "{{total: .sum}}"')
     sink.run()
     assert sink.select("total") == [(Decimal("9.50"),)]
+
+
+@pytest.mark.parametrize("kind", ["iceberg", "parquet"])
+def test_a_running_pipeline_follows_its_subject(sink: Sink, kind: str) -> None:
+    sink.create_topic()
+    _, subject = sink.register({"id": "long"})
+    sink.configure(f'subject = "{subject}"\n[dead_letter]\ntopic = "{sink.name}-bad"', kind, interval="100ms")
+    sink.send_ids([1])
+    with sink.spawn() as run:
+        eventually(lambda: sink.ids() == [1])
+        sink.register({"id": "long", "note": "string"})
+        sink.send([{"id": 2, "note": "new"}, {"id": 3, "unknown": 1}, {"id": 4}])
+        eventually(lambda: 4 in sink.ids())
+        assert run.end() == 0, run.output
+    assert len(sink.cluster.consume(f"{sink.name}-bad")) == 1
+    assert sink.select("id, note") == [(1, None), (2, "new"), (4, None)]

@@ -184,6 +184,26 @@ impl Writer {
         Ok(())
     }
 
+    /// Adds all of `records` to the next commit, or none.
+    async fn add(&mut self, records: &[Record]) -> Result<(), WriteError> {
+        if self.table.is_none() {
+            self.create_for(records).await?;
+        }
+        self.mapper.prepare(records).await?;
+        let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
+            return Ok(());
+        };
+        if let Some(upserts) = &mut self.upserts {
+            upserts.write(&mut self.mapper, records)?;
+        } else {
+            for row in self.mapper.rows(records, |_, _| Ok(()))? {
+                self.files.push(table, &format, &row).await?;
+            }
+        }
+        self.mapper.accept();
+        Ok(())
+    }
+
     /// Takes over what commits have changed. No row may be pending.
     async fn follow_table(&mut self) -> Result<(), Error> {
         let Some(table) = &mut self.table else { return Ok(()) };
@@ -223,22 +243,8 @@ impl Sink for Writer {
         _advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
-            if self.table.is_none() {
-                self.create_for(records).await?;
-            }
-            self.mapper.prepare(records).await?;
-            let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
-                return Ok(());
-            };
-            if let Some(upserts) = &mut self.upserts {
-                upserts.write(&mut self.mapper, records)?;
-            } else {
-                for row in self.mapper.rows(records, |_, _| Ok(()))? {
-                    self.files.push(table, &format, &row).await?;
-                }
-            }
-            self.mapper.accept();
-            Ok(())
+            let result = self.add(records).await;
+            self.mapper.confirm(result).await
         })
     }
 

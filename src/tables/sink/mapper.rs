@@ -102,6 +102,19 @@ impl Mapper {
         Ok(Some(Arc::new(WriterSchema { id: SchemaId::Id(version.id), message: Vec::new() })))
     }
 
+    /// Lets a rejection stand only if `subject` has no newer version, which the records may fit.
+    /// Otherwise the sink is opened again, and reads that version.
+    pub(super) async fn confirm<T>(&self, result: Result<T, WriteError>) -> Result<T, WriteError> {
+        if matches!(result, Err(WriteError::Rejected(_)))
+            && let Some(subject) = &self.options.subject
+            && self.latest(subject).await? != self.subject
+        {
+            let cause = format!("subject {subject:?} has changed; writing the last rows again");
+            return Err(Error::Outage(cause).into());
+        }
+        result
+    }
+
     /// Continues from a stored schema. Without `spec`, the settings give the partitions.
     pub(super) fn adopt(
         &mut self,

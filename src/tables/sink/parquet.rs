@@ -107,11 +107,15 @@ impl SinkConnector for Connector {
     fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
         Box::pin(async move {
             let mut mapper = Mapper::open(&self.options, context).await?;
-            let directory = self.claim(context).await?;
-            resume(&mut mapper, directory.journal.position())?;
+            // Settings that do not fit the files must not fence a working instance.
+            if let Some(position) = self.inspect(context).await? {
+                resume(&mut mapper, &position)?;
+            }
             if !has_own_schemas(context) {
                 mapper.foresee(&None).await?;
             }
+            let directory = self.claim(context).await?;
+            resume(&mut mapper, directory.journal.position())?;
             Ok(Box::new(Writer { directory, mapper, files: OpenFiles::default() }) as _)
         })
     }
@@ -222,7 +226,8 @@ impl Sink for Writer {
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
             self.mapper.prepare(records).await?;
-            let rows = self.mapper.rows(records, vet_path)?;
+            let rows = self.mapper.rows(records, vet_path);
+            let rows = self.mapper.confirm(rows).await?;
             self.mapper.accept();
             let Some(format) = self.mapper.format() else { return Ok(()) };
             for row in rows {
