@@ -231,3 +231,16 @@ def test_upserts_through_a_catalog(lake: Lake) -> None:
     sink.send([event("t", 6), event("c", 7, id=5)])
     lake.run()
     assert rows() == [(5, None, None)] and not lake.audit()
+
+
+def test_a_tombstone_whose_key_has_a_schema_is_not_lost(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(UPSERT + "[decode]\n")
+    flag, subject = sink.register({"id": "string"})
+    records = [{"key": json.dumps({"id": it}), "value": json.dumps({"id": it})} for it in "ab"]
+    sink.cluster.produce(sink.name, [*records, records[0] | {"value": None}], flag, subject, "--key-schema", subject)
+    refusal = sink.run(status=1)
+    assert "offset 2" in refusal and "set key = true" in refusal
+    sink.configure(UPSERT + "[decode]\nkey = true")
+    sink.run()
+    assert sink.select("id") == [("b",)]

@@ -78,6 +78,12 @@ impl<'a> Message<'a> {
             if members.iter().any(|(member, json)| member == name && json != "null") {
                 continue;
             }
+            // Such bytes are often valid text, which matches no row: a tombstone would be lost.
+            if record.key.as_deref().is_some_and(|bytes| bytes.starts_with(&[0])) {
+                return Err("the key is binary; in [decode], set key = true if it has a schema, \
+                            or key_format if it is a number"
+                    .to_owned());
+            }
             let json = match (&record_key, key.len()) {
                 (Some(Key::Columns(columns)), _) => columns.get(name).map(|it| it.get().to_owned()),
                 (Some(Key::Single(text)), 1) => Some(json_of_text(text, kind)),
