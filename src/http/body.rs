@@ -112,7 +112,7 @@ impl BodyStream {
         let bound = announced.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
         let bound = bound.filter(|bound| *bound <= BODY_BYTES_MAX).ok_or_else(too_large)?;
         let begun = Instant::now();
-        let (mut all, mut lease) = (Vec::new(), None::<Lease>);
+        let (mut all, mut lease, mut loan) = (Vec::new(), None::<Lease>, None);
         let (mut step_end, mut step_start_bytes) = (begun + STEP, 0);
         loop {
             let Ok(chunk) = timeout_at(step_end, self.decoded()).await else {
@@ -129,9 +129,14 @@ impl BodyStream {
             if length > BODY_BYTES_MAX {
                 return Err(too_large());
             }
-            // All at once, because uploads that each hold a part could wait for one another.
-            if lease.is_none() && length * COPIES > SMALL_BYTES {
+            // Few reservations of the largest size fit, and most bodies end far below it.
+            let is_covered = lease.is_some()
+                || length * COPIES <= SMALL_BYTES
+                || (announced.is_none() && self.memory.try_borrow(&mut loan, length * COPIES));
+            if !is_covered {
+                // All at once, because uploads that each hold a part could wait for one another.
                 lease = Some(self.memory.for_body(bound * COPIES).await?);
+                loan = None;
                 all.reserve_exact(announced.map_or(0, |_| bound - all.len()));
                 step_end = Instant::now() + STEP;
             }
@@ -140,7 +145,7 @@ impl BodyStream {
                 break;
             }
         }
-        let mut lease = match lease {
+        let mut lease = match lease.or(loan) {
             Some(lease) => lease,
             None => self.memory.for_body(all.len() * COPIES).await?,
         };
@@ -201,7 +206,7 @@ mod tests {
     async fn a_stalled_upload_yields_only_to_another_large_one() {
         let memory = memory();
         let stalled = || {
-            let first = stream::iter([io::Result::Ok(vec![0; SMALL_BYTES])]);
+            let first = stream::iter([io::Result::Ok(vec![0; STEP_BYTES_MIN - 1])]);
             read(Body::from_stream(first.chain(stream::pending())), "", &memory)
         };
         for (rival_bytes, lasts) in [(1_000, TRANSFER_MAX), (BODY_BYTES_MAX, STEP)] {

@@ -1,7 +1,7 @@
 //! The port's part of the node's memory budget.
 //!
 //! Invariant: large bodies queue among themselves for three quarters of their pool, so small ones
-//! never wait for a slow upload.
+//! never wait for a slow upload. Bodies of unknown length may borrow half of the other quarter.
 
 use crate::Error;
 use purlin_base::env::budget::{Budget, Lease};
@@ -14,6 +14,9 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The largest reservation that counts as small.
 pub(crate) const SMALL_BYTES: usize = 32 * 1024;
+
+/// The most that one body may borrow from the small ones.
+const BORROWED_BYTES_MAX: usize = 1024 * 1024;
 
 /// A reservation that is larger than its pool takes the whole pool.
 #[derive(Debug)]
@@ -45,6 +48,21 @@ impl Memory {
     pub async fn for_body(&self, bytes: usize) -> Result<Lease, Error> {
         take(if bytes <= SMALL_BYTES { &self.small_bodies } else { &self.large_bodies }, bytes)
             .await
+    }
+
+    /// Grows `loan` to `bytes`, if small bodies can spare that. Its holder may wait for a large lease.
+    pub(crate) fn try_borrow(&self, loan: &mut Option<Lease>, bytes: usize) -> bool {
+        let pool = &self.small_bodies;
+        let missing = bytes.saturating_sub(loan.as_ref().map_or(0, Lease::bytes));
+        if bytes > BORROWED_BYTES_MAX || pool.held() + missing > pool.bytes() / 2 {
+            return false;
+        }
+        let Some(mut grown) = pool.try_take(missing) else { return false };
+        if let Some(held) = loan.take() {
+            grown.merge(held);
+        }
+        *loan = Some(grown);
+        true
     }
 
     /// Pays for a response: shrink the lease to its bytes, and attach it to them. While anyone waits

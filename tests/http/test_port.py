@@ -80,6 +80,19 @@ def test_a_body_has_at_most_8_mib_however_it_is_sent(small: Cluster, name: str) 
     assert web.post(url, content="tea").json()["offsets"][0]["offset"] == 3
 
 
+def test_compressed_uploads_of_modest_size_do_not_displace_each_other(small: Cluster, name: str) -> None:
+    node, path = small.node(1), f"/v1/topics/{small.create_topic(name)}/records"
+    held = lambda: metric(node, 'purlin_memory_held_bytes{pool="http_bodies"}')
+    body, zipped, slow = gzip.compress(bytes(50_000)), {"Content-Encoding": "gzip"}, HTTPConnection(node.http, timeout=60)
+    slow.request("POST", path, body[:-1], zipped | {"Content-Length": str(len(body))})
+    eventually(lambda: held() >= 50_000)
+    assert web.post(node.url + path, content=body, headers=zipped).status_code == 200
+    slow.send(body[-1:])
+    assert slow.getresponse().status == 200
+    slow.close()
+    eventually(lambda: held() == 0)
+
+
 def test_unknown_routes_are_explained_and_share_one_label(small: Cluster) -> None:
     assert web.get(f"{small.url}/v1/no-such-route").json()["error"]["code"] == "not_found"
     assert web.get(f"{small.url}/v3/no-such-route").json()["error_code"] == 404
