@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import socket
 import subprocess
 from typing import Any
 
@@ -110,6 +111,18 @@ def test_v3_reports_on_a_record(single: Cluster, name: str) -> None:
     assert (found.key(), found.value(), found.headers()) == (b"\0\xff", b'{"a":1}', [("h", b"a")])
     named = {"type": "AVRO", "schema": ORDER, "subject_name_strategy": "TOPIC_RECORD_NAME", "data": {"id": 1, "note": None}}
     assert CLIENT.post(single.url + path, json={"value": named}).json()["value"]["subject"] == f"{name}-Order"
+
+
+def test_v3_gives_one_chunked_record_its_own_status(single: Cluster, name: str) -> None:
+    path, bad = v3_path(single, single.create_topic(name)), '{"partition_id":9}\n'
+    for body, status, codes in [(bad, 404, [40402]), (text("a"), 200, [200]), (bad + text("b"), 200, [40402, 200])]:
+        with socket.create_connection(tuple(single.node(1).http.split(":")), 90) as link:
+            # In one piece, so that no pause of this process makes it a stream.
+            link.sendall(f"POST {path} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{len(body):x}\r\n{body}\r\n0\r\n\r\n".encode())
+            response = http.client.HTTPResponse(link)
+            response.begin()
+            assert (response.status, [json.loads(it)["error_code"] for it in response.read().splitlines()]) == (status, codes)
+    assert list(values(single, name).values()) == [b"a", b"b"]
 
 
 def test_v3_reports_while_a_stream_is_open(single: Cluster, name: str) -> None:

@@ -1,7 +1,8 @@
 //! `POST /v3/clusters/C/topics/T/records`: JSON objects one after the other, and a report for each.
 //!
-//! A chunked request is a stream: it gets 200 at once, and its objects are written in groups as they
-//! arrive. Any other is one group, and gets the status of its first failed record.
+//! A chunked request is a stream: it gets 200 first, and its objects are written in groups as they
+//! arrive. Any other is one group, and gets the status of its first failed record. So does a chunked
+//! one that ends promptly after one object, because many libraries send every body in chunks.
 
 use super::documents::Scanner;
 use super::group::{self, Reports};
@@ -13,7 +14,7 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use purlin_base::env::budget::Lease;
 use purlin_security::security::access::{Operation, Resource};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Records of one group.
 const GROUP_MAX: usize = 10_000;
@@ -30,6 +31,9 @@ const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
 /// While others wait for its memory, an object has twice this long.
 const STALL: Duration = Duration::from_secs(2);
 
+/// How long a chunked request may take to show that it has only one object.
+const OPENING_MAX: Duration = Duration::from_millis(500);
+
 fn malformed() -> Error {
     Error::bad_request(
         "expected whole JSON objects, one after the other, without a list around them",
@@ -40,7 +44,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let mut key = Key::of(&call, call.name(1))?;
     let target = Target::open(call.caller(), call.name(1)).await?;
     if call.header("transfer-encoding").is_some() && key.is_none() {
-        return Upload::respond(call).await;
+        return Upload::respond(call, target).await;
     }
     let body = call.body().await?;
     if let Some(key) = &mut key {
@@ -56,11 +60,14 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         let end = Scanner::default().first_end(&rest).ok().flatten().ok_or_else(malformed)?;
         objects.push(rest.split_to(end));
     }
-    let Reports { text, failure } = group::write(&call, target, &objects, key).await?;
-    Ok(match failure {
+    group::write(&call, target, &objects, key).await.map(with_status)
+}
+
+fn with_status(Reports { text, failure }: Reports) -> Response {
+    match failure {
         None => json(text),
         Some(error) => error.into_response().map(|_| text.into()),
-    })
+    }
 }
 
 /// A request in streaming mode.
@@ -71,17 +78,25 @@ struct Upload {
     end: Option<Result<(), Error>>,
     buffer: BytesMut,
     scanner: Scanner,
+    /// The objects that were read before the status was sent.
+    opening: Vec<Bytes>,
     /// With the length of the buffer that it pays for.
     lease: Option<(Lease, usize)>,
 }
 
 impl Upload {
-    async fn respond(call: Call) -> Result<Response, Error> {
+    async fn respond(call: Call, target: Target) -> Result<Response, Error> {
         let (body, buffer, scanner) = (call.body_stream()?, BytesMut::new(), Scanner::default());
-        let mut upload = Self { call, body, end: None, buffer, scanner, lease: None };
+        let mut upload =
+            Self { call, body, end: None, buffer, scanner, opening: Vec::new(), lease: None };
         if upload.call.header("expect").is_some() {
             // A final status in place of `100 Continue` would tell the client not to upload.
             upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
+        }
+        if timeout(OPENING_MAX, upload.read_opening()).await.unwrap_or(Ok(false))? {
+            return group::write(&upload.call, target, &upload.opening, None)
+                .await
+                .map(with_status);
         }
         let reports = stream::unfold(Some(upload), |upload| async {
             let mut upload = upload?;
@@ -91,6 +106,18 @@ impl Upload {
             }
         });
         Ok(streamed("application/json", reports.boxed()))
+    }
+
+    /// Returns whether the body ends after its first object. Cancelling it loses nothing.
+    async fn read_opening(&mut self) -> Result<bool, Error> {
+        self.opening = self.next_objects().await?;
+        while self.opening.len() == 1 && self.buffer.trim_ascii_start().is_empty() {
+            if let Some(end) = &self.end {
+                return Ok(end.is_ok());
+            }
+            self.receive(Instant::now() + OBJECT_TIME_MAX).await?;
+        }
+        Ok(false)
     }
 
     /// `None` at the end of the body. An error ends the stream.
@@ -118,14 +145,15 @@ impl Upload {
     }
 
     async fn next_objects(&mut self) -> Result<Vec<Bytes>, Error> {
-        let (mut objects, mut deadline) = (Vec::new(), Instant::now() + OBJECT_TIME_MAX);
+        let mut objects = std::mem::take(&mut self.opening);
+        let mut deadline = Instant::now() + OBJECT_TIME_MAX;
         while objects.len() < GROUP_MAX {
             match (self.scanner.first_end(&self.buffer), &self.end) {
                 (Ok(Some(end)), _) => objects.push(self.buffer.split_to(end).freeze()),
                 _ if !objects.is_empty() => break,
                 (Ok(None), None) if self.scanner.is_inside() => self.receive(deadline).await?,
                 (Ok(None), None) => {
-                    // White space keeps an idle stream open.
+                    // White space between objects is not kept.
                     (self.buffer, self.scanner, self.lease) = Default::default();
                     self.receive(deadline).await?;
                     deadline = Instant::now() + OBJECT_TIME_MAX;
