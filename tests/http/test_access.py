@@ -104,6 +104,16 @@ def test_quotas_are_charged_to_the_caller(secure: Cluster, name: str) -> None:
     eventually(lambda: throttled(other, "connection_creation_rate"))
 
 
+def test_a_repeat_spends_no_quota_on_stored_batches(secure: Cluster, name: str) -> None:
+    leader, _, path = tenant(secure, name)
+    body = (json.dumps({"value": "x" * 900_000}) + "\n") * 3
+    request = {"content": body, "params": {"input": "jsonl"}, "headers": {"Idempotency-Key": "once"}}
+    first = client(leader, name).post(path, **request).raise_for_status().json()
+    secure.run("quota", "set", "--user", name, "producer_byte_rate=10000")
+    client(leader, name).post(path, content="within the quota").raise_for_status()
+    assert client(leader, name).post(path, **request).json() == first
+
+
 def connect(address: str, source: str = HOME) -> socket.socket:
     host, port = address.split(":")
     return socket.create_connection((host, int(port)), 60, (source, 0))

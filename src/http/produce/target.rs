@@ -249,19 +249,21 @@ impl Target {
     }
 
     async fn send_all(&self, flight: &Flight, parts: &[Part]) -> Result<Vec<Outcome>, Error> {
+        let mut answers = Vec::new();
         if let Some(key) = flight.key {
             // Otherwise the partitions that know nothing of a reused key would take their records.
-            let answers = self.probe(key, parts, Instant::now() + SHORT_WAIT).await;
-            let mut failures = answers.into_iter().filter_map(Result::err);
+            answers = self.probe(key, parts, Instant::now() + SHORT_WAIT).await;
+            let mut failures = answers.iter().filter_map(|it| it.as_ref().err());
             if let Some(reuse) =
                 failures.find(|it| it.cause.code() == Some(ErrorCode::InvalidProducerEpoch))
             {
-                return Err(reuse.into());
+                return Err(reuse.clone().into());
             }
         }
         let mut sends = Vec::new();
+        let mut answers = answers.into_iter();
         for own in plan::by_partition(parts) {
-            sends.push(self.send_in_order(flight, own));
+            sends.push(self.send_in_order(flight, own, answers.next().and_then(Result::ok)));
         }
         let results = join_all(sends).await;
         let mut all = vec![None; flight.records.list().len()];
@@ -273,13 +275,28 @@ impl Target {
         Ok(all.into_iter().flatten().collect())
     }
 
+    /// Skips the parts that an earlier attempt stored, which could use up a retry's whole quota.
+    /// `probed` is the partition's answer about the first.
     async fn send_in_order(
         &self,
         flight: &Flight,
         parts: &[Part],
+        mut probed: Option<Stored>,
     ) -> Vec<Result<Stored, Arc<Error>>> {
         let mut results = Vec::with_capacity(parts.len());
-        for (number, part) in parts.iter().enumerate() {
+        while let Some((key, count)) = flight.key
+            && results.len() < parts.len()
+        {
+            if probed.is_none() {
+                let empty = plan::builder(0, Some(key.stamp(count, results.len()))).build();
+                // Leaves time for the part itself, whose failure is the one to report.
+                let deadline = flight.deadline - SHORT_WAIT;
+                probed = self.link.send(parts[0].partition, empty, deadline).await.ok();
+            }
+            let Some(stored) = probed.take().filter(|it| it.offset != Offset::NONE) else { break };
+            results.push(Ok(stored));
+        }
+        for (number, part) in parts.iter().enumerate().skip(results.len()) {
             results.push(self.send(flight, part, number).await);
             if results[number].is_err() {
                 let skipped = Error::unavailable("an earlier record of this partition failed");
