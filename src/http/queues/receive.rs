@@ -4,10 +4,9 @@ use super::leaders::by_leader;
 use super::line::{Line, Target};
 use super::take::{Take, Wish};
 use super::{describe, group_of, refusal};
-use crate::read::Renderer;
+use crate::read::{Renderer, Reservation};
 use crate::{Call, Error, Response, Session, json};
 use axum::http::StatusCode;
-use purlin_base::env::budget::Lease;
 use purlin_base::env::rng;
 use purlin_client::Error as ClientError;
 use purlin_client::internal::receipts::Source;
@@ -45,7 +44,7 @@ struct Receiver<'a> {
 /// At least one job, and the memory for them.
 struct Found {
     takes: Vec<Take>,
-    lease: Lease,
+    memory: Reservation,
 }
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
@@ -136,7 +135,8 @@ impl Receiver<'_> {
         targets.rotate_left(first);
         let bytes_max = (self.limit * JOB_BYTES).min(FETCH_BYTES_MAX);
         let permit = line.admit_taker().await?;
-        let lease = self.call.port().memory().for_response(bytes_max).await?;
+        let mut memory = Reservation::new(Arc::clone(self.call.port().memory()), bytes_max);
+        memory.hold().await?;
         let nodes = Vec::from_iter(targets.iter().map(|(node, _)| *node));
         let throttle = || nodes.iter().map(|node| line.leaders.throttle(*node)).max();
         let earlier_throttle = throttle();
@@ -155,6 +155,7 @@ impl Receiver<'_> {
                 }
                 Err(_) => break,
             };
+            take.unpack(&mut memory).await?;
             failure = take.error.take().or(failure);
             if take.jobs.is_empty() {
                 targets.extend(take.has_gaps.then_some(target));
@@ -177,7 +178,7 @@ impl Receiver<'_> {
         }
         if !takes.is_empty() {
             line.note_jobs();
-            return Ok(Some(Found { takes, lease }));
+            return Ok(Some(Found { takes, memory }));
         }
         let throttle = throttle().max(earlier_throttle).unwrap_or_default();
         match failure {
@@ -189,7 +190,7 @@ impl Receiver<'_> {
 }
 
 async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Response, Error> {
-    let Found { mut takes, mut lease } = found;
+    let Found { mut takes, memory } = found;
     let mut body = br#"{"records":["#.to_vec();
     for Take { jobs, locks, .. } in &mut takes {
         let mut count = 0;
@@ -205,10 +206,11 @@ async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Respo
     }
     body.pop();
     body.extend(b"]}");
-    if body.len() > lease.bytes() {
-        drop(lease);
-        lease = call.port().memory().for_response(body.len()).await?;
-    }
+    let held = memory.into_lease().filter(|lease| lease.bytes() >= body.len());
+    let mut lease = match held {
+        Some(lease) => lease,
+        None => call.port().memory().for_response(body.len()).await?,
+    };
     lease.shrink_to(body.len());
     for Take { jobs, locks, .. } in &mut takes {
         jobs.iter().for_each(|job| locks.hand_out(&job.record));

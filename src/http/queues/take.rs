@@ -4,11 +4,15 @@ use super::leaders::Acks;
 use super::line::{Line, Target};
 use super::receipt::Receipt;
 use crate::Port;
+use crate::read::Reservation;
 use purlin_base::env::{rng, spawn};
+use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::protocol::messages::share_fetch::ShareFetchedPartition;
+use purlin_base::protocol::records::{BatchError, BatchHeader};
 use purlin_base::types::Offset;
 use purlin_client::Error;
 use purlin_client::consumer::ConsumerRecord;
+use purlin_client::internal::consumer::Slice;
 use purlin_client::internal::receipts::{Ack, Fetch};
 use purlin_messages::types::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
 use std::collections::BTreeMap;
@@ -49,6 +53,8 @@ pub(super) struct Take {
     /// Whether compaction had removed a record that counted against the limit.
     pub(super) has_gaps: bool,
     bytes: usize,
+    /// What [`Self::unpack`] has yet to turn into jobs.
+    rows: Vec<ShareFetchedPartition>,
 }
 
 /// Dropping it ends the locks that no response has.
@@ -105,7 +111,14 @@ impl Take {
             leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
         locks.doubtful.clear();
         leaders.end_fetch(node, connection, response.throttle_time_ms);
-        let mut take = Self { jobs: Vec::new(), locks, error: None, has_gaps: false, bytes: 0 };
+        let mut take = Self {
+            jobs: Vec::new(),
+            locks,
+            error: None,
+            has_gaps: false,
+            bytes: 0,
+            rows: Vec::new(),
+        };
         for row in response.responses.into_iter().flat_map(|topic| topic.partitions) {
             let index = row.partition_index.0;
             let checked = source.check(Some(index), row.error_code, row.error_message.as_deref());
@@ -113,48 +126,96 @@ impl Take {
                 // A leader may have stored the locks just before it was replaced.
                 take.locks.doubtful.push(index);
             }
-            if let Err(error) = checked.and_then(|()| take.unpack(row)) {
+            if let Err(error) = checked {
                 take.error = Some(error);
+                continue;
             }
+            take.locks
+                .unsent
+                .extend(acquired(&row).into_keys().map(|at| ((index, at), Verb::Revoke)));
+            take.rows.push(row);
         }
         Ok(take)
     }
 
-    /// Picks the acquired records out of a partition's batches.
-    fn unpack(&mut self, mut row: ShareFetchedPartition) -> Result<(), Error> {
-        let index = row.partition_index.0;
-        let offsets = row.acquired_records.iter().flat_map(|span| {
-            (span.first_offset.0..=span.last_offset.0).map(|at| (Offset(at), span.delivery_count))
-        });
-        let mut missing: BTreeMap<Offset, i16> = offsets.take(RECEIPTS_MAX).collect();
-        let (verb, result) = loop {
-            let Some(&from) = missing.keys().next().filter(|_| !row.records.is_empty()) else {
-                self.has_gaps |= !missing.is_empty();
-                break (Verb::Gap, Ok(()));
-            };
-            if self.bytes >= UNPACKED_BYTES_MAX {
-                break (Verb::Revoke, Ok(()));
-            }
-            let records = match self.locks.line.source.take_batch(&mut row, from) {
-                Ok(records) => records,
-                // The delivery counts, so that a batch which stays corrupt does not block the queue.
-                Err(error) => break (Verb::Release, Err(error)),
-            };
-            for record in records {
-                self.bytes += size(&record);
-                if let Some(deliveries) = missing.remove(&record.offset) {
-                    self.locks.unsent.insert((index, record.offset), Verb::Revoke);
-                    self.jobs.push(Job { record, deliveries });
+    /// Picks the acquired records out of the batches. Fails only for lack of memory.
+    pub(super) async fn unpack(&mut self, memory: &mut Reservation) -> Result<(), crate::Error> {
+        for mut row in std::mem::take(&mut self.rows) {
+            let (index, mut missing) = (row.partition_index.0, acquired(&row));
+            let verb = loop {
+                if missing.is_empty() || row.records.is_empty() {
+                    self.has_gaps |= !missing.is_empty();
+                    break Verb::Gap;
                 }
-            }
+                if self.bytes >= UNPACKED_BYTES_MAX {
+                    break Verb::Revoke;
+                }
+                // Jobs keep their batches in memory.
+                memory.note_excess(self.bytes);
+                if !memory.try_hold() {
+                    if !self.jobs.is_empty() {
+                        break Verb::Revoke;
+                    }
+                    memory.hold().await?;
+                }
+                match self.unpack_batch(&mut row, &mut missing, memory.decompressed_bytes()) {
+                    Ok(()) => {}
+                    Err(Error::Corrupt { cause: BatchError::TooLarge(_), .. })
+                        if memory.allow_larger_batch() => {}
+                    // The delivery counts, so that a batch which stays corrupt does not block the queue.
+                    Err(error) => {
+                        self.error = Some(error);
+                        break Verb::Release;
+                    }
+                }
+            };
+            self.locks.unsent.extend(missing.into_keys().map(|offset| ((index, offset), verb)));
+        }
+        Ok(())
+    }
+
+    /// Takes the jobs of the row's first batch. After an error, that batch is still the first.
+    fn unpack_batch(
+        &mut self,
+        row: &mut ShareFetchedPartition,
+        missing: &mut BTreeMap<Offset, i16>,
+        decompressed_bytes_max: usize,
+    ) -> Result<(), Error> {
+        let offset = *missing.keys().next().expect("invariant: a job is missing");
+        let (topic, partition_index) =
+            (Arc::clone(&self.locks.line.source.topic), row.partition_index);
+        let corrupt = |cause| Error::Corrupt {
+            topic: topic.to_string(),
+            partition: partition_index.0,
+            offset,
+            cause,
         };
-        self.locks.unsent.extend(missing.into_keys().map(|offset| ((index, offset), verb)));
-        result
+        let length = BatchHeader::parse_checked(&row.records).map_err(corrupt)?.total_bytes();
+        let records = Some(row.records.slice(..length));
+        let data = PartitionData { partition_index, records, ..Default::default() };
+        let batch = Slice::new(topic, offset, data)?.next_batch(decompressed_bytes_max);
+        for record in batch.transpose()?.into_iter().flatten() {
+            let record = record?;
+            self.bytes += size(&record);
+            if let Some(deliveries) = missing.remove(&record.offset) {
+                self.jobs.push(Job { record, deliveries });
+            }
+        }
+        row.records = row.records.slice(length..);
+        Ok(())
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
+}
+
+/// The delivery count of each locked record.
+fn acquired(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
+    let offsets = row.acquired_records.iter().flat_map(|span| {
+        (span.first_offset.0..=span.last_offset.0).map(|at| (Offset(at), span.delivery_count))
+    });
+    offsets.take(RECEIPTS_MAX).collect()
 }
 
 fn size(record: &ConsumerRecord) -> usize {

@@ -26,6 +26,7 @@ pub(crate) use leaders::Place;
 pub(crate) use query::{find_places, find_topic};
 pub(crate) use reader::{Reader, Wait};
 pub(crate) use render::{Renderer, decoder};
+pub(crate) use reservation::Reservation;
 
 use crate::{Call, Error, Response};
 use query::Query;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 const DECOMPRESSED_BYTES_FIRST: usize = 128 * 1024;
 
 /// The size of a batch is known only once it is there, so the reservation grows on demand.
-pub(super) struct Reservation {
+pub(crate) struct Reservation {
     memory: Arc<Memory>,
     lease: Option<Lease>,
     usual_bytes: usize,
@@ -21,7 +21,7 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    pub(super) fn new(memory: Arc<Memory>, usual_bytes: usize) -> Self {
+    pub(crate) fn new(memory: Arc<Memory>, usual_bytes: usize) -> Self {
         let decompressed_bytes = DECOMPRESSED_BYTES_FIRST;
         Self { memory, lease: None, usual_bytes, excess_bytes: 0, decompressed_bytes }
     }
@@ -32,7 +32,7 @@ impl Reservation {
         bytes.min(self.memory.responses().bytes())
     }
 
-    pub(super) fn try_hold(&mut self) -> bool {
+    pub(crate) fn try_hold(&mut self) -> bool {
         let missing = self.needed().saturating_sub(self.lease.as_ref().map_or(0, Lease::bytes));
         let Some(mut lease) = self.memory.responses().try_take(missing) else { return false };
         if let Some(held) = self.lease.take() {
@@ -42,7 +42,7 @@ impl Reservation {
         true
     }
 
-    pub(super) async fn hold(&mut self) -> Result<(), Error> {
+    pub(crate) async fn hold(&mut self) -> Result<(), Error> {
         self.release();
         self.lease = Some(self.memory.for_response(self.needed()).await?);
         Ok(())
@@ -57,19 +57,23 @@ impl Reservation {
         *self = Self::new(Arc::clone(&self.memory), self.usual_bytes);
     }
 
-    pub(super) fn note_excess(&mut self, bytes: usize) {
+    pub(crate) fn note_excess(&mut self, bytes: usize) {
         self.excess_bytes = self.excess_bytes.max(bytes);
     }
 
-    pub(super) fn decompressed_bytes(&self) -> usize {
+    pub(crate) fn decompressed_bytes(&self) -> usize {
         self.decompressed_bytes
     }
 
     /// Returns false if no batch may be larger.
-    pub(super) fn allow_larger_batch(&mut self) -> bool {
+    pub(crate) fn allow_larger_batch(&mut self) -> bool {
         let before = self.decompressed_bytes;
         self.decompressed_bytes = (before * 4).min(DECOMPRESSED_BYTES_MAX);
         self.decompressed_bytes > before
+    }
+
+    pub(crate) fn into_lease(self) -> Option<Lease> {
+        self.lease
     }
 
     pub(super) fn is_held(&self) -> bool {
