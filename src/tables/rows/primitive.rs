@@ -19,6 +19,8 @@ pub(super) enum Reading {
     Json,
     /// A number for a time has this many digits of a second.
     Digits(u32),
+    /// The schema allows a number for a time, but names no unit. Only text will do.
+    Unitless,
     /// A `float` in a `double` column, which must equal one that was stored before widening.
     Float,
     /// The key of a map, which is a string whatever its type.
@@ -38,6 +40,10 @@ impl Reading {
                     Shape::Time(digits) | Shape::Timestamp(digits) | Shape::LocalTimestamp(digits),
                 ),
             ) => Self::Digits(*digits),
+            (
+                Type::Time | Type::Timestamp | Type::Timestamptz,
+                Some(Shape::Int | Shape::Long | Shape::Json),
+            ) => Self::Unitless,
             _ => Self::Plain,
         }
     }
@@ -109,6 +115,12 @@ pub(super) fn convert<'a>(
             {
                 return Err(format!("a value of {size} bytes"));
             }
+        }
+        // A decoded long may be in quotes.
+        _ if reading == Reading::Unitless && (!is_string || text.parse::<i64>().is_ok()) => {
+            return Err("a time as text, since the schema names no unit (convert it to ISO 8601 \
+                        with a transform, or declare a long in a new table)"
+                .to_owned());
         }
         kind => {
             let temporal = kind.temporal().expect("invariant: the other primitive types are times");

@@ -226,6 +226,23 @@ fn a_number_for_a_time_has_its_schemas_unit() {
 }
 
 #[test]
+fn a_number_is_no_time_if_its_schema_names_no_unit() {
+    let shape = shape(Format::Protobuf, "syntax = 'proto3'; message M { int64 a = 1; }");
+    for (column, text) in [
+        ("a: time", "10:00:00"),
+        ("a: timestamp", "2026-01-31T10:00:00"),
+        ("a: timestamptz", "2026-01-31T10:00:00Z"),
+    ] {
+        let wanted = Wanted::new(&fields(column), Some(&shape)).expect(column);
+        let mut sample = Sample::new(&wanted, &[]);
+        for json in [r#"{"a":120000}"#, r#"{"a":"120000"}"#] {
+            assert!(sample.push(json).expect_err(column).contains("names no unit"));
+        }
+        sample.push(format!(r#"{{"a":"{text}"}}"#)).expect(column);
+    }
+}
+
+#[test]
 fn a_proposal_fits_its_whole_sample() {
     let sample: [&[u8]; 3] = [
         br#"{"id":1,"price":10,"at":"2026-01-31T10:00:00Z","mixed":1,"a b":[],"_key":1,"no":"20260131"}"#,
