@@ -244,3 +244,11 @@ def test_a_tombstone_whose_key_has_a_schema_is_not_lost(sink: Sink) -> None:
     sink.configure(UPSERT + "[decode]\nkey = true")
     sink.run()
     assert sink.select("id") == [("b",)]
+
+
+def test_a_tombstone_whose_key_has_its_schema_in_a_header_is_not_lost(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(UPSERT + 'columns = { id = "string" }')
+    sink.send([{"id": "a"}, None], key="\x02a", headers=[{"key": "__key_schema_id", "value": "\x01" + "g" * 16}])
+    refusal = sink.run(status=1)
+    assert "offset 1" in refusal and "set key = true" in refusal

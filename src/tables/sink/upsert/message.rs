@@ -3,6 +3,7 @@
 use crate::types::{Field, Schema, Type};
 use purlin_connect::connect::Record;
 use purlin_connect::connect::events::{Action, Event, Key, Name, Object, Place, StandIns};
+use purlin_records::typed::Part;
 use std::borrow::Cow;
 
 /// The members of a row, each with its JSON.
@@ -79,7 +80,7 @@ impl<'a> Message<'a> {
                 continue;
             }
             // Such bytes are often valid text, which matches no row: a tombstone would be lost.
-            if record.key.as_deref().is_some_and(|bytes| bytes.starts_with(&[0])) {
+            if !matches!(record_key, Some(Key::Columns(_))) && has_encoded_key(record) {
                 return Err("the key is binary; in [decode], set key = true if it has a schema, \
                             or key_format if it is a number"
                     .to_owned());
@@ -123,6 +124,13 @@ impl<'a> Message<'a> {
         }
         Ok(())
     }
+}
+
+/// A schema's id is in a prefix or in a header. Decoding removes both.
+fn has_encoded_key(record: &Record) -> bool {
+    let Some(key) = &record.key else { return false };
+    key.starts_with(&[0])
+        || record.headers.iter().any(|it| Part::Key.is_named_by(it) && it.value.is_some())
 }
 
 fn json_of_text(text: &str, kind: &Type) -> String {
