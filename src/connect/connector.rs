@@ -216,7 +216,7 @@ pub trait Sink: Send {
     fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()>;
 
     /// Does a bounded amount of maintenance, and returns whether more remains. It is called only
-    /// while all that was written is committed: after commits, every few seconds while idle, and
+    /// while all that was written is committed: after commits, ever less often while idle, and
     /// with `is_last` until nothing remains before a run to the end ends.
     fn upkeep(&mut self, _is_last: bool) -> Reply<'_, bool> {
         Box::pin(async { Ok(false) })

@@ -24,8 +24,9 @@ const SLICE: Duration = Duration::from_millis(100);
 /// The longest round of a sink that takes several writes for one commit.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
-/// How often an idle sink gets its upkeep.
-const IDLE_UPKEEP: Duration = Duration::from_secs(10);
+/// Upkeep reloads a table's metadata, so it pauses for a quarter of the idle time, within these.
+const IDLE_UPKEEP_MIN: Duration = Duration::from_secs(10);
+const IDLE_UPKEEP_MAX: Duration = Duration::from_secs(300);
 
 /// A sink that has had nothing to commit for so long counts as recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
@@ -70,6 +71,7 @@ pub(super) async fn run(
         epoch: None,
         pending: None,
         upkeep_due: Instant::now(),
+        idle_since: Instant::now(),
     };
     let result = export.pump().await;
     // Also after a failure of the source, which may not have these records next time.
@@ -111,6 +113,8 @@ struct Export<'a> {
     epoch: Option<i32>,
     pending: Option<Pending>,
     upkeep_due: Instant,
+    /// The last commit, or else the start.
+    idle_since: Instant,
 }
 
 impl Export<'_> {
@@ -191,7 +195,8 @@ impl Export<'_> {
             };
             self.report.update(|status| status.upkeep_us += began.elapsed().as_micros() as u64);
             if !has_more {
-                self.upkeep_due = Instant::now() + IDLE_UPKEEP;
+                let pause = (self.idle_since.elapsed() / 4).clamp(IDLE_UPKEEP_MIN, IDLE_UPKEEP_MAX);
+                self.upkeep_due = Instant::now() + pause;
             }
             if !has_more || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Ok(true);
@@ -334,7 +339,8 @@ impl Export<'_> {
         }
         self.reader.committed(offsets);
         self.report.exported(work);
-        self.upkeep_due = Instant::now();
+        self.idle_since = Instant::now();
+        self.upkeep_due = self.idle_since;
         Ok(())
     }
 

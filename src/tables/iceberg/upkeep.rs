@@ -16,8 +16,6 @@ use tokio::time::Instant;
 
 /// A round walks the whole history, so it waits for this many snapshots, or for `ROUND_INTERVAL`.
 const ROUND_SNAPSHOTS: i64 = 50;
-
-/// An idle pipeline also notices within this time that it was fenced, or its table dropped.
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Between two warnings, and between two attempts to list the whole table.
