@@ -35,3 +35,12 @@ def test_ten_small_files_become_one(sink: Sink) -> None:
     assert sink.table().current_snapshot().summary.operation.value == "replace"
     assert sorted(row["id"] for row in sink.readers.all(sink.path)) == [0, *range(21)]
     assert sink.readers.all(sink.path, ("id", "=", 19), ["id", "_offset"]) == [{"id": 19, "_offset": 19}]
+
+
+def test_old_metadata_files_go_without_upkeep(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(ID + 'maintain = false\nproperties = { "write.metadata.previous-versions-max" = "1" }')
+    sink.send_ids([1])
+    sink.run()
+    assert len(list(sink.path.glob("metadata/v*.metadata.json"))) == 2
+    assert sink.ids() == [1]

@@ -59,6 +59,10 @@ impl Location {
         Ok(Self { place, instance_credentials, instance: Instance::default() })
     }
 
+    pub(crate) fn has_catalog(&self) -> bool {
+        matches!(self.place, Place::Catalog(_))
+    }
+
     fn open<'a>(
         &'a self,
         pipeline: &'a str,

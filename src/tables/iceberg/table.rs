@@ -175,6 +175,11 @@ impl Table {
         self.upkeep.take_warning()
     }
 
+    /// Deletes old metadata files, as [`Self::upkeep`] also does.
+    pub(crate) async fn prune(&mut self) {
+        self.upkeep.prune(&mut self.view).await;
+    }
+
     /// Does a bounded part of what is due, or of everything if `is_last`. Returns whether more is left.
     pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
         if !self.view.contents().merges(self.view.metadata()).is_empty() {

@@ -3,6 +3,7 @@
 //! - A snapshot led to the file, and committed metadata has none left that does.
 //! - An earlier epoch of this pipeline wrote it, and after this epoch's claim no snapshot leads to it.
 
+use super::catalog::PRUNE_PROPERTY;
 use super::metadata::Update;
 use super::references::References;
 use super::retention::{self, EXPIRED_MAX};
@@ -54,6 +55,15 @@ impl Upkeep {
         }
         self.tolerate(view.prune().await);
         Ok(has_more)
+    }
+
+    /// Deletes only old metadata files.
+    pub(super) async fn prune(&mut self, view: &mut View) {
+        if let Err(error) = view.prune().await {
+            self.warn(format!(
+                "old metadata files stay for now: {error}; to keep them, set the table's property {PRUNE_PROPERTY} to false"
+            ));
+        }
     }
 
     async fn round(
@@ -140,16 +150,19 @@ impl Upkeep {
 
     /// Rows keep flowing while upkeep fails, as it does without the right to delete.
     fn tolerate<T>(&mut self, result: Result<T, Error>) -> Option<T> {
-        if let Err(error) = &result
-            && self.last_warning.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
-        {
-            self.last_warning = Some(Instant::now());
-            let warning = format!(
+        if let Err(error) = &result {
+            self.warn(format!(
                 "old snapshots or files stay for now: {error}; if others maintain the table, set `maintain = false`"
-            );
+            ));
+        }
+        result.ok()
+    }
+
+    fn warn(&mut self, warning: String) {
+        if self.last_warning.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL) {
+            self.last_warning = Some(Instant::now());
             purlin_base::warn!("{warning}");
             self.warning = Some(warning);
         }
-        result.ok()
     }
 }

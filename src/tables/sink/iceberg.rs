@@ -303,9 +303,12 @@ impl Sink for Writer {
             if self.settings.maintains {
                 has_more = self.merger.step(table, self.upserts.as_ref()).await?;
                 has_more |= table.upkeep(is_last && !has_more).await?;
-                if let Some(warning) = table.take_warning() {
-                    self.report.set_last_error(&warning);
-                }
+            } else if !self.settings.location.has_catalog() {
+                // Each version repeats the whole history, and no other engine deletes them.
+                table.prune().await;
+            }
+            if let Some(warning) = table.take_warning() {
+                self.report.set_last_error(&warning);
             }
             self.follow_table().await?;
             Ok(has_more)
