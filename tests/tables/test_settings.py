@@ -86,3 +86,11 @@ def test_a_running_pipeline_follows_its_subject(sink: Sink, kind: str) -> None:
         assert run.end() == 0, run.output
     assert len(sink.cluster.consume(f"{sink.name}-bad")) == 1
     assert sink.select("id, note") == [(1, None), (2, "new"), (4, None)]
+
+
+def test_an_unusable_dead_letter_topic_leaves_the_table_alone(sink: Sink) -> None:
+    sink.create_topic()
+    sink.cluster.create_topic(f"{sink.name}-bad", 1, {"cleanup.policy": "compact"})
+    sink.configure(f'columns = {{ id = "long" }}\n[dead_letter]\ntopic = "{sink.name}-bad"')
+    assert "is compacted" in sink.run(status=1)
+    assert not list(sink.path.glob("metadata/v*.metadata.json"))

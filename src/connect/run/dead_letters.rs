@@ -5,9 +5,10 @@
 
 use super::Attempt;
 use super::reader::{Offsets, Reader};
-use super::writer::Writer;
+use super::writer::{Writer, verify_dead_letters};
 use crate::connect::error::Error;
 use crate::connect::record::{Origin, Record};
+use crate::connect::topics;
 use crate::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 ///
 /// A highest offset would not do: a record may be good in one attempt, and bad in the next.
 #[derive(Default)]
-pub(super) struct Sent(BTreeMap<(TopicId, i32), BTreeSet<(i64, u32)>>);
+pub(super) struct Sent {
+    letters: BTreeMap<(TopicId, i32), BTreeSet<(i64, u32)>>,
+    /// Whether the last attempt to open the writer failed.
+    cannot_open: bool,
+}
 
 pub(super) struct DeadLetters<'a> {
     writer: Writer,
@@ -31,7 +36,20 @@ impl<'a> DeadLetters<'a> {
         if attempt.runner.pipeline.dead_letter.is_none() {
             return Ok(None);
         }
-        Ok(Some(Self { writer: Writer::open(attempt, attempt.client_id()).await?, sent }))
+        let writer = Writer::open(attempt, attempt.client_id()).await;
+        sent.cannot_open = writer.is_err();
+        Ok(Some(Self { writer: writer?, sent }))
+    }
+
+    /// Fails if [`Self::open`] is likely to. A producer fences a working instance of the same name,
+    /// so one is tried only after a failure.
+    pub(super) async fn probe(attempt: &Attempt<'_>, sent: &Sent) -> Result<(), Error> {
+        let Some(name) = &attempt.runner.pipeline.dead_letter else { return Ok(()) };
+        if sent.cannot_open {
+            Writer::open(attempt, attempt.client_id()).await?.close().await;
+            return Ok(());
+        }
+        verify_dead_letters(&topics::open(attempt.cluster, &topics::plain(name, None)).await?)
     }
 
     /// Commits those of the bad records that no earlier attempt has.
@@ -47,7 +65,7 @@ impl<'a> DeadLetters<'a> {
                 && let Some(id) = Some(reader.topic_id(topic)).filter(|id| !id.is_zero())
             {
                 let (place, letter) = ((id, *partition), (*offset, record.result));
-                if self.sent.0.get(&place).is_some_and(|sent| sent.contains(&letter)) {
+                if self.sent.letters.get(&place).is_some_and(|sent| sent.contains(&letter)) {
                     continue;
                 }
                 new.push((place, letter));
@@ -56,18 +74,18 @@ impl<'a> DeadLetters<'a> {
         }
         self.writer.commit().await?;
         for (place, letter) in new {
-            self.sent.0.entry(place).or_default().insert(letter);
+            self.sent.letters.entry(place).or_default().insert(letter);
         }
         Ok(())
     }
 
     /// Forgets what this instance will not read again, given the offsets of all its partitions.
     pub(super) fn committed(&mut self, offsets: &Offsets, reader: &Reader) {
-        let mut before = std::mem::take(&mut self.sent.0);
+        let mut before = std::mem::take(&mut self.sent.letters);
         for ((topic, partition), offset) in offsets {
             let place = (reader.topic_id(topic), *partition);
             if let Some(sent) = before.get_mut(&place) {
-                self.sent.0.insert(place, sent.split_off(&(offset.0, 0)));
+                self.sent.letters.insert(place, sent.split_off(&(offset.0, 0)));
             }
         }
     }

@@ -43,9 +43,10 @@ pub(super) async fn run(
     let context =
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
-    // Opening a table adds a snapshot and fences its writer, so it waits until the source can be read.
+    // Opening a table adds a snapshot and fences its writer, so it waits for the cluster's side.
     if connector.is_typed() {
         Reader::open(&attempt, source, Mode::Alone).await?;
+        Box::pin(DeadLetters::probe(&attempt, sent)).await?;
     }
     let mut sink = connector.open(&context).await.map_err(|error| report.blame_sink(error))?;
     let dead_letters = DeadLetters::open(&attempt, sent).await?;
