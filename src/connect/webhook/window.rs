@@ -14,11 +14,14 @@ use std::sync::Arc;
 /// The memory of the records at which it is full.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
+/// The numbers and offsets of a partition's records.
+type Pending = VecDeque<(u64, Offset)>;
+
 /// Records are numbered in the order in which they come.
 #[derive(Default)]
 pub(in crate::connect) struct Window {
     records: BTreeMap<u64, Record>,
-    partitions: BTreeMap<(Arc<str>, i32), VecDeque<(u64, Offset)>>,
+    partitions: BTreeMap<(Arc<str>, i32), Pending>,
     /// The unfinished records of each key. The first is ready, or has started.
     keys: BTreeMap<Bytes, VecDeque<u64>>,
     ready: BTreeSet<u64>,

@@ -67,6 +67,7 @@ struct Ready {
     _paid: Option<Shared>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Outcome {
     Fetched(Slice),
     Truncated(Offset),

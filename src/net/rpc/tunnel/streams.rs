@@ -60,7 +60,7 @@ pub(super) struct Tunnel {
 
 struct Stream {
     /// Bounded by [`Flow::unread`].
-    inbox: mpsc::UnboundedSender<Bytes>,
+    inbox: mpsc::Sender<Bytes>,
     flow: Arc<Flow>,
 }
 
@@ -158,13 +158,14 @@ impl Tunnel {
             return (flow.credit.available_permits() <= WINDOW_BYTES).then_some(());
         }
         let unread = flow.unread.fetch_add(bytes.len(), Relaxed) + bytes.len();
-        (!bytes.is_empty() && unread <= WINDOW_BYTES).then(|| drop(inbox.send(bytes)))
+        (!bytes.is_empty() && unread <= WINDOW_BYTES).then(|| drop(inbox.try_send(bytes)))
     }
 
     /// Starts a stream, and returns its user's end.
     fn attach(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
         let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), unread: 0.into() });
-        let ((inbox, arrivals), (near, far)) = (mpsc::unbounded_channel(), Pipe::pair());
+        // Never full: each frame has at least one byte of the window.
+        let ((inbox, arrivals), (near, far)) = (mpsc::channel(WINDOW_BYTES), Pipe::pair());
         let mut streams = self.streams.lock();
         if streams.len() >= STREAMS_MAX || streams.contains_key(&stream) {
             return None;
@@ -185,7 +186,7 @@ impl Tunnel {
         &self,
         stream: u64,
         Pipe { mut reader, mut writer }: Pipe,
-        mut arrivals: mpsc::UnboundedReceiver<Bytes>,
+        mut arrivals: mpsc::Receiver<Bytes>,
         flow: &Flow,
     ) {
         let outward = async {
@@ -246,14 +247,14 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     /// A socket to a serving tunnel, and the pipes that the tunnel accepts.
-    async fn serving() -> (TcpStream, mpsc::UnboundedReceiver<Pipe>) {
+    async fn serving() -> (TcpStream, mpsc::Receiver<Pipe>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let near = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("open");
         let (far, _) = listener.accept().await.expect("a caller");
-        let (pipes, accepted) = mpsc::unbounded_channel();
+        let (pipes, accepted) = mpsc::channel(8);
         spawn::spawn("tunnel", async move {
             let (tunnel, outbox) = Tunnel::new(End::default());
-            tunnel.run(Box::new(far), outbox, Some(&|_, pipe| drop(pipes.send(pipe)))).await;
+            tunnel.run(Box::new(far), outbox, Some(&|_, pipe| drop(pipes.try_send(pipe)))).await;
         });
         (near, accepted)
     }
