@@ -7,6 +7,7 @@ use crate::common::neighbours::registry;
 use crate::common::ports::Ports;
 use crate::common::rest::{answer_in, simple, tunnelled};
 use crate::common::share::{OK, Queue};
+use crate::common::wait::{LIMIT, Wait};
 use crate::common::wire::{Client, batch, create_request, idempotent, patched};
 use crate::common::{msg, seed, setting};
 use base64::Engine as _;
@@ -252,7 +253,7 @@ impl Tenant<'_> {
 
     /// Returns how many requests succeeded.
     fn call_http(&mut self, address: &str, requests: &str) -> usize {
-        let group = self.pick("eve-h eve-h theirs their-q");
+        let group = self.pick("eve-h eve-h theirs their-h");
         let succeeded = requests.lines().filter(|request| {
             let (first, second) = (self.pick(NAMES), self.pick(NAMES));
             let request =
@@ -348,8 +349,11 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
         body.pointer(pointer).and_then(Value::as_str).expect(&text).to_owned()
     };
     let cursor = issued("GET /v1/topics/theirs/records?offset=earliest&limit=1&wait=30s", "/after");
-    let receive = "POST /v1/queues/their-q/receive?topic=their-q&wait=30s";
+    assert_eq!(set(&mut root, GROUP, "their-h", "share.auto.offset.reset", "earliest"), OK);
+    let receive = "POST /v1/queues/their-h/receive?topic=their-q&wait=30s";
     let receipt = issued(receive, "/records/0/receipt");
+    let has_left = || !site.run("group describe their-h -o json").contains("http-node");
+    Wait::up_to(LIMIT).every_ms(1000).eventually("no member", || has_left().then_some(()));
     let http_requests = HTTP_REQUESTS.replace("CURSOR", &cursor).replace("RECEIPT", &receipt);
     let schema = registry(&mut root, "POST /subjects/theirs/versions", &simple(SECRET)).ok();
     assert_eq!(site.status_with("healthy"), "healthy");
