@@ -1,16 +1,14 @@
 //! Purlin's share requests without a session, whose locks belong to receipts. Each call is one attempt.
 
 use super::connection::Connection;
-use super::consumer::ConsumerRecord;
 use super::group::coordinator::Coordinator;
-use super::share::acquired::take_batch;
 use super::{Error, bulk};
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
 use purlin_base::protocol::messages::share_fetch::{
     AcknowledgementBatch, ShareFetchPartition, ShareFetchRequest, ShareFetchResponse,
-    ShareFetchTopic, ShareFetchedPartition,
+    ShareFetchTopic,
 };
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
@@ -105,15 +103,6 @@ impl Source {
         let response = leader.call(&request).await?;
         self.check(None, response.error_code, response.error_message.as_deref())?;
         Ok(response)
-    }
-
-    /// Removes the first batch of a row, and returns its records from an offset on.
-    pub fn take_batch(
-        &self,
-        row: &mut ShareFetchedPartition,
-        from: Offset,
-    ) -> Result<Vec<ConsumerRecord>, Error> {
-        take_batch(&mut row.records, &self.topic, row.partition_index.0, from)
     }
 
     /// Returns, for each partition and each of its acknowledgements, whether that is lost.

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use purlin_base::protocol::records::{BatchHeader, decode_records};
 use purlin_base::types::Offset;
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// Acquired offsets with one delivery count.
 #[derive(Debug, Clone, Copy)]
@@ -41,8 +40,7 @@ impl Acquired {
         let mut spans = VecDeque::from(self.spans);
         let mut result = Ok(());
         while let Some(next) = spans.front().filter(|_| !self.batches.is_empty()) {
-            let Partition { topic, index, .. } = partition;
-            let records = match take_batch(&mut self.batches, topic, *index, Offset(next.first)) {
+            let records = match take_batch(&mut self.batches, partition, Offset(next.first)) {
                 Ok(records) => records,
                 Err(error) => {
                     result = Err(error);
@@ -77,19 +75,19 @@ impl Acquired {
 }
 
 /// The records of the first batch, from an offset on.
-pub(crate) fn take_batch(
+fn take_batch(
     batches: &mut Bytes,
-    topic: &Arc<str>,
-    partition: i32,
+    partition: &Partition,
     from: Offset,
 ) -> Result<Vec<ConsumerRecord>, Error> {
+    let Partition { topic, index, .. } = partition;
     let corrupt =
-        |cause| Error::Corrupt { topic: topic.to_string(), partition, offset: from, cause };
+        |cause| Error::Corrupt { topic: topic.to_string(), partition: *index, offset: from, cause };
     let header = BatchHeader::parse_checked(batches).map_err(corrupt)?;
     let bytes = batches.split_to(header.total_bytes());
     if header.is_control() || header.next_offset() <= from {
         return Ok(Vec::new());
     }
     let records = decode_records(&bytes, limits::DECOMPRESSED_BYTES_MAX).map_err(corrupt)?;
-    Batch { topic: topic.clone(), partition, header, from, upto: None, records }.collect()
+    Batch { topic: topic.clone(), partition: *index, header, from, upto: None, records }.collect()
 }

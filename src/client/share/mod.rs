@@ -11,7 +11,7 @@
 //! - One request is in flight per broker, and no fetch starts while records wait to be polled.
 
 mod acks;
-pub(crate) mod acquired;
+mod acquired;
 mod membership;
 mod requests;
 mod session;
