@@ -82,7 +82,8 @@ def test_a_body_has_at_most_8_mib_however_it_is_sent(small: Cluster, name: str) 
 
 def test_compressed_uploads_of_modest_size_do_not_displace_each_other(small: Cluster, name: str) -> None:
     node, path = small.node(1), f"/v1/topics/{small.create_topic(name)}/records"
-    held = lambda: metric(node, 'purlin_memory_held_bytes{pool="http_bodies"}')
+    def held():
+        return metric(node, 'purlin_memory_held_bytes{pool="http_bodies"}')
     body, zipped, slow = gzip.compress(bytes(50_000)), {"Content-Encoding": "gzip"}, HTTPConnection(node.http, timeout=60)
     slow.request("POST", path, body[:-1], zipped | {"Content-Length": str(len(body))})
     eventually(lambda: held() >= 50_000)
