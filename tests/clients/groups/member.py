@@ -18,11 +18,17 @@ def say(*words):
 
 
 class Listener(ConsumerRebalanceListener):
+    def __init__(self, consumer):
+        self.consumer = consumer
+
     def on_partitions_assigned(self, assigned):
         say("assigned", *sorted(each.partition for each in assigned))
 
     def on_partitions_revoked(self, revoked):
         say("revoked", *sorted(each.partition for each in revoked))
+        # kafka-python keeps its positions while it rejoins. If it misses a generation and gets a partition back, it
+        # resumes below the other owner's commits. Forget them, as Java does; there is no public call for that.
+        self.consumer._subscription.assign_from_subscribed([])
 
     def on_partitions_lost(self, lost):
         say("lost", *sorted(each.partition for each in lost))
@@ -53,7 +59,7 @@ def main(bootstrap, group, topic, *settings):
         bootstrap_timeout_ms=120000,
         **numbers,
     )
-    consumer.subscribe([topic], listener=Listener())
+    consumer.subscribe([topic], listener=Listener(consumer))
     while not stopped:
         # Either raises when a broker refuses connections; the next try may find another.
         try:
