@@ -24,7 +24,7 @@ mod acquire;
 pub(super) mod receipts;
 pub(super) mod request;
 
-use acquire::{Wish, acquire};
+use acquire::{Kind, Wish, acquire};
 use request::{Acks, Refusal, Scope, admit};
 
 /// The `share_acquire_mode` in which `max_records` is exact.
@@ -108,7 +108,7 @@ async fn fetch(
         // The member should learn of a failed acknowledgement without delay.
         deadline: if failures.is_empty() { deadline } else { Instant::now() },
         is_first: !matches!(mode, Some(FetchMode::Take { is_first: false, .. })),
-        is_watch: mode == Some(FetchMode::Watch),
+        kind: Kind::of(mode),
     };
     let (slots, lease) = if wish.records_max > 0 && quota_bytes > 0 {
         acquire(&scope, &wish).await

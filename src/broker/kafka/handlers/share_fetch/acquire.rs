@@ -14,6 +14,34 @@ use crate::env::spawn;
 use crate::kafka::budget::Lease;
 use crate::limits::BATCH_BYTES_MAX_DEFAULT;
 use crate::limits::delivery::{MEMORY_WAIT_MS, RETRY_MS, STORE_WAIT_MS, WATCH_TURN_MS};
+use crate::types::receipts::FetchMode;
+
+/// How a fetch relates to the records that it finds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A share session holds their locks.
+    Session,
+    /// Receipts hold their locks.
+    Receipts,
+    /// It only asks which partitions have some.
+    Watch,
+}
+
+impl Kind {
+    pub(super) fn of(mode: Option<FetchMode>) -> Self {
+        match mode {
+            None => Self::Session,
+            Some(FetchMode::Take { .. }) => Self::Receipts,
+            Some(FetchMode::Watch) => Self::Watch,
+        }
+    }
+
+    /// Kafka's clients take a coordinator's error in a fetch for fatal, so the fetch tries again
+    /// itself. Without a session, an empty response must mean that there are no jobs.
+    fn retries(self, error: &Error) -> bool {
+        matches!((self, error), (Self::Session, Error::Unavailable) | (_, Error::Downloading))
+    }
+}
 
 /// What a fetch asks for.
 pub(super) struct Wish {
@@ -24,14 +52,14 @@ pub(super) struct Wish {
     pub(super) deadline: Instant,
     /// Whether the worker gets no records from elsewhere with these.
     pub(super) is_first: bool,
-    /// It only asks which partitions have records.
-    pub(super) is_watch: bool,
+    pub(super) kind: Kind,
 }
 
 /// One partition of a fetch.
 pub(super) struct Slot {
     pub(super) id: PartitionId,
     pub(super) outcome: Option<Result<Taken, Refusal>>,
+    kind: Kind,
     /// The group may have been reset while the member was away, so the queue must be confirmed
     /// even if it has no records.
     is_new: bool,
@@ -80,7 +108,7 @@ impl Slot {
             }
             None => {
                 let queue = scope.queue(self.id).await?;
-                if scope.member.owner.is_receipt() {
+                if self.kind != Kind::Session {
                     queue.note_poll();
                 }
                 self.queue = Some((Arc::clone(&queue), queue.wait_with(wake)));
@@ -88,21 +116,18 @@ impl Slot {
             }
         };
         let has_records = queue.has_records()?;
-        // A watch delivers nothing, and each take with receipts is new.
-        if self.is_new || (has_records && !scope.member.owner.is_receipt()) {
+        if self.is_new || (has_records && self.kind != Kind::Watch) {
             queue.confirm(scope.call.received_at).await?;
             self.is_new = false;
         }
         Ok(has_records)
     }
 
-    /// Clients take a coordinator's error in a fetch for fatal, so the fetch tries again itself.
-    /// With receipts, an empty response must mean that there are no jobs.
     fn fail(&mut self, scope: &Scope<'_>, error: Error) {
-        match error {
-            Error::Unavailable if !scope.member.owner.is_receipt() => self.needs_poll = true,
-            Error::Downloading => self.needs_poll = true,
-            error => self.outcome = Some(Err(scope.refusal(self.id, error))),
+        if self.kind.retries(&error) {
+            self.needs_poll = true;
+        } else {
+            self.outcome = Some(Err(scope.refusal(self.id, error)));
         }
     }
 
@@ -116,6 +141,7 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
     let slot = |&(id, is_new)| Slot {
         id,
         outcome: None,
+        kind: wish.kind,
         is_new,
         queue: None,
         has_records: false,
@@ -137,7 +163,7 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         }
         let has_failed = slots.iter().any(|slot| slot.outcome.is_some());
         let is_last = has_failed || Instant::now() >= wish.deadline;
-        if wish.is_watch {
+        if wish.kind == Kind::Watch {
             announce(&mut slots);
         } else if slots.iter().any(|slot| slot.has_records) && (is_last || has_enough(&slots, wish))
         {
