@@ -3,7 +3,8 @@
 //!
 //! - Empty batches fill every gap, so the log is contiguous from offset 0.
 //! - Producer ids are removed, because the target allocates the same ones again. Transactions need
-//!   theirs, and get ids from a range that no cluster allocates.
+//!   theirs, and get ids from a range that no cluster allocates. A mirror keeps idempotency keys,
+//!   which are the same in every cluster.
 //! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to see
 //!   a tombstone. The records that it deletes may be back, from an earlier increment.
 //! - A transaction that is open at the end is aborted there. No coordinator would ever end it.
@@ -15,6 +16,7 @@ use crate::protocol::records::{
 };
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_storage::log::Keys;
 use std::collections::BTreeMap;
 
 /// Offsets that one empty batch spans at most: a segment's relative offsets have 31 bits.
@@ -32,6 +34,7 @@ pub struct Rewriter {
     next: Offset,
     /// The epoch and last timestamp of each open transaction.
     open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
+    keeps_keys: bool,
     output: Vec<u8>,
 }
 
@@ -53,6 +56,12 @@ impl Rewriter {
         open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
     ) -> Self {
         Self { next: end, open, ..Self::default() }
+    }
+
+    /// Lets the target recognise the retry of an HTTP write that the source has stored.
+    #[must_use]
+    pub fn keeping_keys(self, keeps_keys: bool) -> Self {
+        Self { keeps_keys, ..self }
     }
 
     pub fn end(&self) -> Offset {
@@ -92,7 +101,7 @@ impl Rewriter {
             } else {
                 self.open.insert(header.producer_id, (header.producer_epoch, header.max_timestamp));
             }
-        } else {
+        } else if !(self.keeps_keys && Keys::is_key(&header)) {
             header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
             header.disown();
         }

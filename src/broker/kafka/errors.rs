@@ -7,7 +7,7 @@
 
 use super::fetch_session::SessionError;
 use crate::coordinator;
-use crate::log::{AppendError, RecordError};
+use crate::log::{AppendError, KeyError, RecordError};
 use crate::metadata;
 use crate::metadata::state::RefusalKind;
 use crate::partition;
@@ -28,6 +28,18 @@ pub(super) struct ProduceFailure {
 impl From<ErrorCode> for ProduceFailure {
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None, records: Vec::new() }
+    }
+}
+
+impl From<KeyError> for ProduceFailure {
+    fn from(error: KeyError) -> Self {
+        let (code, message) = match error {
+            KeyError::Disabled => {
+                (ErrorCode::InvalidRecord, "idempotency keys need metadata version 10")
+            }
+            KeyError::TooMany => (ErrorCode::ThrottlingQuotaExceeded, TOO_MANY_KEYS),
+        };
+        Self { message: Some(message.to_owned()), ..code.into() }
     }
 }
 
@@ -67,7 +79,6 @@ fn append_code(error: &AppendError) -> ErrorCode {
         E::UnsupportedCodec(_) => ErrorCode::UnsupportedCompressionType,
         // Only a leader takes client batches, and those have no offsets yet.
         E::UnexpectedOffset { .. } => ErrorCode::NotLeaderOrFollower,
-        E::DiskFull(reason) if reason == TOO_MANY_KEYS => ErrorCode::ThrottlingQuotaExceeded,
         E::DiskFull(_) | E::Failed(_) => ErrorCode::KafkaStorageError,
     }
 }

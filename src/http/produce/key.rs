@@ -6,10 +6,14 @@ use super::TopicRules;
 use super::plan::Stamp;
 use crate::{Call, Error};
 use aws_lc_rs::digest::{Context, SHA256};
+use crc_fast::CrcAlgorithm;
 use purlin_base::types::idempotency::KEY_PRODUCER_MIN;
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 const KEY_BYTES_MAX: usize = 255;
+
+/// Logs take a lower sequence for that of an ordinary producer.
+const SEQUENCE_MIN: u64 = 1 << 30;
 
 /// Covers the nodes' clocks, and the time that a write takes.
 const SLACK_MS: i64 = 60_000;
@@ -17,7 +21,7 @@ const SLACK_MS: i64 = 60_000;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
     hash: u64,
-    digest: u32,
+    digest: u64,
 }
 
 impl Key {
@@ -46,9 +50,9 @@ impl Key {
 
     /// Adds a part of the request to the digest.
     pub(crate) fn cover(&mut self, name: &str, value: &[u8]) {
-        for part in [name.as_bytes(), &(value.len() as u32).to_be_bytes(), value] {
-            self.digest = crc32c::crc32c_append(self.digest, part);
-        }
+        let crc = |bytes: &[u8]| crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes);
+        let parts = [self.digest, crc(name.as_bytes()), crc(value)];
+        self.digest = crc(parts.map(u64::to_be_bytes).as_flattened());
     }
 
     /// Where records without a key go.
@@ -61,8 +65,8 @@ impl Key {
         let number = (self.hash >> 3) ^ ((count as u64) << 32) ^ batch as u64;
         Stamp {
             id: ProducerId(KEY_PRODUCER_MIN.0 | number.cast_signed()),
-            epoch: ProducerEpoch((self.digest >> 17) as i16),
-            sequence: Sequence(0),
+            epoch: ProducerEpoch((self.digest >> 49) as i16),
+            sequence: Sequence((SEQUENCE_MIN + self.digest % SEQUENCE_MIN) as i32),
         }
     }
 }
@@ -115,7 +119,8 @@ mod tests {
     fn the_numbers_of_a_key_never_change() {
         let mut key = Key::new("User:ann", "orders", b"order-7");
         key.cover("body", b"tea");
-        let Stamp { id, epoch, .. } = key.stamp(6, 1);
-        assert_eq!((id.0, epoch.0, key.partition(6)), (7_398_822_061_830_885_701, 26_426, 4));
+        let Stamp { id, epoch, sequence } = key.stamp(6, 1);
+        assert_eq!((id.0, epoch.0, key.partition(6)), (7_398_822_061_830_885_701, 6_401, 4));
+        assert_eq!(sequence.0, 1_851_956_264);
     }
 }

@@ -3,7 +3,7 @@
 use super::waiters::{Outcome, WaiterKey};
 use super::{Error, Inner, Partition, TxnGuard};
 use crate::env::spawn;
-use crate::log::{AppendError, Incoming, Origin};
+use crate::log::{AppendError, Incoming, KeyError, Origin};
 use crate::replica::Input;
 use crate::types::bounds::Writers;
 use crate::types::mutant::Mutant;
@@ -89,13 +89,29 @@ impl Partition {
         })
     }
 
+    /// As [`Self::append_produced`], for a batch with an idempotency key, which may be refused first.
+    #[doc(hidden)]
+    pub fn append_keyed(
+        &self,
+        batch: Incoming,
+        acks: &mut Acks,
+    ) -> Result<Result<Appended, Error>, KeyError> {
+        self.append_with(batch, Origin::Client, |inner, batch| {
+            if let (Ok(log), Ok(header)) = (inner.led_log(LeaderEpoch::NONE), batch.header()) {
+                log.admit_key(header)?;
+            }
+            *acks = inner.acks_granted(*acks).unwrap_or(*acks);
+            Ok(inner.append(batch, *acks, Origin::Client))
+        })
+    }
+
     /// Calls `append` under the lock. An expensive validation comes first.
-    pub(super) fn append_with(
+    pub(super) fn append_with<T>(
         &self,
         batch: impl Into<Incoming>,
         origin: Origin,
-        append: impl FnOnce(&mut Inner, Incoming) -> Result<Appended, Error>,
-    ) -> Result<Appended, Error> {
+        append: impl FnOnce(&mut Inner, Incoming) -> T,
+    ) -> T {
         let batch = batch.into();
         spawn::in_place_if(batch.is_slow(), || {
             let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());

@@ -5,6 +5,7 @@ use crate::backup::copying::Rewriter;
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
 use crate::partition::{Isolation, ReadRequest};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,10 +24,9 @@ pub(super) struct End {
 pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let end = partition.offsets()?.log_end;
     let open = partition.producers()?.into_iter().filter(|it| it.transaction_start.is_some());
-    Ok(Rewriter::continuing(
-        end,
-        open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect(),
-    ))
+    let open = open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect();
+    let has_keys = partition.ask_log(|log| log.home().supports(Feature::IdempotencyKeys));
+    Ok(Rewriter::continuing(end, open).keeping_keys(has_keys))
 }
 
 /// `None` unless this node leads in `epoch`. May wait for the disk.

@@ -16,9 +16,6 @@ use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Without known keys, one in this many rounds looks for those that a log has replayed.
-const IDLE_ROUNDS: u64 = 60;
-
 /// Keys that every partition may have.
 const KEYS_MIN: usize = 64;
 
@@ -45,15 +42,15 @@ impl State {
 
 /// Runs until the shutdown.
 pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
-    let mut round = 0;
+    let mut has_limit = false;
     while sleep(INTERVAL, &mut shutdown).await {
         let has_keys =
-            services.reconciler.shared.take_key_use() || services.memory.keys.bytes() > 0;
-        if has_keys || round % IDLE_ROUNDS == 0 {
+            !services.reconciler.shared.key_index().is_empty() || services.memory.keys.bytes() > 0;
+        if has_keys || !has_limit {
             let services = Arc::clone(&services);
             spawn::blocking("idempotency keys", move || sweep(&services)).await;
+            has_limit = true;
         }
-        round += 1;
     }
 }
 

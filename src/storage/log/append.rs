@@ -9,7 +9,7 @@ use super::core::Log;
 use super::durable::Key;
 use super::error::{AppendError, Error, is_descriptor_shortage};
 use super::page_window::{Access, whole_steps};
-use super::producers::{self, Keys};
+use super::producers::{self, KeyError, Keys};
 use super::segment::Segment;
 use super::segments::Segments;
 use super::staged::Route;
@@ -18,7 +18,6 @@ use super::{gap_index, records, txn_index};
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
-use crate::types::idempotency::TOO_MANY_KEYS;
 use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
@@ -76,7 +75,9 @@ impl Log {
             "appending in epoch {epoch} after {:?}",
             self.epochs.latest()
         );
-        if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header)) {
+        if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header))
+            && self.dir.supports(Feature::IdempotencyKeys)
+        {
             return self.probe(header);
         }
         let now = self.dir.clock.now();
@@ -99,9 +100,8 @@ impl Log {
             return Ok(self.duplicate(seen));
         }
         let is_key = Keys::is_key(&header);
-        if is_key {
-            self.admit_key()?;
-        } else if origin == Origin::Client
+        if !is_key
+            && origin == Origin::Client
             && self.producers.is_surplus(&header, self.dir.shared.producers_max())
         {
             return Err(AppendError::DiskFull(super::error::TOO_MANY_PRODUCERS.to_owned()));
@@ -201,10 +201,18 @@ impl Log {
         self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
     }
 
-    fn admit_key(&self) -> Result<(), AppendError> {
-        self.dir.shared.note_key_use();
-        if self.producers.keys.is_full(self.dir.shared.keys_max()) {
-            return Err(AppendError::DiskFull(TOO_MANY_KEYS.to_owned()));
+    /// A leader checks this before it appends a batch with an idempotency key.
+    #[doc(hidden)]
+    pub fn admit_key(&self, header: &BatchHeader) -> Result<(), KeyError> {
+        if !self.dir.supports(Feature::IdempotencyKeys) {
+            return Err(KeyError::Disabled);
+        }
+        let keys = &self.producers.keys;
+        if keys.is_full(self.dir.shared.keys_max())
+            && !Keys::is_probe(header)
+            && !keys.knows(header.producer_id)
+        {
+            return Err(KeyError::TooMany);
         }
         Ok(())
     }
@@ -214,7 +222,6 @@ impl Log {
         if let Some(seen) = self.producers.keys.check(header)? {
             return Ok(self.duplicate(seen));
         }
-        self.admit_key()?;
         Ok(Appended {
             base_offset: Offset::NONE,
             last_offset: Offset::NONE,
@@ -357,7 +364,7 @@ impl Log {
             self.epochs.assign(header.leader_epoch, header.base_offset);
             self.segments.set_end(header.next_offset());
             if Keys::is_key(header) {
-                self.dir.shared.note_key_use();
+                self.dir.list_keys(&mut self.producers);
             }
             let completed = self.producers.apply(header, batch.marker, now);
             if let Some(completed) = completed.filter(|completed| completed.aborted) {

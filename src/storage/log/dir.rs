@@ -5,6 +5,7 @@ use super::error::Error;
 use super::failure::Failure;
 use super::files::{FileKind, parse_name, path_of, remove};
 use super::job_memory::JobMemory;
+use super::producers::Producers;
 use super::shared::Shared;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
@@ -39,6 +40,13 @@ impl Deref for LogDir {
 impl LogDir {
     pub fn supports(&self, feature: Feature) -> bool {
         self.shared.supports(feature)
+    }
+
+    /// Links the log's idempotency keys to the node's index.
+    pub(super) fn list_keys(&self, producers: &mut Producers) {
+        if let Some((_, partition)) = self.key {
+            producers.keys.list_in(self.shared.key_index(), partition);
+        }
     }
 
     /// Executes the reads of background jobs.

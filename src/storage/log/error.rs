@@ -1,7 +1,6 @@
 //! What can go wrong in a log, by what the caller does next.
 
 use crate::types::Offset;
-use crate::types::idempotency::TOO_MANY_KEYS;
 use crate::types::mutant::Planted;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -198,7 +197,7 @@ pub(super) const TOO_MANY_PRODUCERS: &str = "the node has no memory for more pro
 
 fn lack_of_room(reason: &str) -> String {
     match reason {
-        TOO_MANY_PRODUCERS | TOO_MANY_KEYS => reason.to_owned(),
+        TOO_MANY_PRODUCERS => reason.to_owned(),
         _ => format!("the disk is full: {reason}"),
     }
 }

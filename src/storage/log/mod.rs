@@ -109,7 +109,7 @@ pub use job_memory::{JobMemory, MemoryTaken, Queueing};
 pub use lifecycle::CheckpointJob;
 pub use offline::OfflineLogs;
 pub use placeholder::is_filler;
-pub use producers::Keys;
+pub use producers::{KeyError, Keys};
 pub use quarantine::{Quarantined, Reason, list_quarantine, list_segments, list_strays};
 pub use read::BatchLimit;
 pub use read::ReadPlan;

@@ -93,6 +93,7 @@ impl Derived<'_> {
         let (base, now) = (self.segments[place].base(), self.dir.clock.now());
         self.dir.remove_snapshots(|offset| offset > base)?;
         *self.producers = resume.producers;
+        self.dir.list_keys(self.producers);
         self.txn_basis.note_replay(resume.cursor.1);
         self.replay_from(place, resume.cursor, Some(resume.aborted), now)?;
         for later in place + 1..self.segments.len() {
@@ -121,6 +122,7 @@ impl Derived<'_> {
             self.dir.disk.remove_file(&path).map_err(Error::io(&path))?;
             self.unsynced.note_names();
         }
+        self.dir.list_keys(self.producers);
         self.txn_basis.note_replay(from);
         if !self.producers.is_empty() {
             self.fill_windows(from)?;

@@ -7,6 +7,7 @@ use super::error::Error;
 use super::files::{OpenFiles, read_small};
 use super::job_memory::JobMemory;
 use super::page_window::PageWindow;
+use super::producers::KeyIndex;
 use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
@@ -24,7 +25,7 @@ use crate::types::memory::{MemoryBudget, Pool};
 use crate::types::version::{Feature, VersionGate};
 use crate::types::{PartitionIndex, TopicId};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
@@ -93,7 +94,7 @@ pub struct Shared {
     pub(super) job_memory: JobMemory,
     producers_max: AtomicU64,
     keys_max: AtomicUsize,
-    were_keys_used: AtomicBool,
+    key_index: Arc<KeyIndex>,
     pub(super) durable: Slots<Durable>,
     pub(super) epoch_starts: Arc<EpochStarts>,
     pub(super) quarantine: Quarantine,
@@ -149,7 +150,7 @@ impl Shared {
             job_memory: JobMemory::new(budget),
             producers_max: AtomicU64::new(u64::MAX),
             keys_max: AtomicUsize::new(usize::MAX),
-            were_keys_used: AtomicBool::new(false),
+            key_index: Arc::default(),
             segments: AtomicU64::new(0),
             flushed_bytes: AtomicU64::new(0),
         })
@@ -193,14 +194,10 @@ impl Shared {
         self.keys_max.load(Ordering::Relaxed)
     }
 
-    pub(super) fn note_key_use(&self) {
-        self.were_keys_used.store(true, Ordering::Relaxed);
-    }
-
-    /// Whether a log was given an idempotency key since the last call.
+    /// The idempotency keys of all logs.
     #[doc(hidden)]
-    pub fn take_key_use(&self) -> bool {
-        self.were_keys_used.swap(false, Ordering::Relaxed)
+    pub fn key_index(&self) -> &Arc<KeyIndex> {
+        &self.key_index
     }
 
     /// All that was appended to any of the logs, and flushed, since the start.

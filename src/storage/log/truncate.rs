@@ -184,6 +184,7 @@ impl Log {
         self.unsynced.truncate(Offset(i64::MIN));
         self.epochs.clear(offset);
         self.producers = Producers::restored(rows, self.dir.clock.now());
+        self.dir.list_keys(&mut self.producers);
         self.tail.truncate(Offset(i64::MIN));
         Ok(())
     }

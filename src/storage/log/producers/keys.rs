@@ -1,19 +1,34 @@
-//! The idempotency keys of HTTP writes: producers that send one batch, with a digest as their epoch.
+//! The idempotency keys of HTTP writes: producers that send one batch, with a digest of the request
+//! as their epoch and sequence.
 //!
 //! They are many and short-lived, so they have a table, a lifetime and an allowance of their own.
 //!
 //! Invariant: keys leave in the order of the log, and a leader refuses a key rather than forget one
 //! early. So a follower's newest `KEYS_PER_LOG_MAX` include all that its leader knows.
 
+use super::key_index::{KeyIndex, Listing};
 use super::{Producer, Seen};
 use crate::log::error::AppendError;
 use crate::protocol::records::BatchHeader;
 use crate::types::idempotency::KEY_PRODUCER_MIN;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use crate::types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// Bounds the time and size of a snapshot.
 const KEYS_PER_LOG_MAX: usize = 250_000;
+
+/// Kafka clients count from 0, so one that picks an id of the keys' range stays an ordinary producer.
+const KEY_SEQUENCE_MIN: i32 = 1 << 30;
+
+/// Why a leader does not accept a batch with an idempotency key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyError {
+    /// The metadata version is too low: another replica might apply other rules.
+    Disabled,
+    /// The key is new, and the table is full.
+    TooMany,
+}
 
 /// The keys of one log.
 #[derive(Debug, Clone, Default)]
@@ -23,14 +38,22 @@ pub struct Keys {
     /// The position of each key's newest entry, counted from the first that ever was.
     positions: BTreeMap<ProducerId, usize>,
     removed: usize,
+    listing: Listing,
+}
+
+impl Drop for Keys {
+    fn drop(&mut self) {
+        self.positions.keys().for_each(|id| self.listing.remove(*id));
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     id: ProducerId,
-    digest: ProducerEpoch,
+    epoch: ProducerEpoch,
+    sequence: Sequence,
     first_offset: Offset,
-    last_sequence: Sequence,
+    last_offset_delta: i32,
     timestamp: TimestampMs,
     /// By our clock. Much later than the write, if it was replayed or copied late.
     heard: TimestampMs,
@@ -41,10 +64,10 @@ struct Entry {
 impl Entry {
     fn seen(&self) -> Seen {
         Seen {
-            first_sequence: Sequence(0),
-            last_sequence: self.last_sequence,
+            first_sequence: self.sequence,
+            last_sequence: self.sequence.plus(self.last_offset_delta),
             first_offset: self.first_offset,
-            last_offset: self.first_offset.plus(self.last_sequence.0.into()),
+            last_offset: self.first_offset.plus(self.last_offset_delta.into()),
             timestamp: self.timestamp,
         }
     }
@@ -52,12 +75,12 @@ impl Entry {
 
 impl Keys {
     /// About the memory of one key.
-    pub const BYTES_EACH: usize = 96;
+    pub const BYTES_EACH: usize = 112;
 
     /// Whether the batch was written with a key.
     pub fn is_key(header: &BatchHeader) -> bool {
         header.producer_id >= KEY_PRODUCER_MIN
-            && header.base_sequence == Sequence(0)
+            && header.base_sequence.0 >= KEY_SEQUENCE_MIN
             && !header.is_transactional()
             && !header.is_control()
     }
@@ -76,12 +99,27 @@ impl Keys {
         self.count() >= count_max.min(KEYS_PER_LOG_MAX)
     }
 
+    pub(in crate::log) fn knows(&self, id: ProducerId) -> bool {
+        self.positions.contains_key(&id)
+    }
+
+    /// Shows these keys in the node's index, for as long as they are known. Repeating it is free.
+    pub(in crate::log) fn list_in(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
+        if !self.listing.is_linked() {
+            self.listing = Listing::new(index, partition);
+            self.positions.keys().for_each(|id| self.listing.add(*id));
+        }
+    }
+
     /// The earlier batch with this key. Fails if that was another request's.
     pub(in crate::log) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
         let Some(position) = self.positions.get(&header.producer_id) else { return Ok(None) };
         let entry = &self.entries[position - self.removed];
-        let is_as_long = Self::is_probe(header) || entry.last_sequence == header.last_sequence();
-        if entry.digest != header.producer_epoch || !is_as_long {
+        let is_as_long =
+            Self::is_probe(header) || entry.last_offset_delta == header.last_offset_delta;
+        if (entry.epoch, entry.sequence) != (header.producer_epoch, header.base_sequence)
+            || !is_as_long
+        {
             let cause = "the idempotency key was used for another request";
             return Err(AppendError::InvalidProducerEpoch(cause.to_owned()));
         }
@@ -91,7 +129,7 @@ impl Keys {
     pub(super) fn insert(
         &mut self,
         id: ProducerId,
-        digest: ProducerEpoch,
+        epoch: ProducerEpoch,
         batch: Seen,
         now: TimestampMs,
     ) {
@@ -99,10 +137,17 @@ impl Keys {
             self.remove_oldest();
         }
         self.positions.insert(id, self.removed + self.count());
-        let Seen { first_offset, last_sequence, timestamp, .. } = batch;
-        let entry =
-            Entry { id, digest, first_offset, last_sequence, timestamp, heard: now, is_own: false };
-        self.entries.push_back(entry);
+        self.listing.add(id);
+        self.entries.push_back(Entry {
+            id,
+            epoch,
+            sequence: batch.first_sequence,
+            first_offset: batch.first_offset,
+            last_offset_delta: batch.last_offset.since(batch.first_offset) as i32,
+            timestamp: batch.timestamp,
+            heard: now,
+            is_own: false,
+        });
     }
 
     /// Notes that this replica appended the newest key as leader.
@@ -117,7 +162,8 @@ impl Keys {
         let is_key = id >= KEY_PRODUCER_MIN
             && producer.coordinator_epoch < 0
             && producer.transaction_start.is_none();
-        let batch = producer.batches.back().filter(|it| is_key && it.first_sequence == Sequence(0));
+        let batch =
+            producer.batches.back().filter(|it| is_key && it.first_sequence.0 >= KEY_SEQUENCE_MIN);
         batch.inspect(|batch| self.insert(id, producer.epoch, **batch, producer.heard)).is_some()
     }
 
@@ -125,7 +171,7 @@ impl Keys {
     pub(super) fn as_producers(&self) -> impl Iterator<Item = (ProducerId, Producer)> {
         self.entries.iter().map(|entry| {
             let (timestamp, batches) = (entry.timestamp, [entry.seen()].into());
-            (entry.id, Producer { timestamp, batches, ..Producer::new(entry.digest, entry.heard) })
+            (entry.id, Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.heard) })
         })
     }
 
@@ -151,6 +197,7 @@ impl Keys {
         let Some(oldest) = self.entries.pop_front() else { return };
         if self.positions.get(&oldest.id) == Some(&self.removed) {
             self.positions.remove(&oldest.id);
+            self.listing.remove(oldest.id);
         }
         self.removed += 1;
     }

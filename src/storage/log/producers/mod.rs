@@ -10,13 +10,15 @@
 //! Idempotency keys have rules of their own, in `keys`. Only files and compaction see them as producers.
 
 mod fencing;
+mod key_index;
 mod keys;
 mod packed;
 mod snapshot;
 mod stored;
 mod table;
 
-pub use keys::Keys;
+pub(super) use key_index::KeyIndex;
+pub use keys::{KeyError, Keys};
 pub(super) use snapshot::{decode, encode};
 pub(super) use stored::Stored;
 

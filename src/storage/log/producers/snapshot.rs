@@ -10,16 +10,12 @@
 
 use super::{Producers, Seen};
 use crate::limits::remote::SEED_BATCHES_MAX;
-use crate::types::idempotency::KEY_PRODUCER_MIN;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Buf as _;
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 6;
 const ROW_BYTES: usize = 46;
-
-/// Idempotency keys that a leader describes to a new replica. They have to fit an RPC frame.
-const SEED_KEYS_MAX: usize = 100_000;
 
 /// One producer of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,11 +63,10 @@ impl Producers {
                 last: Some(seen),
             })
         });
-        let (keys, mut rows): (Vec<Row>, Vec<Row>) =
-            rows.partition(|row| row.id >= KEY_PRODUCER_MIN);
+        let (keys, mut rows): (Vec<Row>, Vec<Row>) = rows.partition(|row| self.keys.knows(row.id));
         rows.sort_unstable_by_key(|row| row.last.map(|seen| seen.last_offset));
         rows.drain(..rows.len().saturating_sub(SEED_BATCHES_MAX));
-        rows.extend_from_slice(&keys[keys.len().saturating_sub(SEED_KEYS_MAX)..]);
+        rows.extend(keys);
         (!rows.is_empty()).then(|| encode_rows(rows.into_iter()))
     }
 }

@@ -261,12 +261,15 @@ fn a_lack_of_memory_is_not_blamed_on_the_disk() {
 
 const KEY: i64 = crate::types::idempotency::KEY_PRODUCER_MIN.0;
 
+/// The sequences of a batch of three wrap from here.
+const DIGEST: i32 = i32::MAX - 1;
+
 #[test]
 fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
     let mut written = Producers::default();
     let restored_transaction = crate::types::restore::RESTORED_PRODUCER_MIN.0 + 7;
     apply(&mut written, &transactional(header(restored_transaction, 0, 0, 1, 9)));
-    apply(&mut written, &header(KEY, 5, 0, 3, 10));
+    apply(&mut written, &header(KEY, 5, DIGEST, 3, 10));
     let read = |bytes: &[u8]| Producers::restored(decode(bytes).expect("a snapshot"), NOW);
     let copies = [
         read(&encode(&written)),
@@ -279,10 +282,10 @@ fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
         producers.expire(NOW, 0, Offset(13));
         producers.forget_below(Offset(13));
         for count in [3, 0] {
-            assert_eq!(check(&producers, &header(KEY, 5, 0, count, 0)).unwrap(), Some(10));
+            assert_eq!(check(&producers, &header(KEY, 5, DIGEST, count, 0)).unwrap(), Some(10));
         }
-        for (digest, count) in [(4, 3), (6, 3), (5, 2), (6, 0)] {
-            let refusal = check(&producers, &header(KEY, digest, 0, count, 0));
+        for (epoch, step, count) in [(4, 0, 3), (6, 0, 3), (5, 1, 3), (5, 0, 2), (5, 1, 0)] {
+            let refusal = check(&producers, &header(KEY, epoch, DIGEST + step, count, 0));
             assert!(matches!(refusal, Err(AppendError::InvalidProducerEpoch(_))));
         }
     }
@@ -291,8 +294,8 @@ fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
 #[test]
 fn a_follower_keeps_the_later_use_of_a_key_for_its_whole_lifetime() {
     let (mut producers, after) = (Producers::default(), |ms| TimestampMs(NOW.0 + ms));
-    let again = header(KEY, 2, 0, 1, 1);
-    apply(&mut producers, &header(KEY, 1, 0, 1, 0));
+    let again = header(KEY, 2, DIGEST, 1, 1);
+    apply(&mut producers, &header(KEY, 1, DIGEST, 1, 0));
     producers.apply(&again, None, after(100));
     producers.keys.expire(after(199), 100, usize::MAX);
     assert_eq!((producers.keys.count(), check(&producers, &again).unwrap()), (1, Some(1)));
@@ -308,7 +311,7 @@ fn only_replayed_keys_of_old_records_make_way_and_only_in_a_crowded_table() {
     for (is_own, age_ms, count_max, left) in cases {
         let (mut producers, now) = (Producers::default(), TimestampMs(NOW.0 + age_ms));
         for number in 0..10 {
-            producers.apply(&header(KEY + number, 0, 0, 1, number), None, now);
+            producers.apply(&header(KEY + number, 0, DIGEST, 1, number), None, now);
             if is_own {
                 producers.keys.claim_newest();
             }
@@ -316,4 +319,20 @@ fn only_replayed_keys_of_old_records_make_way_and_only_in_a_crowded_table() {
         producers.keys.expire(now, 100, count_max);
         assert_eq!(producers.keys.count(), left);
     }
+}
+
+#[test]
+fn the_index_has_the_keys_of_the_tables_in_use() {
+    let (index, mut producers) = (std::sync::Arc::<KeyIndex>::default(), Producers::default());
+    let listed = || [KEY, KEY + 1].map(|id| index.partitions(ProducerId(id)));
+    apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
+    producers.keys.list_in(&index, crate::types::PartitionIndex(7));
+    let later = TimestampMs(NOW.0 + 100);
+    producers.apply(&header(KEY + 1, 0, DIGEST, 1, 1), None, later);
+    drop(producers.clone());
+    assert_eq!(listed(), [[7], [7]]);
+    producers.keys.expire(later, 100, usize::MAX);
+    assert_eq!(listed(), [vec![], vec![7]]);
+    drop(producers);
+    assert!(index.is_empty());
 }
