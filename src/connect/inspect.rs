@@ -97,7 +97,7 @@ async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Desc
     let stale_ms = SystemClock.now().0 - limits::STATUS_STALE_MS;
     for status in &mut statuses {
         if status.state.is_alive() && status.updated_ms < stale_ms {
-            status.state = State::Lost;
+            (status.state, status.stuck) = (State::Lost, None);
         }
     }
     let unknown = Status { state: State::Lost, ..Status::default() };

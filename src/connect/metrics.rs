@@ -59,6 +59,9 @@ fn page(pipeline: &str, report: &Report) -> String {
             gauge(&format!("{name}_timestamp_seconds"), help, seconds);
         }
     }
+    if let Some(stuck) = &status.stuck {
+        gauge("stuck_records", "Records that are being retried at a webhook", stuck.records);
+    }
     if let Some(lag) = status.lag {
         gauge(&format!("lag_{}", status.lag_unit()), "Input that is not read yet", lag);
     }

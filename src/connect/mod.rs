@@ -48,7 +48,7 @@ pub use record::{Origin, Record, WriterSchema};
 pub use registry::{Parse, Sinks};
 pub use report::Report;
 pub use report::State;
-pub use report::Status;
+pub use report::{Status, Stuck, StuckRecord};
 pub use run::Options;
 pub use run::Runner;
 pub use settings::{Secret, Settings};

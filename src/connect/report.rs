@@ -76,6 +76,30 @@ impl Work {
     }
 }
 
+/// The records that a webhook has failed to accept, and that are being retried.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stuck {
+    /// Their number.
+    pub records: u64,
+    /// Whether so many records have gathered behind them that the instance reads no more.
+    pub blocks_reading: bool,
+    /// The first few.
+    pub oldest: Vec<StuckRecord>,
+}
+
+/// One record of [`Stuck`]. Readers of the status may have no access to its key or value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StuckRecord {
+    /// Its topic, partition and offset.
+    pub record: String,
+    /// Its failed requests.
+    pub attempts: u64,
+    /// Why the last one failed.
+    pub cause: String,
+}
+
 /// The status of one instance, as it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -114,6 +138,9 @@ pub struct Status {
     pub uncommitted: u64,
     /// Whether the sink has failed, and has not recovered since.
     pub sink_failing: bool,
+    /// `None` unless the sink is a webhook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stuck: Option<Stuck>,
     /// The last outage or failure.
     pub last_error: Option<String>,
     /// When that was, in milliseconds since 1970.

@@ -22,6 +22,14 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     if summary.uncommitted > 0 {
         field("uncommitted", &counted(summary.uncommitted as usize, "record"));
     }
+    let stuck = || statuses.iter().filter_map(|status| status.stuck.as_ref());
+    let stuck_records = stuck().map(|stuck| stuck.records).fold(0, u64::saturating_add);
+    if stuck_records > 0 {
+        let is_blocked = stuck().any(|stuck| stuck.blocks_reading);
+        let effect =
+            if is_blocked { "; reading is paused, because the buffer is full" } else { "" };
+        field("stuck", &(counted(stuck_records as usize, "record") + effect));
+    }
     if let Some(latest) = statuses.first() {
         latest.external_state.iter().for_each(|state| field("also stores", state));
         for (name, value) in &latest.gauges {
@@ -36,6 +44,10 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     let mut tables = vec![table(&columns, &statuses.iter().map(instance).collect::<Vec<_>>())?];
     if !partitions.is_empty() {
         tables.push(table(&["topic", "partition", "offset", "end", "lag"], partitions)?);
+    }
+    if stuck_records > 0 {
+        let rows: Vec<_> = stuck().flat_map(|stuck| &stuck.oldest).map(|row| json!(row)).collect();
+        tables.push(table(&["record", "attempts", "cause"], &rows)?);
     }
     if !positions.is_empty() {
         let rows =

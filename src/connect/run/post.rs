@@ -1,8 +1,7 @@
 //! From topics to a webhook, at least once. The group's offsets decide where to read, and stay at
 //! the first unfinished record of each partition.
 //!
-//! A failed request is retried here, without ending the attempt, so that other keys go on. It keeps
-//! its share of `concurrency` meanwhile, which bounds the requests to a receiver that is down.
+//! A failed request is retried here, without ending the attempt, so that other keys go on.
 
 use super::dead_letters::{DeadLetters, Sent};
 use super::reader::{self, Mode, Reader};
@@ -10,13 +9,13 @@ use super::{Attempt, Task};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::{Origin, Record};
-use crate::connect::report::{State, Work};
-use crate::connect::webhook::{Endpoint, Verdict, Webhook, Window};
+use crate::connect::report::{State, Stuck, StuckRecord, Work, shorten};
+use crate::connect::webhook::{Endpoint, Schedule, Verdict, Webhook, Window};
 use crate::env::spawn;
 use crate::limits::connect as limits;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,6 +25,9 @@ const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
 
 /// The time between two warnings of failed requests.
 const WARNING_GAP: Duration = Duration::from_secs(10);
+
+/// Stuck records that the status names.
+const STUCK_NAMED_MAX: usize = 10;
 
 pub(super) async fn run(
     attempt: Attempt<'_>,
@@ -38,7 +40,8 @@ pub(super) async fn run(
         endpoint: Arc::new(Endpoint::new(webhook)?),
         dead_letters: DeadLetters::open(&attempt, sent).await?,
         reader: Reader::open(&attempt, source, Mode::Shared).await?,
-        held: Held::default(),
+        held: Held::new(webhook),
+        began: Instant::now(),
         warning_due: Instant::now(),
         attempt,
         webhook,
@@ -55,17 +58,38 @@ pub(super) async fn run(
 }
 
 /// The records that were read, and are not committed.
-#[derive(Default)]
 struct Held {
     /// The rest of one batch, which has yet to pass the steps.
     input: VecDeque<Record>,
     window: Window,
     /// Each gives its record's number in the window.
     requests: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
-    /// The number of failures of those requests that are retries.
-    failures: BTreeMap<u64, u64>,
+    schedule: Schedule,
     /// Tombstones, and records for which jq had no result.
     skipped: u64,
+}
+
+impl Held {
+    fn new(webhook: &Webhook) -> Self {
+        Self {
+            input: VecDeque::new(),
+            window: Window::new(webhook.concurrency == 1),
+            requests: FuturesUnordered::new(),
+            schedule: Schedule::new(webhook.concurrency),
+            skipped: 0,
+        }
+    }
+
+    fn stuck(&mut self) -> Stuck {
+        let failing = self.schedule.failing();
+        let blocks_reading = !failing.is_empty() && self.window.is_full();
+        let oldest = failing.iter().take(STUCK_NAMED_MAX).map(|(number, failing)| StuckRecord {
+            record: self.window.record(*number).origin.to_string(),
+            attempts: failing.failures,
+            cause: failing.cause.clone(),
+        });
+        Stuck { records: failing.len() as u64, blocks_reading, oldest: oldest.collect() }
+    }
 }
 
 struct Poster<'a> {
@@ -75,6 +99,8 @@ struct Poster<'a> {
     reader: Reader,
     dead_letters: Option<DeadLetters<'a>>,
     held: Held,
+    /// The schedule's times count from here.
+    began: Instant,
     warning_due: Instant,
 }
 
@@ -89,9 +115,8 @@ impl Poster<'_> {
             self.admit().await?;
             self.start().await?;
             let may_read = !is_at_end && !self.held.window.is_full();
-            let is_stalled = self.held.requests.is_empty()
-                && !self.held.window.is_empty()
-                && (!may_read || self.reader.is_at_end());
+            let is_stalled =
+                self.held.window.is_finished() && (!may_read || self.reader.is_at_end());
             let is_revoking = if is_stalled || Instant::now() >= due {
                 self.commit().await?;
                 is_at_end = self.reader.tend().await?;
@@ -101,6 +126,8 @@ impl Poster<'_> {
                 due = Instant::now() + runner.pipeline.commit_interval;
                 self.reader.idle()?
             } else {
+                let wake =
+                    self.held.schedule.next_wake().map_or(due, |at| due.min(self.began + at));
                 tokio::select! {
                     biased;
                     () = shutdown.wait() => false,
@@ -109,7 +136,7 @@ impl Poster<'_> {
                         false
                     }
                     read = self.reader.read_batch(&mut self.held.input), if may_read => read?,
-                    () = tokio::time::sleep_until(due) => false,
+                    () = tokio::time::sleep_until(wake) => false,
                 }
             };
             if is_revoking {
@@ -138,39 +165,34 @@ impl Poster<'_> {
 
     /// Starts as many records as may be in flight.
     async fn start(&mut self) -> Result<(), Error> {
-        while self.held.requests.len() < self.webhook.concurrency {
-            let mut bad = Vec::new();
-            while self.held.requests.len() < self.webhook.concurrency
-                && (bad.is_empty() || self.dead_letters.is_some())
-                && let Some(number) = self.held.window.start()
+        loop {
+            let (mut bad, now) = (Vec::new(), self.began.elapsed());
+            while (bad.is_empty() || self.dead_letters.is_some())
+                && let Some(number) = self.held.schedule.start(&mut self.held.window, now)
             {
-                match self.held.window.record(number).fault {
-                    Some(_) => bad.push(number),
-                    None => self.request(number, Duration::ZERO),
+                if self.held.window.record(number).fault.is_some() {
+                    self.held.schedule.remove(number);
+                    bad.push(number);
+                } else {
+                    self.request(number);
                 }
             }
             if bad.is_empty() {
-                break;
+                return Ok(());
             }
             self.reject(&bad).await?;
         }
-        Ok(())
     }
 
     /// Sends a record in a task of its own, so that a slow commit does not time the request out.
-    fn request(&mut self, number: u64, delay: Duration) {
+    fn request(&mut self, number: u64) {
         let Record { origin, result, value, .. } = self.held.window.record(number);
         let Origin::Topic { topic, partition, offset } = origin else {
             unreachable!("a webhook's source is a topic")
         };
         let id = format!("msg_{}_{partition}_{offset}_{result}", self.reader.topic_id(topic));
         let (endpoint, value) = (self.endpoint.clone(), value.clone().unwrap_or_default());
-        let request = spawn::spawn("webhook", async move {
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
-            }
-            endpoint.post(&id, value).await
-        });
+        let request = spawn::spawn("webhook", async move { endpoint.post(&id, value).await });
         let task = Task(request.abort_handle());
         self.held.requests.push(Box::pin(async move {
             let _task = task;
@@ -181,32 +203,34 @@ impl Poster<'_> {
 
     async fn settle(&mut self, number: u64, verdict: Verdict) -> Result<(), Error> {
         let report = &self.attempt.runner.context.report;
-        let made = self.held.failures.remove(&number).unwrap_or(0) + 1;
+        let Held { schedule, window, .. } = &mut self.held;
         let fault = match verdict {
             Verdict::Done => {
-                self.held.window.finish(number);
+                schedule.succeeded(number);
+                window.finish(number);
                 return Ok(());
             }
             Verdict::Bad(cause) => cause,
-            Verdict::Outage(cause, _) if self.webhook.attempts == Some(made) => {
+            Verdict::Outage(cause, wait) => {
+                let made = schedule.failed(number, shorten(&cause), wait, self.began.elapsed());
+                if self.webhook.attempts != Some(made) {
+                    let cause = format!("{}: {cause}", window.record(number).origin);
+                    report.failed(State::Retrying, &cause);
+                    if Instant::now() >= self.warning_due {
+                        purlin_base::warn!(
+                            "{cause}; records to retry: {}",
+                            schedule.failing().len()
+                        );
+                        self.warning_due = Instant::now() + WARNING_GAP;
+                    }
+                    return Ok(());
+                }
                 report.set_last_error(&cause);
                 format!("attempt {made} of {made} failed: {cause}")
             }
-            Verdict::Outage(cause, wait) => {
-                let backoff_ms = limits::BACKOFF_MS_MIN << (made - 1).min(16);
-                let wait = wait.max(Duration::from_millis(backoff_ms.min(limits::BACKOFF_MS_MAX)));
-                let cause = format!("{}: {cause}", self.held.window.record(number).origin);
-                report.failed(State::Retrying, &cause);
-                if Instant::now() >= self.warning_due {
-                    purlin_base::warn!("{cause}; retrying in {:.1} s", wait.as_secs_f64());
-                    self.warning_due = Instant::now() + WARNING_GAP;
-                }
-                self.held.failures.insert(number, made);
-                self.request(number, wait);
-                return Ok(());
-            }
         };
-        self.held.window.record(number).fault = Some(fault.into());
+        schedule.remove(number);
+        window.record(number).fault = Some(fault.into());
         self.reject(&[number]).await
     }
 
@@ -232,7 +256,7 @@ impl Poster<'_> {
             while let Err(error) = self.start().await {
                 result = result.and(Err(error));
             }
-            if self.held.requests.len() == self.held.failures.len() {
+            if !self.held.schedule.has_first_requests() {
                 break;
             }
             let next = tokio::time::timeout_at(deadline, self.held.requests.next()).await;
@@ -252,7 +276,8 @@ impl Poster<'_> {
     }
 
     fn forget(&mut self) {
-        self.held = Held::default();
+        self.held = Held::new(self.webhook);
+        self.attempt.runner.context.report.update(|status| status.stuck = Some(Stuck::default()));
         self.reader.rewind();
     }
 
@@ -282,8 +307,9 @@ impl Poster<'_> {
                 dead_letters.committed(&offsets, &self.reader);
             }
         }
-        let is_failing = !self.held.failures.is_empty();
-        report.update(|status| status.sink_failing = is_failing);
+        let stuck = self.held.stuck();
+        let is_failing = stuck.records > 0;
+        report.update(|status| (status.sink_failing, status.stuck) = (is_failing, Some(stuck)));
         if !is_failing && self.reader.epoch().is_some() {
             self.attempt.set_running();
         }

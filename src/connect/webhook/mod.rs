@@ -1,13 +1,15 @@
 //! The webhook sink: one signed POST for each value.
 //!
 //! `endpoint` makes a request and judges its response. `window` decides which records may be sent,
-//! and how far offsets may be committed. `run::post` drives both.
+//! and how far offsets may be committed. `schedule` decides when. `run::post` drives them.
 
 mod endpoint;
+mod schedule;
 mod signature;
 mod window;
 
 pub(super) use endpoint::{Endpoint, Verdict};
+pub(super) use schedule::Schedule;
 pub(super) use window::Window;
 
 use super::error::Error;
@@ -36,7 +38,7 @@ pub(super) struct Webhook {
     headers: HeaderMap,
     ca_file: Option<PathBuf>,
     timeout: Duration,
-    /// Records that are being sent, or wait for a retry.
+    /// The most requests in flight.
     pub(super) concurrency: usize,
     /// A record is bad after so many failed requests.
     pub(super) attempts: Option<u64>,

@@ -23,7 +23,9 @@ pub(in crate::connect) struct Window {
     records: BTreeMap<u64, Record>,
     partitions: BTreeMap<(Arc<str>, i32), Pending>,
     /// The unfinished records of each key. The first is ready, or has started.
-    keys: BTreeMap<Bytes, VecDeque<u64>>,
+    keys: BTreeMap<Option<Bytes>, VecDeque<u64>>,
+    /// Whether the records without a key count as having the same one.
+    orders_keyless: bool,
     ready: BTreeSet<u64>,
     /// Also those that have finished.
     started: BTreeSet<u64>,
@@ -35,12 +37,21 @@ pub(in crate::connect) struct Window {
 }
 
 impl Window {
+    pub(in crate::connect) fn new(orders_keyless: bool) -> Self {
+        Self { orders_keyless, ..Self::default() }
+    }
+
     pub(in crate::connect) fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }
 
     pub(in crate::connect) fn is_empty(&self) -> bool {
         self.records.is_empty()
+    }
+
+    /// Whether it has records, which all wait only for a commit.
+    pub(in crate::connect) fn is_finished(&self) -> bool {
+        !self.is_empty() && self.finished.len() == self.records.len()
     }
 
     /// Adds a record of a topic.
@@ -54,11 +65,11 @@ impl Window {
             .entry((topic.clone(), *partition))
             .or_default()
             .push_back((number, Offset(*offset)));
-        let is_first = record.key.as_ref().is_none_or(|key| {
-            let queue = self.keys.entry(key.clone()).or_default();
+        let is_first = (record.key.is_none() && !self.orders_keyless) || {
+            let queue = self.keys.entry(record.key.clone()).or_default();
             queue.push_back(number);
             queue.len() == 1
-        });
+        };
         self.ready.extend(is_first.then_some(number));
         (self.next, self.bytes) = (number + 1, self.bytes + record.memory());
         self.records.insert(number, record);
@@ -66,8 +77,14 @@ impl Window {
 
     /// Starts the oldest record that may be sent.
     pub(in crate::connect) fn start(&mut self) -> Option<u64> {
-        let mut ready = std::iter::from_fn(|| self.ready.pop_first());
-        let number = ready.find(|number| !self.withheld.contains(number))?;
+        self.start_at(0)
+    }
+
+    /// Starts one of the records that may be sent, from the oldest at 0 to the newest at 100.
+    pub(in crate::connect) fn start_at(&mut self, percent: u64) -> Option<u64> {
+        let (oldest, newest) = self.ready.first().zip(self.ready.last())?;
+        let number = *self.ready.range(oldest + (newest - oldest) * percent / 100..).next()?;
+        self.ready.remove(&number);
         self.started.insert(number);
         Some(number)
     }
@@ -80,10 +97,13 @@ impl Window {
     /// The record was delivered, or is a dead letter.
     pub(in crate::connect) fn finish(&mut self, number: u64) {
         self.finished.insert(number);
-        let Some(key) = &self.records[&number].key else { return };
+        let key = &self.records[&number].key;
+        if key.is_none() && !self.orders_keyless {
+            return;
+        }
         let queue = self.keys.get_mut(key).expect("invariant: an unfinished record is queued");
         assert_eq!(queue.pop_front(), Some(number), "the records of a key finish in order");
-        self.ready.extend(queue.front());
+        self.ready.extend(queue.front().filter(|next| !self.withheld.contains(*next)));
         if queue.is_empty() {
             self.keys.remove(key);
         }
@@ -97,6 +117,7 @@ impl Window {
             // The results of one record share its offset.
             self.withheld.extend(rest.skip_while(|number| self.records[number].result > 0));
         }
+        self.ready.retain(|number| !self.withheld.contains(number));
     }
 
     /// Removes the records that a commit may pass, and shows each to `leave`. Returns the offset of

@@ -1,0 +1,361 @@
+//! Decides which request to make next. Times are inputs, counted from any fixed moment.
+//!
+//! A response does not tell a failing record from a failing receiver, so both back off. A failed
+//! record waits without a slot. The slot pauses too, but each success ends one pause. So a receiver
+//! that accepts other records keeps its slots, and one that is down gets few requests.
+//!
+//! Invariants:
+//! - Requests and pauses together take at most `concurrency` slots.
+//! - Retries and their pauses take at most half of the slots, or half the time of a single slot that
+//!   untried records wait for.
+//! - While nothing succeeds, a pause is at least as long as its record's wait. So using up a record's
+//!   `attempts` costs a slot the sum of those waits, however large the backlog is.
+
+use super::Window;
+use crate::limits::connect as limits;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Retry,
+    First,
+}
+
+/// A record whose requests have all failed.
+pub(in crate::connect) struct Failing {
+    pub(in crate::connect) failures: u64,
+    /// The cause of the last failure.
+    pub(in crate::connect) cause: String,
+    due: Duration,
+}
+
+/// Records go by their numbers in the window.
+#[derive(Default)]
+pub(in crate::connect) struct Schedule {
+    concurrency: usize,
+    /// When each request began.
+    in_flight: BTreeMap<u64, Duration>,
+    retries_in_flight: usize,
+    /// The kind of request that caused each pause, and its end.
+    pauses: Vec<(Kind, Duration)>,
+    failing: BTreeMap<u64, Failing>,
+    /// Records in back-off, by its end.
+    waiting: BTreeSet<(Duration, u64)>,
+    /// Records whose back-off is over, in two orders.
+    due_by_time: BTreeSet<(Duration, u64)>,
+    due_by_failures: BTreeSet<(u64, u64)>,
+    /// Failed requests since the last success.
+    streak: u64,
+    /// Those of them that were a record's first.
+    first_streak: u64,
+    /// Until then, a single slot prefers untried records.
+    retries_yield_until: Duration,
+    retries_begun: u64,
+    samples_begun: u64,
+}
+
+impl Schedule {
+    pub(in crate::connect) fn new(concurrency: usize) -> Self {
+        Self { concurrency, ..Self::default() }
+    }
+
+    /// Gives a slot to a record, if one may be sent.
+    pub(in crate::connect) fn start(&mut self, window: &mut Window, now: Duration) -> Option<u64> {
+        self.advance(now);
+        if self.in_flight.len() + self.pauses.len() >= self.concurrency {
+            return None;
+        }
+        let number = if now < self.retries_yield_until {
+            self.start_untried(window).or_else(|| self.start_retry())
+        } else {
+            self.start_retry().or_else(|| self.start_untried(window))
+        }?;
+        self.in_flight.insert(number, now);
+        Some(number)
+    }
+
+    fn advance(&mut self, now: Duration) {
+        self.pauses.retain(|(_, end)| *end > now);
+        while let Some(&(due, number)) = self.waiting.first().filter(|(due, _)| *due <= now) {
+            self.waiting.pop_first();
+            self.due_by_time.insert((due, number));
+            self.due_by_failures.insert((self.failing[&number].failures, number));
+        }
+    }
+
+    /// Takes the oldest record. If those keep failing, it also samples the rest of the window, to
+    /// find good records behind a long run of failing ones.
+    fn start_untried(&mut self, window: &mut Window) -> Option<u64> {
+        if self.first_streak < self.concurrency as u64 {
+            return window.start();
+        }
+        let number = window.start_at(match self.samples_begun % 3 {
+            0 => 100,
+            // Steps near the golden ratio spread evenly.
+            1 => (self.samples_begun / 3 + 1) * 61 % 100,
+            _ => 0,
+        })?;
+        self.samples_begun += 1;
+        Some(number)
+    }
+
+    /// Alternates between two orders, so that no record starves, and one that has failed once does
+    /// not queue behind all that always fail.
+    fn start_retry(&mut self) -> Option<u64> {
+        let (&(_, longest_due), &(_, least_failed)) =
+            self.due_by_time.first().zip(self.due_by_failures.first())?;
+        let paused = self.pauses.iter().filter(|(kind, _)| *kind == Kind::Retry).count();
+        if self.retries_in_flight + paused >= (self.concurrency / 2).max(1) {
+            return None;
+        }
+        let number = if self.retries_begun.is_multiple_of(2) { longest_due } else { least_failed };
+        let failing = &self.failing[&number];
+        self.due_by_time.remove(&(failing.due, number));
+        self.due_by_failures.remove(&(failing.failures, number));
+        self.retries_begun += 1;
+        self.retries_in_flight += 1;
+        Some(number)
+    }
+
+    /// The receiver has accepted a record.
+    pub(in crate::connect) fn succeeded(&mut self, number: u64) {
+        self.remove(number);
+        (self.streak, self.first_streak) = (0, 0);
+        // Ending all pauses would flood a receiver that accepts only a trickle.
+        if let Some(index) = (0..self.pauses.len()).max_by_key(|index| self.pauses[*index]) {
+            self.pauses.swap_remove(index);
+        }
+    }
+
+    /// Plans the retry of a failed request. Returns how often its record has failed.
+    pub(in crate::connect) fn failed(
+        &mut self,
+        number: u64,
+        cause: String,
+        retry_after: Duration,
+        now: Duration,
+    ) -> u64 {
+        let began = self.in_flight[&number];
+        let failures = self.failing.get(&number).map_or(0, |failing| failing.failures) + 1;
+        self.remove(number);
+        let due = now + backoff(failures).max(retry_after);
+        self.failing.insert(number, Failing { failures, cause, due });
+        self.waiting.insert((due, number));
+
+        self.streak += 1;
+        self.first_streak += u64::from(failures == 1);
+        // On a quiet topic, failed retries add up without saying anything about new records.
+        let (kind, streak) = match failures {
+            1 => (Kind::First, self.first_streak),
+            _ => (Kind::Retry, self.streak),
+        };
+        let rounds = streak.div_ceil(self.concurrency as u64);
+        let end = now + backoff(rounds.max(failures.min(streak))).max(retry_after);
+        self.pauses.push((kind, end));
+        if self.concurrency == 1 && kind == Kind::Retry {
+            self.retries_yield_until = end + end.saturating_sub(began);
+        }
+        failures
+    }
+
+    /// Forgets a record that is in flight, or has just failed.
+    pub(in crate::connect) fn remove(&mut self, number: u64) {
+        let was_in_flight = self.in_flight.remove(&number).is_some();
+        if let Some(failing) = self.failing.remove(&number) {
+            self.retries_in_flight -= usize::from(was_in_flight);
+            self.waiting.remove(&(failing.due, number));
+        }
+    }
+
+    /// When the next pause or back-off ends.
+    pub(in crate::connect) fn next_wake(&self) -> Option<Duration> {
+        let ends = self.pauses.iter().map(|(_, end)| *end);
+        ends.chain(self.waiting.first().map(|(due, _)| *due)).min()
+    }
+
+    /// Whether some record's first request is in flight.
+    pub(in crate::connect) fn has_first_requests(&self) -> bool {
+        self.in_flight.len() > self.retries_in_flight
+    }
+
+    /// The records that are being retried, oldest first.
+    pub(in crate::connect) fn failing(&self) -> &BTreeMap<u64, Failing> {
+        &self.failing
+    }
+}
+
+fn backoff(failures: u64) -> Duration {
+    let doubled_ms = limits::BACKOFF_MS_MIN << (failures - 1).min(16);
+    Duration::from_millis(doubled_ms.min(limits::BACKOFF_MS_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::record::{Origin, Record};
+    use crate::env::rng::Seeded;
+
+    /// A request's milliseconds, and the `Retry-After` of a failure in milliseconds.
+    type Response = (u64, Option<u64>);
+    const OK: Response = (10, None);
+    const ERROR: Response = (10, Some(0));
+    const HANG: Response = (30_000, Some(0));
+
+    /// A pipeline in simulated time, which checks each request.
+    #[derive(Default)]
+    struct Run {
+        schedule: Schedule,
+        window: Window,
+        attempts: Option<u64>,
+        now: Duration,
+        responses: BTreeSet<(Duration, u64, Option<u64>)>,
+        keys: Vec<u64>,
+        unfinished: BTreeSet<(u64, u64)>,
+        not_before: BTreeMap<u64, Duration>,
+        failures: u64,
+        delivered: u64,
+        dead: u64,
+    }
+
+    impl Run {
+        fn new(concurrency: u64, keys: std::ops::Range<u64>) -> Self {
+            let mut run = Self { schedule: Schedule::new(concurrency as usize), ..Self::default() };
+            keys.for_each(|key| run.push(key));
+            run
+        }
+
+        fn push(&mut self, key: u64) {
+            let offset = self.keys.len() as i64;
+            let origin = Origin::Topic { topic: "t".into(), partition: 0, offset };
+            self.window.push(Record::new(Some(key.to_string().into()), None, origin));
+            self.unfinished.insert((key, self.keys.len() as u64));
+            self.keys.push(key);
+        }
+
+        /// `respond` gets a request's key.
+        fn pass(&mut self, ms: u64, respond: &mut dyn FnMut(u64) -> Response) {
+            let end = self.now + Duration::from_millis(ms);
+            while self.now < end {
+                while let Some(number) = self.schedule.start(&mut self.window, self.now) {
+                    let key = self.keys[number as usize];
+                    assert_eq!(self.unfinished.range((key, 0)..).next(), Some(&(key, number)));
+                    assert!(self.not_before.insert(number, Duration::MAX) <= Some(self.now));
+                    let (ms, failure) = respond(key);
+                    self.responses.insert((self.now + Duration::from_millis(ms), number, failure));
+                    assert!(self.responses.len() <= self.schedule.concurrency);
+                }
+                let wake = self.schedule.next_wake().unwrap_or(end).min(end);
+                assert!(wake > self.now, "the pipeline would spin");
+                self.now = wake;
+                if let Some(&(at, number, failure)) = self.responses.first()
+                    && at <= wake
+                {
+                    self.responses.pop_first();
+                    self.now = at;
+                    self.settle(number, failure.map(Duration::from_millis));
+                }
+            }
+        }
+
+        fn settle(&mut self, number: u64, failure: Option<Duration>) {
+            if let Some(wait) = failure {
+                self.failures += 1;
+                let made = self.schedule.failed(number, String::new(), wait, self.now);
+                if self.attempts != Some(made) {
+                    self.not_before.insert(number, self.now + wait.max(backoff(made)));
+                    return;
+                }
+                self.schedule.remove(number);
+                self.dead += 1;
+            } else {
+                self.schedule.succeeded(number);
+                self.delivered += 1;
+            }
+            self.window.finish(number);
+            self.unfinished.remove(&(self.keys[number as usize], number));
+        }
+    }
+
+    #[test]
+    fn good_keys_pass_any_mix_of_failing_ones_and_all_arrive_in_the_end() {
+        for seed in 0..30 {
+            let mut rng = Seeded::new(seed);
+            let (mut run, bad) =
+                (Run::new([1, 2, 3, 16, 64][seed as usize % 5], 0..0), rng.below(40));
+            (0..300).for_each(|_| run.push(rng.below(60)));
+            run.pass(3_600_000, &mut |key| match key {
+                _ if key < bad => [ERROR, HANG, (5, Some(20_000))][key as usize % 3],
+                _ => (1 + rng.below(50), rng.chance(2).then_some(0)),
+            });
+            assert!(run.unfinished.iter().all(|(key, _)| *key < bad), "seed {seed}");
+            run.pass(60_000, &mut |_| OK);
+            assert!(run.delivered == 300 && run.schedule.failing().is_empty(), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn an_outage_costs_no_more_than_retrying_one_record_in_each_slot() {
+        for seed in 0..40 {
+            let mut rng = Seeded::new(seed);
+            let slots = [1, 2, 5, 16][rng.below(4) as usize];
+            let request_ms = [10, 300, 30_000][rng.below(3) as usize];
+            let wait_ms = [0, 0, 1_000, 120_000][rng.below(4) as usize];
+            let mut run = Run::new(slots, 0..1_000);
+            run.attempts = rng.chance(60).then(|| 1 + rng.below(12));
+            let (mut at, mut requests) = (Duration::ZERO, 0);
+            let attempts = run.attempts.unwrap_or(u64::MAX);
+            for ms in [1_000, 10_000, 60_000, 600_000] {
+                run.pass(ms, &mut |_| (request_ms, Some(wait_ms)));
+                while at <= run.now {
+                    requests += 1;
+                    at += Duration::from_millis(request_ms);
+                    if let failures @ 1.. = requests % attempts {
+                        at += backoff(failures).max(Duration::from_millis(wait_ms));
+                    }
+                }
+                // First requests and retries each take some rounds to reach the longest pause.
+                assert!(run.failures <= slots * (requests + 7), "seed {seed}");
+                assert!(run.dead <= slots * (requests / attempts), "seed {seed}");
+            }
+            run.pass(request_ms + wait_ms + 21_000, &mut |_| OK);
+            assert_eq!(run.delivered + run.dead, 1_000, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn stuck_records_leave_half_of_the_slots_to_new_ones() {
+        for (stuck, failure) in [(16, ERROR), (16, HANG), (300, ERROR), (300, HANG)] {
+            let mut run = Run::new(16, 0..stuck);
+            let mut respond = |key| if key < stuck { failure } else { OK };
+            run.pass(3_600_000, &mut respond);
+            (1_000..1_800).for_each(|key| run.push(key));
+            run.pass(1_001, &mut respond);
+            assert_eq!(run.delivered, 800);
+            // A record that fails once does not wait for a retry of all the others.
+            run.push(2_000);
+            run.pass(1, &mut |_| ERROR);
+            run.pass(41_000, &mut respond);
+            assert_eq!(run.delivered, 801);
+        }
+    }
+
+    #[test]
+    fn good_records_are_found_behind_a_long_run_of_failing_ones() {
+        for good in [1_900..2_000, 800..1_200] {
+            let mut run = Run::new(16, 0..2_000);
+            run.pass(120_000, &mut |key| if good.contains(&key) { OK } else { ERROR });
+            assert_eq!(run.delivered, good.end - good.start);
+        }
+    }
+
+    #[test]
+    fn a_rate_limit_gets_one_more_request_for_each_that_it_accepts() {
+        let mut run = Run::new(16, 0..2_000);
+        for _ in 0..600 {
+            let mut token = Some(OK);
+            run.pass(100, &mut |_| token.take().unwrap_or((10, Some(1_000))));
+        }
+        assert!(run.delivered >= 60 && run.failures <= run.delivered + 16 * 60);
+    }
+}
