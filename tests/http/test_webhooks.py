@@ -13,10 +13,11 @@ import time
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import httpx
 import pytest
-from purlin_cluster import Cluster, Process, eventually, free_port
+from purlin_cluster import BINARY, ROOT, Cluster, Process, eventually, free_port
 from standardwebhooks import Webhook, WebhookVerificationError
 
 SECRET, OTHER_SECRET = ("whsec_" + base64.b64encode(seed * 32).decode() for seed in (b"a", b"b"))
@@ -97,6 +98,9 @@ class Hook(ThreadingHTTPServer):
     def describe(self) -> dict:
         return self.cluster.json("connect", "describe", self.name)
 
+    def stuck(self) -> dict:
+        return self.describe()["statuses"][0].get("stuck", {})
+
     def offset(self) -> int | None:
         return self.describe()["partitions"][0]["offset"]
 
@@ -154,17 +158,95 @@ def test_a_hanging_request_holds_back_only_its_key(hook: Hook) -> None:
     assert hook.offset() == 33
 
 
-def test_other_keys_pass_a_slow_one_only_within_the_window(hook: Hook) -> None:
-    hook.hang_at("a0")
-    hook.configure("timeout = '5m'")
+@pytest.mark.parametrize("cause", ["500 Internal Server Error", "timed out"])
+def test_stuck_records_hold_back_only_their_keys(hook: Hook, cause: str) -> None:
+    keys, hang = "ABCDEFGHIJKLMNOPQRST", 90 * (cause == "timed out")
+    hook.respond = lambda post: 200 if post.body[0] not in keys or hook.released.wait(hang) else 500
+    hook.configure("timeout = '1s'" if hang else "")
+    hook.produce("a0", *(key + number for number in "01" for key in keys), "b0", "b1")
+    with hook.spawn() as pipeline:
+        eventually(lambda: hook.accepted("b1"), "the key behind the stuck ones")
+        eventually(lambda: hook.stuck().get("records") == len(keys))
+        hook.produce("c0")
+        eventually(lambda: hook.accepted("c0"))
+        stuck = hook.stuck()
+        assert [row["record"] for row in stuck["oldest"]] == [f"{hook.name}-0 at offset {at}" for at in range(1, 11)]
+        assert cause in stuck["oldest"][0]["cause"] and not stuck["blocks_reading"]
+        assert hook.offset() == 1 and not any(hook.tries(f"{key}1") for key in keys)
+        hook.released.set()
+        eventually(lambda: hook.offset() == 44 and hook.stuck()["records"] == 0)
+        assert pipeline.end() == 0
+
+
+@pytest.mark.parametrize("status", [401, 503, 429])
+def test_an_outage_gets_few_requests_and_makes_few_dead_letters(hook: Hook, status: int) -> None:
+    hook.respond, hook.headers = lambda _: 200 if hook.released.is_set() else status, {429: {"Retry-After": "1"}}
+    hook.configure("concurrency = 4\nattempts = 3", dead_letters=True)
+    hook.cluster.produce(hook.name, [{"value": str(number)} for number in range(100)], "--create")
+    with hook.spawn("--exit-at-end") as pipeline:
+        eventually(lambda: len(hook.posts) >= 12)
+        hook.released.set()
+        assert pipeline.wait(90) == 0
+    times = sorted(post.time for post in hook.posts if post.status == status)
+    assert all(fifth - first >= (1 if status == 429 else 0.1) for first, fifth in zip(times, times[4:], strict=False))
+    dead = [letter["value"] for letter in hook.cluster.consume(f"{hook.name}-bad")]
+    assert len(dead) <= 4 * (times[-1] - times[0]) / 0.3
+    assert sorted(map(int, dead + hook.accepted())) == list(range(100))
+
+
+def test_one_slot_keeps_records_without_a_key_in_order(hook: Hook) -> None:
+    hook.respond = lambda post: 500 if post.body == "0" and not hook.accepted("a") else 200
+    hook.configure("concurrency = 1")
+    hook.cluster.produce(hook.name, [{"value": "0"}, {"value": "1"}, {"key": "a", "value": "a"}], "--create")
+    hook.run()
+    assert hook.accepted() == ["a", "0", "1"]
+
+
+def test_the_manual_prints_what_it_shows(hook: Hook, tmp_path: Path) -> None:
+    page = (ROOT / "docs/using/WEBHOOKS.md").read_text().replace("https://shop.example", hook.url.removesuffix("/hunter2"))
+    page = re.sub(r"\borders\b", hook.name, page)
+    setup, check, run, verify, describe = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
+    (tmp_path / "purlin").symlink_to(Path(BINARY).resolve())
+    env = hook.cluster.environment | {"PATH": f"{tmp_path}:{hook.cluster.environment['PATH']}"}
+
+    def shell(script: str) -> str:
+        return subprocess.check_output(["bash", "-ec", script], cwd=tmp_path, env=env, text=True, timeout=90)
+
+    def steady(text: str) -> list[str]:
+        """The words, without times, the instance's name and the counts of failed requests."""
+        return re.sub(r"(?m)(\d+ +)?\S+T\S+Z|^\S+-\d+(?= +retrying)|\d+(?=  +http)", "*", text).split()
+
+    def prints(block: str) -> bool:
+        command, shown = block.removeprefix("$ ").split("\n", 1)
+        output = shell(command)
+        assert steady(output) == steady(shown), output
+        return True
+
+    def respond(post: Post) -> int:
+        scope = {"Webhook": Webhook, "os": SimpleNamespace(environ=env), "request": post}
+        exec(verify, scope)
+        return 500 if scope["order"]["id"] == 2 else 200
+
+    hook.secret = env["HOOK_SECRET"] = shell(f"{setup}printenv HOOK_SECRET").split()[-1]
+    hook.respond = respond
+    prints(check)
+    with Process(run.split(), tmp_path / "log", cwd=tmp_path, env=env) as pipeline:
+        eventually(lambda: len(hook.accepted()) == 2)
+        eventually(lambda: prints(describe))
+        assert pipeline.end() == 0
+
+
+def test_other_keys_pass_a_stuck_one_only_within_the_window(hook: Hook) -> None:
+    hook.respond = lambda post: 200 if post.body != "a0" or hook.released.is_set() else 500
     hook.produce("a0")
     hook.cluster.run("produce", hook.name, input=("b" * 1_000_000 + "\n") * 36)
     with hook.spawn("--exit-at-end") as pipeline:
         eventually(lambda: len(hook.accepted()) >= 34)
-        assert not hook.offset() and len(hook.posts) == 35
+        eventually(lambda: "1 record; reading is paused" in hook.cluster.run("connect", "describe", hook.name).stdout)
+        assert not hook.offset() and len(hook.accepted()) == 34
         hook.released.set()
         assert pipeline.wait(90) == 0
-    assert len(hook.posts) == hook.offset() == 37
+    assert len(hook.accepted()) == hook.offset() == 37
 
 
 @pytest.mark.full
@@ -199,7 +281,8 @@ def test_a_refused_login_is_an_outage_and_a_rejection_one_dead_letter(hook: Hook
         described = hook.describe()
         assert "401 Unauthorized" in described["last_error"] and described["lag"] == 9
         assert f'sink_failing{{pipeline="{hook.name}"}} 1' in httpx.get(f"http://{metrics}/metrics").text
-        assert {post.body for post in hook.posts} == {"a0", "b0"}
+        eventually(lambda: f'stuck_records{{pipeline="{hook.name}"}} 3' in httpx.get(f"http://{metrics}/metrics").text)
+        assert {post.body for post in hook.posts} == {"a0", "b0", "c0"}
         hook.secret = SECRET
         eventually(lambda: len(hook.accepted()) == 8 and hook.describe()["state"] == "running")
         assert pipeline.end() == 0
