@@ -116,7 +116,7 @@ enum Command {
     /// Register, list, show, compare, check, delete and import schemas
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
-    /// Run pipelines between topics, files and PostgreSQL
+    /// Run pipelines between topics, files and PostgreSQL, or to Iceberg, Parquet and webhooks
     #[command(subcommand)]
     Connect(pipeline::PipelineCommand),
     /// Create, list and delete users, and set their passwords
