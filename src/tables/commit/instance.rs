@@ -68,6 +68,10 @@ impl Instance {
         Ok(())
     }
 
+    pub(crate) fn has_found_destination(&self) -> bool {
+        self.memory.lock().destination.is_some()
+    }
+
     pub(crate) fn claim(&self, stored: &Position) -> Proposal {
         let seen = self.memory.lock().epoch.unwrap_or(stored.epoch());
         Proposal::Claim { owner: self.owner, commit: self.new_id(), seen }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enabled";
 
 pub(super) trait Catalog: Send + Sync {
-    /// `None` if the table does not exist.
-    fn load(&mut self) -> Reply<'_, Option<Metadata>>;
+    /// `None` if the table does not exist. An earlier version, `known`, saves parsing.
+    fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>>;
 
     /// Follows a load that found no table. Succeeds if another writer has created it since.
     fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()>;

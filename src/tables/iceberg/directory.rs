@@ -57,8 +57,8 @@ impl Directory {
 }
 
 impl Catalog for Directory {
-    fn load(&mut self) -> Reply<'_, Option<Metadata>> {
-        Box::pin(async {
+    fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>> {
+        Box::pin(async move {
             let Some(content) = self.versions.load().await? else {
                 if !self.versions.others().is_empty() {
                     return Err(self.refusal("has the metadata files of a catalog, or compressed ones; set `catalog` and `table` instead of `url`"));
@@ -72,7 +72,8 @@ impl Catalog for Directory {
                     name.escape_debug()
                 )));
             }
-            let metadata = Metadata::parse(std::str::from_utf8(&content).unwrap_or_default(), None);
+            let metadata =
+                Metadata::parse(std::str::from_utf8(&content).unwrap_or_default(), known);
             let metadata = metadata.map_err(|cause| self.refusal(&cause))?;
             // The upkeep of a copy would delete files of the original.
             let location = metadata.string("location");

@@ -75,7 +75,8 @@ impl Location {
                     (store.clone(), Box::new(Directory::new(&store, url, &self.instance)))
                 }
                 Place::Catalog(settings) => {
-                    let rest = Rest::connect(settings, self.instance_credentials).await?;
+                    let rest =
+                        Rest::connect(settings, self.instance_credentials, &self.instance).await?;
                     (rest.store().clone(), Box::new(rest))
                 }
             };

@@ -3,6 +3,7 @@
 //! Members and snapshots are kept as the JSON text that was read. So unknown fields survive, and a
 //! commit only copies the history.
 
+use super::cursor::Cursor;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -10,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) const MAIN: &str = "main";
+
+const CORRUPT: &str = "has corrupt metadata";
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -28,7 +31,12 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     pub(super) fn parse(text: &str) -> Option<Arc<Self>> {
-        Some(Arc::new(Self { text: text.to_owned(), ..serde_json::from_str(text).ok()? }))
+        Self::read(&mut Cursor::new(text))
+    }
+
+    fn read(cursor: &mut Cursor<'_>) -> Option<Arc<Self>> {
+        let (snapshot, text) = cursor.parse::<Self>()?;
+        Some(Arc::new(Self { text: text.to_owned(), ..snapshot }))
     }
 }
 
@@ -76,31 +84,69 @@ fn raw_items(text: &str) -> Option<Vec<&str>> {
     Some(items.unwrap_or_default().into_iter().map(RawValue::get).collect())
 }
 
+/// A JSON object that may be a table's metadata.
+pub(super) struct Unchecked<'a> {
+    members: BTreeMap<String, &'a str>,
+    /// `None` stands for a snapshot that lacks a required field.
+    snapshots: Vec<Option<Arc<Snapshot>>>,
+}
+
+impl<'a> Unchecked<'a> {
+    /// Snapshots that come with the text and in the order of `known` are not parsed again.
+    pub(super) fn read(cursor: &mut Cursor<'a>, known: Option<&Metadata>) -> Option<Self> {
+        let mut expected = known.map_or(&[][..], Metadata::snapshots).iter().peekable();
+        let (mut members, mut snapshots) = (BTreeMap::new(), Vec::new());
+        cursor.object(&mut |key, cursor| {
+            if key != "snapshots" {
+                members.insert(key, cursor.text()?);
+                return Some(());
+            }
+            cursor.array(&mut |cursor| {
+                if let Some(same) = expected.next_if(|it| cursor.skip(&it.text)) {
+                    snapshots.push(Some(Arc::clone(same)));
+                } else if let Some(snapshot) = Snapshot::read(cursor) {
+                    // Passes over the known snapshots that have expired.
+                    expected.find(|it| it.id == snapshot.id);
+                    snapshots.push(Some(snapshot));
+                } else {
+                    cursor.text()?;
+                    snapshots.push(None);
+                }
+                Some(())
+            })
+        })?;
+        Some(Self { members, snapshots })
+    }
+}
+
 impl Metadata {
-    /// An error continues a sentence that starts with the table. Snapshots of `known` are not parsed again.
+    /// Reads and checks a whole file.
     pub(super) fn parse(text: &str, known: Option<&Self>) -> Result<Self, String> {
-        const CORRUPT: &str = "has corrupt metadata";
-        let mut members = raw_members(text).ok_or(CORRUPT)?;
-        let version = members.get("format-version").and_then(|it| parsed(it.get()).as_u64());
+        let mut cursor = Cursor::new(text);
+        Self::check(
+            Unchecked::read(&mut cursor, known).filter(|_| cursor.is_at_end()).ok_or(CORRUPT)?,
+        )
+    }
+
+    /// An error continues a sentence that starts with the table.
+    pub(super) fn check(
+        Unchecked { mut members, snapshots }: Unchecked<'_>,
+    ) -> Result<Self, String> {
+        let version = members.get("format-version").and_then(|it| parsed(it).as_u64());
         if let Some(version) = Some(version.ok_or(CORRUPT)?).filter(|version| *version != 2) {
             return Err(format!(
                 "has format version {version}, but Purlin writes only version 2; use a table of that version"
             ));
         }
-        let mut take = |key| members.remove(key).map_or("null", RawValue::get);
+        let mut take = |key| members.remove(key).unwrap_or("null");
         let (properties, refs) = (parsed(take("properties")), parsed(take("refs")));
-        let mut snapshots = Vec::new();
-        for text in raw_items(take("snapshots")).ok_or(CORRUPT)? {
-            let same =
-                known.and_then(|it| it.snapshots.get(snapshots.len())).filter(|it| it.text == text);
-            snapshots.push(same.cloned().or_else(|| Snapshot::parse(text)).ok_or(CORRUPT)?);
-        }
+        let snapshots = snapshots.into_iter().collect::<Option<_>>().ok_or(CORRUPT)?;
         let object = |value: Value| match value {
             Value::Null => Ok(json!({})),
             Value::Object(_) => Ok(value),
             _ => Err(CORRUPT),
         };
-        let members = members.into_iter().map(|(key, value)| (key, value.get().into())).collect();
+        let members = members.into_iter().map(|(key, value)| (key, value.into())).collect();
         let mut metadata =
             Self { members, properties: object(properties)?, refs: object(refs)?, snapshots };
         let current = metadata.get("current-snapshot-id").as_i64().filter(|id| *id != -1);
@@ -272,9 +318,7 @@ impl Metadata {
             text.extend([",", &Value::from(key.as_str()).to_string(), ":", value]);
         }
         text.push_str(r#","snapshots":["#);
-        text.reserve(
-            self.snapshots.last().map_or(0, |last| last.text.len() * self.snapshots.len()),
-        );
+        text.reserve(self.snapshots.iter().map(|it| it.text.len() + 1).sum::<usize>() + 2);
         let mut separator = "";
         for snapshot in &self.snapshots {
             text.push_str(separator);
@@ -358,6 +402,37 @@ pub(super) mod tests {
             (r#""snapshots""#, r#""lost""#),
         ] {
             assert!(Metadata::parse(&text.replace(old, new), None).is_err(), "{new}");
+        }
+    }
+
+    #[test]
+    fn known_snapshots_are_not_parsed_again() {
+        let known = history(r#""refs":null"#);
+        let mut next = known.clone();
+        next.apply(&[Update::RemoveSnapshots([2, 3].into())], 0);
+        let text = next.to_text().replace(r#""sequence-number":7"#, r#""sequence-number":70"#);
+        let read = Metadata::parse(&text, Some(&known)).expect("valid");
+        assert_eq!(read.to_text(), text);
+        let is_new = |it: &&Arc<Snapshot>| !known.snapshots.iter().any(|old| Arc::ptr_eq(it, old));
+        let new: Vec<i64> = read.snapshots.iter().filter(is_new).map(|it| it.id).collect();
+        assert_eq!(new, [4, 7]);
+    }
+
+    #[test]
+    fn any_layout_is_read_but_only_valid_json() {
+        let known = history(r#""é\"":"]}""#);
+        let (text, read) = (known.to_text(), |text: &str| Metadata::parse(text, Some(&known)));
+        let mut json = parsed(&text);
+        json["snapshots"].as_array_mut().expect("a list").reverse();
+        for layout in [json.to_string(), format!(" {json:#}\n")] {
+            assert_eq!(parsed(&read(&layout).expect("valid").to_text()), json);
+        }
+        for (at, letter) in text.char_indices() {
+            let cut = [&text[..at], &text[at + letter.len_utf8()..]].concat();
+            assert!(read(&cut).is_err() || parsed(&cut).is_object(), "{cut}");
+        }
+        for (old, new) in [("}]}", "},]}"), ("}]}", "}]}}"), ("manifest-list", "lost")] {
+            assert!(read(&text.replacen(old, new, 1)).is_err(), "{new}");
         }
     }
 

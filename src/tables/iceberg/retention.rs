@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
 
 /// Purlin's addition: snapshots of `main` beyond this number expire, however young they are.
-pub(super) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
+pub(crate) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 
 /// Stands for `AUTO_SNAPSHOTS_MAX`, until somebody asks for more than a day of history.
-pub(super) const COUNT_AUTO: &str = "auto";
+pub(crate) const COUNT_AUTO: &str = "auto";
 
 /// Every commit rewrites the list of snapshots. This many last for a day of commits each minute, with their merges.
 const AUTO_SNAPSHOTS_MAX: i64 = 2_000;

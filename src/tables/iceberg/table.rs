@@ -54,10 +54,10 @@ impl Table {
         mut access: Access,
         new: Option<&NewTable>,
     ) -> Result<Option<Self>, Error> {
-        let mut metadata = access.load().await?;
+        let mut metadata = access.load(None).await?;
         if let (None, Some(new)) = (&metadata, new) {
             access.catalog.create(new).await?;
-            metadata = access.load().await?;
+            metadata = access.load(None).await?;
         }
         let Some(metadata) = metadata else { return Ok(None) };
         let view = View::new(access, metadata)?;

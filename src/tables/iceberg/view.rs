@@ -19,8 +19,11 @@ pub(super) struct Access {
 
 impl Access {
     /// Fails if the table is not the one that this instance has seen before.
-    pub(super) async fn load(&mut self) -> Result<Option<Metadata>, Error> {
-        let metadata = self.catalog.load().await?;
+    pub(super) async fn load(
+        &mut self,
+        known: Option<&Metadata>,
+    ) -> Result<Option<Metadata>, Error> {
+        let metadata = self.catalog.load(known).await?;
         self.instance.recognise(
             &self.name,
             metadata.as_ref().map(|it| it.string("table-uuid")).as_deref(),
@@ -117,7 +120,7 @@ impl View {
             self.is_stale = true;
             let metadata = self
                 .access
-                .load()
+                .load(Some(&self.metadata))
                 .await?
                 .expect("invariant: a known table that is missing fails to load");
             let commit = self.access.position(&metadata)?.commit();

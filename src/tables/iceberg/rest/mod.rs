@@ -7,7 +7,9 @@ mod settings;
 pub(super) use settings::{Login, RestSettings};
 
 use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
-use super::metadata::{Metadata, Update, raw_members};
+use super::cursor::Cursor;
+use super::metadata::{Metadata, Unchecked, Update, raw_members};
+use crate::commit::Instance;
 use crate::store::{Store, Variables, Vendor, is_below};
 use grants::Grants;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -36,6 +38,7 @@ pub(super) struct Rest {
 struct Endpoint {
     settings: Arc<RestSettings>,
     session: Session,
+    instance: Instance,
     /// The catalog's defaults, the pipeline's settings and the catalog's overrides, in that order.
     config: Map<String, Value>,
     namespaces_url: String,
@@ -57,6 +60,7 @@ impl Rest {
     pub(super) async fn connect(
         settings: &Arc<RestSettings>,
         instance_credentials: bool,
+        instance: &Instance,
     ) -> Result<Self, Error> {
         let session = Session::new(settings, instance_credentials)?;
         let query = settings
@@ -93,6 +97,7 @@ impl Rest {
         let endpoint = Arc::new(Endpoint {
             settings: Arc::clone(settings),
             session,
+            instance: instance.clone(),
             config,
             namespaces_url,
             table_url: format!("{tables_url}/{}", encoded(&settings.table)),
@@ -118,10 +123,18 @@ impl Endpoint {
         due <= Instant::now()
     }
 
+    /// Whether the `error` of a 404 shows that there is no such table. A gateway sends a 404 while
+    /// its catalog is down, so a table that was seen before is gone only if the error's type says so.
+    /// Not every catalog gives a type, and trying to create a table is harmless.
+    fn is_missing(&self, error: &Value) -> bool {
+        let kind = error["type"].as_str().unwrap_or_default().replace('_', "").to_lowercase();
+        ["nosuchtable", "nosuchnamespace"].iter().any(|name| kind.contains(name))
+            || (error.is_object() && !self.instance.has_found_destination())
+    }
+
     async fn load(&self) -> Result<Option<Response>, Error> {
         let response = self.session.send(&self.table_url, None).await?;
-        // The 404 of a gateway whose catalog is down does not mean that the table is gone.
-        if response.status == StatusCode::NOT_FOUND && response.json()["error"].is_object() {
+        if response.status == StatusCode::NOT_FOUND && self.is_missing(&response.json()["error"]) {
             return Ok(None);
         }
         let response = response.accepted(&self.action("load"))?;
@@ -146,14 +159,21 @@ impl Endpoint {
     }
 
     fn metadata(&self, response: &Response, known: Option<&Metadata>) -> Result<Metadata, Error> {
-        let text = raw_members(&response.body).and_then(|mut all| all.remove("metadata"));
-        let text = text.ok_or_else(|| {
+        let mut found = None;
+        let read = Cursor::new(&response.body).object(&mut |key, cursor| {
+            if key != "metadata" {
+                return cursor.text().map(drop);
+            }
+            found = Some(Unchecked::read(cursor, known)?);
+            Some(())
+        });
+        let found = read.and(found).ok_or_else(|| {
             Error::Outage(format!(
                 "{} did not respond as an Iceberg catalog does",
                 self.settings.url
             ))
         })?;
-        Metadata::parse(text.get(), known)
+        Metadata::check(found)
             .map_err(|cause| Error::Fatal(format!("table {} {cause}", self.settings.name())))
     }
 
@@ -207,9 +227,9 @@ fn unlogged(base: &Metadata, next: &Metadata) -> Vec<String> {
 }
 
 impl Catalog for Rest {
-    fn load(&mut self) -> Reply<'_, Option<Metadata>> {
-        Box::pin(async {
-            self.endpoint.load().await?.map(|it| self.endpoint.metadata(&it, None)).transpose()
+    fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>> {
+        Box::pin(async move {
+            self.endpoint.load().await?.map(|it| self.endpoint.metadata(&it, known)).transpose()
         })
     }
 

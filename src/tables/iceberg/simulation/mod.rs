@@ -121,7 +121,7 @@ impl Run {
             return self.audit_notes(notes).map(|()| Vec::new());
         }
         let access = |name| self.world.access(name, &instance);
-        let Some(metadata) = access(PIPELINE).load().await? else {
+        let Some(metadata) = access(PIPELINE).load(None).await? else {
             return self.audit_notes(&[]).map(|()| Vec::new());
         };
         let mut table = Table::open(access(PIPELINE), None).await?.ok_or("no table")?;

@@ -208,7 +208,7 @@ impl World {
 }
 
 impl Catalog for World {
-    fn load(&mut self) -> Reply<'_, Option<Metadata>> {
+    fn load<'a>(&'a mut self, _: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>> {
         Box::pin(async {
             let table = self.travel().await?.lock().table.clone();
             self.travel().await.map(|_| table)
