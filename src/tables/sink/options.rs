@@ -1,6 +1,7 @@
 //! The settings that decide a table's columns, partitions and keys.
 
-use crate::types::{Field, PartitionBy, Reserved, Transform, Wanted};
+use crate::iceberg::{COUNT_AUTO, COUNT_PROPERTY};
+use crate::types::{Field, PartitionBy, Reserved, Schema, Transform, Wanted};
 use purlin_connect::connect::{Error, Settings};
 use std::collections::BTreeMap;
 
@@ -13,12 +14,13 @@ pub(super) struct Options {
     pub(super) partition_by: Option<Vec<PartitionBy>>,
     /// Empty unless the mode is `upsert`.
     pub(super) key: Vec<String>,
+    is_for_spark: bool,
 }
 
 impl Options {
-    pub(super) fn parse(settings: &mut Settings<'_>, can_upsert: bool) -> Result<Self, Error> {
+    pub(super) fn parse(settings: &mut Settings<'_>, is_iceberg: bool) -> Result<Self, Error> {
         let is_upsert = settings.choice("mode", &[("append", false), ("upsert", true)])?;
-        let key = match (is_upsert == Some(true), can_upsert) {
+        let key = match (is_upsert == Some(true), is_iceberg) {
             (true, false) => {
                 return Err(
                     settings.invalid("mode", "can be \"upsert\" only with type = \"iceberg\"")
@@ -36,11 +38,24 @@ impl Options {
             columns: parse_columns(settings)?,
             subject: settings.string("subject")?,
             key,
+            is_for_spark: is_iceberg && settings.boolean("spark_compatible")? == Some(true),
         })
     }
 
     pub(super) fn is_upsert(&self) -> bool {
         !self.key.is_empty()
+    }
+
+    /// `schema` with names that Spark can read, or `None` if no column is to be renamed.
+    pub(super) fn renamed(&self, schema: &Schema) -> Option<Schema> {
+        let find =
+            |name: &str| schema.fields.iter().position(|it| it.name.eq_ignore_ascii_case(name));
+        if !self.is_for_spark || find("_topic_partition").is_some() {
+            return None;
+        }
+        let (index, mut renamed) = (find(Reserved::Partition.name())?, schema.clone());
+        "_topic_partition".clone_into(&mut renamed.fields[index].name);
+        Some(renamed)
     }
 
     /// `partition_by`, or its default.
@@ -95,6 +110,7 @@ pub(super) fn parse_properties(
 ) -> Result<BTreeMap<String, String>, Error> {
     let mut properties = BTreeMap::new();
     for (name, value) in settings.pairs("properties")?.unwrap_or_default() {
+        let is_number = matches!(value.parse(), Ok(0_i64..));
         let rule = match name.as_str() {
             "format-version" if value == "2" => continue,
             "format-version" => "must be 2",
@@ -102,7 +118,10 @@ pub(super) fn parse_properties(
                 "must be true or false"
             }
             _ if name.starts_with("purlin.") => "is reserved",
-            _ if name.starts_with("history.expire.") && !matches!(value.parse(), Ok(0_i64..)) => {
+            COUNT_PROPERTY if !is_number && value != COUNT_AUTO => {
+                "must be a whole number or \"auto\""
+            }
+            _ if name.starts_with("history.expire.") && name != COUNT_PROPERTY && !is_number => {
                 "must be a whole number"
             }
             _ => {
