@@ -2,31 +2,26 @@
 
 use super::error::Error;
 use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
-use axum::extract::Query;
 use axum::http::Uri;
+use purlin_http::Params;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// The parameters of one request. An empty value counts as absent.
-pub(super) struct Params(BTreeMap<String, String>);
+/// The parameters of one request, with the console's defaults. An empty value counts as absent.
+pub(super) struct Form(Params);
 
-impl Params {
-    /// Rejects names other than `known`, so that a typo does not pass for a filter.
-    pub(super) fn parse(uri: &Uri, known: &[&str]) -> Result<Self, Error> {
-        let Query(all) = Query::<BTreeMap<String, String>>::try_from_uri(uri)
-            .map_err(|rejection| Error::BadRequest(rejection.body_text()))?;
-        match all.keys().find(|name| !known.contains(&name.as_str())) {
-            Some(name) => Err(Error::BadRequest(format!(
-                "unknown parameter {name:.40}; this resource takes {}",
-                if known.is_empty() { "none".to_owned() } else { known.join(", ") }
-            ))),
-            None => Ok(Self(all)),
-        }
+fn invalid(error: &purlin_http::Error) -> Error {
+    Error::BadRequest(error.message().to_owned())
+}
+
+impl Form {
+    pub(super) fn parse(uri: &Uri, known: &[&'static str]) -> Result<Self, Error> {
+        let params = Params::parse(uri.query().unwrap_or_default(), known);
+        Ok(Self(params.map_err(|it| invalid(&it))?.lenient()))
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.0.text(name).unwrap_or_default()
     }
 
     pub(super) fn number(
@@ -34,15 +29,7 @@ impl Params {
         name: &str,
         range: RangeInclusive<usize>,
     ) -> Result<Option<usize>, Error> {
-        let Some(text) = self.text(name) else { return Ok(None) };
-        match text.trim().parse() {
-            Ok(number) if range.contains(&number) => Ok(Some(number)),
-            _ => Err(Error::BadRequest(format!(
-                "{name} must be a whole number from {} to {}",
-                range.start(),
-                range.end()
-            ))),
-        }
+        self.0.number(name, range).map_err(|it| invalid(&it))
     }
 
     /// One of `choices`; the first by default.
@@ -51,15 +38,11 @@ impl Params {
         name: &str,
         choices: &[&'static str],
     ) -> Result<&'static str, Error> {
-        let given = self.text(name);
-        let found = choices.iter().find(|choice| given.is_none_or(|given| given == **choice));
-        found.copied().ok_or_else(|| {
-            Error::BadRequest(format!("{name} must be one of {}", choices.join(", ")))
-        })
+        Ok(self.0.choice(name, choices).map_err(|it| invalid(&it))?.unwrap_or(choices[0]))
     }
 
     pub(super) fn flag(&self, name: &str) -> Result<bool, Error> {
-        Ok(self.choice(name, &["false", "true"])? == "true")
+        self.0.flag(name).map_err(|it| invalid(&it))
     }
 
     pub(super) fn limit(&self) -> Result<usize, Error> {

@@ -19,6 +19,7 @@ mod confluent;
 mod error;
 mod forward;
 mod host;
+mod leaders;
 mod listener;
 mod memory;
 mod metrics;

@@ -3,6 +3,7 @@
 use crate::Error;
 use percent_encoding::percent_decode_str;
 use purlin_net::config::units;
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -35,6 +36,19 @@ impl Params {
             all.push((*name, decode(value)));
         }
         Ok(Self(all))
+    }
+
+    /// As a form means them: the last value of a name counts, an empty one is absent, and bytes
+    /// that are not UTF-8 are replaced. [`Self::text`] cannot fail afterwards.
+    #[must_use]
+    pub fn lenient(self) -> Self {
+        let last: BTreeMap<_, _> = self.0.into_iter().collect();
+        let given = last.into_iter().filter(|(_, value)| !value.is_empty());
+        Self(
+            given
+                .map(|(name, it)| (name, String::from_utf8_lossy(&it).as_bytes().to_vec()))
+                .collect(),
+        )
     }
 
     pub fn has(&self, name: &str) -> bool {
@@ -123,6 +137,13 @@ mod tests {
         assert!(parse("key=%ff").text("key").is_err());
         assert!(parse("key=a&key=b").bytes("key").is_err());
         assert!(Params::parse("kye=a", &["key"]).is_err_and(|it| it.message().contains("kye")));
+    }
+
+    #[test]
+    fn a_form_may_repeat_a_name_or_leave_it_empty() {
+        let form = parse("key=a&wait=1s&key=b+%ff&wait=").lenient();
+        assert_eq!(form.text("key").ok(), Some(Some("b \u{fffd}")));
+        assert_eq!(form.flag("wait").ok(), Some(false));
     }
 
     #[test]

@@ -3,13 +3,12 @@
 use crate::call::Arrival;
 use crate::confluent::consumers;
 use crate::confluent::produce;
+use crate::read::{EVENT_STREAM, wants_events};
 use crate::{Call, Caller, Error, Response, json, respond};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use futures::future::BoxFuture;
 use percent_encoding::percent_decode_str;
-
-const EVENT_STREAM: &str = "text/event-stream";
 
 type Handler = fn(Call) -> BoxFuture<'static, Result<Response, Error>>;
 
@@ -152,16 +151,12 @@ pub(crate) enum ErrorForm {
 
 impl ErrorForm {
     pub(crate) fn of(request: &Request) -> Self {
-        let wants_events = || {
-            let accept = request.headers().get(header::ACCEPT).and_then(|it| it.to_str().ok());
-            accept.is_some_and(|it| it.to_ascii_lowercase().contains(EVENT_STREAM))
-        };
         match segments(request.uri().path()).nth(1) {
             Some("topics" | "brokers" | "consumers") => {
                 Self::Confluent { media_type: "application/vnd.kafka.v2+json" }
             }
             Some("v3" | "kafka") => Self::Confluent { media_type: "application/json" },
-            _ if request.method() == Method::GET && wants_events() => Self::Events,
+            _ if request.method() == Method::GET && wants_events(request.headers()) => Self::Events,
             _ => Self::Native,
         }
     }

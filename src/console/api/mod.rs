@@ -16,7 +16,7 @@ mod transactions;
 
 use super::error::Error;
 use super::login::{self, Permissions};
-use super::params::Params;
+use super::params::Form;
 use super::session::Session;
 use super::worker::Console;
 use super::{Local, exposure, origin};
@@ -50,8 +50,8 @@ impl Call<'_> {
         self.console.sessions.open(&self.local, self.caller).await
     }
 
-    fn params(&self, known: &[&str]) -> Result<Params, Error> {
-        Params::parse(&self.head.uri, known)
+    fn params(&self, known: &[&'static str]) -> Result<Form, Error> {
+        Form::parse(&self.head.uri, known)
     }
 
     /// Fails if a page of another site may have sent this request.

@@ -11,7 +11,7 @@ mod shown;
 
 use super::{Call, Error, to_json, topics};
 use crate::client::consumer::Isolation;
-use crate::console::params::Params;
+use crate::console::params::Form;
 use crate::limits::console::{
     FIELD_BYTES_DEFAULT, FIELD_BYTES_MAX, RECORD_BYTES_MAX, RECORD_PARTITIONS_MAX,
     RECORD_READ_MS_MAX,
@@ -45,7 +45,7 @@ enum Seek {
 }
 
 impl Seek {
-    fn parse(params: &Params) -> Result<Self, Error> {
+    fn parse(params: &Form) -> Result<Self, Error> {
         let names = ["offset", "time", "after", "before", "since"];
         let mut given = names.iter().filter_map(|name| Some((*name, params.text(name)?.trim())));
         let (name, text) = given.next().unwrap_or(("offset", "latest"));

@@ -1,7 +1,7 @@
 //! `POST /v1/queues/GROUP/ack`.
 
-use super::leaders::{Acks, Leaders};
 use super::receipt::Receipt;
+use super::settler::{Acks, Settler};
 use super::{group_of, refusal};
 use crate::{Call, Error, Response, json};
 use axum::http::StatusCode;
@@ -53,11 +53,11 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         call.caller().require(Operation::Read, Resource::topic(&source.topic))?;
     }
     let session = call.session().await?;
-    let (leaders, mut outcome) = (Leaders::of(&session), Outcome::default());
+    let (settler, mut outcome) = (Settler::of(&session), Outcome::default());
     // Renewals go first, so that nothing has changed if the group forbids them.
     let (renewals, others) = items.into_iter().partition(|(_, verb)| *verb == Verb::Renew);
     for items in [renewals, others] {
-        outcome.settle(&leaders, items).await;
+        outcome.settle(&settler, items).await;
         if let Some(error) = outcome.error.take_if(|it| it.status() == StatusCode::BAD_REQUEST) {
             return Err(error);
         }
@@ -105,7 +105,7 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
 }
 
 impl Outcome {
-    async fn settle(&mut self, leaders: &Leaders, items: Vec<Item>) {
+    async fn settle(&mut self, settler: &Settler, items: Vec<Item>) {
         let mut by_source: BTreeMap<Source, Acks> = BTreeMap::new();
         for (Receipt { source, partition, offset, holder }, verb) in items {
             let ack = Ack { holder, first: offset, last: offset, verb };
@@ -113,7 +113,7 @@ impl Outcome {
         }
         let mut calls = Vec::new();
         for (source, acks) in &by_source {
-            calls.push(leaders.settle(source, acks.clone()));
+            calls.push(settler.settle(source, acks.clone()));
         }
         for (results, (source, acks)) in join_all(calls).await.into_iter().zip(&by_source) {
             for (partition, result) in results {

@@ -3,8 +3,9 @@
 //! Only the first in the line watches the leaders, and the next one inherits its watches. The others
 //! cost no request and no connection.
 
-use super::leaders::{Leaders, by_leader};
 use super::membership::{Membership, SESSION};
+use super::settler::Settler;
+use crate::leaders::{Leaders, by_leader};
 use crate::{Host, Session};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -52,6 +53,7 @@ type Watches = BTreeMap<Target, BoxFuture<'static, ()>>;
 pub(super) struct Line {
     pub(super) source: Source,
     pub(super) leaders: Leaders,
+    pub(super) settler: Settler,
     pub(super) membership: Arc<Membership>,
     watches: tokio::sync::Mutex<Watches>,
     takes: Arc<Semaphore>,
@@ -72,6 +74,7 @@ impl Line {
             membership: Membership::new(Arc::clone(&session.cluster), source.clone(), node),
             source: source.clone(),
             leaders: Leaders::of(session),
+            settler: Settler::of(session),
             watches: tokio::sync::Mutex::default(),
             takes: Arc::new(Semaphore::new(TAKES_MAX)),
             misses: AtomicU32::new(0),

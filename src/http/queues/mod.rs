@@ -9,11 +9,11 @@
 //! - An empty response means that every partition was asked.
 
 mod ack;
-mod leaders;
 mod line;
 mod membership;
 mod receipt;
 mod receive;
+mod settler;
 mod take;
 
 pub(crate) use ack::post as ack;

@@ -1,9 +1,9 @@
 //! `POST /v1/queues/GROUP/receive`.
 
-use super::leaders::by_leader;
 use super::line::{Line, Target};
 use super::take::{Take, Wish};
 use super::{describe, group_of, refusal};
+use crate::leaders::by_leader;
 use crate::read::{Renderer, Reservation};
 use crate::{Call, Error, Response, Session, json};
 use axum::http::StatusCode;

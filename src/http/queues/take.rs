@@ -1,8 +1,8 @@
 //! The jobs that one leader has locked for one request.
 
-use super::leaders::Acks;
 use super::line::{Line, Target};
 use super::receipt::Receipt;
+use super::settler::Acks;
 use crate::Port;
 use crate::read::Reservation;
 use purlin_base::env::{rng, spawn};
@@ -253,7 +253,7 @@ impl Drop for Locks {
         let (line, stop) = (Arc::clone(&self.line), self.port.delay_stop());
         drop(spawn::spawn("http revocation", async move {
             let _held = (permit, stop);
-            line.leaders.settle(&line.source, acks).await;
+            line.settler.settle(&line.source, acks).await;
         }));
     }
 }

@@ -1,7 +1,7 @@
 //! Reads by cursor, and server-sent events.
 //!
 //! ```text
-//! page, stream → Reader ─ behind ────→ Leaders: a fetch that does not wait
+//! page, stream → Reader ─ behind ────→ Fetcher: a fetch that does not wait
 //!                       └ caught up ─→ Tails: one long poll for each session and leader
 //! ```
 //!
@@ -11,8 +11,8 @@
 //! - A reader that waits holds no records and no connection of its own.
 
 mod cursor;
+mod fetcher;
 mod gone;
-mod leaders;
 mod page;
 mod query;
 mod reader;
@@ -22,11 +22,12 @@ mod stream;
 mod tails;
 
 pub(crate) use cursor::Position;
-pub(crate) use leaders::Place;
+pub(crate) use fetcher::Place;
 pub(crate) use query::{find_places, find_topic};
 pub(crate) use reader::{Reader, Wait};
 pub(crate) use render::{Renderer, decoder};
 pub(crate) use reservation::Reservation;
+pub(crate) use stream::{EVENT_STREAM, wants_events};
 
 use crate::{Call, Error, Response};
 use query::Query;
@@ -34,7 +35,7 @@ use query::Query;
 /// `GET /v1/topics/T/records`
 pub(crate) async fn get(call: Call) -> Result<Response, Error> {
     let query = Query::parse(&call)?;
-    if stream::is_wanted(call.headers()) {
+    if wants_events(call.headers()) {
         Box::pin(stream::open(call.caller(), query)).await
     } else {
         Box::pin(page::read(call.caller(), &query)).await

@@ -1,9 +1,9 @@
 //! The parameters of a read, and where it starts.
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
+use super::fetcher::Fetcher;
 use super::gone::Gone;
-use super::leaders::Leaders;
-use super::{Place, Position, Reader, Renderer, Wait, stream};
+use super::{Place, Position, Reader, Renderer, Wait, wants_events};
 use crate::{Call, Caller, Error, Session};
 use axum::http::StatusCode;
 use futures::FutureExt as _;
@@ -62,7 +62,7 @@ impl Query {
         let params =
             call.params(&["offset", "after", "partition", "key", "decode", "limit", "wait"])?;
         let resumed = call.header("last-event-id");
-        let resumed = resumed.filter(|id| !id.is_empty() && stream::is_wanted(call.headers()));
+        let resumed = resumed.filter(|id| !id.is_empty() && wants_events(call.headers()));
         let start = match (resumed, params.text("after")?, params.text("offset")?) {
             (Some(id), ..) => after("Last-Event-ID", id)?,
             (_, Some(_), Some(_)) => {
@@ -190,10 +190,10 @@ pub(crate) async fn find_places(
     partitions: &[i32],
     start: StartAt,
 ) -> Result<Vec<Place>, Error> {
-    let (cluster, leaders) = (&*session.cluster, session.state::<Leaders>());
+    let cluster = &*session.cluster;
     let offsets = async {
         if cluster.topic(topic).is_none_or(|known| known.id != topic_id) {
-            leaders.refresh(cluster, &[topic]).await?;
+            Fetcher::of(session).refresh(&[topic]).await?;
         }
         let isolation = Isolation::ReadCommitted;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };

@@ -1,8 +1,8 @@
 //! Reads committed records from a set of partitions, which take turns.
 
 use super::Place;
+use super::fetcher::{Fetcher, Row};
 use super::gone::Gone;
-use super::leaders::{Leaders, Row};
 use super::reservation::Reservation;
 use super::tails::{Inbox, Shared, Tails};
 use crate::{Caller, Error, Session};
@@ -78,7 +78,7 @@ enum Outcome {
 pub(crate) struct Reader {
     caller: Caller,
     session: Arc<Session>,
-    leaders: Arc<Leaders>,
+    fetcher: Fetcher,
     inbox: Arc<Inbox>,
     lanes: Vec<Lane>,
     /// The lane that the next fetch serves first.
@@ -104,7 +104,7 @@ impl Reader {
         Self {
             caller: caller.clone(),
             session: Arc::clone(session),
-            leaders: session.state(),
+            fetcher: Fetcher::of(session),
             inbox: Arc::default(),
             lanes: Vec::new(),
             turn: 0,
@@ -289,7 +289,7 @@ impl Reader {
 
     /// Fetches, unless that needs a wait.
     async fn fetch_further(&mut self) -> Result<bool, Error> {
-        let Some(_turn) = self.leaders.try_turn().filter(|_| self.memory.try_hold()) else {
+        let Some(_turn) = self.fetcher.try_turn().filter(|_| self.memory.try_hold()) else {
             return Ok(false);
         };
         Ok(timeout(FURTHER_ROUND_TIMEOUT, self.fetch().boxed()).await.ok().transpose()?.is_some())
@@ -297,13 +297,13 @@ impl Reader {
 
     async fn fetch_first(&mut self, deadline: Instant) -> Result<(), Error> {
         self.release();
-        let throttle = self.leaders.throttle();
+        let throttle = self.fetcher.throttle();
         if throttle > deadline.saturating_duration_since(Instant::now()) {
             let error = Error::busy("the caller is over its quota for reading");
             return Err(error.retry_after(throttle).next("Try again after Retry-After."));
         }
         let round = async {
-            let _turn = self.leaders.turn().await;
+            let _turn = self.fetcher.turn().await;
             let is_retry = self.failure.as_ref().is_some_and(|(at, _)| *at <= Instant::now());
             let is_unrouted =
                 |lane: &Lane| lane.state == State::Behind && self.leader(&lane.place).is_none();
@@ -343,7 +343,7 @@ impl Reader {
         for topic in &topics {
             self.caller.require(Operation::Read, Resource::topic(topic))?;
         }
-        self.leaders.refresh(&self.session.cluster, &topics).await?;
+        self.fetcher.refresh(&topics).await?;
         self.check_topics().await?;
         self.failure = None;
         for lane in self.lanes.iter_mut().filter(|lane| lane.state == State::Failed) {
@@ -432,10 +432,9 @@ impl Reader {
     }
 
     async fn ask(&self, node: NodeId, rows: &[Row], bytes_max: usize) -> VecDeque<Outcome> {
-        let cluster = &*self.session.cluster;
         let both = async {
-            let ends = self.leaders.truncations(cluster, node, rows).await?;
-            let slices = self.leaders.fetch(cluster, node, rows, Duration::ZERO, bytes_max).await?;
+            let ends = self.fetcher.truncations(node, rows).await?;
+            let slices = self.fetcher.fetch(node, rows, Duration::ZERO, bytes_max).await?;
             Ok::<_, ClientError>(ends.into_iter().zip(slices))
         };
         let outcome = |pair| match pair {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-const MEDIA_TYPE: &str = "text/event-stream";
+pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 
 const FETCH_BYTES: usize = 128 * 1024;
 
@@ -30,11 +30,11 @@ const PARTITIONS_EVERY: Duration = Duration::from_secs(3);
 const BLOCKED_STEP: Duration = Duration::from_millis(50);
 const BLOCKED_STEPS_MAX: usize = 40;
 
-pub(crate) fn is_wanted(headers: &HeaderMap) -> bool {
+pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
     let lists = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     lists
         .flat_map(|list| list.split([',', ';']))
-        .any(|it| it.trim().eq_ignore_ascii_case(MEDIA_TYPE))
+        .any(|it| it.trim().eq_ignore_ascii_case(EVENT_STREAM))
 }
 
 /// An outage is only a comment, since the client reconnects by itself.
@@ -65,7 +65,7 @@ pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Erro
         }
     };
     drop(spawn::spawn("http-stream", task.boxed()));
-    Ok(streamed(MEDIA_TYPE, futures::stream::poll_fn(move |cx| body.poll_recv(cx)).boxed()))
+    Ok(streamed(EVENT_STREAM, futures::stream::poll_fn(move |cx| body.poll_recv(cx)).boxed()))
 }
 
 /// Tells its stream when the connection is done with it.

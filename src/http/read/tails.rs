@@ -3,7 +3,7 @@
 //! A poll asks for the lowest position that is awaited in each partition. Readers at that position
 //! share its records. Others, and all after an error, are only woken, and fetch by themselves.
 
-use super::leaders::{Leaders, Row};
+use super::fetcher::{Fetcher, Row};
 use super::{Place, Position};
 use crate::Session;
 use futures::FutureExt as _;
@@ -11,7 +11,6 @@ use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
-use purlin_client::Cluster;
 use purlin_client::internal::consumer::Slice;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -160,8 +159,7 @@ impl Tails {
     ) {
         let this = session.state::<Self>();
         let start = || {
-            let (cluster, leaders) = (Arc::clone(&session.cluster), session.state());
-            let task = Arc::clone(&this).run(cluster, leaders, pool.clone(), node);
+            let task = Arc::clone(&this).run(Fetcher::of(session), pool.clone(), node);
             drop(spawn::spawn("http-poll", task.boxed()));
             Poll::default()
         };
@@ -185,19 +183,13 @@ impl Tails {
         Some((rows, Arc::clone(&poll.outdated)))
     }
 
-    async fn run(
-        self: Arc<Self>,
-        cluster: Arc<Cluster>,
-        leaders: Arc<Leaders>,
-        pool: Budget,
-        node: NodeId,
-    ) {
+    async fn run(self: Arc<Self>, fetcher: Fetcher, pool: Budget, node: NodeId) {
         let (mut wait, mut pruned) = (WAIT_FIRST, Instant::now());
         while let Some((rows, outdated)) = self.plan(node, &mut pruned) {
-            leaders.wait_for_quota().await;
+            fetcher.wait_for_quota().await;
             let fetched = tokio::select! {
                 biased;
-                fetched = leaders.fetch(&cluster, node, &rows, wait, POLL_BYTES) => fetched,
+                fetched = fetcher.fetch( node, &rows, wait, POLL_BYTES) => fetched,
                 () = outdated.notified(), if wait > UNINTERRUPTED_MAX => {
                     wait = WAIT_FIRST;
                     continue;

@@ -55,6 +55,12 @@ async fn a_peer_that_violates_the_protocol_loses_its_tunnel() {
 
 const FUZZ_SEEDS: u64 = 300;
 
+impl crate::rpc::tls::Io for tokio::io::DuplexStream {
+    fn tcp(&mut self) -> &mut TcpStream {
+        unreachable!("a tunnel only reads and writes")
+    }
+}
+
 fn encoded(kind: u8, stream: u64, bytes: &[u8]) -> Vec<u8> {
     [&[kind; 1][..], &stream.to_be_bytes(), &(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }

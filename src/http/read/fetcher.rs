@@ -1,17 +1,17 @@
-//! A session's requests to partition leaders, over a few connections that its readers share.
+//! The requests of a session's readers, which take turns.
 
 use super::Position;
+use crate::Session;
+use crate::leaders::Leaders;
 use futures::FutureExt as _;
-use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use purlin_client::connection::Connection;
+use purlin_client::Error;
 use purlin_client::internal::consumer::{Isolation, Slice};
 use purlin_client::internal::requests;
-use purlin_client::{Cluster, Error};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,29 +41,34 @@ impl Place {
     }
 }
 
-pub(super) struct Leaders {
+struct Shared {
     turns: Arc<Semaphore>,
-    idle: Mutex<HashMap<NodeId, Vec<Connection>>>,
-    throttled_until: Mutex<Instant>,
     /// When the last request for metadata began, and its topics.
     refreshed: tokio::sync::Mutex<(Instant, Vec<String>)>,
 }
 
-impl Default for Leaders {
+impl Default for Shared {
     fn default() -> Self {
         Self {
             turns: Arc::new(Semaphore::new(FETCHES_MAX)),
-            idle: Mutex::default(),
-            throttled_until: Mutex::new(Instant::now()),
             refreshed: (Instant::now(), Vec::new()).into(),
         }
     }
 }
 
-impl Leaders {
+pub(super) struct Fetcher {
+    leaders: Leaders,
+    shared: Arc<Shared>,
+}
+
+impl Fetcher {
+    pub(super) fn of(session: &Session) -> Self {
+        Self { leaders: Leaders::of(session), shared: session.state() }
+    }
+
     /// How long the caller's quota forbids the next fetch.
     pub(super) fn throttle(&self) -> Duration {
-        self.throttled_until.lock().saturating_duration_since(Instant::now())
+        self.leaders.longest_throttle()
     }
 
     pub(super) async fn wait_for_quota(&self) {
@@ -73,50 +78,35 @@ impl Leaders {
     }
 
     pub(super) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.turns).try_acquire_owned().ok().filter(|_| self.throttle().is_zero())
+        Arc::clone(&self.shared.turns)
+            .try_acquire_owned()
+            .ok()
+            .filter(|_| self.throttle().is_zero())
     }
 
     pub(super) async fn turn(&self) -> OwnedSemaphorePermit {
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        let turn = Arc::clone(&self.shared.turns).acquire_owned().await;
         self.wait_for_quota().await;
         turn.expect("invariant: the semaphore is never closed")
     }
 
     /// After a failover, all readers of a topic ask at once, and share one request.
-    pub(super) async fn refresh(&self, cluster: &Cluster, topics: &[&str]) -> Result<(), Error> {
+    pub(super) async fn refresh(&self, topics: &[&str]) -> Result<(), Error> {
         let asked = Instant::now();
-        let mut last = self.refreshed.lock().await;
+        let mut last = self.shared.refreshed.lock().await;
         let (began, known) = &*last;
         if *began < asked || known != topics {
             let began = Instant::now();
-            cluster.refresh(Some(topics)).boxed().await?;
+            self.leaders.cluster().refresh(Some(topics)).boxed().await?;
             *last = (began, topics.iter().map(ToString::to_string).collect());
         }
         Ok(())
     }
 
-    async fn take(&self, cluster: &Cluster, node: NodeId) -> Result<Connection, Error> {
-        let idle = self.idle.lock().get_mut(&node).and_then(|idle| {
-            idle.retain(|connection| !connection.is_closed());
-            idle.pop()
-        });
-        if let Some(connection) = idle {
-            return Ok(connection);
-        }
-        let unknown =
-            || Error::refused(format!("node {node}"), ErrorCode::BrokerNotAvailable, None);
-        let broker = cluster.snapshot().brokers.remove(&node).ok_or_else(unknown)?;
-        cluster.open(&broker.address).boxed().await
-    }
-
-    fn put_back(&self, node: NodeId, connection: Connection) {
-        self.idle.lock().entry(node).or_default().push(connection);
-    }
-
     /// One result for each row. The first row with records gets at least a batch.
     pub(super) async fn fetch(
         &self,
-        cluster: &Cluster,
+
         node: NodeId,
         rows: &[Row],
         wait: Duration,
@@ -127,18 +117,17 @@ impl Leaders {
         });
         let mut request = requests::fetch(wanted, wait.as_millis() as i32, 1, bytes_max);
         request.isolation_level = Isolation::ReadCommitted.to_i8();
-        let connection = self.take(cluster, node).await?;
+        let connection = self.leaders.borrow(Some(node)).await?;
         let mut response =
             connection.begin(&request, wait + RESPONSE_TIMEOUT, i16::MAX)?.wait().boxed();
         // Only a leader that is late may have been replaced.
         let response = match timeout(wait, &mut response).await {
             Ok(response) => response?,
-            Err(_) => cluster.unless_gone(&connection, Vec::new, response).boxed().await?,
+            Err(_) => {
+                self.leaders.cluster().unless_gone(&connection, Vec::new, response).boxed().await?
+            }
         };
-        self.put_back(node, connection);
-        if let Ok(ms @ 1..) = u64::try_from(response.throttle_time_ms) {
-            *self.throttled_until.lock() = Instant::now() + Duration::from_millis(ms);
-        }
+        self.leaders.end_fetch(Some(node), connection, response.throttle_time_ms);
         requests::check(response.error_code, "reading")?;
         let mut found = HashMap::new();
         for topic in response.responses {
@@ -157,7 +146,7 @@ impl Leaders {
     /// positions from an earlier leader epoch need a request.
     pub(super) async fn truncations(
         &self,
-        cluster: &Cluster,
+
         node: NodeId,
         rows: &[Row],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
@@ -176,9 +165,9 @@ impl Leaders {
         }
         let mut topics = Vec::new();
         if !request.topics.is_empty() {
-            let connection = self.take(cluster, node).await?;
+            let connection = self.leaders.borrow(Some(node)).await?;
             topics = connection.begin(&request, RESPONSE_TIMEOUT, i16::MAX)?.wait().await?.topics;
-            self.put_back(node, connection);
+            self.leaders.give_back(Some(node), connection);
         }
         let judge = |place: &Place| {
             let own = topics.iter().filter(|it| *it.topic == *place.topic);

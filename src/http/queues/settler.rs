@@ -1,0 +1,118 @@
+//! Brings acknowledgements to the leaders of their partitions, also through a failover.
+
+use crate::Session;
+use crate::leaders::Leaders;
+use futures::future::join_all;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client::Error;
+use purlin_client::cluster::TopicInfo;
+use purlin_client::internal::receipts::{Ack, Source};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// One caller's calls with acknowledgements that are in flight together.
+const ACK_CALLS_MAX: usize = 128;
+
+/// How long acknowledgements are retried. It outlasts a failover.
+const SETTLE_MAX: Duration = Duration::from_secs(20);
+
+/// By partition.
+pub(super) type Acks = BTreeMap<i32, Vec<Ack>>;
+
+/// By partition, whether each acknowledgement is lost.
+pub(super) type Results = BTreeMap<i32, Result<Vec<bool>, Error>>;
+
+struct Slots(Semaphore);
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self(Semaphore::new(ACK_CALLS_MAX))
+    }
+}
+
+pub(super) struct Settler {
+    leaders: Leaders,
+    slots: Arc<Slots>,
+}
+
+impl Settler {
+    pub(super) fn of(session: &Session) -> Self {
+        Self { leaders: Leaders::of(session), slots: session.state() }
+    }
+
+    /// Sends acknowledgements until each partition has a final result, or the time is up.
+    pub(super) async fn settle(&self, source: &Source, mut open: Acks) -> Results {
+        let silent = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
+        let mut results: Results = open.keys().map(|index| (*index, silent())).collect();
+        let attempts = async {
+            let mut cached =
+                self.leaders.cluster().topic(&source.topic).filter(|it| it.id == source.topic_id);
+            let mut backoff = self.leaders.cluster().backoff();
+            loop {
+                results.extend(self.attempt(source, cached.take(), &open).await);
+                open.retain(|index, _| results[index].as_ref().is_err_and(Error::is_retriable));
+                if open.is_empty() {
+                    break;
+                }
+                backoff.wait().await;
+            }
+        };
+        let _ = timeout(SETTLE_MAX, Box::pin(attempts)).await;
+        results
+    }
+
+    async fn attempt(
+        &self,
+        source: &Source,
+        cached: Option<Arc<TopicInfo>>,
+        acks: &Acks,
+    ) -> Results {
+        let topic = match cached {
+            Some(topic) => Ok(topic),
+            None => self.leaders.cluster().require_topic(&source.topic).await,
+        };
+        let topic = match topic {
+            Ok(topic) if topic.id == source.topic_id => topic,
+            // The topic was deleted, and its locks with it.
+            Ok(_) | Err(Error::UnknownTopic { .. }) => {
+                return acks
+                    .iter()
+                    .map(|(index, acks)| (*index, Ok(vec![true; acks.len()])))
+                    .collect();
+            }
+            Err(error) => return all_failed(acks, &error),
+        };
+        let mut parts: BTreeMap<Option<NodeId>, Acks> = BTreeMap::new();
+        for (index, acks) in acks {
+            let leader = topic.partition(*index).and_then(|partition| partition.leader);
+            parts.entry(leader).or_default().insert(*index, acks.clone());
+        }
+        let calls = parts.into_iter().map(|(node, acks)| async move {
+            self.send(source, node, &acks).await.unwrap_or_else(|error| all_failed(&acks, &error))
+        });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    async fn send(
+        &self,
+        source: &Source,
+        node: Option<NodeId>,
+        acks: &Acks,
+    ) -> Result<Results, Error> {
+        let _slot = self.slots.0.acquire().await;
+        let connection = self.leaders.borrow(node).await?;
+        let call = source.acknowledge(&connection, acks);
+        let results =
+            self.leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
+        self.leaders.give_back(node, connection);
+        Ok(results)
+    }
+}
+
+fn all_failed(acks: &Acks, error: &Error) -> Results {
+    acks.keys().map(|index| (*index, Err(error.clone()))).collect()
+}
