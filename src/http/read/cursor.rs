@@ -2,7 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs, TopicId};
+use purlin_client::StartAt;
 
 /// Keeps a cursor short enough for a URL or a header.
 pub(super) const PARTITIONS_MAX: usize = 128;
@@ -23,6 +24,11 @@ impl Position {
     pub(crate) fn new(partition: i32, offset: Offset) -> Self {
         Self { partition, offset, epoch: LeaderEpoch::NONE }
     }
+
+    /// Whether its offset is yet to be looked up.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.offset == Offset::NONE
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +38,8 @@ pub(super) struct Cursor {
     pub(super) is_whole: bool,
     /// The index of the position that is served first, so that partitions take turns.
     pub(super) turn: usize,
+    /// Where the pending positions begin. It is then never relative to the end.
+    pub(super) start: Option<StartAt>,
     /// Ascending by partition, and never empty.
     pub(super) positions: Vec<Position>,
 }
@@ -39,11 +47,26 @@ pub(super) struct Cursor {
 impl Cursor {
     pub(super) fn encode(&self) -> String {
         let mut bytes = Vec::with_capacity(32 + 8 * self.positions.len());
-        bytes.extend([VERSION, self.is_whole.into(), self.turn as u8]);
+        let has_pending = self.positions.iter().any(Position::is_pending);
+        let (kind, value) = match self.start {
+            _ if !has_pending => (0, 0),
+            Some(StartAt::Earliest) => (1, 0),
+            Some(StartAt::Offset(offset)) => (2, offset.0),
+            Some(StartAt::Timestamp(time)) => (3, time.0.max(0)),
+            _ => unreachable!("invariant: only a fixed start leaves positions pending"),
+        };
+        bytes.extend([VERSION, (kind << 1) | u8::from(self.is_whole), self.turn as u8]);
         bytes.extend(self.topic_id.0);
+        if has_pending {
+            write_varint(&mut bytes, value);
+        }
         for position in &self.positions {
             if !self.is_whole {
                 write_varint(&mut bytes, position.partition.into());
+            }
+            bytes.extend(has_pending.then_some(u8::from(position.is_pending())));
+            if position.is_pending() {
+                continue;
             }
             write_varint(&mut bytes, position.offset.0);
             write_varint(&mut bytes, i64::from(position.epoch.0) + 1);
@@ -60,22 +83,34 @@ impl Cursor {
     }
 
     fn parse(body: &[u8]) -> Option<Self> {
-        let [VERSION, is_whole @ (0 | 1), turn, rest @ ..] = body else { return None };
+        let [VERSION, flags @ 0..8, turn, rest @ ..] = body else { return None };
         let (topic_id, mut rest) = rest.split_first_chunk()?;
-        let (is_whole, turn) = (*is_whole == 1, usize::from(*turn));
+        let (is_whole, turn) = (flags & 1 == 1, usize::from(*turn));
+        let start = match flags >> 1 {
+            0 => None,
+            1 => Some(read_varint(&mut rest).and(Some(StartAt::Earliest))?),
+            2 => Some(StartAt::Offset(Offset(read_varint(&mut rest)?))),
+            _ => Some(StartAt::Timestamp(TimestampMs(read_varint(&mut rest)?))),
+        };
         let mut positions = Vec::new();
         while !rest.is_empty() && positions.len() < PARTITIONS_MAX {
             let partition = if is_whole { positions.len() as i64 } else { read_varint(&mut rest)? };
+            let partition = partition.try_into().ok()?;
+            if start.is_some() && read_varint(&mut rest)? == 1 {
+                positions.push(Position::new(partition, Offset::NONE));
+                continue;
+            }
             positions.push(Position {
-                partition: partition.try_into().ok()?,
+                partition,
                 offset: Offset(read_varint(&mut rest)?),
                 epoch: LeaderEpoch((read_varint(&mut rest)? - 1).try_into().ok()?),
             });
         }
         let is_valid = rest.is_empty()
+            && start.is_some() == positions.iter().any(Position::is_pending)
             && turn < positions.len()
             && positions.is_sorted_by(|a, b| a.partition < b.partition);
-        is_valid.then_some(Self { topic_id: TopicId(*topic_id), is_whole, turn, positions })
+        is_valid.then_some(Self { topic_id: TopicId(*topic_id), is_whole, turn, start, positions })
     }
 
     /// Keeps only these partitions. The error is one that the cursor does not cover.
@@ -115,12 +150,20 @@ mod tests {
         let last =
             Position { partition: 1, offset: Offset(i64::MAX), epoch: LeaderEpoch(i32::MAX) };
         let positions = vec![Position::new(0, Offset(300)), last];
-        Cursor { topic_id: TopicId([7; 16]), is_whole, turn: 1, positions }
+        Cursor { topic_id: TopicId([7; 16]), is_whole, turn: 1, start: None, positions }
+    }
+
+    fn pending(start: StartAt) -> Cursor {
+        let mut cursor = Cursor { start: Some(start), ..cursor(start == StartAt::Earliest) };
+        cursor.positions[0].offset = Offset::NONE;
+        cursor
     }
 
     #[test]
     fn a_cursor_is_read_back_whole_or_not_at_all() {
-        for cursor in [cursor(true), cursor(false)] {
+        let starts =
+            [StartAt::Earliest, StartAt::Offset(Offset(200)), StartAt::Timestamp(TimestampMs(9))];
+        for cursor in [cursor(true), cursor(false)].into_iter().chain(starts.map(pending)) {
             let text = cursor.encode();
             assert_eq!(Cursor::decode(&text), Some(cursor));
             for at in 0..text.len() {

@@ -18,15 +18,16 @@ mod query;
 mod reader;
 mod render;
 mod reservation;
+mod start;
 mod stream;
 mod tails;
 
 pub(crate) use cursor::Position;
 pub(crate) use fetcher::Place;
-pub(crate) use query::{find_places, find_topic};
 pub(crate) use reader::{Reader, Wait};
 pub(crate) use render::{Renderer, decoder};
 pub(crate) use reservation::Reservation;
+pub(crate) use start::{find_available_places, find_places, find_topic};
 pub(crate) use stream::{EVENT_STREAM, wants_events};
 
 use crate::{Call, Error, Response};

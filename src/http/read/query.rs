@@ -1,25 +1,22 @@
 //! The parameters of a read, and where it starts.
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
-use super::fetcher::Fetcher;
-use super::gone::Gone;
+use super::start::{find_available_places, find_places, find_topic};
 use super::{Place, Position, Reader, Renderer, Wait, wants_events};
 use crate::{Call, Caller, Error, Session};
 use axum::http::StatusCode;
 use futures::FutureExt as _;
 use purlin_base::env::clock::{Clock as _, SystemClock};
-use purlin_base::types::{LeaderEpoch, Offset, TopicId};
-use purlin_client::consumer::{ConsumerRecord, Isolation};
-use purlin_client::internal::consumer::Lookup;
-use purlin_client::{Error as ClientError, StartAt};
+use purlin_base::types::{Offset, TopicId};
+use purlin_client::StartAt;
+use purlin_client::consumer::ConsumerRecord;
 use purlin_records::time::start_at;
 use purlin_security::security::access::{Operation, Resource};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 const LIMIT_MAX: usize = 10_000;
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Retention may overtake a start that was looked up a moment ago.
 const START_ATTEMPTS: usize = 3;
@@ -106,12 +103,14 @@ impl Query {
     ) -> Result<Scan, Error> {
         caller.check(&self.rights())?;
         let session = caller.reading_session(&self.topic, self.decodes).await?;
-        let mut attempts_left = if matches!(self.start, Start::At(_)) { START_ATTEMPTS } else { 1 };
+        let is_fixed = matches!(self.start, Start::After(Cursor { start: None, .. }));
+        let mut attempts_left = if is_fixed { 1 } else { START_ATTEMPTS };
         loop {
-            let Cursor { topic_id, is_whole, turn, positions } =
+            let Cursor { topic_id, is_whole, turn, start, positions } =
                 self.cursor(caller, &session).await?;
             let mut reader = Reader::new(caller, &session, fetch_bytes, output_bytes);
             reader.set_turn(turn);
+            reader.set_start(start);
             for at in positions {
                 reader.add(Place { topic: Arc::clone(&self.topic), topic_id, at });
             }
@@ -146,74 +145,21 @@ impl Query {
         let is_whole = partitions.is_empty();
         let chosen = if is_whole { (0..count as i32).collect() } else { partitions.clone() };
         check_count(topic, chosen.len())?;
-        let places = find_places(session, topic, topic_id, &chosen, start).await?;
+        let places = match start {
+            // An end that is looked up later would skip what was written since this request.
+            StartAt::Latest | StartAt::Tail(_) => {
+                find_places(session, topic, topic_id, &chosen, start).await?
+            }
+            _ => find_available_places(session, topic, topic_id, &chosen, start).boxed().await?,
+        };
         Ok(Cursor {
             topic_id,
             is_whole,
             turn: 0,
+            start: Some(start),
             positions: places.iter().map(|it| it.at).collect(),
         })
     }
-}
-
-/// The id and partition count of a topic that has these partitions. Check the caller's rights first.
-pub(crate) async fn find_topic(
-    caller: &Caller,
-    topic: &str,
-    partitions: &[i32],
-) -> Result<(TopicId, usize), Error> {
-    let host = caller.port().host();
-    let look = || {
-        let topic = topic.to_owned();
-        let Some(facts) = host.topic(&topic) else {
-            return Err(ClientError::UnknownTopic { topic, known: Vec::new() }.into());
-        };
-        let count = facts.partitions;
-        match partitions.iter().find(|it| !(0..count as i32).contains(it)) {
-            Some(&partition) => {
-                Err(ClientError::UnknownPartition { topic, partition, count }.into())
-            }
-            None => Ok((facts.id, count)),
-        }
-    };
-    if look().is_err() {
-        host.catch_up().await?;
-    }
-    look()
-}
-
-/// Where `start` is in each partition.
-pub(crate) async fn find_places(
-    session: &Session,
-    topic: &Arc<str>,
-    topic_id: TopicId,
-    partitions: &[i32],
-    start: StartAt,
-) -> Result<Vec<Place>, Error> {
-    let cluster = &*session.cluster;
-    let offsets = async {
-        if cluster.topic(topic).is_none_or(|known| known.id != topic_id) {
-            Fetcher::of(session).refresh(&[topic]).await?;
-        }
-        let isolation = Isolation::ReadCommitted;
-        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-        lookup.resolve(partitions, start).boxed().await
-    };
-    let late =
-        |_| Error::unavailable(format!("a partition of '{topic}' has no leader that responds"));
-    let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(late)?;
-    let offsets = offsets.map_err(|error| match error {
-        ClientError::OffsetOutOfRange { partition, asked, earliest, .. } if asked < earliest => {
-            Gone::RecordsDeleted(earliest).error(topic, partition, asked)
-        }
-        ClientError::OffsetOutOfRange { .. } => Error::bad_request(error.to_string()),
-        error => error.into(),
-    })?;
-    let place = |(partition, offset)| {
-        let epoch = cluster.leader(topic, partition).map_or(LeaderEpoch::NONE, |(_, epoch)| epoch);
-        Place { topic: Arc::clone(topic), topic_id, at: Position { partition, offset, epoch } }
-    };
-    Ok(offsets.into_iter().map(place).collect())
 }
 
 /// A query that is being read.
@@ -230,7 +176,14 @@ impl Scan {
     pub(super) fn cursor(&self) -> String {
         let positions = self.reader.places().map(|place| place.at).collect();
         let Self { topic_id, is_whole, .. } = *self;
-        Cursor { topic_id, is_whole, turn: self.reader.turn(), positions }.encode()
+        Cursor {
+            topic_id,
+            is_whole,
+            turn: self.reader.turn(),
+            start: self.reader.start(),
+            positions,
+        }
+        .encode()
     }
 
     pub(super) fn add_new_partitions(

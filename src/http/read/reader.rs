@@ -4,6 +4,7 @@ use super::Place;
 use super::fetcher::{Fetcher, Row};
 use super::gone::Gone;
 use super::reservation::Reservation;
+use super::start::find_available_places;
 use super::tails::{Inbox, Shared, Tails};
 use crate::{Caller, Error, Session};
 use bytes::Bytes;
@@ -12,10 +13,10 @@ use futures::future::join_all;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::BatchError;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
-use purlin_client::Error as ClientError;
 use purlin_client::internal::consumer::{
     Batch, ConsumerRecord, Isolation, OffsetQuery, Slice, list_offsets, may_pass,
 };
+use purlin_client::{Error as ClientError, StartAt};
 use purlin_security::security::access::{Operation, Resource};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -83,6 +84,8 @@ pub(crate) struct Reader {
     lanes: Vec<Lane>,
     /// The lane that the next fetch serves first.
     turn: usize,
+    /// Where pending positions begin.
+    start: Option<StartAt>,
     fetch_bytes: usize,
     memory: Reservation,
     ready: VecDeque<Ready>,
@@ -108,6 +111,7 @@ impl Reader {
             inbox: Arc::default(),
             lanes: Vec::new(),
             turn: 0,
+            start: None,
             fetch_bytes,
             memory: Reservation::new(
                 Arc::clone(caller.port().memory()),
@@ -134,6 +138,14 @@ impl Reader {
 
     pub(crate) fn set_turn(&mut self, turn: usize) {
         self.turn = turn;
+    }
+
+    pub(super) fn start(&self) -> Option<StartAt> {
+        self.start
+    }
+
+    pub(crate) fn set_start(&mut self, start: Option<StartAt>) {
+        self.start = start;
     }
 
     /// The place that a 410 was about.
@@ -327,12 +339,12 @@ impl Reader {
         timeout(throttle + ROUND_TIMEOUT, round).await.map_err(late)?
     }
 
-    /// `None` also while the session's metadata is older than the position, or contradicts it.
+    /// `None` also while the position is pending, or the session's metadata is older or contradicts it.
     fn leader(&self, place: &Place) -> Option<Leader> {
         let topic =
             self.session.cluster.topic(&place.topic).filter(|it| it.id == place.topic_id)?;
         let partition = topic.partition(place.at.partition)?;
-        (partition.leader_epoch >= place.at.epoch)
+        (partition.leader_epoch >= place.at.epoch && !place.at.is_pending())
             .then_some((partition.leader?, partition.leader_epoch))
     }
 
@@ -345,9 +357,33 @@ impl Reader {
         }
         self.fetcher.refresh(&topics).await?;
         self.check_topics().await?;
+        self.look_up_pending().boxed().await?;
         self.failure = None;
         for lane in self.lanes.iter_mut().filter(|lane| lane.state == State::Failed) {
             lane.state = State::Behind;
+        }
+        Ok(())
+    }
+
+    /// Finds the offsets of the pending positions whose partitions have a leader again.
+    async fn look_up_pending(&mut self) -> Result<(), Error> {
+        let Some(start) = self.start else { return Ok(()) };
+        let mut topics: BTreeMap<_, BTreeMap<i32, usize>> = BTreeMap::new();
+        for (lane, Place { topic, topic_id, at }) in self.places().enumerate() {
+            if at.is_pending() && self.session.cluster.leader(topic, at.partition).is_some() {
+                topics
+                    .entry((Arc::clone(topic), *topic_id))
+                    .or_default()
+                    .insert(at.partition, lane);
+            }
+        }
+        for ((topic, id), lanes) in topics {
+            let partitions: Vec<i32> = lanes.keys().copied().collect();
+            for place in
+                find_available_places(&self.session, &topic, id, &partitions, start).await?
+            {
+                self.lanes[lanes[&place.at.partition]].place.at = place.at;
+            }
         }
         Ok(())
     }

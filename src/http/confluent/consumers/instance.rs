@@ -277,6 +277,7 @@ impl Instance {
             let fetch_bytes = poll.bytes_max.min(RESPONSE_BYTES / 2);
             let mut reader = Reader::new(caller, &session, fetch_bytes, RESPONSE_BYTES);
             reader.set_turn(self.turn);
+            reader.set_start(reset);
             self.positions.places().for_each(|place| reader.add(place.clone()));
             let first = tokio::select! {
                 biased;
@@ -293,9 +294,11 @@ impl Instance {
                 records::list(&mut reader, first?, format, &decoder, poll.bytes_max).await?;
             let before = self.positions.commits();
             reader.places().for_each(|place| self.positions.set(place.clone()));
-            let after = self.positions.commits().into_iter().zip(before);
-            self.unconfirmed =
-                after.filter(|(after, before)| after != before).map(|(after, _)| after).collect();
+            self.unconfirmed = self.positions.commits();
+            self.unconfirmed.retain(|after| {
+                let known = before.binary_search_by(|it| it.partition.cmp(&after.partition));
+                !known.is_ok_and(|at| before[at] == *after)
+            });
             self.turn = reader.turn();
             return Ok(response);
         }

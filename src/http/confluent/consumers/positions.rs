@@ -2,7 +2,7 @@
 
 use super::requests::{Commit, Partition};
 use crate::confluent::error::{ILLEGAL_STATE, coded};
-use crate::read::{Place, Position, find_places, find_topic};
+use crate::read::{Place, Position, find_available_places, find_places, find_topic};
 use crate::{Caller, Error, Host};
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
@@ -52,7 +52,7 @@ impl Positions {
     }
 
     pub(super) fn commits(&self) -> Vec<Commit> {
-        let known = self.0.iter().filter(|(_, place)| place.at.offset != Offset::NONE);
+        let known = self.0.iter().filter(|(_, place)| !place.at.is_pending());
         let commit = |(partition, place): (&Partition, &Place)| Commit {
             partition: partition.clone(),
             offset: place.at.offset,
@@ -104,20 +104,27 @@ impl Positions {
         Ok(())
     }
 
-    /// Chooses the missing offsets by `auto.offset.reset`.
+    /// Chooses the missing offsets by `auto.offset.reset`, in the partitions that are available.
     pub(super) async fn complete(
         &mut self,
         caller: &Caller,
         reset: Option<StartAt>,
     ) -> Result<(), Error> {
-        let mut targets = Vec::new();
-        for (partition @ (topic, index), place) in &self.0 {
-            if place.at.offset == Offset::NONE {
+        let mut lookups: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+        for (partition @ (topic, index), place) in &self.places {
+            if place.at.is_pending() {
                 let message = format!("{topic}-{index} has no committed offset; POST its position");
-                targets
-                    .push((partition.clone(), reset.ok_or_else(|| coded(ILLEGAL_STATE, message))?));
+                let start = reset.ok_or_else(|| coded(ILLEGAL_STATE, message))?;
+                let topic_id = readable(caller, partition).await?;
+                lookups.entry((Arc::clone(topic), topic_id, start)).or_default().push(*index);
             }
         }
-        self.seek(caller, targets).await
+        for ((topic, id, start), partitions) in lookups {
+            let session = caller.session().await?;
+            for place in find_available_places(&session, &topic, id, &partitions, start).await? {
+                self.set(place);
+            }
+        }
+        Ok(())
     }
 }

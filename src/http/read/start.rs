@@ -1,0 +1,124 @@
+//! Finds the topic and the offsets at which a read begins.
+
+use super::fetcher::Fetcher;
+use super::gone::Gone;
+use super::{Place, Position};
+use crate::{Caller, Error, Session};
+use futures::FutureExt as _;
+use futures::future::join_all;
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+use purlin_client::consumer::Isolation;
+use purlin_client::internal::consumer::Lookup;
+use purlin_client::{Error as ClientError, StartAt};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+const LEADER_CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The id and partition count of a topic that has these partitions. Check the caller's rights first.
+pub(crate) async fn find_topic(
+    caller: &Caller,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<(TopicId, usize), Error> {
+    let host = caller.port().host();
+    let look = || {
+        let topic = topic.to_owned();
+        let Some(facts) = host.topic(&topic) else {
+            return Err(ClientError::UnknownTopic { topic, known: Vec::new() }.into());
+        };
+        let count = facts.partitions;
+        match partitions.iter().find(|it| !(0..count as i32).contains(it)) {
+            Some(&partition) => {
+                Err(ClientError::UnknownPartition { topic, partition, count }.into())
+            }
+            None => Ok((facts.id, count)),
+        }
+    };
+    if look().is_err() {
+        host.catch_up().await?;
+    }
+    look()
+}
+
+/// Where `start` is in each partition.
+pub(crate) async fn find_places(
+    session: &Session,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    partitions: &[i32],
+    start: StartAt,
+) -> Result<Vec<Place>, Error> {
+    let cluster = &*session.cluster;
+    let offsets = async {
+        if cluster.topic(topic).is_none_or(|known| known.id != topic_id) {
+            Fetcher::of(session).refresh(&[topic]).await?;
+        }
+        let isolation = Isolation::ReadCommitted;
+        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+        lookup.resolve(partitions, start).boxed().await
+    };
+    let late =
+        |_| Error::unavailable(format!("a partition of '{topic}' has no leader that responds"));
+    let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(late)?;
+    let offsets = offsets.map_err(|error| match error {
+        ClientError::OffsetOutOfRange { partition, asked, earliest, .. } if asked < earliest => {
+            Gone::RecordsDeleted(earliest).error(topic, partition, asked)
+        }
+        ClientError::OffsetOutOfRange { .. } => Error::bad_request(error.to_string()),
+        error => error.into(),
+    })?;
+    let place = |(partition, offset)| {
+        let epoch = cluster.leader(topic, partition).map_or(LeaderEpoch::NONE, |(_, epoch)| epoch);
+        Place { topic: Arc::clone(topic), topic_id, at: Position { partition, offset, epoch } }
+    };
+    Ok(offsets.into_iter().map(place).collect())
+}
+
+/// As [`find_places`], in ascending order. A partition that is unavailable stays pending.
+pub(crate) async fn find_available_places(
+    session: &Session,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    partitions: &[i32],
+    start: StartAt,
+) -> Result<Vec<Place>, Error> {
+    let leader = |partition: &i32| {
+        session.cluster.topic(topic).filter(|it| it.id == topic_id)?.partition(*partition)?.leader
+    };
+    if partitions.iter().any(|it| leader(it).is_none()) {
+        Fetcher::of(session).refresh(&[topic]).await?;
+    }
+    let (mut places, mut by_leader) = (BTreeMap::new(), BTreeMap::<_, Vec<i32>>::new());
+    for &partition in partitions {
+        let at = Position::new(partition, Offset::NONE);
+        places.insert(partition, Place { topic: Arc::clone(topic), topic_id, at });
+        if let Some(node) = leader(&partition) {
+            by_leader.entry(node).or_default().push(partition);
+        }
+    }
+    let lookups = by_leader.into_values().map(|led| async move {
+        // A look-up that fails renews the metadata, and would then wait for an election.
+        let leaderless = async {
+            while led.iter().all(|it| leader(it).is_some()) {
+                sleep(LEADER_CHECK_EVERY).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            found = find_places(session, topic, topic_id, &led, start).boxed() => found,
+            () = leaderless => Ok(Vec::new()),
+        }
+    });
+    for found in join_all(lookups).await {
+        match found {
+            Ok(found) => places.extend(found.into_iter().map(|it| (it.at.partition, it))),
+            Err(error) if error.is_retriable() => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(places.into_values().collect())
+}
