@@ -218,11 +218,12 @@ impl Instance {
         commits: Option<Vec<Commit>>,
     ) -> Result<Response, Error> {
         let is_all = commits.is_none();
-        let mut commits =
-            commits.unwrap_or_else(|| self.positions.current_commits(self.port.host()));
-        for commit in &commits {
-            readable(caller, &commit.partition).await?;
-            if self.positions.is_outdated(self.port.host(), &commit.partition) {
+        let host = caller.port().host();
+        let mut commits = commits.unwrap_or_else(|| self.positions.current_commits(host));
+        let posted = if is_all { &mut [] } else { commits.as_mut_slice() };
+        for commit in posted {
+            commit.topic_id = readable(caller, &commit.partition).await?;
+            if self.positions.is_outdated(commit) {
                 let (topic, _) = &commit.partition;
                 let message = format!(
                     "nothing was committed, because '{topic}' was re-created; read records first"
@@ -233,7 +234,14 @@ impl Instance {
         // A client may list each record that it has processed.
         commits.sort_by(|a, b| a.partition.cmp(&b.partition).then(b.offset.cmp(&a.offset)));
         commits.dedup_by(|a, b| a.partition == b.partition);
-        offsets::commit(&*caller.session().await?, &self.group, &mut self.member, &commits).await?;
+        let session = caller.session().await?;
+        offsets::commit(host, &session, &self.group, &mut self.member, &commits).await?;
+        let deleted = commits.extract_if(.., |it| !offsets::is_current(host, it)).last();
+        if let Some(Commit { partition: (topic, _), .. }) = deleted.filter(|_| !is_all) {
+            let message =
+                format!("'{topic}' was deleted meanwhile; any other topics were committed");
+            return Err(coded(ILLEGAL_STATE, message));
+        }
         self.unconfirmed.retain(|open| {
             let posted = commits.binary_search_by(|it| it.partition.cmp(&open.partition));
             !is_all && !posted.is_ok_and(|at| commits[at].offset >= open.offset)
@@ -244,7 +252,15 @@ impl Instance {
     async fn commit_automatically(&mut self) -> Result<(), Error> {
         let commits = self.positions.current_commits(self.port.host());
         if self.settings.commits && commits != self.committed {
-            offsets::commit(&self.session, &self.group, &mut self.member, &commits).boxed().await?;
+            offsets::commit(
+                self.port.host(),
+                &self.session,
+                &self.group,
+                &mut self.member,
+                &commits,
+            )
+            .boxed()
+            .await?;
             self.committed = commits;
         }
         Ok(())

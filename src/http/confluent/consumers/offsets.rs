@@ -2,26 +2,36 @@
 
 use super::requests::{Commit, Partition};
 use crate::confluent::error::{ILLEGAL_STATE, coded};
-use crate::{Error, Session};
+use crate::{Error, Host, Session};
 use futures::FutureExt as _;
 use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_commit::OffsetCommitResponse;
 use purlin_base::types::{LeaderEpoch, TopicId};
 use purlin_client::Admin;
 use purlin_client::internal::group::coordinator::Coordinator;
-use purlin_client::internal::group::{Assignee, commit_request, first_error};
+use purlin_client::internal::group::{Assignee, commit_request};
 use purlin_client::internal::requests;
 use serde_json::{Value, json};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-const COMMIT_BY_NAME: RangeInclusive<i16> = 2..=9;
+/// By name, a late commit would skip records of a topic that was created again.
+const COMMIT_BY_ID: RangeInclusive<i16> = 10..=10;
 
 /// A commit can cross the heartbeat that raises the member's epoch.
 const STALE_ATTEMPTS: usize = 20;
 const STALE_PAUSE: Duration = Duration::from_millis(100);
 
+/// Whether the offset's topic still exists.
+pub(super) fn is_current(host: &dyn Host, commit: &Commit) -> bool {
+    let (topic, _) = &commit.partition;
+    host.topic(topic).is_some_and(|it| it.id == commit.topic_id)
+}
+
+/// Skips the topics that are deleted meanwhile.
 pub(super) async fn commit(
+    host: &dyn Host,
     session: &Session,
     group: &str,
     member: &mut Option<Assignee>,
@@ -35,14 +45,19 @@ pub(super) async fn commit(
         &coordinator,
         commits.iter().map(|it| {
             let (topic, partition) = &it.partition;
-            (&**topic, TopicId::ZERO, *partition, it.offset, LeaderEpoch::NONE, &*it.metadata)
+            (&**topic, it.topic_id, *partition, it.offset, LeaderEpoch::NONE, &*it.metadata)
         }),
     );
+    let first_error = |response: &OffsetCommitResponse| {
+        let topics = response.topics.iter().filter(|it| host.leader_epochs(it.topic_id).is_some());
+        let mut codes = topics.flat_map(|it| &it.partitions).map(|row| row.error_code);
+        codes.find(|code| code.is_err()).unwrap_or(ErrorCode::None)
+    };
     for _ in 0..STALE_ATTEMPTS {
         let identity = member.as_ref().map_or(Some(("".into(), -1)), Assignee::identity);
         if let Some(identity) = identity {
             (request.member_id, request.generation_id_or_member_epoch) = identity;
-            let response = coordinator.call("the commit", &request, COMMIT_BY_NAME, first_error);
+            let response = coordinator.call("the commit", &request, COMMIT_BY_ID, first_error);
             match first_error(&response.boxed().await?) {
                 ErrorCode::StaleMemberEpoch => {}
                 ErrorCode::UnknownMemberId
@@ -69,12 +84,17 @@ pub(super) async fn committed(
     let found = partitions.iter().filter_map(|partition @ (topic, index)| {
         let found = all.remove(&(topic.to_string(), *index))?;
         let metadata = found.metadata.unwrap_or_default();
-        Some(Commit { partition: partition.clone(), offset: found.offset, metadata })
+        Some(Commit {
+            topic_id: TopicId::ZERO,
+            partition: partition.clone(),
+            offset: found.offset,
+            metadata,
+        })
     });
     Ok(found.collect())
 }
 
 pub(super) fn to_json(commits: &[Commit]) -> Value {
-    let row = |Commit { partition: (topic, partition), offset, metadata }: &Commit| json!({ "topic": topic, "partition": partition, "offset": offset.0, "metadata": metadata });
+    let row = |Commit { partition: (topic, partition), offset, metadata, .. }: &Commit| json!({ "topic": topic, "partition": partition, "offset": offset.0, "metadata": metadata });
     commits.iter().map(row).collect()
 }

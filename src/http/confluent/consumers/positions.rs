@@ -1,5 +1,6 @@
 //! The partitions of an instance, and its next offset in each.
 
+use super::offsets::is_current;
 use super::requests::{Commit, Partition};
 use crate::confluent::error::{ILLEGAL_STATE, coded};
 use crate::read::{Place, Position, find_available_places, find_places, find_topic};
@@ -7,12 +8,19 @@ use crate::{Caller, Error, Host};
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
 use purlin_security::security::access::{Operation, Resource};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The offset is [`Offset::NONE`] where it is yet to be chosen.
+/// Topics that an instance remembers beyond those that it is assigned.
+const FORMER_TOPICS_MAX: usize = 1_000;
+
 #[derive(Default)]
-pub(super) struct Positions(BTreeMap<Partition, Place>);
+pub(super) struct Positions {
+    /// The offset is [`Offset::NONE`] where it is yet to be chosen.
+    places: BTreeMap<Partition, Place>,
+    /// The id with which each topic was first assigned.
+    first_ids: BTreeMap<Arc<str>, TopicId>,
+}
 
 /// The topic's id, if the partition exists and the caller may read it.
 pub(super) async fn readable(
@@ -25,20 +33,21 @@ pub(super) async fn readable(
 
 impl Positions {
     pub(super) fn places(&self) -> impl ExactSizeIterator<Item = &Place> {
-        self.0.values()
+        self.places.values()
     }
 
     pub(super) fn set(&mut self, place: Place) {
-        self.0.insert((Arc::clone(&place.topic), place.at.partition), place);
+        self.first_ids.entry(Arc::clone(&place.topic)).or_insert(place.topic_id);
+        self.places.insert((Arc::clone(&place.topic), place.at.partition), place);
     }
 
     pub(super) fn remove(&mut self, place: &Place) {
-        self.0.remove(&(Arc::clone(&place.topic), place.at.partition));
+        self.places.remove(&(Arc::clone(&place.topic), place.at.partition));
     }
 
     /// Replaces the partitions. Those that stay keep their position.
     pub(super) fn assign(&mut self, starts: Vec<(Arc<str>, TopicId, i32, Offset)>) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut before = std::mem::take(&mut self.places);
         for (topic, topic_id, partition, offset) in starts {
             let kept = before
                 .remove(&(Arc::clone(&topic), partition))
@@ -49,11 +58,16 @@ impl Positions {
                 at: Position::new(partition, offset),
             }));
         }
+        if self.first_ids.len() > self.places.len() + FORMER_TOPICS_MAX {
+            let assigned: BTreeSet<_> = self.places.keys().map(|(topic, _)| topic).collect();
+            self.first_ids.retain(|topic, _| assigned.contains(topic));
+        }
     }
 
     pub(super) fn commits(&self) -> Vec<Commit> {
-        let known = self.0.iter().filter(|(_, place)| !place.at.is_pending());
+        let known = self.places.iter().filter(|(_, place)| !place.at.is_pending());
         let commit = |(partition, place): (&Partition, &Place)| Commit {
+            topic_id: place.topic_id,
             partition: partition.clone(),
             offset: place.at.offset,
             metadata: String::new(),
@@ -61,16 +75,18 @@ impl Positions {
         known.map(commit).collect()
     }
 
-    /// Whether the position is in a topic that was deleted since.
-    pub(super) fn is_outdated(&self, host: &dyn Host, partition: &Partition) -> bool {
-        let Some(place) = self.0.get(partition) else { return false };
-        host.topic(&place.topic).is_none_or(|it| it.id != place.topic_id)
+    /// Whether a posted offset may stem from a deleted topic of that name, and would skip records.
+    pub(super) fn is_outdated(&self, commit: &Commit) -> bool {
+        let Commit { topic_id, partition: partition @ (topic, _), offset, .. } = commit;
+        let has_reached = |it: &Place| it.topic_id == *topic_id && it.at.offset >= *offset;
+        self.first_ids.get(topic).is_some_and(|first| first != topic_id)
+            && !self.places.get(partition).is_some_and(has_reached)
     }
 
     /// Leaves out deleted topics: their offsets would skip records of a successor with that name.
     pub(super) fn current_commits(&self, host: &dyn Host) -> Vec<Commit> {
         let mut commits = self.commits();
-        commits.retain(|it| !self.is_outdated(host, &it.partition));
+        commits.retain(|it| is_current(host, it));
         commits
     }
 
@@ -83,7 +99,7 @@ impl Positions {
         let mut lookups: BTreeMap<_, Vec<i32>> = BTreeMap::new();
         for (partition, start) in targets {
             let (topic_id, is_assigned) =
-                (readable(caller, &partition).await?, self.0.contains_key(&partition));
+                (readable(caller, &partition).await?, self.places.contains_key(&partition));
             let (topic, index) = partition;
             if !is_assigned {
                 return Err(coded(

@@ -131,6 +131,8 @@ pub(super) struct Poll {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Commit {
+    /// Zero until the instance has tied a posted offset to a topic.
+    pub(super) topic_id: TopicId,
     pub(super) partition: Partition,
     /// The next offset to read.
     pub(super) offset: Offset,
@@ -208,7 +210,7 @@ fn commit(row: &Value) -> Result<Commit, Error> {
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(coded(INVALID_BODY, format!("metadata may have {METADATA_BYTES_MAX} bytes")));
     }
-    Ok(Commit { partition: partition(row)?, offset, metadata })
+    Ok(Commit { topic_id: TopicId::ZERO, partition: partition(row)?, offset, metadata })
 }
 
 fn subscribe(body: &Object) -> Result<Command, Error> {
