@@ -569,7 +569,7 @@ async fn read_answers(
                 }
             }
             Ok(frame) => {
-                if let Err(cause) = hand_over(&shared, frame) {
+                if let Err(cause) = hand_over(&shared, frame, is_pipe) {
                     break cause;
                 }
             }
@@ -639,21 +639,18 @@ async fn read_frame(read: &mut BufReader<Timed>) -> io::Result<Bytes> {
     Ok(frame.freeze())
 }
 
-/// Gives a frame to the oldest open request, which must be the one it answers.
-fn hand_over(shared: &Shared, frame: Bytes) -> Result<(), String> {
+/// Gives a frame to its request, which must be the oldest unless the connection is a pipe.
+fn hand_over(shared: &Shared, frame: Bytes, is_pipe: bool) -> Result<(), String> {
     let correlation_id = (&frame[..4]).get_i32();
-    let oldest = {
+    let waiting = {
         let mut open = shared.open.lock().expect("invariant: nothing panics under this lock");
-        open.waiting.pop_front()
+        let place = open.waiting.iter().position(|it| it.correlation_id == correlation_id);
+        place.filter(|place| *place == 0 || is_pipe).and_then(|place| open.waiting.remove(place))
     };
-    match oldest {
-        Some(waiting) if waiting.correlation_id == correlation_id => {
-            // Whoever gave up waiting does not want it any more.
-            let _ = waiting.answer.send(frame);
-            Ok(())
-        }
-        _ => Err(format!("a response with unexpected correlation id {correlation_id}")),
-    }
+    let unexpected = || format!("a response with unexpected correlation id {correlation_id}");
+    // Whoever gave up waiting does not want it any more.
+    let _ = waiting.ok_or_else(unexpected)?.answer.send(frame);
+    Ok(())
 }
 
 async fn write_requests(

@@ -14,6 +14,9 @@
 //! (acks=0) leaves no hole. Requests being read, answers waited for and answers being written are
 //! all bounded: a slow reader stops being read from, and is closed when it stands still.
 //!
+//! The exception is a pipe, whose client is this cluster's own. It carries unrelated HTTP requests, so
+//! a produce that waits for its commit is overtaken.
+//!
 //! Must never: know what a request means.
 
 use super::Pools;
@@ -27,11 +30,13 @@ use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use smallvec::SmallVec;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedWriteHalf;
@@ -145,6 +150,40 @@ enum QueuedOutcome {
     Later(BoxFuture<'static, Answer>),
 }
 
+/// The handled requests, in the order in which their responses are written.
+struct Queue {
+    receiver: mpsc::Receiver<Queued>,
+    /// The requests without a response yet, if others may overtake them.
+    waiting: Option<FuturesUnordered<BoxFuture<'static, Queued>>>,
+}
+
+impl Queue {
+    async fn next(&mut self) -> Option<Queued> {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    fn next_now(&mut self) -> Option<Queued> {
+        match self.waiting {
+            None => self.receiver.try_recv().ok(),
+            Some(_) => self.next().now_or_never().flatten(),
+        }
+    }
+
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Queued>> {
+        let Some(waiting) = &mut self.waiting else { return self.receiver.poll_recv(context) };
+        while waiting.len() < limits::CONNECTION_REQUESTS_IN_FLIGHT_MAX {
+            match self.receiver.poll_recv(context) {
+                Poll::Ready(Some(queued @ Queued { outcome: QueuedOutcome::Later(_), .. })) => {
+                    waiting.push(queued.answered().boxed());
+                }
+                Poll::Pending | Poll::Ready(None) if !waiting.is_empty() => break,
+                received => return received,
+            }
+        }
+        waiting.poll_next_unpin(context)
+    }
+}
+
 /// The responses of one write. The next write reuses its memory.
 #[derive(Default)]
 struct Outbox {
@@ -173,6 +212,7 @@ pub(super) async fn run(
     service: &impl Service,
     shutdown: Shutdown,
 ) {
+    let waiting = matches!(stream, Stream::Pipe(_)).then(FuturesUnordered::new);
     let (read_half, write_half) = stream.into_split();
     if let Some(socket) = write_half.socket() {
         service.opened(socket);
@@ -190,7 +230,7 @@ pub(super) async fn run(
         answers: Budget::new(limits::CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
         has_oversize: AtomicBool::new(false),
     };
-    let writer = write_answers(write_half, receiver, options, &backlog);
+    let writer = write_answers(write_half, Queue { receiver, waiting }, options, &backlog);
     tokio::pin!(writer);
     let reader = read_requests(&mut frames, service, sender, &backlog, &options.pools, shutdown)
         .map(|why| why.unwrap_or_else(|| options.pools.evict(peer)));
@@ -297,16 +337,16 @@ async fn read_requests(
 /// Writes answers in order until the queue is closed and empty.
 async fn write_answers(
     mut socket: impl AsyncWrite + Unpin,
-    mut queue: mpsc::Receiver<Queued>,
+    mut queue: Queue,
     options: &ConnectionOptions,
     backlog: &Backlog,
 ) -> io::Result<()> {
-    let (mut next, mut outbox) = (queue.recv().await, Outbox::default());
+    let (mut next, mut outbox) = (queue.next().await, Outbox::default());
     while let Some(mut first) = next.take() {
         outbox.push(first.take_answer().await, first);
         // Whatever is ready too goes out with the same write.
         while outbox.paid.len() < WRITE_SLICES_MAX {
-            let Ok(mut queued) = queue.try_recv() else { break };
+            let Some(mut queued) = queue.next_now() else { break };
             let Some(answer) = queued.answer_now() else {
                 next = Some(queued);
                 break;
@@ -328,13 +368,18 @@ async fn write_answers(
         }
         outbox.clear();
         if next.is_none() {
-            next = queue.recv().await;
+            next = queue.next().await;
         }
     }
     socket.shutdown().await
 }
 
 impl Queued {
+    async fn answered(mut self) -> Self {
+        self.outcome = QueuedOutcome::Answer(self.take_answer().await);
+        self
+    }
+
     async fn take_answer(&mut self) -> Answer {
         match &mut self.outcome {
             QueuedOutcome::Answer(answer) => std::mem::take(answer),
