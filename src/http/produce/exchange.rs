@@ -1,4 +1,4 @@
-//! Sends one batch to its partition's leader, until it is stored, refused or late.
+//! Sends batches to their partition's leader, until each is stored, refused or late.
 
 use super::TopicRules;
 use crate::{Error, Port, Session};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// How long a leader waits for its followers. Other partitions' responses queue behind that.
+/// How long a leader waits for its followers.
 const COMMIT_WAIT_MS: i32 = 3_000;
 
 /// After this, a leader counts as hung.
@@ -108,24 +108,37 @@ impl Link {
         batch: Bytes,
         deadline: Instant,
     ) -> Result<Stored, Failure> {
-        let data = PartitionProduceData {
-            index: PartitionIndex(partition),
-            records: Some(batch),
-            ..Default::default()
-        };
-        let topic = TopicProduceData {
-            topic_id: self.topic.id,
-            partition_data: vec![data],
-            ..Default::default()
-        };
-        let request = ProduceRequest {
-            acks: -1,
-            timeout_ms: COMMIT_WAIT_MS,
-            topic_data: vec![topic],
-            ..Default::default()
-        };
+        self.send_each(partition, vec![batch], deadline).await.swap_remove(0)
+    }
+
+    /// Sends independent batches in one request, and returns a result for each.
+    pub(super) async fn send_each(
+        &self,
+        partition: i32,
+        batches: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Vec<Result<Stored, Failure>> {
+        let batches =
+            batches.into_iter().map(|bytes| Batch { bytes, verdict: None, open_attempts: 0 });
         let mut exchange =
-            Exchange { link: self, partition, request, hint: None, may_be_stored: false };
+            Exchange { link: self, partition, batches: batches.collect(), hint: None };
+        let ended = self.retry(&mut exchange, deadline).await;
+        let results = exchange.batches.into_iter().map(|batch| {
+            let given_up =
+                || Err(ended.clone().expect_err("invariant: success leaves no batch open"));
+            let may_be_stored = batch.open_attempts > 0;
+            batch.verdict.unwrap_or_else(given_up).map_err(|cause| Failure { cause, may_be_stored })
+        });
+        results.collect()
+    }
+
+    /// Succeeds once every batch has a verdict.
+    async fn retry(
+        &self,
+        exchange: &mut Exchange<'_>,
+        deadline: Instant,
+    ) -> Result<(), ClientError> {
+        let partition = exchange.partition;
         let (mut backoff, mut last) = (Backoff::new(BACKOFF_MS), None);
         let cause = loop {
             if let Some(until) = self.throttle.until() {
@@ -135,7 +148,7 @@ impl Link {
                 sleep_until(until).await;
             }
             let cause = match timeout_at(deadline, exchange.attempt()).await {
-                Ok(Ok(stored)) => return Ok(stored),
+                Ok(Ok(())) => return Ok(()),
                 Ok(Err(cause)) => cause,
                 Err(_) => {
                     break last.unwrap_or_else(|| {
@@ -143,8 +156,7 @@ impl Link {
                     });
                 }
             };
-            let is_full = cause.code() == Some(ErrorCode::ThrottlingQuotaExceeded);
-            if is_full || !cause.is_retriable() {
+            if !cause.is_retriable() {
                 break cause;
             }
             let is_redirected = exchange.hint.is_some() && last.is_none();
@@ -153,18 +165,25 @@ impl Link {
             }
             last = Some(cause);
         };
-        Err(Failure { cause, may_be_stored: exchange.may_be_stored })
+        Err(cause)
     }
 }
 
-/// The attempts at one batch.
+struct Batch {
+    bytes: Bytes,
+    /// `None` while another attempt may help.
+    verdict: Option<Result<Stored, ClientError>>,
+    /// The attempts that may have stored it.
+    open_attempts: u32,
+}
+
+/// The attempts at some batches of one partition.
 struct Exchange<'a> {
     link: &'a Link,
     partition: i32,
-    request: ProduceRequest,
+    batches: Vec<Batch>,
     /// The leader that the last response named, which this node may not know yet.
     hint: Option<NodeId>,
-    may_be_stored: bool,
 }
 
 impl Exchange<'_> {
@@ -179,7 +198,26 @@ impl Exchange<'_> {
         leader.ok_or_else(|| self.link.refusal(self.partition, ErrorCode::LeaderNotAvailable, None))
     }
 
-    async fn attempt(&mut self) -> Result<Stored, ClientError> {
+    /// Begins an attempt at the batches without a verdict.
+    fn request(&mut self) -> ProduceRequest {
+        let mut topic = TopicProduceData { topic_id: self.link.topic.id, ..Default::default() };
+        for batch in self.batches.iter_mut().filter(|batch| batch.verdict.is_none()) {
+            batch.open_attempts += 1;
+            topic.partition_data.push(PartitionProduceData {
+                index: PartitionIndex(self.partition),
+                records: Some(batch.bytes.clone()),
+                ..Default::default()
+            });
+        }
+        ProduceRequest {
+            acks: -1,
+            timeout_ms: COMMIT_WAIT_MS,
+            topic_data: vec![topic],
+            ..Default::default()
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<(), ClientError> {
         let (link, leader) = (self.link, self.leader()?);
         let cluster = &link.session.cluster;
         let connection = match cluster.connection(leader, Purpose::Produce).await {
@@ -189,26 +227,38 @@ impl Exchange<'_> {
             }
             connection => connection?,
         };
-        let was_open = std::mem::replace(&mut self.may_be_stored, true);
-        let response = connection.call_within(&self.request, RESPONSE_WAIT, i16::MAX).await?;
+        let response = connection.call_within(&self.request(), RESPONSE_WAIT, i16::MAX).await?;
         if let Ok(ms @ 1..) = u64::try_from(response.throttle_time_ms) {
             let mut until = link.throttle.0.lock();
             *until = until.max(Some(Instant::now() + Duration::from_millis(ms)));
         }
-        let row = response.responses.first().and_then(|topic| topic.partition_responses.first());
-        let row =
-            row.ok_or_else(|| link.refusal(self.partition, ErrorCode::UnknownServerError, None))?;
-        if row.error_code == ErrorCode::None {
-            let append_time = Some(TimestampMs(row.log_append_time_ms)).filter(|time| time.0 >= 0);
-            return Ok(Stored { offset: row.base_offset, append_time });
+        let mut rows = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let mut result = Ok(());
+        for batch in self.batches.iter_mut().filter(|batch| batch.verdict.is_none()) {
+            let missing = || link.refusal(self.partition, ErrorCode::UnknownServerError, None);
+            let row = rows.next().ok_or_else(missing)?;
+            batch.open_attempts -= u32::from(!may_follow_append(row));
+            let is_full = row.error_code == ErrorCode::ThrottlingQuotaExceeded;
+            match verdict(link, row) {
+                Err(cause) if cause.is_retriable() && !is_full => {
+                    let named = row.current_leader.leader_id;
+                    self.hint = Some(named).filter(|it| ![NodeId::NONE, leader].contains(it));
+                    result = Err(cause);
+                }
+                verdict => batch.verdict = Some(verdict),
+            }
         }
-        self.may_be_stored = was_open || may_follow_append(row);
-        self.hint =
-            Some(row.current_leader.leader_id).filter(|it| ![NodeId::NONE, leader].contains(it));
-        let detail =
-            row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
-        Err(link.refusal(self.partition, row.error_code, detail.or(row.error_message.as_deref())))
+        result
     }
+}
+
+fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, ClientError> {
+    if row.error_code == ErrorCode::None {
+        let append_time = Some(TimestampMs(row.log_append_time_ms)).filter(|time| time.0 >= 0);
+        return Ok(Stored { offset: row.base_offset, append_time });
+    }
+    let detail = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
+    Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))
 }
 
 fn may_follow_append(row: &PartitionProduceResponse) -> bool {

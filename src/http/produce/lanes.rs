@@ -1,10 +1,11 @@
-//! Joins a session's concurrent writes to one partition into batches.
+//! Joins a session's concurrent writes to one partition into batches. Those with idempotency keys need
+//! a batch each, and share only the request to the leader.
 //!
 //! Nothing lingers: writes queue only while a batch is in flight. A lane and its tasks end with its queue.
 
 use super::Records;
 use super::exchange::{Failure, Link, Stored};
-use super::plan::{self, Part};
+use super::plan::{self, Part, Stamp};
 use super::producers::Producers;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -25,13 +26,30 @@ const PARALLEL_BYTES_MIN: usize = 64 * 1024;
 pub(super) struct Write {
     pub(super) records: Arc<Records>,
     pub(super) part: Part,
+    /// That of its idempotency key.
+    pub(super) stamp: Option<Stamp>,
     pub(super) now: TimestampMs,
     pub(super) deadline: Instant,
     pub(super) done: oneshot::Sender<Result<Stored, Failure>>,
 }
 
+impl Write {
+    fn finish(self, result: Result<Stored, Failure>) {
+        // First, so that the request can pass its budget on to the response.
+        drop(self.records);
+        let _ = self.done.send(result);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Place {
+    topic: TopicId,
+    partition: i32,
+    has_keys: bool,
+}
+
 #[derive(Default)]
-pub(super) struct Lanes(Mutex<HashMap<(TopicId, i32), Lane>>);
+pub(super) struct Lanes(Mutex<HashMap<Place, Lane>>);
 
 /// The memory budget bounds its queue, since each write holds its request's part of that.
 #[derive(Default)]
@@ -45,21 +63,25 @@ struct Lane {
 
 impl Lanes {
     pub(super) fn push(self: Arc<Self>, link: &Link, write: Write) {
-        let partition = write.part.partition;
+        let (partition, has_keys) = (write.part.partition, write.stamp.is_some());
+        let place = Place { topic: link.topic.id, partition, has_keys };
         let mut lanes = self.0.lock();
-        let lane = lanes.entry((link.topic.id, partition)).or_default();
+        let lane = lanes.entry(place).or_default();
         lane.capacity = plan::capacity(&link.topic);
         lane.bytes += write.part.bytes;
         lane.queue.push_back(write);
         if lane.senders == 0 || (lane.senders < SENDERS_MAX && lane.bytes >= PARALLEL_BYTES_MIN) {
             lane.senders += 1;
             drop(lanes);
-            drop(spawn::spawn("http-write", self.drain(link.clone(), partition)));
+            match has_keys {
+                true => drop(spawn::spawn("http-write", self.drain_keyed(link.clone(), place))),
+                false => drop(spawn::spawn("http-write", self.drain(link.clone(), place))),
+            }
         }
     }
 
     /// The writes of the next batch. Without any, the calling sender has ended.
-    fn take(&self, place: (TopicId, i32)) -> Option<Vec<Write>> {
+    fn take(&self, place: Place) -> Option<Vec<Write>> {
         let mut lanes = self.0.lock();
         let lane = lanes.get_mut(&place)?;
         let (mut writes, mut bytes) = (Vec::new(), 0);
@@ -85,11 +107,23 @@ impl Lanes {
         None
     }
 
-    async fn drain(self: Arc<Self>, link: Link, partition: i32) {
+    async fn drain_keyed(self: Arc<Self>, link: Link, place: Place) {
+        while let Some(writes) = self.take(place) {
+            let batches = writes
+                .iter()
+                .map(|it| it.part.batch(it.records.list(), it.now, it.stamp))
+                .collect();
+            let results = link.send_each(place.partition, batches, last_deadline(&writes)).await;
+            for (write, result) in writes.into_iter().zip(results) {
+                write.finish(result);
+            }
+        }
+    }
+
+    async fn drain(self: Arc<Self>, link: Link, place: Place) {
         let producers = link.port.state::<Producers>();
         let mut halves = Vec::new();
-        while let Some(mut writes) = halves.pop().or_else(|| self.take((link.topic.id, partition)))
-        {
+        while let Some(mut writes) = halves.pop().or_else(|| self.take(place)) {
             let build = |stamp| {
                 let bytes = writes.iter().map(|write| write.part.bytes).sum();
                 let mut batch = plan::builder(bytes, Some(stamp));
@@ -98,21 +132,23 @@ impl Lanes {
                 }
                 (batch.count(), batch.build())
             };
-            let deadline =
-                writes.iter().map(|write| write.deadline).max().unwrap_or_else(Instant::now);
-            let mut result = producers.send(&link, partition, &build, deadline).await;
+            let mut result =
+                producers.send(&link, place.partition, &build, last_deadline(&writes)).await;
             if writes.len() > 1 && result.as_ref().is_err_and(blames_contents) {
                 halves.extend([writes.split_off(writes.len() / 2), writes]);
                 continue;
             }
-            for Write { records, part, done, .. } in writes {
-                // First, so that the request can pass its budget on to the response.
-                drop(records);
-                let _ = done.send(result.clone());
-                result = result.map(|stored| stored.plus(part.indexes.len()));
+            for write in writes {
+                let count = write.part.indexes.len();
+                write.finish(result.clone());
+                result = result.map(|stored| stored.plus(count));
             }
         }
     }
+}
+
+fn last_deadline(writes: &[Write]) -> Instant {
+    writes.iter().map(|write| write.deadline).max().unwrap_or_else(Instant::now)
 }
 
 /// Whether some writes of a refused batch may pass without the others, as after a change of the rules.

@@ -171,7 +171,12 @@ impl Target {
         let (count, keyless) = match key {
             None => (topic.leaders.len(), self.sticky_partition(flight.records.bytes())),
             Some(key) => {
-                let count = Box::pin(self.partition_count(&flight, key)).await?;
+                let others = key::other_counts(topic, now);
+                let earlier = match others.is_empty() {
+                    true => None,
+                    false => Box::pin(self.earlier_count(&flight, key, others)).await?,
+                };
+                let count = earlier.unwrap_or_else(|| key::partition_count(topic, now));
                 flight.key = Some((key, count));
                 (count, key.partition(count))
             }
@@ -179,6 +184,9 @@ impl Target {
         let parts = plan::divide(topic, flight.records.list(), count, keyless);
         if topic.validates_schemas {
             Box::pin(self.validate(&flight, &parts)).await?;
+        }
+        if let Some(key) = flight.key {
+            self.check_elsewhere(key, &parts).await?;
         }
         let [part] = &*parts else { return Ok(Box::pin(self.send_all(&flight, &parts)).await?) };
         let result = self.send(&flight, part, 0).await;
@@ -213,37 +221,56 @@ impl Target {
         candidates.find(|it| leaders[*it].is_some()).unwrap_or(0) as i32
     }
 
-    /// The count under which an earlier attempt wrote something, or else the one for new keys.
-    async fn partition_count(&self, flight: &Flight, key: Key) -> Result<usize, Error> {
-        for count in key::other_counts(self.rules(), flight.now) {
+    /// The one of these partition counts under which an earlier attempt wrote something.
+    async fn earlier_count(
+        &self,
+        flight: &Flight,
+        key: Key,
+        counts: Vec<usize>,
+    ) -> Result<Option<usize>, Error> {
+        for count in counts {
             let parts =
                 plan::divide(self.rules(), flight.records.list(), count, key.partition(count));
-            let answers = self.probe((key, count), &parts, flight.deadline).await;
+            let answers = self.probe((key, count), partitions(&parts), flight.deadline).await;
             if answers.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
-                return Ok(count);
+                return Ok(Some(count));
             }
-            // A full partition has answered that it lacks the key.
-            let mut causes = answers.into_iter().filter_map(|answer| Some(answer.err()?.cause));
-            if let Some(cause) =
-                causes.find(|it| it.code() != Some(ErrorCode::ThrottlingQuotaExceeded))
-            {
-                return Err(Failure::from(cause).into());
+            if let Some(failure) = answers.into_iter().find_map(Result::err) {
+                return Err(Failure::from(failure.cause).into());
             }
+            self.check_elsewhere((key, count), &parts).await?;
         }
-        Ok(key::partition_count(self.rules(), flight.now))
+        Ok(None)
+    }
+
+    /// Fails if this node's replicas show that another request took the key to other partitions.
+    /// A new key and a retry ask no leader.
+    async fn check_elsewhere(
+        &self,
+        (key, count): (Key, usize),
+        parts: &[Part],
+    ) -> Result<(), Error> {
+        let mut known = self.topics().partitions_with_key(key.stamp(count, 0).id);
+        known.retain(|partition| (*partition as usize) < self.rules().leaders.len());
+        // If one of the request's own partitions knows the key, that one decides.
+        if known.is_empty() || parts.iter().any(|part| known.binary_search(&part.partition).is_ok())
+        {
+            return Ok(());
+        }
+        refuse_reuse(&Box::pin(self.probe((key, count), known, Instant::now() + SHORT_WAIT)).await)
     }
 
     /// Asks each partition about the key, with a batch that has no records.
     async fn probe(
         &self,
         (key, count): (Key, usize),
-        parts: &[Part],
+        partitions: Vec<i32>,
         deadline: Instant,
     ) -> Vec<Result<Stored, Failure>> {
         let empty = plan::builder(0, Some(key.stamp(count, 0))).build();
         let mut probes = Vec::new();
-        for own in plan::by_partition(parts) {
-            probes.push(self.link.send(own[0].partition, empty.clone(), deadline));
+        for partition in partitions {
+            probes.push(self.link.send(partition, empty.clone(), deadline));
         }
         join_all(probes).await
     }
@@ -252,13 +279,8 @@ impl Target {
         let mut answers = Vec::new();
         if let Some(key) = flight.key {
             // Otherwise the partitions that know nothing of a reused key would take their records.
-            answers = self.probe(key, parts, Instant::now() + SHORT_WAIT).await;
-            let mut failures = answers.iter().filter_map(|it| it.as_ref().err());
-            if let Some(reuse) =
-                failures.find(|it| it.cause.code() == Some(ErrorCode::InvalidProducerEpoch))
-            {
-                return Err(reuse.clone().into());
-            }
+            answers = self.probe(key, partitions(parts), Instant::now() + SHORT_WAIT).await;
+            refuse_reuse(&answers)?;
         }
         let mut sends = Vec::new();
         let mut answers = answers.into_iter();
@@ -315,34 +337,32 @@ impl Target {
         number: usize,
     ) -> Result<Stored, Arc<Error>> {
         let Flight { now, deadline, .. } = *flight;
-        let result = if let Some((key, count)) = flight.key {
-            let batch = part.batch(flight.records.list(), now, Some(key.stamp(count, number)));
-            Box::pin(self.link.send(part.partition, batch, deadline)).await
-        } else {
-            let (done, result) = oneshot::channel();
-            let write = Write {
-                records: Arc::clone(&flight.records),
-                part: part.clone(),
-                now,
-                deadline,
-                done,
-            };
-            self.link.session.state::<Lanes>().push(&self.link, write);
-            // Its batch may go on for the sake of a younger request.
-            timeout_at(deadline + SHORT_WAIT, result)
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .unwrap_or_else(|| {
-                    let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
-                    Err(Failure { cause, may_be_stored: true })
-                })
-        };
+        let stamp = flight.key.map(|(key, count)| key.stamp(count, number));
+        let (records, (done, result)) = (Arc::clone(&flight.records), oneshot::channel());
+        let write = Write { records, part: part.clone(), stamp, now, deadline, done };
+        self.link.session.state::<Lanes>().push(&self.link, write);
+        // Its batch may go on for the sake of a younger request.
+        let result = timeout_at(deadline + SHORT_WAIT, result).await.ok().and_then(Result::ok);
+        let result = result.unwrap_or_else(|| {
+            let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
+            Err(Failure { cause, may_be_stored: true })
+        });
         result.map_err(|failure| {
             let wait = self.link.throttle.until().map(|until| until - Instant::now());
             Arc::new(Error::from(failure).retry_after(wait.unwrap_or_default()))
         })
     }
+}
+
+fn partitions(parts: &[Part]) -> Vec<i32> {
+    plan::by_partition(parts).map(|own| own[0].partition).collect()
+}
+
+/// Fails if a probed partition has the key from another request.
+fn refuse_reuse(answers: &[Result<Stored, Failure>]) -> Result<(), Error> {
+    let mut failures = answers.iter().filter_map(|it| it.as_ref().err());
+    let reuse = failures.find(|it| it.cause.code() == Some(ErrorCode::InvalidProducerEpoch));
+    reuse.map_or(Ok(()), |reuse| Err(reuse.clone().into()))
 }
 
 fn outcomes(part: &Part, result: &Result<Stored, Arc<Error>>) -> impl Iterator<Item = Outcome> {

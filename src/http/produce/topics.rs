@@ -3,7 +3,7 @@
 use crate::Error;
 use futures::future::BoxFuture;
 use purlin_base::types::idempotency::Growth;
-use purlin_base::types::{NodeId, TopicId};
+use purlin_base::types::{NodeId, ProducerId, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -44,6 +44,9 @@ impl From<Error> for Fault {
 pub trait Topics: Send + Sync {
     /// Cheap enough for each request.
     fn rules(&self, name: &str) -> Option<Arc<TopicRules>>;
+
+    /// The partitions whose replica on this node probably knows an idempotency key, in ascending order.
+    fn partitions_with_key(&self, id: ProducerId) -> Vec<i32>;
 
     /// Checks a batch against the schema registry, as the topic's leaders will.
     fn validate<'a>(

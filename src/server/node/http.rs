@@ -62,9 +62,8 @@ impl Gateway {
     pub(super) fn new(
         handles: &Arc<Handles>,
         kafka: Arc<kafka::Metrics>,
-        pools: Arc<kafka::Pools>,
+        topics: LocalTopics,
     ) -> Arc<Self> {
-        let topics = LocalTopics::new(Arc::clone(handles), pools);
         let node = Arc::new(Node {
             handles: Arc::clone(handles),
             delegated: Arc::default(),

@@ -3,11 +3,12 @@
 use crate::env::sync::Mutex;
 use crate::handles::Handles;
 use crate::kafka::{Pools, Registry as _, Rejection};
+use crate::log::Shared;
 use crate::metadata::Image;
 use crate::metadata::state::configs::validation::Validation;
 use crate::metadata::state::{Topic, growth};
 use crate::registry::Registry;
-use crate::types::{PartitionIndex, TopicPartition};
+use crate::types::{PartitionIndex, ProducerId, TopicPartition};
 use futures::future::BoxFuture;
 use purlin_http::{Error, Fault, TopicRules, Topics};
 use std::collections::HashMap;
@@ -16,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 pub(super) struct LocalTopics {
     node: Arc<Handles>,
     pools: Arc<Pools>,
+    logs: Arc<Shared>,
     registry: OnceLock<Arc<Registry>>,
     resolved: Mutex<Resolved>,
 }
@@ -29,8 +31,8 @@ struct Resolved {
 }
 
 impl LocalTopics {
-    pub(super) fn new(node: Arc<Handles>, pools: Arc<Pools>) -> Self {
-        Self { node, pools, registry: OnceLock::new(), resolved: Mutex::default() }
+    pub(super) fn new(node: Arc<Handles>, pools: Arc<Pools>, logs: Arc<Shared>) -> Self {
+        Self { node, pools, logs, registry: OnceLock::new(), resolved: Mutex::default() }
     }
 
     pub(super) fn use_registry(&self, registry: &Arc<Registry>) {
@@ -90,6 +92,10 @@ impl Topics for LocalTopics {
         let rules = Arc::new(resolve(node, &image, image.topic_by_name(name)?));
         resolved.rules.insert(Arc::clone(&rules.name), Arc::clone(&rules));
         Some(rules)
+    }
+
+    fn partitions_with_key(&self, id: ProducerId) -> Vec<i32> {
+        self.logs.key_index().partitions(id)
     }
 
     fn validate<'a>(

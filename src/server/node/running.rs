@@ -5,6 +5,7 @@ use super::audit::Auditor;
 use super::broker::Broker;
 use super::clock::CheckedClock;
 use super::http::Gateway;
+use super::http_topics::LocalTopics;
 use super::lag::Lags;
 use super::outage;
 use super::reconcile::Reconciler;
@@ -62,12 +63,14 @@ impl Services {
         let tiering = Tiering::new(Arc::clone(&reconciler.core), Arc::new(broker.metadata.clone()));
         control.mirrors.use_tiering(&tiering);
         let kafka = Arc::<kafka::Metrics>::default();
+        let logs = Arc::clone(&reconciler.shared);
+        let topics = LocalTopics::new(Arc::clone(&control.handles), Arc::clone(&pools), logs);
         Self {
             tiering,
             catalog: Default::default(),
             handles: Arc::clone(&control.handles),
             vitals: Vitals::new(started),
-            http: Gateway::new(&control.handles, Arc::clone(&kafka), Arc::clone(&pools)),
+            http: Gateway::new(&control.handles, Arc::clone(&kafka), topics),
             kafka,
             pools,
             memory: super::memory::State::default(),

@@ -12,10 +12,15 @@ pub(crate) fn list(call: Call) -> Ready<Result<Response, Error>> {
 }
 
 pub(crate) fn get(call: Call) -> Ready<Result<Response, Error>> {
-    ready(match call.name(0) == call.host().cluster_id() {
-        true => Ok(json(cluster(&call).to_string())),
+    ready(check_id(&call).map(|()| json(cluster(&call).to_string())))
+}
+
+/// Fails if the path names another cluster.
+pub(super) fn check_id(call: &Call) -> Result<(), Error> {
+    match call.name(0) == call.host().cluster_id() {
+        true => Ok(()),
         false => Err(Error::not_found("no such cluster; GET /v3/clusters gives the id")),
-    })
+    }
 }
 
 fn list_url(call: &Call) -> String {

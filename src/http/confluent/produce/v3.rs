@@ -41,6 +41,7 @@ fn malformed() -> Error {
 }
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
+    super::clusters::check_id(&call)?;
     let mut key = Key::of(&call, call.name(1))?;
     let target = Target::open(call.caller(), call.name(1)).await?;
     if call.header("transfer-encoding").is_some() && key.is_none() {
