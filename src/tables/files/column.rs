@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// How many values at a time take the library's form, in which strings are much larger.
-const BATCH: usize = 4096;
+const BATCH: usize = 1024;
 
 /// Where a cell lies within nested values.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,6 +44,7 @@ impl Cells {
     }
 
     /// Adds a value, and returns its place in [`Self::bytes`].
+    #[inline]
     pub(crate) fn push(
         &mut self,
         index: usize,
@@ -62,11 +63,15 @@ impl Cells {
     }
 
     /// Grows by a quarter, since many files may be open.
-    pub(super) fn extend(&mut self, row: &Cells) {
-        if self.0.capacity() - self.0.len() < row.0.len() {
-            self.0.reserve_exact(row.0.len() + self.0.len() / 4);
+    pub(super) fn extend(&mut self, rows: &[u8]) {
+        if self.0.capacity() - self.0.len() < rows.len() {
+            self.0.reserve_exact(rows.len() + self.0.len() / 4);
         }
-        self.0.extend_from_slice(&row.0);
+        self.0.extend_from_slice(rows);
+    }
+
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.0.shrink_to_fit();
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
@@ -82,17 +87,38 @@ impl Cells {
             column.definitions.push((*definition).into());
             column.repetitions.push((*repetition).into());
             if column.defined == i16::from(*definition) {
-                column.values.extend_from_slice(column.storage.take(&mut rest));
+                let length = column.storage.take(&mut rest).len();
+                append_prefix(&mut column.values, after, length);
             }
         }
     }
 }
 
+#[inline]
 fn append(buffer: &mut Vec<u8>, storage: Storage, value: &[u8]) {
-    if storage == Storage::Variable {
-        buffer.extend_from_slice(&(value.len() as u32).to_le_bytes());
+    // A copy of a constant size needs no call.
+    match storage {
+        Storage::Boolean => buffer.push(value[0]),
+        Storage::Int32 | Storage::Float => buffer.extend_from_slice(&sized::<4>(value)),
+        Storage::Int64 | Storage::Double => buffer.extend_from_slice(&sized::<8>(value)),
+        Storage::Fixed(_) => buffer.extend_from_slice(value),
+        Storage::Variable => {
+            buffer.extend_from_slice(&(value.len() as u32).to_le_bytes());
+            buffer.extend_from_slice(value);
+        }
     }
-    buffer.extend_from_slice(value);
+}
+
+/// Appends the first `length` of `bytes`. Copying too much, at a constant size, needs no call.
+fn append_prefix(buffer: &mut Vec<u8>, bytes: &[u8], length: usize) {
+    let end = buffer.len() + length;
+    match bytes.first_chunk::<32>() {
+        Some(chunk) if length <= chunk.len() => {
+            buffer.extend_from_slice(chunk);
+            buffer.truncate(end);
+        }
+        _ => buffer.extend_from_slice(&bytes[..length]),
+    }
 }
 
 /// The cells of one leaf.

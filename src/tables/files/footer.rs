@@ -72,7 +72,6 @@ impl Footer {
 
     /// Names do not count, since a column keeps its id when it is renamed.
     pub(super) fn has_layout(&self, layout: &Layout) -> bool {
-        let wanted = SchemaDescriptor::new(layout.root());
         let summary = |descriptor: &SchemaDescriptor| -> Vec<_> {
             let leaves = descriptor.columns().iter().map(|leaf| {
                 let id = leaf.get_basic_info().has_id().then(|| leaf.get_basic_info().id());
@@ -87,11 +86,11 @@ impl Footer {
             });
             leaves.collect()
         };
-        summary(&wanted) == summary(self.descriptor())
+        summary(layout.descriptor()) == summary(self.descriptor())
     }
 
     /// About the memory that a row group takes as cells.
-    pub(super) fn decoded_bytes(&self, group: usize) -> usize {
+    pub(crate) fn decoded_bytes(&self, group: usize) -> usize {
         let sizes = self.0.row_group(group).columns().iter().map(|chunk| {
             let (each, further) = match chunk.column_type() {
                 Physical::BYTE_ARRAY => (

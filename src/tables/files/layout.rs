@@ -1,11 +1,13 @@
 //! How a table's schema is stored in Parquet, as Iceberg's specification prescribes.
 
+use super::metrics;
 use crate::types::{
     Field, Incompatible, Reserved, Scalar, Schema, Type, decimal_bytes, decimal_from_bytes,
 };
-use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical, ZstdLevel};
 use parquet::errors::ParquetError;
-use parquet::schema::types::{Type as Node, TypePtr};
+use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::schema::types::{SchemaDescriptor, Type as Node, TypePtr};
 use std::sync::Arc;
 
 /// A cell names its column in two bytes.
@@ -14,12 +16,17 @@ const LEAVES_MAX: usize = u16::MAX as usize;
 /// Metrics for more columns would make manifests large. Java has the same default.
 const MEASURED_LEAVES_MAX: usize = 100;
 
+/// A column with more distinct values is left to zstd, which is faster than a large dictionary.
+const DICTIONARY_BYTES_MAX: usize = 64 << 10;
+
 /// A schema, with its primitive columns in depth-first order. All its files share it.
 #[derive(Debug)]
 pub(crate) struct Layout {
     schema: Schema,
     leaves: Vec<Leaf>,
-    root: TypePtr,
+    schema_json: String,
+    descriptor: SchemaDescriptor,
+    properties: Arc<WriterProperties>,
 }
 
 /// A primitive column.
@@ -62,7 +69,10 @@ impl Layout {
         for (index, leaf) in leaves.iter_mut().filter(|leaf| !leaf.is_repeated).enumerate() {
             leaf.has_metrics = index < MEASURED_LEAVES_MAX || reserved.contains(&leaf.id);
         }
-        Ok(Arc::new(Self { schema: schema.clone(), leaves, root: Arc::new(root) }))
+        let descriptor = SchemaDescriptor::new(Arc::new(root));
+        let (schema_json, properties) =
+            (schema.to_json().to_string(), properties(&leaves, &descriptor));
+        Ok(Arc::new(Self { schema: schema.clone(), leaves, schema_json, descriptor, properties }))
     }
 
     pub(crate) fn schema(&self) -> &Schema {
@@ -73,9 +83,32 @@ impl Layout {
         &self.leaves
     }
 
-    pub(super) fn root(&self) -> TypePtr {
-        Arc::clone(&self.root)
+    pub(super) fn schema_json(&self) -> &str {
+        &self.schema_json
     }
+
+    pub(super) fn descriptor(&self) -> &SchemaDescriptor {
+        &self.descriptor
+    }
+
+    pub(super) fn properties(&self) -> Arc<WriterProperties> {
+        Arc::clone(&self.properties)
+    }
+}
+
+fn properties(leaves: &[Leaf], descriptor: &SchemaDescriptor) -> Arc<WriterProperties> {
+    let mut builder = WriterProperties::builder()
+        .set_compression(Compression::ZSTD(ZstdLevel::default()))
+        .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
+        .set_statistics_enabled(EnabledStatistics::Chunk)
+        .set_offset_index_disabled(true);
+    for (leaf, column) in leaves.iter().zip(descriptor.columns()) {
+        if !metrics::has_safe_bounds(&leaf.kind) {
+            builder = builder
+                .set_column_statistics_enabled(column.path().clone(), EnabledStatistics::None);
+        }
+    }
+    Arc::new(builder.build())
 }
 
 fn nodes(
@@ -169,6 +202,7 @@ impl Storage {
     }
 
     /// Takes the first value from a buffer, with its prefix.
+    #[inline]
     pub(super) fn take<'a>(self, buffer: &mut &'a [u8]) -> &'a [u8] {
         let length = match self {
             Self::Boolean => 1,

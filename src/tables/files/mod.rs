@@ -10,6 +10,7 @@ mod footer;
 mod key;
 mod layout;
 mod metrics;
+mod row_group;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -21,6 +22,7 @@ pub(crate) use deletes::{DELETED_PATH_ID, read_position_deletes, write_position_
 pub(crate) use footer::Footer;
 pub(crate) use key::{Key, KeyHasher};
 pub(crate) use layout::{Layout, Leaf, Storage};
+pub(crate) use row_group::{EncodedGroup, RowGroup};
 pub(crate) use writer::FileWriter;
 
 /// The entry of a footer that holds the table's schema.

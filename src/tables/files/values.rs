@@ -68,7 +68,13 @@ fn json_of(node: &Node, kind: &Type, runs: &[Run<'_>], defined: i16, depth: i16)
         let text = value.text(kind);
         let is_bare = matches!(value, Scalar::Boolean(_) | Scalar::Int(_) | Scalar::Long(_))
             && (*kind == Type::Boolean || text.parse::<i64>().is_ok());
-        return Some(if is_bare { text } else { string(&text) });
+        return Some(match kind {
+            _ if !is_bare => string(&text),
+            // Its year is outside 1 to 9999.
+            Type::Date => format!("\"{text} d\""),
+            Type::Time | Type::Timestamp | Type::Timestamptz => format!("\"{text} us\""),
+            _ => text,
+        });
     }
     let mut parts = Vec::new();
     if let Type::Struct(fields) = kind {

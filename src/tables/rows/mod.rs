@@ -1,6 +1,7 @@
 //! Turns records into rows. A row is complete before any file sees it, so a value that does not fit
 //! makes one bad record and leaves nothing behind.
 
+mod batch;
 mod plan;
 mod primitive;
 mod proposal;
@@ -9,6 +10,7 @@ mod shredder;
 pub(crate) mod tests;
 mod tokens;
 
+pub(crate) use batch::{Batch, Run};
 pub(crate) use proposal::propose_columns;
 
 use crate::files::{Cells, Key, KeyHasher, Layout};
@@ -39,8 +41,8 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    pub(crate) fn cells(&self) -> &Cells {
-        &self.cells
+    pub(crate) fn as_run(&self) -> Run<'_> {
+        Run { partition: &self.partition, cells: self.cells.bytes(), rows: 1 }
     }
 
     /// The memory that it takes in an open file.
@@ -61,7 +63,7 @@ impl Row {
 /// Converts the records of one schema for one layout.
 pub(crate) struct Converter {
     layout: Arc<Layout>,
-    plan: Plan,
+    plan: Arc<Plan>,
     /// Each field with its source's leaf, which `void` does not need.
     partition: Vec<(PartitionField, Option<usize>)>,
     /// Positions in the plan's members.
@@ -95,7 +97,7 @@ impl Converter {
         }
         Ok(Self {
             layout: Arc::clone(layout),
-            plan,
+            plan: Arc::new(plan),
             partition,
             key: positions,
             tokens: Tokens::default(),
@@ -103,6 +105,25 @@ impl Converter {
             hasher: KeyHasher::default(),
             row: Row::default(),
         })
+    }
+
+    /// An equal converter for another thread.
+    pub(crate) fn fork(&self) -> Self {
+        Self {
+            layout: Arc::clone(&self.layout),
+            plan: Arc::clone(&self.plan),
+            partition: self.partition.clone(),
+            key: self.key.clone(),
+            tokens: Tokens::default(),
+            scratch: Scratch::default(),
+            hasher: KeyHasher::default(),
+            row: Row::default(),
+        }
+    }
+
+    /// Takes over the warnings of a fork.
+    pub(crate) fn join(&mut self, fork: Self) {
+        self.scratch.add_warnings(fork.scratch);
     }
 
     /// The error is the cause for a bad record.

@@ -52,6 +52,7 @@ pub(super) struct Members {
 
 impl Members {
     /// Members usually come in the columns' order, so `likely` is tried first.
+    #[inline]
     pub(super) fn position(&self, name: &str, likely: usize) -> Option<usize> {
         match self.nodes.get(likely) {
             Some(node) if node.name == name => Some(likely),

@@ -17,10 +17,8 @@ pub(super) enum Reading {
     Text,
     /// A string column takes JSON, in which strings keep their quotes.
     Json,
-    /// A number for a time has this many digits of a second.
-    Digits(u32),
-    /// The schema allows a number for a time, but names no unit. Only text will do.
-    Unitless,
+    /// A number for a date or time counts so many nanoseconds. Other readings take only text.
+    Unit(u64),
     /// A `float` in a `double` column, which must equal one that was stored before widening.
     Float,
     /// The key of a map, which is a string whatever its type.
@@ -34,47 +32,26 @@ impl Reading {
             (Type::String, Some(Shape::Json)) => Self::Json,
             (Type::String, _) => Self::Text,
             (Type::Double, Some(Shape::Float)) => Self::Float,
+            (_, Some(Shape::Date)) => Self::Unit(Temporal::Date.unit_nanos() as u64),
             (
                 _,
                 Some(
                     Shape::Time(digits) | Shape::Timestamp(digits) | Shape::LocalTimestamp(digits),
                 ),
-            ) => Self::Digits(*digits),
-            (
-                Type::Time | Type::Timestamp | Type::Timestamptz,
-                Some(Shape::Int | Shape::Long | Shape::Json),
-            ) => Self::Unitless,
+            ) => Self::Unit(10u64.pow(9 - digits)),
             _ => Self::Plain,
         }
     }
 }
 
-/// Why a value that was stored deserves a warning.
-#[derive(Clone, Copy)]
-pub(super) enum Doubt {
-    Nanoseconds,
-    /// A number for a time, whose unit no schema names.
-    Unit(Temporal, i64),
-}
-
-impl Doubt {
-    pub(super) fn warning(self) -> Option<String> {
-        match self {
-            Self::Nanoseconds => Some(
-                "nanoseconds are cut, since a table stores microseconds; to keep them, declare a string in `columns`".to_owned(),
-            ),
-            Self::Unit(temporal, number) => temporal.doubt(number),
-        }
-    }
-}
-
 /// The stored form of a value, in its own text or in `buffer`. The error says what was expected.
+/// Sets `is_cut` if nanoseconds are lost.
 pub(super) fn convert<'a>(
     leaf: &Leaf,
     reading: Reading,
     value: Value<'a>,
     buffer: &'a mut Vec<u8>,
-    doubt: &mut Option<Doubt>,
+    is_cut: &mut bool,
 ) -> Result<&'a [u8], String> {
     let (text, is_string) = (value.text(), value.kind() == Kind::String);
     buffer.clear();
@@ -116,57 +93,76 @@ pub(super) fn convert<'a>(
                 return Err(format!("a value of {size} bytes"));
             }
         }
-        // A decoded long may be in quotes.
-        _ if reading == Reading::Unitless && (!is_string || text.parse::<i64>().is_ok()) => {
-            return Err("a time as text, since the schema names no unit (convert it to ISO 8601 \
-                        with a transform, or declare a long in a new table)"
-                .to_owned());
-        }
         kind => {
             let temporal = kind.temporal().expect("invariant: the other primitive types are times");
-            store(time(temporal, reading, value, doubt), leaf.storage, buffer)
-                .ok_or(temporal.example())?;
+            store(time(temporal, reading, value, is_cut), leaf.storage, buffer)
+                .ok_or_else(|| expected_time(temporal, reading, text))?;
         }
     }
     Ok(buffer)
 }
 
+#[inline]
 fn integer(text: &str) -> Option<i128> {
     text.parse::<i64>().ok().map(i128::from).or_else(|| parse_unscaled(text, 0))
 }
 
 /// Days for a date, and otherwise microseconds.
-fn time(
-    temporal: Temporal,
-    reading: Reading,
-    value: Value<'_>,
-    doubt: &mut Option<Doubt>,
-) -> Option<i128> {
-    let unit = temporal.unit_nanos();
+fn time(temporal: Temporal, reading: Reading, value: Value<'_>, is_cut: &mut bool) -> Option<i128> {
+    let (text, unit) = (value.text(), temporal.unit_nanos());
     let nanos = match (value.kind(), reading) {
-        (Kind::String, _) => temporal.parse_nanos(value.text())?,
-        (_, Reading::Digits(digits)) => {
-            integer(value.text())?.checked_mul(10i128.pow(9 - digits))?
-        }
-        _ => {
-            let number = integer(value.text())?.try_into().ok()?;
-            *doubt = Some(Doubt::Unit(temporal, number));
-            i128::from(number) * unit
-        }
+        (Kind::String, _) => with_unit(text).or_else(|| iso_8601(temporal, text))?,
+        (_, Reading::Unit(nanos)) => integer(text)?.checked_mul(nanos.into())?,
+        _ => return None,
     };
     let stored = nanos.div_euclid(unit);
-    let is_cut = stored.checked_mul(unit)? != nanos;
+    *is_cut = stored.checked_mul(unit)? != nanos;
     match temporal {
-        Temporal::Date if is_cut => return None,
+        Temporal::Date if *is_cut => None,
         // Readers fail on a time outside the day.
-        Temporal::Time(_) if !(0..DAY_MICROS).contains(&stored) => return None,
-        _ if is_cut => *doubt = Some(Doubt::Nanoseconds),
-        _ => {}
+        Temporal::Time(_) if !(0..DAY_MICROS).contains(&stored) => None,
+        _ => Some(stored),
     }
-    Some(stored)
+}
+
+/// The nanoseconds of a text such as `1767225600000 ms`. jq's `todate` would round them.
+fn with_unit(text: &str) -> Option<i128> {
+    match text.split_once(' ')? {
+        (number, "d") => integer(number)?.checked_mul(Temporal::Date.unit_nanos()),
+        (number, "s") => parse_unscaled(number, 9),
+        (number, "ms") => parse_unscaled(number, 6),
+        (number, "us") => parse_unscaled(number, 3),
+        (number, "ns") => integer(number),
+        _ => None,
+    }
+}
+
+fn iso_8601(temporal: Temporal, text: &str) -> Option<i128> {
+    match temporal {
+        // The standard would read the quoted number "120000" as noon.
+        Temporal::Time(_) | Temporal::LocalTimestamp(_) if text.parse::<u64>().is_ok() => None,
+        Temporal::Timestamp(_) => temporal.parse_nanos(text),
+        // Debezium's `isostring` adds this to values that have no zone.
+        _ => temporal.parse_nanos(text.strip_suffix('Z').unwrap_or(text)),
+    }
+}
+
+/// What was expected instead of `text`, with advice for a number that has no unit.
+#[cold]
+fn expected_time(temporal: Temporal, reading: Reading, text: &str) -> String {
+    let example = temporal.example();
+    if matches!(reading, Reading::Unit(_)) || !text.parse().is_ok_and(f64::is_finite) {
+        return example.to_owned();
+    }
+    let unit = if matches!(temporal, Temporal::Date) { "d" } else { "ms" };
+    format!(
+        "{example} (a number names no unit; add d, s, ms, us or ns in [transform], as in \
+         jq = '(.NAME | values) |= \"\\(.) {unit}\"')"
+    )
 }
 
 /// `None` if there is no number, or if it is too large.
+#[inline]
 pub(super) fn store(number: Option<i128>, storage: Storage, buffer: &mut Vec<u8>) -> Option<()> {
     match storage {
         Storage::Int32 => buffer.extend_from_slice(&i32::try_from(number?).ok()?.to_le_bytes()),

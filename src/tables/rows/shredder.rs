@@ -7,6 +7,7 @@ use super::tokens::{Kind, Value};
 use crate::files::{Cells, Leaf, Levels};
 use crate::types::{Reserved, Type, VALUE_COLUMN, path_of};
 use purlin_schema::schema::shortened;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// A list of empty objects becomes a null for each field of each, so a small record can be a huge row.
@@ -14,6 +15,9 @@ const ROW_BYTES_FREE: usize = 16 << 20;
 const ROW_BYTES_PER_JSON_BYTE: usize = 8;
 
 const PATH_CHARS_MAX: usize = 200;
+
+const NANOSECONDS_CUT: &str = "nanoseconds are cut, since a table stores microseconds; to keep \
+                               them, declare a string in `columns`";
 
 /// Memory that is reused from row to row.
 #[derive(Default)]
@@ -27,8 +31,8 @@ pub(super) struct Scratch {
     key_bytes: Vec<u8>,
     value: Vec<u8>,
     rest: Vec<u8>,
-    has_warned: Vec<bool>,
-    warnings: Vec<String>,
+    /// By leaf. `None` once it was taken.
+    warnings: BTreeMap<usize, Option<String>>,
 }
 
 impl Scratch {
@@ -37,7 +41,13 @@ impl Scratch {
     }
 
     pub(super) fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.warnings)
+        self.warnings.values_mut().filter_map(Option::take).collect()
+    }
+
+    pub(super) fn add_warnings(&mut self, other: Self) {
+        for (leaf, warning) in other.warnings {
+            self.warnings.entry(leaf).or_insert(warning);
+        }
     }
 }
 
@@ -58,10 +68,12 @@ impl Path<'_> {
         }
     }
 
+    #[cold]
     fn fault(&self, cause: &str) -> String {
         format!("column \"{}\": {cause}", shortened(&self.text(), PATH_CHARS_MAX))
     }
 
+    #[cold]
     fn mismatch(&self, expected: &str, found: Value<'_>) -> String {
         self.fault(&format!("expected {expected}, found {}", found.describe()))
     }
@@ -88,7 +100,6 @@ impl<'a> Shredder<'a> {
         cells.clear();
         scratch.places.clear();
         scratch.places.resize(leaves.len(), None);
-        scratch.has_warned.resize(leaves.len(), false);
         scratch.pending.clear();
         scratch.rest.clear();
         Self { plan, leaves, cells, scratch, depth: 0, bytes_max: ROW_BYTES_FREE }
@@ -99,7 +110,7 @@ impl<'a> Shredder<'a> {
         self.bytes_max += value.json().len() * ROW_BYTES_PER_JSON_BYTE;
         match (plan.root, value.kind()) {
             (Root::Object | Root::Either, Kind::Object) => {
-                let value = unlabelled(value, plan.label.as_deref());
+                let value = plan.label.as_ref().map_or(value, |label| unlabelled(value, label));
                 self.object(&plan.members, value, Levels::default(), &Path::Root)?;
             }
             // A labelled record is in a union with null.
@@ -123,6 +134,7 @@ impl<'a> Shredder<'a> {
     }
 
     /// `levels` are those that a null would get.
+    #[inline(always)]
     fn value(
         &mut self,
         node: &Node,
@@ -131,14 +143,27 @@ impl<'a> Shredder<'a> {
         path: &Path<'_>,
     ) -> Result<(), String> {
         let value = match value {
-            Some(value) if value.kind() != Kind::Null => unlabelled(value, node.label.as_deref()),
+            Some(value) if value.kind() != Kind::Null => {
+                node.label.as_ref().map_or(value, |label| unlabelled(value, label))
+            }
             _ => return self.null(node, levels, path),
         };
-        let levels = within(node, levels);
-        match (&node.form, value.kind()) {
-            (Form::Primitive(reading), _) => {
-                self.primitive(node.leaves.start, *reading, value, levels, path)
+        match node.form {
+            Form::Primitive(reading) => {
+                self.primitive(node.leaves.start, reading, value, levels, path)
             }
+            _ => self.nested(node, value, within(node, levels), path),
+        }
+    }
+
+    fn nested(
+        &mut self,
+        node: &Node,
+        value: Value<'_>,
+        levels: Levels,
+        path: &Path<'_>,
+    ) -> Result<(), String> {
+        match (&node.form, value.kind()) {
             (Form::Struct(members), Kind::Object) => self.object(members, value, levels, path),
             (Form::List(_), Kind::Array) | (Form::Map(_), Kind::Object)
                 if value.items().next().is_none() =>
@@ -169,16 +194,12 @@ impl<'a> Shredder<'a> {
         levels: Levels,
         path: &Path<'_>,
     ) -> Result<(), String> {
-        let (leaf, scratch, mut doubt) = (&self.leaves[index], &mut *self.scratch, None);
-        let stored = convert(leaf, reading, value, &mut scratch.value, &mut doubt)
+        let (leaf, scratch, mut is_cut) = (&self.leaves[index], &mut *self.scratch, false);
+        let stored = convert(leaf, reading, value, &mut scratch.value, &mut is_cut)
             .map_err(|expected| path.mismatch(&expected, value))?;
         scratch.places[index] = Some(self.cells.push(index, leaf, levels.repetition, stored));
-        if let Some(doubt) = doubt
-            && !scratch.has_warned[index]
-            && let Some(warning) = doubt.warning()
-        {
-            scratch.has_warned[index] = true;
-            scratch.warnings.push(path.fault(&warning));
+        if is_cut {
+            scratch.warnings.entry(index).or_insert_with(|| Some(path.fault(NANOSECONDS_CUT)));
         }
         Ok(())
     }
@@ -287,7 +308,7 @@ impl<'a> Shredder<'a> {
         key_bytes.clear();
         for (key, _) in object.members() {
             let stored =
-                convert(&self.leaves[node.leaves.start], Reading::Key, key, value, &mut None)
+                convert(&self.leaves[node.leaves.start], Reading::Key, key, value, &mut false)
                     .map_err(|expected| path.mismatch(&format!("{expected} as a key"), key))?;
             keys.push((key_bytes.len()..key_bytes.len() + stored.len(), key.index()));
             key_bytes.extend_from_slice(stored);
@@ -378,7 +399,8 @@ impl<'a> Shredder<'a> {
     ) -> Result<(), String> {
         let Some(bytes) = bytes else { return self.null(node, levels, path) };
         let (index, leaf) = (node.leaves.start, &self.leaves[node.leaves.start]);
-        if matches!(leaf.kind, Type::String) && str::from_utf8(bytes).is_err() {
+        if matches!(leaf.kind, Type::String) && !bytes.is_ascii() && str::from_utf8(bytes).is_err()
+        {
             return Err(path.fault("expected a string, found bytes that are not UTF-8"));
         }
         self.scratch.places[index] = Some(self.cells.push(index, leaf, levels.repetition, bytes));
@@ -397,15 +419,13 @@ fn of_item(levels: Levels, index: usize, depth: u8) -> Levels {
     Levels { definition: levels.definition + 1, repetition }
 }
 
-fn unlabelled<'a>(value: Value<'a>, label: Option<&str>) -> Value<'a> {
-    if label.is_none() || value.kind() != Kind::Object {
+fn unlabelled<'a>(value: Value<'a>, label: &str) -> Value<'a> {
+    if value.kind() != Kind::Object {
         return value;
     }
     let mut members = value.members();
     match (members.next(), members.next()) {
-        (Some((key, inner)), None) if Some(key.text()) == label && inner.kind() == Kind::Object => {
-            inner
-        }
+        (Some((key, inner)), None) if key.text() == label && inner.kind() == Kind::Object => inner,
         _ => value,
     }
 }

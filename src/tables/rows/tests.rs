@@ -57,7 +57,7 @@ impl Sample {
     /// Returns the key's hash.
     pub(crate) fn push(&mut self, json: impl AsRef<[u8]>) -> Result<u128, String> {
         let row = self.converter.row(json.as_ref(), &Envelope::default())?;
-        self.writer.push(row).expect("written");
+        self.writer.push(row.as_run().cells, 1);
         Ok(row.key_hash())
     }
 
@@ -94,13 +94,17 @@ fn a_value_is_stored_exactly_or_not_at_all() {
         ("double", r#""-Infinity""#, r#"9007199254740993 "inf" {}"#),
         ("decimal(4,2)", r#""-0.50" -0.5 -5e-1 "-.500""#, r#"100 0.001 "1,5" "-" "NaN""#),
         ("decimal(38,0)", &format!("\"{0}\" {0}", "9".repeat(38)), "1e38 1e39"),
-        ("date", r#""1969-12-31" -1"#, r#""2026-02-30" "2026-01-01T10:00:00" 1e10"#),
-        ("time", r#""00:00:01" 1000000"#, r#"86400000000 -1 "10:00:00+01:00""#),
-        ("timestamp", r#""1970-01-01T00:00:00" 0"#, r#""1970-01-01T00:00:00Z""#),
+        ("date", r#""1969-12-31" "1969-12-31Z""#, r#""2026-02-30" "2026-01-01T10:00:00" -1"#),
+        ("time", r#""00:00:01" "00:00:01Z""#, r#"1000000 "120000" "10:00:00+01:00""#),
+        (
+            "timestamp",
+            r#""1970-01-01T00:00:00" "1970-01-01T00:00:00Z""#,
+            r#"0 "1970-01-01T00:00:00+01:00""#,
+        ),
         (
             "timestamptz",
             r#""1969-12-31T23:59:59.999999Z" "1970-01-01T00:59:59.999999999+01:00""#,
-            r#""1970-01-01T00:00:00" 0.5"#,
+            r#""1970-01-01T00:00:00" 0.5 1767225600000000"#,
         ),
         ("string", r#""😀/" "\ud83d\ude00\/""#, r#"1 {} "\ud83d""#),
         ("fixed[2]", r#""+/8=" "-_8""#, r#""AA==" "!!!!" 100"#),
@@ -133,12 +137,15 @@ fn undeclared_members_keep_their_text() {
 }
 
 #[test]
-fn a_doubtful_time_warns_once() {
-    let mut sample = Sample::new(&declared("a: timestamptz, b: timestamptz"), &[]);
-    let usual = r#"{"a":"2026-01-01T00:00:00.000001000Z","b":1767225600000000}"#;
-    let doubtful = r#"{"a":"2026-01-01T00:00:00.000000001Z","b":1767225600000}"#;
-    for (json, count) in [(usual, 0), (doubtful, 2), (doubtful, 0)] {
-        sample.push(json).expect("a row");
+fn cut_nanoseconds_warn_once_whichever_thread_meets_them() {
+    let mut sample = Sample::new(&declared("a: timestamptz"), &[]);
+    let usual = br#"{"a":"2026-01-01T00:00:00.000001000Z"}"#;
+    let cut = br#"{"a":"2026-01-01T00:00:00.000000001Z"}"#;
+    for (json, count) in [(usual, 0), (cut, 1), (cut, 0)] {
+        for mut fork in [sample.converter.fork(), sample.converter.fork()] {
+            fork.row(json, &Envelope::default()).expect("a row");
+            sample.converter.join(fork);
+        }
         assert_eq!(sample.converter.take_warnings().len(), count);
     }
 }
@@ -222,7 +229,7 @@ fn a_number_for_a_time_has_its_schemas_unit() {
     let mut sample = Sample::new(&Wanted::new(&[], Some(&shape)).expect("valid"), &[]);
     sample.push("400000000000000").expect("after the year 9999");
     sample.push(i64::MAX.to_string()).expect_err("too large as microseconds");
-    assert_eq!(stored(&sample.finish(), "value"), ["400000000000000000"]);
+    assert_eq!(stored(&sample.finish(), "value"), [r#""400000000000000000 us""#]);
 }
 
 #[test]
@@ -239,6 +246,29 @@ fn a_number_is_no_time_if_its_schema_names_no_unit() {
             assert!(sample.push(json).expect_err(column).contains("names no unit"));
         }
         sample.push(format!(r#"{{"a":"{text}"}}"#)).expect(column);
+    }
+}
+
+#[test]
+fn a_number_with_a_unit_is_an_exact_time() {
+    for (kind, text, expected) in [
+        ("date", "-1 d", Some("1969-12-31")),
+        ("date", "3000000 d", Some("3000000 d")),
+        ("date", "1 s", None),
+        ("time", "1001 ms", Some("00:00:01.001")),
+        ("time", "86400 s", None),
+        ("time", "-1 us", None),
+        ("timestamp", "253402300799999999 us", Some("9999-12-31T23:59:59.999999")),
+        ("timestamp", "2026-01-31 10:00:00", Some("2026-01-31T10:00:00")),
+        ("timestamptz", "1767225600.25 s", Some("2026-01-01T00:00:00.25Z")),
+        ("timestamptz", "-1 ns", Some("1969-12-31T23:59:59.999999Z")),
+        ("timestamptz", "1e30 d", None),
+        ("timestamptz", "1 h", None),
+    ] {
+        let mut sample = Sample::new(&declared(&format!("value: {kind}")), &[]);
+        assert_eq!(sample.push(format!("{text:?}")).is_ok(), expected.is_some(), "{text}");
+        let values = stored(&sample.finish(), "value");
+        assert_eq!(values.first().map(|json| json.trim_matches('"')), expected);
     }
 }
 

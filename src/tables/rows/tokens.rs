@@ -92,6 +92,7 @@ impl<'a> Value<'a> {
     }
 
     /// The content of a string, or the JSON of any other value.
+    #[inline(always)]
     pub(super) fn text(self) -> &'a str {
         match *self.token() {
             Token { unescaped: (start, end @ 1..), .. } => {
@@ -151,11 +152,17 @@ impl Parser<'_> {
 
     fn skip(&mut self, byte: u8) -> bool {
         let is_next = self.at < self.bytes.len() && self.bytes[self.at] == byte;
-        self.at += usize::from(is_next);
+        if is_next {
+            self.at += 1;
+        }
         is_next
     }
 
     fn mark(&mut self, byte: u8) -> Option<()> {
+        // Most JSON has no white space.
+        if self.skip(byte) {
+            return Some(());
+        }
         (self.peek()? == byte).then(|| self.at += 1)
     }
 
@@ -163,30 +170,32 @@ impl Parser<'_> {
         self.bytes[self.at..].starts_with(word.as_bytes()).then(|| self.at += word.len())
     }
 
+    /// Adds the token that ends here, as one that contains no others.
+    #[inline(always)]
+    fn push(&mut self, kind: Kind, start: usize, unescaped: (u32, u32)) {
+        let (start, end, next) = (start as u32, self.at as u32, self.tokens.list.len() as u32 + 1);
+        self.tokens.list.push(Token { kind, start, end, next, unescaped });
+    }
+
+    #[inline(always)]
     fn value(&mut self) -> Option<()> {
-        let first = self.peek()?;
-        let index = self.tokens.list.len();
-        let mut token =
-            Token { kind: Kind::Null, start: self.at as u32, end: 0, next: 0, unescaped: (0, 0) };
-        self.tokens.list.push(token);
-        token.kind = match first {
-            b'"' => {
-                token.unescaped = self.string()?;
-                Kind::String
-            }
-            b'{' => self.container(b'}').map(|()| Kind::Object)?,
-            b'[' => self.container(b']').map(|()| Kind::Array)?,
+        let (first, start) = (self.peek()?, self.at);
+        let kind = match first {
+            b'"' => return self.string(),
+            b'{' => return self.container(Kind::Object, b'}'),
+            b'[' => return self.container(Kind::Array, b']'),
             b't' => self.word("true").map(|()| Kind::Boolean)?,
             b'f' => self.word("false").map(|()| Kind::Boolean)?,
             b'n' => self.word("null").map(|()| Kind::Null)?,
             _ => self.number().map(|()| Kind::Number)?,
         };
-        (token.end, token.next) = (self.at as u32, self.tokens.list.len() as u32);
-        self.tokens.list[index] = token;
+        self.push(kind, start, (0, 0));
         Some(())
     }
 
-    fn container(&mut self, close: u8) -> Option<()> {
+    fn container(&mut self, kind: Kind, close: u8) -> Option<()> {
+        let index = self.tokens.list.len();
+        self.push(kind, self.at, (0, 0));
         self.at += 1;
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -194,16 +203,20 @@ impl Parser<'_> {
         }
         let mut has_more = self.peek()? != close;
         while has_more {
-            if close == b'}' {
+            if kind == Kind::Object {
                 self.peek().filter(|byte| *byte == b'"')?;
-                self.value()?;
+                self.string()?;
                 self.mark(b':')?;
             }
             self.value()?;
             has_more = self.mark(b',').is_some();
         }
         self.depth -= 1;
-        self.mark(close)
+        self.mark(close)?;
+        let next = self.tokens.list.len() as u32;
+        let token = &mut self.tokens.list[index];
+        (token.end, token.next) = (self.at as u32, next);
+        Some(())
     }
 
     fn number(&mut self) -> Option<()> {
@@ -229,16 +242,23 @@ impl Parser<'_> {
         (self.at > start).then_some(())
     }
 
-    fn string(&mut self) -> Option<(u32, u32)> {
-        self.at += 1;
+    #[inline(always)]
+    fn string(&mut self) -> Option<()> {
+        let start = self.at;
+        self.at += 1 + plain_length(&self.bytes[start + 1..]);
+        let unescaped = if self.skip(b'"') { (0, 0) } else { self.unescape(start + 1)? };
+        self.push(Kind::String, start, unescaped);
+        Some(())
+    }
+
+    /// Reads a string again from its `content`, and returns its place in `Tokens::unescaped`.
+    fn unescape(&mut self, content: usize) -> Option<(u32, u32)> {
+        self.at = content;
         let first = self.tokens.unescaped.len();
         loop {
             let start = self.at;
             self.at += plain_length(&self.bytes[start..]);
             let (end, is_last) = (self.at, self.skip(b'"'));
-            if is_last && self.tokens.unescaped.len() == first {
-                return Some((0, 0));
-            }
             self.tokens.unescaped.push_str(&self.text[start..end]);
             if is_last {
                 return Some((first as u32, self.tokens.unescaped.len() as u32));
@@ -276,6 +296,7 @@ impl Parser<'_> {
 }
 
 /// The bytes before the first quote, backslash or control character.
+#[inline(always)]
 fn plain_length(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 0xff;
     let mut length = 0;

@@ -196,9 +196,8 @@ impl Writer {
         if let Some(upserts) = &mut self.upserts {
             upserts.write(&mut self.mapper, records)?;
         } else {
-            for row in self.mapper.rows(records, |_, _| Ok(()))? {
-                self.files.push(table, &format, &row).await?;
-            }
+            let batches = self.mapper.rows(records, |_, _| Ok(()))?;
+            self.files.extend(table, &format, batches).await?;
         }
         self.mapper.accept();
         Ok(())

@@ -3,13 +3,14 @@
 //! A batch is converted against a draft of the schema. The draft counts only once the batch is
 //! accepted, so a bad record never adds a column.
 
+use super::conversion::{Converters, convert, envelope_of};
 use super::fatal;
 use super::options::Options;
 use crate::files::{Key, Layout};
-use crate::rows::{Converter, Envelope, Row};
+use crate::rows::{Batch, Converter, Row};
 use crate::types::{Field, Incompatible, PartitionSpec, Schema, Wanted};
 use aws_lc_rs::digest::{SHA256, digest};
-use purlin_connect::connect::{Context, Error, Origin, Record, WriteError, WriterSchema};
+use purlin_connect::connect::{Context, Error, Record, WriteError, WriterSchema};
 use purlin_records::schema_client::{Registry, Selector};
 use purlin_schema::schema::{SchemaId, Shape};
 use std::collections::BTreeMap;
@@ -65,7 +66,7 @@ pub(super) struct Mapper {
     last_column_id: i32,
     wanted: BTreeMap<Source, Wanted>,
     /// For the newest format, which has the columns of each of these sources.
-    converters: BTreeMap<Source, Converter>,
+    converters: Converters,
     /// For tombstones, which have no schema.
     key_converter: Option<Converter>,
 }
@@ -186,6 +187,8 @@ impl Mapper {
                 Some(base) => base.evolved(wanted, self.last_column_id).map_err(stop(index))?,
                 None => Some(Schema::for_new_table(wanted)),
             };
+            let newest = next.as_ref().or(base).or(self.format().map(|format| format.schema()));
+            let next = newest.and_then(|schema| self.options.renamed(schema)).or(next);
             changed = next.map(|schema| (index, schema)).or(changed);
         }
         if let Some((index, schema)) = changed {
@@ -250,19 +253,8 @@ impl Mapper {
 
     /// The row of a record that was prepared since the last commit, with `json` as its value.
     pub(super) fn row(&mut self, record: &Record, json: &[u8]) -> Result<Row, String> {
-        let Origin::Topic { topic, partition, offset } = &record.origin else {
-            return Err("it is not from a topic".to_owned());
-        };
-        let envelope = Envelope {
-            topic,
-            partition: *partition,
-            offset: *offset,
-            timestamp_ms: record.timestamp_ms,
-            key: record.key.as_deref(),
-            headers: &record.headers,
-        };
         let converter = self.converter(&record.value_schema).map_err(|cause| cause.to_string())?;
-        converter.row(json, &envelope).cloned()
+        converter.row(json, &envelope_of(record)?).cloned()
     }
 
     /// The hash of the key columns in the object `json`.
@@ -283,17 +275,9 @@ impl Mapper {
     }
 
     /// The rows of prepared records, without tombstones. `vet` may find further faults.
-    pub(super) fn rows(&mut self, records: &[Record], vet: Vet) -> Result<Vec<Row>, WriteError> {
+    pub(super) fn rows(&mut self, records: &[Record], vet: Vet) -> Result<Vec<Batch>, WriteError> {
         let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
-        let (mut rows, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
-        for (index, record) in records.iter().enumerate() {
-            let Some(value) = &record.value else { continue };
-            match self.row(record, value).and_then(|row| vet(&format, &row).map(|()| row)) {
-                Ok(row) => rows.push(row),
-                Err(cause) => rejected.push((index, cause)),
-            }
-        }
-        if rejected.is_empty() { Ok(rows) } else { Err(WriteError::Rejected(rejected)) }
+        convert(records, &mut self.converters, &format, vet)
     }
 }
 

@@ -1,9 +1,11 @@
 //! The two sinks: from records to rows, from rows to files, and from files to commits.
 //!
-//! Encoding runs in the runner's own task. It yields after each row group, so that the runner can
-//! report its status and notice signals.
+//! The runner's own task decides the order of rows, and does all I/O. Other threads help it to
+//! convert each write, and encode the row groups.
 
 mod check;
+mod conversion;
+mod encoding;
 mod iceberg;
 mod inventory;
 mod mapper;

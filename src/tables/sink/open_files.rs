@@ -1,9 +1,10 @@
 //! The files of the next commit. Each partition has one open file, and all share one memory budget.
 
+use super::encoding::Encoding;
 use super::mapper::Format;
 use super::{FILE_BYTES, REQUESTS_MAX, fatal};
 use crate::files::{Content, DataFile, FileWriter};
-use crate::rows::Row;
+use crate::rows::{Batch, Run};
 use crate::store::{Store, Upload};
 use crate::types::Partition;
 use bytes::Bytes;
@@ -44,6 +45,8 @@ pub(super) struct OpenFiles {
 /// A data file that is uploaded while it is written.
 pub(super) struct OpenFile {
     pub(super) writer: FileWriter,
+    /// The row group before the writer's open one.
+    encoding: Option<Encoding>,
     upload: Upload,
     url: String,
     spec_id: i32,
@@ -52,32 +55,73 @@ pub(super) struct OpenFile {
 impl OpenFile {
     pub(super) fn new(to: &dyn Destination, writer: FileWriter, label: &str, spec_id: i32) -> Self {
         let url = to.new_url(label);
-        Self { writer, upload: to.store().upload(&url), url, spec_id }
+        Self { writer, encoding: None, upload: to.store().upload(&url), url, spec_id }
+    }
+
+    fn encoding_bytes(&self) -> usize {
+        self.encoding.as_ref().map_or(0, Encoding::bytes)
     }
 
     fn memory_bytes(&self) -> usize {
-        self.writer.memory_bytes() + self.upload.buffered()
+        self.writer.memory_bytes() + 2 * self.encoding_bytes() + self.upload.buffered()
     }
 
-    /// Passes the ended row groups to the upload.
-    pub(super) async fn drain(&mut self) -> Result<(), Error> {
+    /// Ends the open row group, unless so many bytes of cells fit it.
+    pub(super) async fn make_room(&mut self, bytes: usize) -> Result<(), Error> {
+        if !self.writer.has_room(bytes) {
+            Box::pin(self.end_row_group()).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts to encode the open row group, and waits for the one before.
+    async fn end_row_group(&mut self) -> Result<(), Error> {
+        let next = Encoding::start(self.writer.take_row_group())?;
+        self.flush().await?;
+        self.encoding = next;
+        // Whether the file is full must be known before it gets another group.
+        if self.writer.written_bytes() + self.encoding_bytes() as u64 >= FILE_BYTES {
+            self.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the ended row group, and passes it to the upload.
+    async fn flush(&mut self) -> Result<(), Error> {
+        let Some(encoding) = self.encoding.take() else { return Ok(()) };
+        // The runner reports its status and notices signals only when this task yields.
         tokio::task::yield_now().await;
+        self.writer.append(encoding.finish().await?).map_err(fatal)?;
         self.upload.write(self.writer.drain()).await
     }
 }
 
 impl OpenFiles {
+    pub(super) async fn extend(
+        &mut self,
+        to: &dyn Destination,
+        format: &Arc<Format>,
+        batches: Vec<Batch>,
+    ) -> Result<(), Error> {
+        for batch in batches {
+            for run in batch.runs() {
+                self.push(to, format, run).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn push(
         &mut self,
         to: &dyn Destination,
         format: &Arc<Format>,
-        row: &Row,
+        run: Run<'_>,
     ) -> Result<(), Error> {
         if !self.format.as_ref().is_some_and(|open| Arc::ptr_eq(open, format)) {
             Box::pin(self.close_all()).await?;
             self.format = Some(format.clone());
         }
-        let file = match self.open.get_mut(row.partition()) {
+        let file = match self.open.get_mut(run.partition) {
             Some(file) => {
                 self.memory_bytes -= file.memory_bytes();
                 file
@@ -89,16 +133,14 @@ impl OpenFiles {
                     &format.label,
                     format.spec.id,
                 );
-                self.open.entry(row.partition().clone()).or_insert(file)
+                self.open.entry(run.partition.clone()).or_insert(file)
             }
         };
-        file.writer.push(row).map_err(fatal)?;
-        if file.writer.drainable_bytes() > 0 {
-            Box::pin(file.drain()).await?;
-        }
+        file.make_room(run.cells.len()).await?;
+        file.writer.push(run.cells, run.rows);
         self.memory_bytes += file.memory_bytes();
         if file.writer.written_bytes() >= FILE_BYTES {
-            Box::pin(self.close(row.partition())).await?;
+            Box::pin(self.close(run.partition)).await?;
         }
         while self.memory_bytes > MEMORY_BYTES_MAX || self.open.len() > OPEN_FILES_MAX {
             Box::pin(self.shrink_largest()).await?;
@@ -110,13 +152,13 @@ impl OpenFiles {
         let largest = self.open.iter_mut().max_by_key(|(_, file)| file.memory_bytes());
         let (partition, file) = largest.expect("invariant: only open files take memory");
         let before = file.memory_bytes();
-        if file.writer.memory_bytes() >= ROW_GROUP_BYTES_MIN {
-            file.writer.end_row_group().map_err(fatal)?;
-            file.drain().await?;
-            self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
-            if file.memory_bytes() < before {
-                return Ok(());
-            }
+        if file.encoding.is_none() && file.writer.memory_bytes() >= ROW_GROUP_BYTES_MIN {
+            file.end_row_group().await?;
+        }
+        file.flush().await?;
+        self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
+        if file.memory_bytes() < before {
+            return Ok(());
         }
         let partition = partition.clone();
         self.close(&partition).await
@@ -131,14 +173,24 @@ impl OpenFiles {
     async fn close_all(&mut self) -> Result<(), Error> {
         self.memory_bytes = 0;
         while let Some((partition, file)) = self.open.pop_first() {
+            // The next file is encoded while this one is completed.
+            if let Some(next) = self.open.values_mut().next() {
+                next.end_row_group().await?;
+            }
             self.add(file, partition).await?;
         }
         Ok(())
     }
 
     /// Ends a data file, and makes it a part of the commit.
-    pub(super) async fn add(&mut self, file: OpenFile, partition: Partition) -> Result<(), Error> {
-        let OpenFile { writer, upload, url: path, spec_id } = file;
+    pub(super) async fn add(
+        &mut self,
+        mut file: OpenFile,
+        partition: Partition,
+    ) -> Result<(), Error> {
+        file.end_row_group().await?;
+        file.flush().await?;
+        let OpenFile { writer, upload, url: path, spec_id, .. } = file;
         let (rest, mut metrics) = writer.finish().map_err(fatal)?;
         self.column_metrics += metrics.columns.len();
         if self.column_metrics > COLUMN_METRICS_MAX {

@@ -230,10 +230,7 @@ impl Sink for Writer {
             let rows = self.mapper.confirm(rows).await?;
             self.mapper.accept();
             let Some(format) = self.mapper.format() else { return Ok(()) };
-            for row in rows {
-                self.files.push(&self.directory, format, &row).await?;
-            }
-            Ok(())
+            Ok(self.files.extend(&self.directory, format, rows).await?)
         })
     }
 

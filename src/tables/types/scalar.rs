@@ -159,7 +159,11 @@ impl PartialOrd for Scalar {
 
 impl PartialEq for Scalar {
     fn eq(&self, other: &Self) -> bool {
-        self.sort_key() == other.sort_key()
+        match (self, other) {
+            // The usual partition value, which is compared for each row.
+            (Self::Int(this), Self::Int(other)) => this == other,
+            _ => self.sort_key() == other.sort_key(),
+        }
     }
 }
 

@@ -20,11 +20,17 @@ pub(crate) enum Reserved {
 }
 
 impl Reserved {
+    /// The second name of `_partition`, which Spark keeps for a column of its own.
+    pub(crate) const SPARK_PARTITION: &str = "_topic_partition";
+
     /// Every new table has these.
     pub(super) const ENVELOPE: [Self; 6] =
         [Self::Topic, Self::Partition, Self::Offset, Self::Timestamp, Self::Key, Self::Headers];
 
     pub(crate) fn named(name: &str) -> Option<Self> {
+        if name == Self::SPARK_PARTITION {
+            return Some(Self::Partition);
+        }
         Self::ENVELOPE.into_iter().chain([Self::Rest]).find(|column| column.name() == name)
     }
 

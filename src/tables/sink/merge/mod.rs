@@ -122,10 +122,10 @@ async fn copy(table: &Table, item: &Item, output: &mut Option<OpenFile>) -> Resu
     };
     let expected = output.writer.rows() + file.rows - deleted.len() as u64;
     for group in 0..input.footer.row_groups() {
+        output.make_room(input.footer.decoded_bytes(group)).await?;
         let bytes = input.read(input.footer.range(group)).await?;
         let copied = output.writer.copy(&input.footer, group, &bytes, &deleted);
         copied.map_err(|cause| unreadable(file, &cause))?;
-        output.drain().await?;
     }
     if output.writer.rows() != expected {
         return Err(unreadable(file, &"it has another number of rows than its manifest says"));

@@ -107,7 +107,7 @@ impl<'a> Message<'a> {
         for field in &schema.fields {
             let json = || self.row.get(&field.name).map_or("", |json| json.get());
             let remedy = match field.kind {
-                Type::Time | Type::Timestamp | Type::Timestamptz
+                Type::Date | Type::Time | Type::Timestamp | Type::Timestamptz
                     if json().parse::<i64>().is_ok() =>
                 {
                     "the unit of the time is unclear; set time.precision.mode=isostring"

@@ -141,7 +141,7 @@ impl Upserts {
         let (mut files, mut lookups) = (OpenFiles::default(), Vec::new());
         for row in rows {
             match &row.body {
-                Body::Whole(format, row) => files.push(table, format, row).await?,
+                Body::Whole(format, row) => files.push(table, format, row.as_run()).await?,
                 Body::Partial(partial) => {
                     let old = self.index.find(partial.base).last();
                     let old = old.expect("invariant: the index is as it was at the write");

@@ -60,7 +60,7 @@ pub(super) async fn complete(
                         partial.record.origin
                     ))
                 })?;
-                files.push(table, &format, &row).await?;
+                files.push(table, &format, row.as_run()).await?;
             }
         }
     }

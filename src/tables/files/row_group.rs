@@ -1,0 +1,93 @@
+//! The rows that are compressed together.
+//!
+//! They wait as cells, and are encoded one column at a time. So an open file holds no encoder or
+//! compressor, and its memory does not depend on the number of columns.
+
+use super::column::Column;
+use super::{Cells, Error, Layout};
+use bytes::Bytes;
+use parquet::column::writer::{ColumnCloseResult, get_column_writer};
+use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
+use std::mem::take;
+use std::sync::Arc;
+
+/// A buffer of cells ends once it has this size, since growing it would copy it.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// Its rows are those of `columns`, `blocks` and `last_block`, in that order.
+pub(crate) struct RowGroup {
+    layout: Arc<Layout>,
+    columns: Vec<Column>,
+    blocks: Vec<Cells>,
+    last_block: Cells,
+    /// Of `columns` and `blocks`.
+    earlier_bytes: usize,
+}
+
+/// The compressed chunk of each column, or none for a group without rows.
+pub(crate) struct EncodedGroup(pub(super) Vec<(Bytes, ColumnCloseResult)>);
+
+impl RowGroup {
+    pub(super) fn new(layout: &Arc<Layout>) -> Self {
+        let (layout, last_block) = (Arc::clone(layout), Cells::default());
+        Self { layout, columns: Vec::new(), blocks: Vec::new(), last_block, earlier_bytes: 0 }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.earlier_bytes + self.last_block.bytes().len()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.earlier_bytes + self.last_block.memory_bytes()
+    }
+
+    /// Appends the cells of whole rows.
+    pub(super) fn push(&mut self, cells: &[u8]) {
+        self.last_block.extend(cells);
+        if self.last_block.bytes().len() >= BLOCK_BYTES {
+            self.last_block.shrink_to_fit();
+            self.earlier_bytes = self.bytes();
+            self.blocks.push(take(&mut self.last_block));
+        }
+    }
+
+    /// Appends to one leaf the rows of `other` for which `kept` is true.
+    pub(super) fn extend_column(&mut self, leaf: usize, other: &Column, kept: &[bool]) {
+        self.distribute();
+        let column = &mut self.columns[leaf];
+        let before = column.bytes();
+        column.extend(other, kept);
+        self.earlier_bytes += column.bytes() - before;
+    }
+
+    /// Needs no file, so another thread can do it. It briefly takes up to twice the memory.
+    pub(crate) fn encode(mut self) -> Result<EncodedGroup, Error> {
+        if self.bytes() > 0 {
+            self.distribute();
+        } else {
+            self.columns.clear();
+        }
+        let mut chunks = Vec::with_capacity(self.columns.len());
+        for (column, leaf) in self.columns.into_iter().zip(self.layout.descriptor().columns()) {
+            let mut output = TrackedWrite::new(Vec::new());
+            let pages = Box::new(SerializedPageWriter::new(&mut output));
+            let mut writer = get_column_writer(Arc::clone(leaf), self.layout.properties(), pages);
+            column.write(&mut writer)?;
+            let metadata = writer.close()?;
+            chunks.push((output.into_inner()?.into(), metadata));
+        }
+        Ok(EncodedGroup(chunks))
+    }
+
+    fn distribute(&mut self) {
+        if self.columns.is_empty() {
+            let leaves = self.layout.leaves().iter();
+            self.columns =
+                leaves.map(|leaf| Column::new(leaf.storage, leaf.defined.into())).collect();
+        }
+        self.earlier_bytes = self.bytes();
+        for block in self.blocks.drain(..).chain([take(&mut self.last_block)]) {
+            block.distribute(&mut self.columns);
+        }
+    }
+}

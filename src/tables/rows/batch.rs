@@ -1,0 +1,54 @@
+//! Many rows in one buffer, so that a row needs neither an allocation nor a look-up of its file.
+
+use super::Row;
+use crate::types::Partition;
+use std::ops::Range;
+
+/// A run ends once it has this size, because limits are checked only between runs.
+const RUN_BYTES: usize = 64 << 10;
+
+/// Rows of one layout, in order.
+pub(crate) struct Batch {
+    cells: Vec<u8>,
+    runs: Vec<Extent>,
+}
+
+struct Extent {
+    partition: Partition,
+    cells: Range<usize>,
+    rows: u64,
+}
+
+/// Consecutive rows of one partition.
+#[derive(Clone, Copy)]
+pub(crate) struct Run<'a> {
+    pub(crate) partition: &'a Partition,
+    pub(crate) cells: &'a [u8],
+    pub(crate) rows: u64,
+}
+
+impl Batch {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        Self { cells: Vec::with_capacity(bytes), runs: Vec::new() }
+    }
+
+    pub(crate) fn push(&mut self, row: &Row) {
+        let cells = self.cells.len()..self.cells.len() + row.bytes();
+        self.cells.extend_from_slice(row.cells.bytes());
+        match self.runs.last_mut() {
+            Some(run) if run.cells.len() < RUN_BYTES && run.partition == row.partition => {
+                run.cells.end = cells.end;
+                run.rows += 1;
+            }
+            _ => self.runs.push(Extent { partition: row.partition.clone(), cells, rows: 1 }),
+        }
+    }
+
+    pub(crate) fn runs(&self) -> impl Iterator<Item = Run<'_>> + Send {
+        self.runs.iter().map(|run| Run {
+            partition: &run.partition,
+            cells: &self.cells[run.cells.clone()],
+            rows: run.rows,
+        })
+    }
+}

@@ -1,0 +1,42 @@
+//! Encodes a row group on another thread, while the runner collects the next one.
+
+use super::fatal;
+use crate::files::{self, EncodedGroup, RowGroup};
+use purlin_base::env::spawn::spawn;
+use purlin_connect::connect::Error;
+use std::sync::LazyLock;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+
+/// Two keep up with the runner. glibc keeps freed memory for each thread that has encoded, which
+/// rules out the many threads of the blocking pool.
+static ENCODERS: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+    Builder::new_multi_thread().worker_threads(2).thread_name("purlin-encode").build()
+});
+
+/// A row group that is being encoded.
+pub(super) struct Encoding {
+    task: JoinHandle<Option<Result<EncodedGroup, files::Error>>>,
+    bytes: usize,
+}
+
+impl Encoding {
+    /// `None` for a group without rows.
+    pub(super) fn start(group: RowGroup) -> Result<Option<Self>, Error> {
+        let bytes @ 1.. = group.bytes() else { return Ok(None) };
+        let _inside = ENCODERS.as_ref().map_err(fatal)?.enter();
+        Ok(Some(Self { task: spawn("encode rows", async move { group.encode() }), bytes }))
+    }
+
+    /// The group's size before compression.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) async fn finish(self) -> Result<EncodedGroup, Error> {
+        let result = self.task.await.ok().flatten();
+        result
+            .ok_or_else(|| fatal("encoding rows panicked; this is a bug in Purlin"))?
+            .map_err(fatal)
+    }
+}
