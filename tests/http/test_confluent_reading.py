@@ -6,6 +6,7 @@ import io
 import itertools
 import json
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import fastavro
@@ -181,7 +182,38 @@ def test_offsets_of_a_deleted_topic_skip_nothing_in_its_successor(single: Cluste
     if commit == "posted":
         assert first.code("POST", "offsets", {"offsets": [{"topic": name, "partition": 0, "offset": 1}]}) == 40903
     assert first.take(1) == [0]
+    if commit == "posted":
+        late, fresh = ({"offsets": [{"topic": name, "partition": 0, "offset": offset}]} for offset in (1, 0))
+        assert [first.code("POST", "offsets", it) for it in (late, fresh)] == [40903, None]
     first.call("DELETE", "")
+
+
+def test_an_outage_stops_no_other_partition_and_a_delayed_commit_skips_nothing(three: Cluster, name: str) -> None:
+    places = [{"topic": name, "partition": n} for n in range(3)]
+    three.create_topic(name, 3, replicas=1)
+    three.produce(name, [{"value": str(n), "partition": n} for n in range(3)])
+    three.run("group", "seek", name, "--to", "earliest", "--topic", three.create_topic(f"{name}-other"))
+    home = three.node(three.json("group", "describe", name)[0]["coordinator"])
+    missing = next(n for n in range(3) if three.leader(name, n) is not home)
+    three.leader(name, missing).stop()
+    consumer = Instance([home], name, auto_commit_enable="false")
+    consumer.call("POST", "assignments", {"partitions": places})
+    assert {*consumer.take(2), missing} == {0, 1, 2}
+
+    # Without enough replicas, the commit is retried until its topic has a successor.
+    three.run("topic", "alter", "__consumer_offsets", "-c", "min.insync.replicas=3")
+    with ThreadPoolExecutor() as pool:
+        try:
+            eventually(lambda: HTTP.get(f"{home.url}/topics/__consumer_offsets").json()["configs"]["min.insync.replicas"] == "3")
+            commit = pool.submit(consumer.send, "POST", "offsets")
+            three.run("topic", "delete", name, "--yes")
+            three.create_topic(name, 3, replicas=1)
+        finally:
+            three.run("topic", "alter", "__consumer_offsets", "-c", "min.insync.replicas=2")
+        response = commit.result()
+    assert consumer.call("GET", "offsets", {"partitions": places}) == {"offsets": []}
+    assert response.json() == []
+    consumer.call("DELETE", "")
 
 
 AVRO = {"type": "record", "name": "shop.Order", "fields": [

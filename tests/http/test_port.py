@@ -5,12 +5,14 @@ import json
 import re
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator
 from http.client import HTTPConnection, HTTPResponse
+from pathlib import Path
 
 import httpx
 import pytest
-from purlin_cluster import Cluster, Node, eventually
+from purlin_cluster import ROOT, Cluster, Node, eventually
 
 MIB = 1024 * 1024
 EVENTS = {"Accept": "text/event-stream"}
@@ -134,6 +136,28 @@ def test_a_full_port_keeps_its_streams_and_says_so(small: Cluster, name: str) ->
     for stream in streams:
         with stream:
             assert any(b"for all" in line for line in stream)
+
+
+def test_an_unfinished_upgrade_keeps_the_port_shut_and_says_so(tmp_path: Path) -> None:
+    # This node of the last release is a cluster of its own.
+    subprocess.run(["tar", "-xzf", ROOT / "tests/upgrade/497593f.tar.gz", "-C", tmp_path, "node-6"], check=True)
+    cluster = Cluster(tmp_path)
+    node, url = cluster.node(1), f"{cluster.url}/v1/topics/new/records"
+
+    def health() -> str:
+        """Expects exit code 0, which a rolling upgrade waits for."""
+        return cluster.run("cluster", "health", "-o", "json").stdout
+
+    with cluster.spawn("node", "start", "--data-dir", "node-6", *node.flags) as process:
+        process.wait_for("ready kafka=")
+        cluster.create_topic("new")
+        eventually(lambda: all(words in health() for words in ("http_refusing", "purlin cluster upgrade finalize")))
+        refused, later = web.post(url), web.get(url, headers=[("Accept", "text/plain"), *EVENTS.items()])
+        assert (refused.status_code, "upgrade finalize" in refused.text) == (503, True), refused.text
+        assert (later.status_code, later.text[0]) == (200, ":")
+        cluster.run("cluster", "upgrade", "finalize")
+        eventually(lambda: "http_refusing" not in health())
+        assert web.post(url).json() == {"offsets": [{"partition": 0, "offset": 0}]}
 
 
 def test_a_stop_ends_streams_and_finishes_requests(small: Cluster, name: str) -> None:

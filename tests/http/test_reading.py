@@ -196,6 +196,14 @@ def test_compacted_and_tiered_offsets_are_not_gone(eager: Cluster, name: str) ->
     eventually(lambda: not (folder / f"{0:020}.log").exists())
     assert offsets(name)[0] == 0
     assert [record["offset"] for record in read_all(eager, name)] == [0, 1, 2, 3]
+    assert page(eager, name, offset="@-1h", wait="30s")["records"][0]["offset"] == 0
+    for topic, expected in [(compacted, ([2, 3], [3])), (name, ([0, 1, 2, 3],))]:
+        seen, last_id = [], cursors[topic]
+        while 3 not in seen:
+            with stream(url(eager, topic), last_id) as events:
+                event = next_news(events)
+            seen, last_id = [*seen, event.json()["offset"]], event.id
+        assert seen in expected
 
 
 def test_scenario_05_a_stream_resumes_elsewhere_after_any_event(three: Cluster, name: str) -> None:
@@ -249,6 +257,33 @@ def test_a_failover_or_a_lagging_node_gives_no_410(three: Cluster, name: str) ->
     with waiting:
         assert waiting.recv(12) in (b"HTTP/1.1 200", b"HTTP/1.1 503")
     assert values(page(leader, late, after=cursor)) == []
+
+
+def test_a_read_begins_while_a_partition_is_down(three: Cluster, name: str) -> None:
+    three.create_topic(name, 3, {"retention.ms": -1}, replicas=1)
+    three.produce(name, [record | {"timestamp": 1700000000000 + n} for n, record in enumerate(numbered(9, 3))])
+    three.run("topic", "delete-records", name, "--before", 1, "--yes")
+    down, one, other = (three.leader(name, partition) for partition in range(3))
+    page(one, name)
+    down.stop()
+    starts = {"earliest": ("4578", "36"), "2": ("78", "6"), "@1700000000005": ("578", "6")}
+    cursors = {}
+    for start, (available, _) in starts.items():
+        body = page(one, name, offset=start, limit=1)
+        seen = values(body)
+        while len(seen) < len(available):
+            body = page(other, name, after=body["after"])
+            seen += values(body)
+        assert sorted(seen) == list(available)
+        cursors[start] = body["after"]
+    with stream(url(one, name), offset=2, limit=2) as events:
+        *_, last = events
+    three.heal()
+    for start, (_, missed) in starts.items():
+        body = page(other, name, after=cursors[start])
+        assert (values(body), values(page(down, name, after=body["after"]))) == (list(missed), [])
+    with stream(url(one, name), last.id) as events:
+        assert next_news(events).json()["value"] == "6"
 
 
 def test_scenario_06_retention_recreation_and_restore(eager: Cluster, name: str, tmp_path: Path) -> None:

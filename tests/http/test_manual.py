@@ -1,0 +1,80 @@
+"""The manual's pages print what they show."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+from purlin_cluster import BINARY, ROOT, Cluster, eventually
+
+Step = tuple[str, str]
+
+
+@pytest.fixture(scope="module")
+def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("manual")) as cluster:
+        (cluster.folder / "purlin").symlink_to(BINARY)
+        cluster.environment["PATH"] = f"{cluster.folder}:{os.environ['PATH']}"
+        cluster.create_topic("visits")
+        yield cluster
+
+
+@pytest.fixture
+def cluster(own: Cluster) -> Iterator[Cluster]:
+    own.create_topic("orders")
+    yield own
+    own.run("topic", "delete", "orders", "--yes")
+
+
+def text_of(cluster: Cluster, page: str) -> str:
+    return re.sub(r"(localhost|0\.0\.0\.0):8082", cluster.node(1).http, (ROOT / f"docs/{page}.md").read_text())
+
+
+def steps_of(cluster: Cluster, page: str) -> list[Step]:
+    return re.findall(r"^\$ (.*)\n((?:(?!\$ |```).*\n)*)", text_of(cluster, page), re.MULTILINE)
+
+
+def steady(text: str) -> str:
+    return re.sub(r'("timestamp":"?|"after":"|"cluster_id":"|^id: )[\w:.-]+', r"\1", text, flags=re.MULTILINE).strip()
+
+
+def follow(cluster: Cluster, steps: list[Step]) -> None:
+    """Runs the commands in one shell, and compares what each prints."""
+    assert steps
+    script = "".join(f"{command}\nprintf '\\0'\n" for command, _ in steps)
+    said = subprocess.check_output(["bash", "-ec", script], env=cluster.environment, cwd=cluster.folder, text=True, timeout=180)
+    for (command, shown), printed in zip(steps, said.split("\0")[:-1], strict=True):
+        assert steady(printed) == steady(shown), f"{command}\n{printed}"
+
+
+@pytest.mark.parametrize("page", ["HTTP", "HTTP_READING", "HTTP_CONFLUENT"])
+def test_a_page_shows_what_its_commands_print(cluster: Cluster, page: str) -> None:
+    steps = steps_of(cluster, f"using/{page}")
+    assert len(steps) > 6
+    follow(cluster, steps)
+
+
+def test_the_loop_follows_a_topic(cluster: Cluster) -> None:
+    [loop] = re.findall(r"```sh\n(.*?)```", text_of(cluster, "using/HTTP_READING"), re.DOTALL)
+    words = ["timeout", "90", "bash", "-c", loop]
+    with subprocess.Popen(words, env=cluster.environment, stdout=subprocess.PIPE, start_new_session=True) as shell:
+        try:
+            for value in ("tea", "cups"):
+                cluster.produce("orders", [{"value": value}])
+                assert json.loads(shell.stdout.readline())["value"] == value
+        finally:
+            os.killpg(shell.pid, signal.SIGKILL)
+
+
+def test_the_page_of_the_port_opens_it(cluster: Cluster) -> None:
+    node, [(start, _), *steps] = cluster.node(1), steps_of(cluster, "operating/HTTP_PORT")
+    node.stop()
+    saved = node.data.rename(cluster.folder / "d1") / "node.toml"
+    saved.write_text("".join(line for line in saved.read_text().splitlines(keepends=True) if node.http not in line))
+    node.process = cluster.spawn(*start.split()[1:])
+    node.process.wait_for("ready kafka=")
+    eventually(lambda: cluster.run("cluster", "health"))
+    follow(cluster, steps)
