@@ -1,41 +1,32 @@
 """A table stays small and quick however many commits it takes."""
 
 import json
-import re
-import statistics
 import time
-import urllib.request
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 from lakes import SHORT_HISTORY, Lake, full, places
-from purlin_cluster import eventually, free_port
-from sinks import DAY_MS
+from purlin_cluster import eventually
+from sinks import DAY_MS, METRICS, metrics
 
 
-def commit_often(lake: Lake, count: int, days: int) -> dict[int, tuple[float, float]]:
-    """Trickles rows in. Returns the seconds spent on commits and on upkeep so far, by the number of commits."""
-    address, spent, commits = f"127.0.0.1:{free_port()}", {}, 0
+def commit_often(lake: Lake, count: int, days: int) -> None:
+    """Trickles rows in until the pipeline has made `count` commits."""
     producer = Producer({"bootstrap.servers": lake.sink.cluster.bootstrap, "enable.idempotence": True, "linger.ms": 0})
-    with lake.spawn("--metrics", address) as pipeline:
+    with lake.spawn(*METRICS) as pipeline:
         lake.deliver(pipeline)
         deadline = time.monotonic() + 90 + count
-        while commits < count:
+        while (commits := metrics(pipeline)["commits_total"]) < count:
             assert time.monotonic() < deadline, pipeline.output
             producer.produce(lake.sink.name, json.dumps({"id": lake.sent}), timestamp=1 + commits % days * DAY_MS)
             lake.sent += 1
             assert producer.flush(90) == 0
             time.sleep(0.08)
-            with urllib.request.urlopen(f"http://{address}/metrics", timeout=90) as response:
-                metrics = dict(re.findall(r"^purlin_connect_(\w+)\S* (\S+)$", response.read().decode(), re.MULTILINE))
-            commits = int(metrics["commits_total"])
-            spent[commits] = tuple(int(metrics[f"{it}_microseconds_total"]) / 1e6 for it in ("commit", "upkeep"))
         # No later record pushes this one out.
         lake.deliver(pipeline)
         assert pipeline.end() == 0
         assert "WARN" not in pipeline.output
-    return spent
 
 
 def tag_first_row(lake: Lake) -> int:
@@ -73,28 +64,22 @@ def test_manifests_are_merged_and_a_tag_stays(lake: Lake, limit: int) -> None:
 @pytest.mark.full
 @places("directory")
 def test_ten_thousand_commits(lake: Lake) -> None:
+    """`tests/peers/tables --only commits` judges their time."""
     tagged = tag_first_row(lake)
-    spent = commit_often(lake, 10_050, days=1)
-    medians = {}
-    for middle in (100, 1000, 3000, 10_000):
-        near = [it for it in range(middle - 50, middle + 50) if it in spent and it + 1 in spent]
-        medians[middle] = statistics.median(spent[it + 1][0] - spent[it][0] for it in near)
-        upkeep = (spent[near[-1]][1] - spent[near[0]][1]) / (near[-1] - near[0])
-        print(f"commit {middle}: median {medians[middle] * 1000:.1f} ms, and {upkeep * 1000:.1f} ms of upkeep")
+    commit_often(lake, 10_000, days=1)
     print(f"{len(lake.stored())} files, {len(lake.sink.files())} live; {len(lake.table().snapshots())} snapshots")
     assert len(lake.table().snapshots()) < 2100 and len(lake.stored()) < 7000 and len(lake.sink.files()) < 30
     assert lake.ids(snapshot_id=tagged) == [0]
     lake.run()
     lake.assert_exact()
-    assert medians[10_000] <= 2 * medians[100]
 
 
 @places("directory")
 @pytest.mark.parametrize(
     ("settings", "snapshots"),
-    [("", 4), (SHORT_HISTORY, 2), (SHORT_HISTORY + "maintain = false", 4),
-     (SHORT_HISTORY.replace("{", '{ "gc.enabled" = "false",'), 4)],
-    ids=["default", "short", "unmaintained", "no-gc"],
+    [("", 4), (SHORT_HISTORY.replace('"2"', '"auto"', 1), 4), (SHORT_HISTORY, 2),
+     (SHORT_HISTORY + "maintain = false", 4), (SHORT_HISTORY.replace("{", '{ "gc.enabled" = "false",'), 4)],
+    ids=["default", "auto", "short", "unmaintained", "no-gc"],
 )
 def test_only_settings_shorten_the_history(lake: Lake, settings: str, snapshots: int) -> None:
     lake.configure(settings)
