@@ -25,7 +25,7 @@ KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test-secret", "AW
 os.environ.update(KEYS, AWS_EC2_METADATA_DISABLED="true", NO_PROXY="127.0.0.1", no_proxy="127.0.0.1")
 
 
-def _installed(*what: str) -> str:
+def installed(*what: str) -> str:
     return subprocess.check_output([ROOT / "tests/clients/install", *what], text=True).strip()
 
 
@@ -38,7 +38,7 @@ class Seaweed:
     """SeaweedFS, with the bucket `plain`, and the bucket `lake` for its catalog's tables."""
 
     def __init__(self, folder: Path) -> None:
-        self.weed = _installed("seaweedfs")
+        self.weed = installed("seaweedfs")
         names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
         self.ports = {name: free_port() for name in [*names, "s3.port.iceberg"]}
         self.url, self.catalog_url = (f"http://127.0.0.1:{self.ports[it]}" for it in ("s3.port", "s3.port.iceberg"))
@@ -89,7 +89,7 @@ def reference(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RestCatalog]
     """pyiceberg's client of Iceberg's reference catalog, whose tables are local files. Its `uri` is the catalog's."""
     folder, port = tmp_path_factory.mktemp("reference"), free_port()
     java = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={folder}"]
-    with Process([*java, "-cp", _installed("maven", "tables/catalog"), "Serve", port, folder], folder / "log") as server:
+    with Process([*java, "-cp", installed("maven", "tables/catalog"), "Serve", port, folder], folder / "log") as server:
         server.wait_for("ready\n")
         yield RestCatalog("reference", uri=f"http://127.0.0.1:{port}")
 

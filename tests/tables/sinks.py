@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import urllib.request
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,14 @@ from readers import Readers
 
 DAY_MS = 86_400_000
 ID = 'columns = { id = "long" }\n'
+METRICS = ("--metrics", "127.0.0.1:0")
+
+
+def metrics(pipeline: Process) -> dict[str, int]:
+    pipeline.wait_for("metrics=")
+    address = re.search(r"metrics=(\S+)", pipeline.output)[1]
+    with urllib.request.urlopen(f"http://{address}/metrics") as response:
+        return {name: int(value) for name, value in re.findall(r"purlin_connect_(\w+)\{.*\} (\d+)", response.read().decode())}
 
 
 def avro_record(name: str, fields: dict[str, Any]) -> dict[str, Any]:
@@ -136,12 +145,14 @@ class OtherEngine(NoopCatalog):
         return CommitTableResponse(metadata=metadata, metadata_location=target.as_uri())
 
 
-def follow_page(page: str, sink: Sink, **variables: str) -> None:
-    """Runs the page's script in the working directory, and compares its query's result with the text below it."""
-    blocks = dict(re.findall(r"```(\w+)\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
-    script = f'purlin() {{ "{BINARY}" "$@"; }}\n{blocks["sh"]}'
-    subprocess.run(["bash", "-ec", script], env=sink.cluster.environment | variables, check=True, timeout=300)
-    assert [",".join(map(str, row.values())) for row in sink.readers.sql(blocks["sql"])] == blocks["text"].splitlines()
+def follow_page(page: str, sink: Sink, **variables: str) -> str:
+    """Runs the page's script in the working directory, and returns its output. Checks the result below the page's query."""
+    blocks = ".*?".join(f"```{kind}\n(.*?)```" for kind in ("sh", "sql", "text"))
+    commands, query, result = re.search(blocks, (ROOT / page).read_text(), re.DOTALL).groups()
+    script = f'purlin() {{ "{BINARY}" "$@"; }}\n{commands}'
+    printed = subprocess.check_output(["bash", "-ec", script], env=sink.cluster.environment | variables, text=True, timeout=300)
+    assert [",".join(map(str, row.values())) for row in sink.readers.sql(query)] == result.splitlines()
+    return printed
 
 
 @pytest.fixture

@@ -208,6 +208,27 @@ def test_a_dropped_table_stops_the_run(lake: Lake) -> None:
     assert lake.ids() == [0, 1]
 
 
+@places("seaweed")
+def test_a_404_without_a_type_is_no_dropped_table(lake: Lake) -> None:
+    is_down, vague = False, Response.of(404, {"error": {"code": 404, "message": "no route"}})
+
+    def gateway(request: Request) -> Response:
+        response = vague if is_down and "/tables/" in request.path else request.forward()
+        return vague if response.status == 404 else response
+
+    with Proxy(lake.catalog.uri, gateway) as proxy:
+        lake.configure(catalog_url=proxy.url)
+        with lake.spawn() as pipeline:
+            lake.deliver(pipeline)
+            is_down = True
+            lake.send()
+            pipeline.wait_for("no route")
+            eventually(lambda: pipeline.output.count("retrying") >= 2, "the sink to be opened again")
+            is_down = False
+            lake.deliver(pipeline)
+    assert lake.ids() == [0, 1, 2]
+
+
 @places("directory", full("reference"))
 def test_rolled_back_rows_stay_out(lake: Lake) -> None:
     with lake.spawn() as pipeline:

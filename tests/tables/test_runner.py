@@ -4,22 +4,12 @@ import os
 import re
 import resource
 import time
-import urllib.request
 from pathlib import Path
 from typing import Any
 
 import pytest
-from purlin_cluster import Process, eventually
-from sinks import DAY_MS, ID, Sink, follow_page
-
-METRICS = ("--metrics", "127.0.0.1:0")
-
-
-def metrics(pipeline: Process) -> dict[str, int]:
-    pipeline.wait_for("metrics=")
-    address = re.search(r"metrics=(\S+)", pipeline.output)[1]
-    with urllib.request.urlopen(f"http://{address}/metrics") as response:
-        return {name: int(value) for name, value in re.findall(r"purlin_connect_(\w+)\{.*\} (\d+)", response.read().decode())}
+from purlin_cluster import ROOT, eventually
+from sinks import DAY_MS, ID, METRICS, Sink, follow_page, metrics
 
 
 def describe(sink: Sink) -> dict[str, Any]:
@@ -28,7 +18,20 @@ def describe(sink: Sink) -> dict[str, Any]:
 
 def test_from_a_csv_file_to_sql(sink: Sink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    follow_page("docs/using/TABLES.md", sink)
+    page = "docs/using/TABLES.md"
+    printed = follow_page(page, sink)
+    instance = re.search(r"instance=(\S+)", printed)[1]
+
+    def words(output: str) -> list[list[str]]:
+        """Of each line, with the page's directory and host, and without times."""
+        output = output.replace(str(tmp_path), "/srv").replace(instance, "web-1")
+        # Whether that topic exists depends on earlier tests.
+        output = re.sub(r"\d{4}-\S+Z|(?<=_purlin_connect) .*", "", output)
+        return [line.split() for line in output.splitlines()]
+
+    check, _, description = re.findall(r"```text\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    assert words(printed.partition("ready pipeline=")[0]) == words(check)
+    assert words(sink.cluster.run("connect", "describe", "sales-lake").stdout) == words(description)
 
 
 def test_rows_wait_for_the_interval_but_not_at_sigterm(sink: Sink) -> None:

@@ -22,6 +22,8 @@ from sinks import ID, Sink
     ("iceberg", 'colums = { id = "int" }', "did you mean `columns`"),
     ("iceberg", "properties = { format-version = 3 }", "must be 2"),
     ("iceberg", 'properties = { history.expire.max-snapshot-age-ms = "7d" }', "whole number"),
+    ("iceberg", 'properties = { history.expire.max-snapshot-age-ms = "auto" }', "whole number"),
+    ("iceberg", 'properties = { history.expire.purlin-max-snapshots = "all" }', 'whole number or "auto"'),
     ("iceberg", 'properties = { "purlin.pipeline.a" = "" }', "reserved"),
 ])
 def test_a_mistake_is_named_with_its_line(sink: Sink, kind: str, settings: str, cause: str) -> None:

@@ -1,4 +1,4 @@
-"""Topics that are widened, recreated, restored, mirrored, compacted or written in transactions."""
+"""Topics that are widened, recreated, restored, mirrored, compacted, tiered or transactional; security and failover."""
 
 import json
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from purlin_cluster import Cluster, eventually
-from sinks import Sink
+from sinks import METRICS, Sink, metrics
 
 
 @pytest.mark.parametrize("kind", ["parquet", "iceberg"])
@@ -90,3 +90,54 @@ def test_a_table_waits_for_its_first_row(sink: Sink) -> None:
     sink.run()
     assert sink.ids() == [1] and "_rest" not in sink.table().schema().column_names
     assert len(sink.cluster.consume(f"{sink.name}-bad")) == 1
+
+
+def test_a_user_with_few_rights_reads_a_tiered_topic(sink: Sink, tmp_path: Path) -> None:
+    settings = {
+        "purlin.remote.url": (tmp_path / "tier").as_uri(), "purlin.remote.upload.interval.ms": 100,
+        "log.retention.check.interval.ms": 100,
+    }
+    with Cluster(tmp_path / "secure", settings=settings, secure=True, http=False) as cluster:
+        sink.cluster, login, own = cluster, tmp_path / "lake.properties", f"purlin-connect-{sink.name}"
+        sink.create_topic(configs={"remote.storage.enable": "true", "local.retention.ms": 1, "segment.ms": 1})
+        sink.configure("[decode]")
+        schema = sink.register({"id": "long"})
+        for number in range(2):
+            sink.send([{"id": number}], *schema)
+        eventually(lambda: cluster.json("topic", "describe", sink.name)[0]["partitions"][0]["local_start_offset"])
+
+        def allow(operations: str, *resources: str) -> None:
+            cluster.run("acl", "add", "--user", "lake", "--operation", operations, *resources)
+
+        # The permissions that docs/using/CONNECTORS.md lists.
+        cluster.run("user", "create", "lake", "--client-file", login)
+        allow("read,write,describe-configs,create", "--topic", "_purlin_connect")
+        allow("read", "--group", own)
+        allow("write", "--transactional-id", own, "--prefix")
+        as_user = {"PURLIN_COMMAND_CONFIG": str(login)}
+        assert "authoriz" in sink.run(status=1, env=as_user).lower()
+        assert sink.ids() == []
+        allow("read", "--topic", sink.name, "--subject", f"{sink.name}-value")
+        sink.run(env=as_user)
+        assert sink.ids() == [0, 1]
+
+
+def test_a_broker_dies_while_rows_wait_for_their_commit(sink: Sink, tmp_path: Path) -> None:
+    with Cluster(tmp_path / "three", nodes=3, http=False) as cluster:
+        sink.cluster = cluster
+        sink.create_topic()
+        sink.configure(interval="1h")
+        sink.send_ids([0, 1])
+        with sink.spawn(*METRICS) as run:
+
+            def has_read(count: int) -> bool:
+                now = metrics(run)
+                return now["uncommitted_records"] + now["records_written_total"] == count
+
+            eventually(lambda: has_read(2))
+            cluster.leader(sink.name).kill()
+            sink.send_ids([2, 3])
+            eventually(lambda: has_read(4))
+            assert run.end() == 0, run.output
+        assert sink.ids() == [0, 1, 2, 3]
+        assert "0 records read" in sink.run()
