@@ -50,11 +50,11 @@ impl Options {
     pub(super) fn renamed(&self, schema: &Schema) -> Option<Schema> {
         let find =
             |name: &str| schema.fields.iter().position(|it| it.name.eq_ignore_ascii_case(name));
-        if !self.is_for_spark || find("_topic_partition").is_some() {
+        if !self.is_for_spark || find(Reserved::SPARK_PARTITION).is_some() {
             return None;
         }
         let (index, mut renamed) = (find(Reserved::Partition.name())?, schema.clone());
-        "_topic_partition".clone_into(&mut renamed.fields[index].name);
+        Reserved::SPARK_PARTITION.clone_into(&mut renamed.fields[index].name);
         Some(renamed)
     }
 
