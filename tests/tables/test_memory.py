@@ -44,11 +44,35 @@ def test_a_backlog_stays_under_512_mib(sink: Sink, days: int, columns: int, rows
         sink.cluster.produce(sink.name, map(record, range(start, min(rows, start + 10_000))))
     assert peak_of_run(sink) < 512 * MIB
     assert sink.select(f"count(*), sum({names[-1]})") == [(rows, sum(range(rows)))]
+    if days == 1:
+        files = f"read_parquet('{sink.path}/data/*.parquet', filename = true, file_row_number = true)"
+        shifts = sink.readers.sql(f"select count(distinct _offset - file_row_number) n from {files} group by filename")
+        assert {it["n"] for it in shifts} == {1}, "row groups keep their order"
     sizes = [it.stat().st_size for it in sink.path.rglob("*.parquet")]
     assert max(sizes) < (128 + 16) * MIB, "a file ends with the row group that passes 128 MiB"
     if rows <= 2000:
         assert len(sizes) == days
     sink.cluster.run("topic", "delete", sink.name, "--yes")
+
+
+@pytest.mark.full
+def test_memory_is_flat_at_ten_times_a_backlog_of_500_columns_and_1000_days(sink: Sink) -> None:
+    # The smaller backlog already fills the memory of the open files.
+    names, rows, peaks = [f"c{it}" for it in range(500)], 20_000, []
+    values = [json.dumps({it: random.randrange(100) for it in names}, separators=(",", ":")) for _ in range(1000)]
+    for count in (rows, 10 * rows):
+        sink.create_topic()
+        sink.path = sink.path.with_name(f"table-{count}")
+        sink.configure("[sink.columns]\n" + "".join(f'{it} = "long"\n' for it in names))
+        for start in range(0, count, 10_000):
+            numbers = range(start, start + 10_000)
+            sink.cluster.produce(sink.name, ({"value": values[it % 1000], "timestamp": it * 1000 // count * DAY_MS} for it in numbers))
+        peaks.append(peak_of_run(sink))
+        summary = sink.table().current_snapshot().summary
+        assert int(summary["total-records"]) == count
+        assert int(summary["total-data-files"]) < 1100, "days that come in order get about one file each"
+        sink.cluster.run("topic", "delete", sink.name, "--yes")
+    assert max(peaks) < 512 * MIB and peaks[1] < 1.25 * peaks[0]
 
 
 @pytest.mark.full

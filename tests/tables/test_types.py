@@ -3,6 +3,7 @@
 import base64
 import json
 import operator
+import re
 import struct
 from decimal import Decimal
 from typing import Any
@@ -282,6 +283,30 @@ def test_one_bad_value_makes_one_dead_letter(sink: Sink, source: str, count: int
     assert "parts[1]" in str(letter["headers"]) and f"offset {count - 3}" in str(letter["headers"])
     assert sink.select("id, _offset, len(parts)") == [(it, it, 2) for it in range(count) if it != count - 3]
     assert len(sink.readers.all(sink.path, ("id", ">=", count - 4))) == 3
+
+
+def test_a_write_that_threads_share_keeps_its_order_and_names_its_bad_records(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure('columns = { id = "long", text = "string" }\n' + dead_letters(sink))
+    good, bad = [it for it in range(200) if it % 7 > 1], range(0, 200, 7)
+    send_as = {0: {"id": 0.5}, 1: None}
+    sink.send((send_as.get(it % 7, {"id": it, "text": "x" * 5000}) for it in range(200)), key="k", timestamp=0)
+    sink.run()
+    assert sink.select("list(id), list(_offset)") == [(good, good)]
+    letters = sink.cluster.consume(f"{sink.name}-bad")
+    assert [int(re.search(r"offset (\d+)", str(it["headers"]))[1]) for it in letters] == list(bad)
+
+
+def test_a_number_is_a_time_only_once_a_transform_names_its_unit(sink: Sink) -> None:
+    columns, millis = 'columns = { seen = "timestamptz" }\n', [-1, 1001, 253_402_300_799_999]
+    sink.create_topic()
+    sink.configure(columns)
+    sink.send({"seen": it} for it in [*millis, None])
+    (advice,) = set(re.findall(r"jq = '.*?'", sink.run(status=1)))
+    assert advice in sink.check()
+    sink.configure(f"{columns}[transform]\n{advice.replace('NAME', 'seen')}")
+    sink.run()
+    assert sink.select("epoch_us(seen)") == [*((it * 1000,) for it in millis), (None,)]
 
 
 def test_a_row_has_its_envelope_unless_another_engine_removes_it(sink: Sink) -> None:

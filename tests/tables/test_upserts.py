@@ -169,7 +169,7 @@ def test_doubtful_records_are_bad_and_change_nothing(sink: Sink) -> None:
         "unit of the time": debezium | {"after": {"id": 1, "at": 1_700_000_000_000}},
     }
     rekeyed = [event("d", 5, id=2), event("c", 5, id=3, note=UNCHANGED)]
-    sink.send([*bad.values(), *rekeyed, debezium | {"after": {"id": 4, "at": "2030-01-01T00:00:00"}}])
+    sink.send([*bad.values(), *rekeyed, debezium | {"after": {"id": 4, "at": "2030-01-01T00:00:00Z"}}])
     sink.send([event("d", 6, id=1)], key='{"id":1,"shop":2}')
     sink.send([None], "-H", "purlin.table=public.other", key='{"id":1}')
     sink.run()
