@@ -17,6 +17,9 @@ const MEMORY_BYTES_MAX: usize = 96 << 20;
 const OPEN_FILES_MAX: usize = 4_096;
 /// To free memory, a file with less than this is closed, and a larger one ends its row group.
 const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
+/// To free memory, a file's size counts once more for each so many bytes that other files have got
+/// since its last row. By size alone, the past days of a backlog would crowd out the current one.
+const IDLE_BYTES: u64 = 8 << 20;
 /// Of closed files that wait to be sent together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// So many closed files force a commit.
@@ -37,6 +40,7 @@ pub(super) struct OpenFiles {
     format: Option<Arc<Format>>,
     open: BTreeMap<Partition, OpenFile>,
     memory_bytes: usize,
+    pushed_bytes: u64,
     closed: Vec<DataFile>,
     column_metrics: usize,
     unsent: Vec<Upload>,
@@ -50,12 +54,14 @@ pub(super) struct OpenFile {
     upload: Upload,
     url: String,
     spec_id: i32,
+    /// [`OpenFiles::pushed_bytes`] after its last row.
+    used_at: u64,
 }
 
 impl OpenFile {
     pub(super) fn new(to: &dyn Destination, writer: FileWriter, label: &str, spec_id: i32) -> Self {
         let url = to.new_url(label);
-        Self { writer, encoding: None, upload: to.store().upload(&url), url, spec_id }
+        Self { writer, encoding: None, upload: to.store().upload(&url), url, spec_id, used_at: 0 }
     }
 
     fn encoding_bytes(&self) -> usize {
@@ -138,18 +144,22 @@ impl OpenFiles {
         };
         file.make_room(run.cells.len()).await?;
         file.writer.push(run.cells, run.rows);
+        self.pushed_bytes += run.cells.len() as u64;
+        file.used_at = self.pushed_bytes;
         self.memory_bytes += file.memory_bytes();
         if file.writer.written_bytes() >= FILE_BYTES {
             Box::pin(self.close(run.partition)).await?;
         }
         while self.memory_bytes > MEMORY_BYTES_MAX || self.open.len() > OPEN_FILES_MAX {
-            Box::pin(self.shrink_largest()).await?;
+            Box::pin(self.shrink_one()).await?;
         }
         Ok(())
     }
 
-    async fn shrink_largest(&mut self) -> Result<(), Error> {
-        let largest = self.open.iter_mut().max_by_key(|(_, file)| file.memory_bytes());
+    async fn shrink_one(&mut self) -> Result<(), Error> {
+        let largest = self.open.iter_mut().max_by_key(|(_, file)| {
+            file.memory_bytes() as u64 * (1 + (self.pushed_bytes - file.used_at) / IDLE_BYTES)
+        });
         let (partition, file) = largest.expect("invariant: only open files take memory");
         let before = file.memory_bytes();
         if file.encoding.is_none() && file.writer.memory_bytes() >= ROW_GROUP_BYTES_MIN {
