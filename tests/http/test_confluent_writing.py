@@ -107,6 +107,7 @@ def test_v3_reports_on_a_record(single: Cluster, name: str) -> None:
         }
     for body in ("", f"[{text('a')}]", text("a") + "{", '{"value":{"type":"XML"}}'):
         assert CLIENT.post(single.url + path, content=body).status_code == 400
+    assert CLIENT.post(f"{single.url}/v3/clusters/another/topics/{name}/records", json=record).status_code == 404
     (found,) = stored(single, name).values()
     assert (found.key(), found.value(), found.headers()) == (b"\0\xff", b'{"a":1}', [("h", b"a")])
     named = {"type": "AVRO", "schema": ORDER, "subject_name_strategy": "TOPIC_RECORD_NAME", "data": {"id": 1, "note": None}}

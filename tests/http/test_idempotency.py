@@ -1,5 +1,6 @@
 """`Idempotency-Key`: one record and one offset, wherever and whenever the retry arrives."""
 
+import itertools
 import socket
 import ssl
 import struct
@@ -10,10 +11,11 @@ from pathlib import Path
 
 import httpx
 import pytest
-from purlin_cluster import ADMIN_PASSWORD, Cluster, eventually
+from purlin_cluster import ADMIN_PASSWORD, Cluster, Node, eventually
 from writing import places, post, refusal, values
 
 BUDGET = 128 << 20
+OUT_OF_ORDER_SEQUENCE = 45
 SPREAD = "".join(f'{{"key":"k{n}","value":"{n}"}}\n' for n in range(12))
 
 
@@ -35,8 +37,8 @@ def set_lifetime(cluster: Cluster, seconds: float) -> None:
     cluster.run("cluster", "config", "set", f"purlin.http.idempotency.ms={int(seconds * 1000)}")
 
 
-def call_kafka(cluster: Cluster, request: bytes) -> bytes:
-    with socket.create_connection(tuple(cluster.bootstrap.split(":")), 90) as link, link.makefile("rb") as responses:
+def call_kafka(node: Node, request: bytes) -> bytes:
+    with socket.create_connection(tuple(node.kafka.split(":")), 90) as link, link.makefile("rb") as responses:
         link.sendall(struct.pack(">i", len(request)) + request)
         return responses.read(*struct.unpack(">i", responses.read(4)))
 
@@ -44,7 +46,7 @@ def call_kafka(cluster: Cluster, request: bytes) -> bytes:
 def described_producers(cluster: Cluster, topic: str) -> int:
     """How many producers DescribeProducers lists for partition 0."""
     place = topic.encode() + struct.pack(">bi", 2, 0)
-    response = call_kafka(cluster, struct.pack(">hhihbbb", 61, 0, 0, -1, 0, 2, len(topic) + 1) + place + b"\0\0")
+    response = call_kafka(cluster.node(1), struct.pack(">hhihbbb", 61, 0, 0, -1, 0, 2, len(topic) + 1) + place + b"\0\0")
     error, _, length = struct.unpack_from(">hbB", response.split(place)[1])
     assert error == 0
     return length - 1
@@ -63,6 +65,7 @@ def test_one_key_is_one_record_at_all_nodes_and_after_a_crash(three: Cluster, na
             three.heal()
         assert eventually(lambda node=node: places(post(node, name, "tea", '"k"'))) == [place]
         assert eventually(lambda node=node: places(post(node, name, SPREAD, "many", input="jsonl"))) == spread
+        refusal(post(node, name, "tea", "k", partition=1 - place[0]), 422)
     assert sorted(values(three, name)) == sorted([place, *spread])
 
 
@@ -78,6 +81,63 @@ def test_a_key_with_another_request_is_refused(single: Cluster, name: str) -> No
     assert described_producers(single, name) == 0
     places(post(single, name, "without a key", partition=0))
     assert described_producers(single, name) == 1
+
+
+def test_a_key_is_refused_in_other_partitions_and_with_the_same_epoch(single: Cluster, name: str) -> None:
+    single.create_topic(name, 3)
+    (place,) = places(post(single, name, "8dcca1744e", "k"))
+    others = [partition for partition in range(3) if partition != place[0]]
+    # The digests of the two bodies share their top 15 bits.
+    refusal(post(single, name, "ec5e6ed7bd", "k"), 422)
+    refusal(post(single, name, "8dcca1744e", "k", partition=others[0]), 422)
+    refusal(post(single, name, "".join(f'{{"partition":{it},"value":""}}\n' for it in others), "k", input="jsonl"), 422)
+    assert list(values(single, name)) == [place]
+
+
+def test_concurrent_keys_each_get_their_own_verdict(single: Cluster, name: str) -> None:
+    single.create_topic(name)
+    requests = [(f"{key} {body}", str(key)) for key in range(16) for body in "aba"]
+    with ThreadPoolExecutor(16) as pool:
+        responses = list(pool.map(lambda request: post(single, name, *request), requests))
+    found = values(single, name)
+    assert sorted(int(value.split()[0]) for value in found.values()) == list(range(16))
+    for (body, _), response in zip(requests, responses, strict=True):
+        own = [place for place, value in found.items() if value == body.encode()]
+        assert places(response) == own if own else refusal(response, 422)
+
+
+def test_a_repaired_replica_knows_the_key_of_the_damaged_batch(three: Cluster, name: str) -> None:
+    three.create_topic(name)
+    bodies = ["before", "the victim", "after"]
+    first = [places(post(three, name, body, body)) for body in bodies]
+    node = three.node(3)
+    node.stop()
+    (segment,) = node.data.glob(f"logs/{name}-0/*.log")
+    data = segment.read_bytes()
+    end = data.index(b"victim")
+    # With the batch's header and the snapshots, the replica loses every trace of the key.
+    segment.write_bytes(data[:end - 70] + b"\xff" * 70 + data[end:])
+    for snapshot in segment.parent.glob("*.snapshot"):
+        snapshot.unlink()
+    three.heal()
+    eventually(lambda: segment.read_bytes()[:end] == data[:end])
+    three.run("partition", "reassign", name, "--to", "3,1,2")
+    eventually(lambda: three.run("partition", "elect", "--all") and three.leader(name) is node)
+    assert [places(post(node, name, body, body)) for body in bodies] == first
+    assert list(values(three, name).values()) == [body.encode() for body in bodies]
+
+
+def test_a_retry_after_a_mirrors_failover_is_stored_once(single: Cluster, small: Cluster, name: str) -> None:
+    single.create_topic(name, 2)
+    first = places(post(single, name, SPREAD, "k", input="jsonl"))
+    small.run("mirror", "create", name, "--from", single.bootstrap, "-t", name, "--without-access", "--without-schemas")
+    eventually(lambda: values(small, name) == values(single, name))
+    eventually(lambda: small.run("mirror", "verify", name))
+    refusal(post(small, name, SPREAD, "k", input="jsonl"), 409)
+    small.run("mirror", "failover", name, "--keep-source", "--yes")
+    assert places(post(small, name, SPREAD, "k", input="jsonl")) == first
+    refusal(post(small, name, "tea", "k"), 422)
+    assert values(small, name) == values(single, name)
 
 
 def test_each_user_has_keys_of_their_own(secure: Cluster, name: str, tmp_path: Path) -> None:
@@ -135,19 +195,57 @@ def crc_table() -> list[int]:
     return table
 
 
-def flood(cluster: Cluster, topic: str, count: int) -> None:
-    """Sends the batches of `count` keys to the Kafka port, a thousand at a time, which is far cheaper than posts."""
+def produce_raw(node: Node, topic: str, stamps: list[tuple[int, int, int]]) -> list[tuple[int, int]]:
+    """Sends a batch for each id of the keys' range, epoch and sequence to the Kafka port. Returns errors and offsets."""
     table, now = crc_table(), int(time.time() * 1000)
 
-    def row(number: int) -> bytes:
-        rest, crc = struct.pack(">hiqqqhii", 0, 0, now, now, 3 << 61 | number, 1, 0, 1) + b"\x0c\0\0\0\1\0\0", 0xFFFFFFFF
+    def row(number: int, epoch: int, sequence: int) -> bytes:
+        rest = struct.pack(">hiqqqhii", 0, 0, now, now, 3 << 61 | number, epoch, sequence, 1) + b"\x0c\0\0\0\1\0\0"
+        crc = 0xFFFFFFFF
         for byte in rest:
             crc = table[(crc ^ byte) & 255] ^ crc >> 8
         return struct.pack(">iiqiibI", 0, len(rest) + 21, 0, len(rest) + 9, -1, 2, crc ^ 0xFFFFFFFF) + rest
 
-    head = struct.pack(">hhihhhiih", 0, 3, 0, -1, -1, -1, 30_000, 1, len(topic)) + topic.encode() + struct.pack(">i", 1000)
+    place = topic.encode() + struct.pack(">i", len(stamps))
+    head = struct.pack(">hhihhhiih", 0, 3, 0, -1, -1, -1, 30_000, 1, len(topic))
+    response = call_kafka(node, head + place + b"".join(itertools.starmap(row, stamps)))
+    return list(struct.iter_unpack(">4xhq8x", response.split(place)[1][:-4]))
+
+
+def flood(node: Node, topic: str, count: int) -> None:
+    """Uses `count` keys in partition 0, which is far cheaper than posts."""
     for first in range(0, count, 1000):
-        call_kafka(cluster, head + b"".join(map(row, range(first, first + 1000))))
+        produce_raw(node, topic, [(number, 1, 1 << 30) for number in range(first, first + 1000)])
+
+
+def test_a_kafka_client_with_an_id_among_the_keys_is_an_ordinary_producer(single: Cluster, name: str) -> None:
+    single.create_topic(name)
+    stamps = [(7, 0, 0), (7, 0, 2), (7, 0, 1), (7, 1, 0), (7, 1, 0)]
+    assert produce_raw(single.node(1), name, stamps) == [(0, 0), (OUT_OF_ORDER_SEQUENCE, -1), (0, 1), (0, 2), (0, 2)]
+
+
+@pytest.mark.parametrize("later_keys", [0, pytest.param(110_000, marks=pytest.mark.full)])
+def test_a_new_replica_learns_the_keys_of_records_in_the_bucket(name: str, tmp_path: Path, later_keys: int) -> None:
+    settings = {"purlin.remote.url": (tmp_path / "bucket").as_uri(), "purlin.remote.upload.interval.ms": 200,
+                "log.retention.check.interval.ms": 200, "purlin.memory.bytes": 2 << 30}
+    with Cluster(tmp_path, nodes=2, settings=settings) as cluster:
+        cluster.create_topic(name, 1, {"remote.storage.enable": "true", "local.retention.ms": 1}, replicas=1)
+        old = cluster.leader(name)
+        new = cluster.node(3 - old.id)
+        assert places(post(old, name, "tea", "k")) == [(0, 0)]
+        flood(old, name, later_keys)
+        cluster.run("topic", "alter", name, "-c", "segment.ms=1")
+        first_segment = f"logs/{name}-0/{0:020}.log"
+        eventually(lambda: places(post(old, name, "later")) and not (old.data / first_segment).exists())
+        cluster.run("partition", "reassign", name, "--to", new.id)
+        assert not (new.data / first_segment).exists()
+        for crashes in (False, True):
+            if crashes:
+                new.kill()
+                new.start()
+            assert eventually(lambda: places(post(new, name, "tea", "k"))) == [(0, 0)]
+            refusal(post(new, name, "coffee", "k"), 422)
+        assert [place for place, value in values(cluster, name).items() if value == b"tea"] == [(0, 0)]
 
 
 @pytest.mark.parametrize("count", [23_000, pytest.param(1_000_000, marks=pytest.mark.full)])
@@ -155,7 +253,7 @@ def test_a_flood_of_keys_costs_only_new_keys_of_its_partition(small: Cluster, na
     small.create_topic(name, 2)
     first = places(post(small, name, "tea", "k", partition=0))
     assert "idempotency keys" not in small.run("cluster", "health").stdout
-    flood(small, name, count)
+    flood(small.node(1), name, count)
     eventually(lambda: f"idempotency keys: {name}-0" in small.run("cluster", "health").stdout)
     full = post(small, name, "tea", "new", partition=0)
     assert "purlin.http.idempotency.ms" in refusal(full, 429) and full.headers["Retry-After"]

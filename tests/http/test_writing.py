@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shlex
+import signal
 import subprocess
 import threading
 import time
@@ -137,6 +138,24 @@ def test_writers_share_batches_and_notice_no_change_of_leader(three: Cluster, na
     assert sorted(values(three, name).items()) == sorted(acknowledged)
     dump = three.run("log", "dump", next(three.node(1).data.glob(f"logs/{name}-0/*.log"))).stdout
     assert 0 < dump.count("base_offset") < len(acknowledged)
+
+
+def test_a_slow_partition_holds_up_no_other_of_its_leader(three: Cluster, name: str) -> None:
+    three.create_topic(name, 2, {"min.insync.replicas": 1}, replicas=2)
+    three.run("partition", "reassign", f"{name}:0", "--to", "1,3")
+    three.run("partition", "reassign", f"{name}:1", "--to", "1,2")
+    eventually(lambda: three.run("partition", "elect", "--all") and {three.leader(name, it).id for it in (0, 1)} == {1})
+    with ThreadPoolExecutor(1) as pool:
+        three.node(3).process.send_signal(signal.SIGSTOP)
+        try:
+            slow, overtaking = pool.submit(post, three, name, "slow", "k", partition=0), 0
+            # In a queue behind it, only one write would pass with each of its few attempts.
+            while overtaking < 10 and not slow.done():
+                places(post(three, name, "quick", str(overtaking), partition=1))
+                overtaking += 1
+        finally:
+            three.node(3).process.send_signal(signal.SIGCONT)
+        assert (overtaking, places(slow.result())) == (10, [(0, 0)])
 
 
 def test_a_retry_completes_what_a_partition_that_was_down_left_out(three: Cluster, name: str) -> None:

@@ -186,7 +186,7 @@ impl Target {
             Box::pin(self.validate(&flight, &parts)).await?;
         }
         if let Some(key) = flight.key {
-            self.check_elsewhere(key, &parts).await?;
+            self.check_elsewhere(&flight, key, &parts).await?;
         }
         let [part] = &*parts else { return Ok(Box::pin(self.send_all(&flight, &parts)).await?) };
         let result = self.send(&flight, part, 0).await;
@@ -238,7 +238,7 @@ impl Target {
             if let Some(failure) = answers.into_iter().find_map(Result::err) {
                 return Err(Failure::from(failure.cause).into());
             }
-            self.check_elsewhere((key, count), &parts).await?;
+            self.check_elsewhere(flight, (key, count), &parts).await?;
         }
         Ok(None)
     }
@@ -247,6 +247,7 @@ impl Target {
     /// A new key and a retry ask no leader.
     async fn check_elsewhere(
         &self,
+        flight: &Flight,
         (key, count): (Key, usize),
         parts: &[Part],
     ) -> Result<(), Error> {
@@ -257,7 +258,9 @@ impl Target {
         {
             return Ok(());
         }
-        refuse_reuse(&Box::pin(self.probe((key, count), known, Instant::now() + SHORT_WAIT)).await)
+        // The other half is for the write, which does not need these leaders.
+        let deadline = flight.deadline - WRITE_TIMEOUT / 2;
+        refuse_reuse(&Box::pin(self.probe((key, count), known, deadline)).await)
     }
 
     /// Asks each partition about the key, with a batch that has no records.

@@ -21,6 +21,7 @@ mod faults;
 mod files;
 mod flushing;
 mod headers;
+mod keys;
 mod lookups;
 mod salvage;
 mod wal;
