@@ -132,6 +132,12 @@ def test_a_retry_after_a_mirrors_failover_is_stored_once(single: Cluster, small:
     first = places(post(single, name, SPREAD, "k", input="jsonl"))
     small.run("mirror", "create", name, "--from", single.bootstrap, "-t", name, "--without-access", "--without-schemas")
     eventually(lambda: values(small, name) == values(single, name))
+    origins = "purlin.http.allowed.origins"
+    single.run("cluster", "config", "set", f"{origins}=https://shop.example")
+    try:
+        eventually(lambda: origins in small.run("mirror", "verify", name, status=1).stdout)
+    finally:
+        single.run("cluster", "config", "delete", origins)
     eventually(lambda: small.run("mirror", "verify", name))
     refusal(post(small, name, SPREAD, "k", input="jsonl"), 409)
     small.run("mirror", "failover", name, "--keep-source", "--yes")

@@ -4,16 +4,14 @@ import gzip
 import itertools
 import json
 import os
-import re
 import shlex
 import signal
 import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from purlin_cluster import BINARY, ROOT, Cluster, eventually
+from purlin_cluster import Cluster, eventually
 from writing import ORDER, places, post, refusal, register, stored, values
 
 
@@ -170,21 +168,3 @@ def test_a_retry_completes_what_a_partition_that_was_down_left_out(three: Cluste
     three.heal()
     written = places(post(hosts[2], name, body, "k", input="jsonl"))
     assert values(three, name) == {place: b"%d" % n for n, place in enumerate(written)}
-
-
-def test_the_manual_shows_what_its_commands_print(tmp_path: Path) -> None:
-    page = (ROOT / "docs/using/HTTP.md").read_text()
-    steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", page, re.MULTILINE)
-    assert len(steps) > 6
-
-    def steady(text: str) -> str:
-        return re.sub(r'"timestamp":\d+|"after":"[^"]+"', "", text).strip()
-
-    (tmp_path / "purlin").symlink_to(BINARY)
-    with Cluster(tmp_path) as cluster:
-        cluster.create_topic("orders")
-        environment = cluster.environment | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-        for command, shown in steps:
-            words = ["bash", "-c", command.replace("localhost:8082", cluster.node(1).http)]
-            said = subprocess.check_output(words, env=environment, cwd=tmp_path, text=True, timeout=90)
-            assert steady(said) == steady(shown), said

@@ -34,6 +34,8 @@ enum Need {
     /// True, if it is true at the source.
     Enabled,
     Same,
+    /// A list with each of the source's entries.
+    Includes,
     /// Any, but applications can notice a difference.
     Any,
 }
@@ -77,6 +79,8 @@ const RULES: &[(&str, Need, &str)] = &[
     ("offset.metadata.max.bytes", Need::AtLeast, "commits with much metadata are refused"),
     ("offsets.retention.minutes", Need::AtLeast, "idle groups lose their offsets sooner"),
     ("producer.id.expiration.ms", Need::AtLeast, "idle producers are forgotten sooner"),
+    ("purlin.http.allowed.origins", Need::Includes, "web pages are refused"),
+    ("purlin.http.idempotency.ms", Need::AtLeast, "late retries are stored twice"),
     ("socket.request.max.bytes", Need::AtLeast, "large requests are refused"),
     (
         "ssl.principal.mapping.rules",
@@ -107,6 +111,10 @@ impl Need {
                 Self::AtLeast => numbers.is_some_and(|(own, theirs)| limit(own) >= limit(theirs)),
                 Self::AtMost => numbers.is_some_and(|(own, theirs)| own <= theirs),
                 Self::Enabled => own.eq_ignore_ascii_case("true"),
+                Self::Includes => theirs
+                    .split(',')
+                    .map(str::trim)
+                    .all(|entry| entry.is_empty() || own.split(',').any(|it| it.trim() == entry)),
                 Self::Same | Self::Any => false,
             }
     }
@@ -189,6 +197,7 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
             Standing::Noted
         };
         let (here, there, command) = (&own.text, &theirs.text, command(key, &theirs.text));
+        let here = if here.is_empty() { "empty" } else { here.as_str() };
         let cause = match theirs.is_guessed {
             true => format!(
                 "Kafka hides its value, so look it up in server.properties; if it is {here}, as here, waive this item; only if it is {there}, {command}"
@@ -274,6 +283,8 @@ mod tests {
             ("group.min.session.timeout.ms", "9", "(8)", Standing::LeftOut),
             ("log.retention.bytes", "9", "(-1)", Standing::LeftOut),
             ("auto.create.topics.enable", "(true)", "false", Standing::Equal),
+            ("purlin.http.allowed.origins", "()", "https://a", Standing::LeftOut),
+            ("purlin.http.allowed.origins", "https://b, https://a", "https://a", Standing::Equal),
             ("num.partitions", "(1)", "3", Standing::Noted),
             (BOUNDS[0], "(9)", "(10)", Standing::Noted),
             (ALLOW_EVERYONE, "(false)", "true", Standing::Equal),
