@@ -8,10 +8,8 @@ use serde_json::json;
 
 pub(super) fn description(description: &Description) -> Result<String, Failure> {
     let Description { summary, statuses, positions, partitions } = description;
-    let mut text = String::new();
-    let mut field = |name: &str, value: &str| {
-        text.push_str(&format!("{:<14} {}\n", format!("{name}:"), printable(value)));
-    };
+    let mut fields = Vec::new();
+    let mut field = |name: &str, value: &str| fields.push((format!("{name}:"), value.to_owned()));
     field("name", &summary.name);
     field("state", summary.state.as_str());
     field("source", &summary.source);
@@ -39,6 +37,11 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     match (&summary.last_error, summary.last_error_ms) {
         (Some(cause), Some(ms)) => field("last error", &format!("{} {cause}", time(ms))),
         _ => field("last error", "-"),
+    }
+    let width = fields.iter().map(|(label, _)| label.len()).fold(14, usize::max);
+    let mut text = String::new();
+    for (label, value) in &fields {
+        text.push_str(&format!("{:<width$} {}\n", printable(label), printable(value)));
     }
     let columns = ["instance", "state", "read", "written", "dead_letters", "retries", "updated"];
     let mut tables = vec![table(&columns, &statuses.iter().map(instance).collect::<Vec<_>>())?];
