@@ -65,7 +65,9 @@ threads=$(awk '/^Threads:/ { print $2 }' "/proc/$node/status")
 descriptors=$(find "/proc/$node/fd" -mindepth 1 | wc -l)
 clean
 
-idle_bytes=$((idle_kib * 1024))
+# CI links the binary at a fixed address. The pages that any other build relocates count all the same.
+unrelocated_bytes=$(LC_ALL=C readelf -lW "$binary" | awk '/type is EXEC/ { fixed = 1 } fixed && /GNU_RELRO/ { print $6 }')
+idle_bytes=$((idle_kib * 1024 + ${unrelocated_bytes:-0}))
 binary_bytes=$(stat -L -c %s "$binary")
 over=0
 row() { # name, shown value, shown bound, value, bound

@@ -3,6 +3,7 @@
 # Also fails on a rustdoc warning, an undocumented export, and a new export that tests/api/added.txt does not list.
 #
 #   tests/api/check.sh [CARGO FLAG...]
+#   tests/api/check.sh --after-clippy [FLAG...] reuses the crates that `cargo clippy -- -D warnings` has checked
 #   tests/api/check.sh --record RELEASE...      writes those files from the git history
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -23,7 +24,15 @@ if [[ ${1:-} == --record ]]; then
 fi
 
 tests/api/self-test.sh
-describe "$PWD" "$target" "$target/api" -Dwarnings --locked "$@"
+(
+    if [[ ${1:-} == --after-clippy ]]; then
+        shift
+        # Cargo takes a crate for fresh only if these are exactly as `cargo clippy` sets them.
+        RUSTC_WORKSPACE_WRAPPER=$(realpath -e "$(rustc --print sysroot)/bin/clippy-driver")
+        export RUSTC_WORKSPACE_WRAPPER CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
+    fi
+    describe "$PWD" "$target" "$target/api" -Dwarnings --locked "$@"
+)
 broken=()
 for release in "${releases[@]}"; do
     facts=tests/api/$release.xz status=0
