@@ -14,7 +14,8 @@ const TIMEOUT_MS = 90000
 const VIEWPORT = { width: 1360, height: 860 }
 
 mkdirSync(screenshots, { recursive: true })
-export const browser = await chromium.launch({ executablePath })
+// An emulated GPU costs more than drawing without one.
+export const browser = await chromium.launch({ executablePath, args: ['--disable-gpu'] })
 export let cluster = new Cluster(binary)
 export let page, main
 let scheme
@@ -26,6 +27,8 @@ export async function logIn(username, password) {
   const context = await browser.newContext({
     viewport: VIEWPORT,
     timezoneId: 'UTC',
+    // A spinner would be redrawn sixty times a second.
+    reducedMotion: 'reduce',
     permissions: ['clipboard-read', 'clipboard-write'],
     // The secure node has a CA of its own.
     ignoreHTTPSErrors: true,
