@@ -4,6 +4,12 @@ import pytest
 from purlin_cluster import Cluster
 
 
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """A cluster lives from its first test to the end, and its heartbeats cost CPU time, so the larger ones start last."""
+    items.sort(key=lambda test: ("three_nodes" in test.fixturenames, "secure" in test.fixturenames))
+
+
 @pytest.fixture(scope="session")
 def single(tmp_path_factory):
     with Cluster(tmp_path_factory.mktemp("single")) as cluster:
