@@ -94,7 +94,7 @@ fn a_thousand_topics_come_stay_and_go() {
     check_footprint(&cluster, partitions as u64, "idle");
 
     let load = |name: &String| {
-        let plan = Plan { rate: 300, ..Plan::new(name, PARTITIONS) };
+        let plan = Plan { rate: 300, ..Plan::new(name, PARTITIONS).lingering(100) };
         Load::start(&cluster.bootstrap(), plan, Start::now())
     };
     let loads: Vec<Load> = names.iter().step_by(topics.div_ceil(5)).map(load).collect();

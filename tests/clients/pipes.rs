@@ -9,6 +9,7 @@ use crate::common::wait::Wait;
 use crate::common::{Node, purlin, rss_bytes, setting};
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 /// Resident memory that either command may reach, whatever passes through it.
@@ -17,13 +18,19 @@ const RSS_BYTES_MAX: u64 = 160 * 1024 * 1024;
 /// How much more than after a tenth of the way either command may hold at its end.
 const GROWTH_BYTES_MAX: u64 = 48 * 1024 * 1024;
 
+/// Two megabytes of random words. Drawing new ones for each line would take most of the test's time.
+static WORDS: LazyLock<String> = LazyLock::new(|| {
+    let mut chance = Chance::new(0);
+    let words: Vec<String> = (0..120_000).map(|_| format!("{:016x}", chance.next())).collect();
+    words.join(" ")
+});
+
 fn line(index: u64) -> String {
     let mut chance = Chance::new(index);
     let mut line =
         format!("203.0.113.{} - - \"GET /report/{index} HTTP/1.1\" 200 ", chance.below(250));
-    while line.len() < 1040 {
-        line.push_str(&format!("{:016x} ", chance.next()));
-    }
+    let from = usize::try_from(chance.below(2_000_000)).expect("small");
+    line.push_str(&WORDS[from..from + 1000]);
     line
 }
 

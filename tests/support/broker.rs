@@ -158,7 +158,8 @@ pub fn apache_kafka() -> Broker {
 /// Starts Apache Kafka on a JVM that starts quickly, with more lines in its properties. They may
 /// name its ports as `{port}` and `{controller}`.
 pub fn apache_kafka_with(settings: &str) -> Broker {
-    launch_kafka(tools::java(), settings)
+    // Each compaction clears this buffer, which has 128 MiB by default.
+    launch_kafka(tools::java(), &format!("log.cleaner.dedupe.buffer.size=4194304\n{settings}"))
 }
 
 fn launch_kafka(mut start: Command, settings: &str) -> Broker {

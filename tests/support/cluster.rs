@@ -256,6 +256,9 @@ impl Cluster {
             if last.as_ref().is_ok_and(&done) {
                 return deadline.elapsed();
             }
+            // Listing thousands of partitions without a rest would keep a core busy.
+            let partitions = last.as_ref().map_or(0, View::len);
+            std::thread::sleep(Duration::from_millis(partitions as u64 / 10));
             deadline.pause(|| format!("{what}; last seen: {last:?}\n{}", self.logs()));
         }
     }

@@ -75,6 +75,12 @@ impl Plan {
         }
     }
 
+    /// Sends the same records in fewer requests, which spares the nodes' CPU. Only for librdkafka.
+    pub fn lingering(mut self, linger_ms: u32) -> Self {
+        self.settings.push(("linger.ms".to_owned(), linger_ms.to_string()));
+        self
+    }
+
     /// For brokers that fall silent without closing their connections: librdkafka waits for up to a
     /// minute for what is under way there, unless it is told to be less patient.
     pub fn impatient(mut self) -> Self {
@@ -255,8 +261,10 @@ impl Drop for Load {
 /// The value of a record: its id, then the same letters over and over.
 pub fn value_of(id: Id, bytes: usize) -> String {
     let mut value = format!("load {} {} ", id.producer, id.number);
-    let filler = "abcdefghijklmnopqrstuvwxyz".chars().cycle();
-    value.extend(filler.take(bytes.saturating_sub(value.len())));
+    let letters = "abcdefghijklmnopqrstuvwxyz";
+    while value.len() < bytes {
+        value.push_str(&letters[..letters.len().min(bytes - value.len())]);
+    }
     value
 }
 

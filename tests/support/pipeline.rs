@@ -74,7 +74,7 @@ pub fn difference(expected: &Table, found: &Table) -> Option<String> {
 pub fn java_in(directory: &str, heap: &str) -> Command {
     let path = tools::maven_project(directory).unwrap_or_else(|error| panic!("{error}"));
     let mut command = Command::new("java");
-    command.args(["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", &format!("-Xmx{heap}")]);
+    command.args(tools::START_FAST).arg(format!("-Xmx{heap}"));
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
     command.arg("-Dorg.slf4j.simpleLogger.showDateTime=true");
     // Refused connections are expected here, and would bury everything else.

@@ -3,8 +3,10 @@
 
 use super::paths;
 use super::shell::{on_path, run_well};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Duration;
 
 /// Finds `program`, which is in the Debian `package`.
@@ -20,9 +22,17 @@ pub fn program(program: &str, package: &str) -> Result<PathBuf, String> {
 
 /// Installs a tool unless the cache has it, and returns its path.
 fn install(words: &[&str]) -> Result<String, String> {
+    // Even with a full cache, the script starts several programs.
+    static KNOWN: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+    let tool = words.join(" ");
+    if let Some(path) = KNOWN.lock().expect("not poisoned").get(&tool) {
+        return Ok(path.clone());
+    }
     let mut script = Command::new(paths::tests().join("clients/install"));
     let output = run_well(script.args(words), Duration::from_secs(900))?;
-    Ok(output.text().trim_end().to_owned())
+    let path = output.text().trim_end().to_owned();
+    KNOWN.lock().expect("not poisoned").insert(tool, path.clone());
+    Ok(path)
 }
 
 /// kcat, Debian's package.
@@ -50,13 +60,20 @@ pub fn maven_project(directory: &str) -> Result<String, String> {
     install(&["maven", directory])
 }
 
-/// The plain collector, the cheap compiler, and no word about an archive that cannot be used.
-const START_FAST: [&str; 3] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xlog:disable"];
+/// The plain collector, the cheap compiler, no verification of the pinned jars, and no counters.
+pub(crate) const START_FAST: [&str; 5] = [
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+    "-XX:-UsePerfData",
+];
 
 /// `java` for programs that live for seconds: starting is most of what they do.
 pub fn java() -> Command {
     let mut command = Command::new("java");
-    command.args(START_FAST).arg("-Xshare:auto");
+    // The log would tell of an archive that cannot be used.
+    command.args(START_FAST).args(["-Xlog:disable", "-Xshare:auto"]);
     // The archive only saves time. A caller that needs the jars reports their absence.
     if let Ok(archive) = install(&["class-archive"]) {
         command.arg(format!("-XX:SharedArchiveFile={archive}"));

@@ -83,7 +83,9 @@ impl Consumption {
         let wished: Vec<&str> = kinds.iter().map(|kind| kind.name).collect();
         let names = site.names_of_one_shard(&wished);
         let watches = names.iter().map(|name| watch(&bootstrap, name, TOPIC, PARTITIONS)).collect();
-        let plan = Plan { rate: RATE, value_bytes: 60, ..Plan::new(TOPIC, PARTITIONS) };
+        // Each batch costs a write on three nodes and a fetch by every group.
+        let plan =
+            Plan { rate: RATE, value_bytes: 60, ..Plan::new(TOPIC, PARTITIONS).lingering(250) };
         let load = Load::start(&bootstrap, plan, Start::now());
         let group = |(kind, name): (&Kind, String)| Group::new(*kind, name, &place);
         let groups = kinds.iter().zip(names).map(group).collect();

@@ -15,7 +15,7 @@ fn writes_continue(code: &str, set_fault: impl Fn(&mut PowerDisk, bool)) {
     let mut bench = Bench::start(3, &LAG);
     bench.create_topic(TOPIC, 6, &[("min.insync.replicas", "2")]);
     #[cfg(feature = "librdkafka")]
-    let plan = Plan::new(TOPIC, 6);
+    let plan = Plan::new(TOPIC, 6).lingering(50);
     #[cfg(not(feature = "librdkafka"))]
     let plan = Plan::native(TOPIC, 6);
     let run = Run::start(&bench.cluster.clients(), plan);

@@ -12,10 +12,10 @@ mirror() { m create --from "$A" --topic "$T*" "$@"; }
 
 # soon COMMAND... repeats it until it succeeds. On a busy machine, a mirror's rounds are 30 s apart.
 soon() {
-    local until=$((SECONDS + 90))
+    local began=$SECONDS
     until "$@" >/dev/null 2>&1; do
-        ((SECONDS < until)) || { "$@"; return; }
-        sleep 0.2
+        ((SECONDS < began + 90)) || { "$@"; return; }
+        if ((SECONDS < began + 3)); then sleep 0.2; else sleep 0.5; fi
     done
 }
 
