@@ -218,7 +218,8 @@ def test_the_manual_prints_what_it_shows(hook: Hook, tmp_path: Path) -> None:
 
     def prints(block: str) -> bool:
         command, shown = block.removeprefix("$ ").split("\n", 1)
-        output = shell(command)
+        # Another test's pipeline may have created the state topic.
+        output = re.sub(r"(_purlin_connect) has \d+ partitions", r"\1 will be created", shell(command))
         assert steady(output) == steady(shown), output
         return True
 
