@@ -14,6 +14,7 @@
 use crate::protocol::records::{
     BatchBuilder, BatchHeader, Compression, ControlKind, ControlRecord,
 };
+use crate::types::idempotency::KEY_PRODUCER_MIN;
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::BTreeMap;
@@ -33,8 +34,7 @@ pub struct Rewriter {
     next: Offset,
     /// The epoch and last timestamp of each open transaction.
     open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
-    /// Recognises the batches with idempotency keys, if those are kept.
-    is_key: Option<fn(&BatchHeader) -> bool>,
+    keeps_keys: bool,
     output: Vec<u8>,
 }
 
@@ -60,8 +60,8 @@ impl Rewriter {
 
     /// Lets the target recognise the retry of an HTTP write that the source has stored.
     #[must_use]
-    pub fn keeping_keys(self, is_key: fn(&BatchHeader) -> bool) -> Self {
-        Self { is_key: Some(is_key), ..self }
+    pub fn keeping_keys(self, keeps_keys: bool) -> Self {
+        Self { keeps_keys, ..self }
     }
 
     pub fn end(&self) -> Offset {
@@ -101,7 +101,7 @@ impl Rewriter {
             } else {
                 self.open.insert(header.producer_id, (header.producer_epoch, header.max_timestamp));
             }
-        } else if !self.is_key.is_some_and(|is_key| is_key(&header)) {
+        } else if !self.keeps_keys || header.producer_id < KEY_PRODUCER_MIN {
             header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
             header.disown();
         }

@@ -137,7 +137,7 @@ def test_a_retry_after_a_mirrors_failover_is_stored_once(single: Cluster, small:
     try:
         eventually(lambda: origins in small.run("mirror", "verify", name, status=1).stdout)
     finally:
-        single.run("cluster", "config", "delete", origins)
+        single.run("cluster", "config", "unset", origins)
     eventually(lambda: small.run("mirror", "verify", name))
     refusal(post(small, name, SPREAD, "k", input="jsonl"), 409)
     small.run("mirror", "failover", name, "--keep-source", "--yes")

@@ -2,7 +2,6 @@
 
 use super::{Node, Result};
 use crate::backup::copying::Rewriter;
-use crate::log::Keys;
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
 use crate::partition::{Isolation, ReadRequest};
@@ -27,8 +26,7 @@ pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let open = partition.producers()?.into_iter().filter(|it| it.transaction_start.is_some());
     let open = open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect();
     let has_keys = partition.ask_log(|log| log.home().supports(Feature::IdempotencyKeys));
-    let rewriter = Rewriter::continuing(end, open);
-    Ok(if has_keys { rewriter.keeping_keys(Keys::is_key) } else { rewriter })
+    Ok(Rewriter::continuing(end, open).keeping_keys(has_keys))
 }
 
 /// `None` unless this node leads in `epoch`. May wait for the disk.
