@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -51,9 +52,10 @@ def test_spark_reads_all_columns(sink: Sink, tmp_path: Path) -> None:
     before = rename_between_two_runs(sink, UPSERT)
     opens = [f"--add-opens=java.base/{it}=ALL-UNNAMED" for it in ("java.nio", "java.lang.invoke", "sun.nio.ch")]
     java = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", f"-Djava.io.tmpdir={tmp_path}", *opens]
-    refusal, rows = subprocess.check_output(
+    printed = subprocess.check_output(
         [*java, "-cp", installed("maven", "tables/spark"), "Query", before, sink.path],
         env=os.environ | {"SPARK_LOCAL_IP": "127.0.0.1"}, cwd=tmp_path, text=True, timeout=600,
-    ).splitlines()
-    assert "reserved for Iceberg metadata columns: [_partition]" in refusal
+    )
+    assert "reserved for Iceberg metadata columns: [_partition]" in printed
+    (rows,) = re.findall(r"^rows: (.*)", printed, re.MULTILINE)
     assert sorted((row["id"], row["_topic_partition"]) for row in json.loads(rows)) == [(1, 1), (2, 0)]

@@ -1,7 +1,7 @@
 import org.apache.iceberg.exceptions.ValidationException;
 import org.apache.spark.sql.SparkSession;
 
-/** For each table among the arguments, prints a line with all its rows as JSON, or with Spark's refusal. */
+/** For each table among the arguments, prints a line with all its rows as JSON, or else Spark's refusal. */
 public class Query {
     public static void main(String[] tables) {
         var spark = SparkSession.builder()
@@ -15,7 +15,7 @@ public class Query {
                 .getOrCreate();
         for (var table : tables) {
             try {
-                System.out.println(spark.read().format("iceberg").load(table).toJSON().collectAsList());
+                System.out.println("rows: " + spark.read().format("iceberg").load(table).toJSON().collectAsList());
             } catch (ValidationException refusal) {
                 System.out.println(refusal.getMessage());
             }
