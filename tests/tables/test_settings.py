@@ -49,6 +49,17 @@ def test_the_proposed_columns_and_the_query_work(sink: Sink, kind: str) -> None:
     assert {row["zip"]: row["price"] for row in rows} == {"10115": 10, "80331": 9.5}
 
 
+def test_check_finds_bad_records_after_an_empty_topic_adds_a_column(sink: Sink) -> None:
+    empty = Sink(sink.cluster, sink.readers, f"{sink.name}-empty", sink.file.parent)
+    empty.create_topic()
+    empty.register({"note": "string"})
+    sink.create_topic()
+    sink.send([{"id": 1}, {"id": 2**40}], *sink.register({"id": "long"}))
+    sink.configure('columns = { id = "int" }\n[decode]')
+    sink.file.write_text(sink.file.read_text().replace(f'topic = "{sink.name}"', f"topics = {[sink.name, empty.name]}"))
+    assert re.search(r"column note: string.*bad records among the first 2: 1;", sink.check(), re.DOTALL)
+
+
 def test_an_existing_table_keeps_its_partitions_and_properties(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(ID + 'partition_by = ["id"]\nproperties = { owner = "ann" }')

@@ -39,9 +39,12 @@ pub(super) async fn columns(
     } else {
         mapper.rows(&context.sample, vet).map(drop)
     };
-    if let Err(WriteError::Rejected(bad)) = converted
-        && let Some((index, cause)) = bad.first()
-    {
+    let bad = match converted {
+        Ok(()) => Vec::new(),
+        Err(WriteError::Rejected(bad)) => bad,
+        Err(error) => return Err(failure_of(error)),
+    };
+    if let Some((index, cause)) = bad.first() {
         let (all, count, origin) =
             (context.sample.len(), bad.len(), &context.sample[*index].origin);
         let cause: String = cause.chars().take(CAUSE_CHARS_MAX).collect();

@@ -153,14 +153,7 @@ impl Mapper {
 
     /// Drafts a format that holds `records`.
     pub(super) async fn prepare(&mut self, records: &[Record]) -> Result<(), WriteError> {
-        let mut sources: Vec<(usize, &Source)> = Vec::new();
-        for (index, record) in records.iter().enumerate() {
-            if record.value.is_some() && !sources.iter().any(|(_, it)| **it == record.value_schema)
-            {
-                sources.push((index, &record.value_schema));
-            }
-        }
-        self.draft_for(&sources).await
+        self.draft_for(&sources_of(records)).await
     }
 
     /// Drafts a format for a source before any of its records is read.
@@ -277,8 +270,23 @@ impl Mapper {
     /// The rows of prepared records, without tombstones. `vet` may find further faults.
     pub(super) fn rows(&mut self, records: &[Record], vet: Vet) -> Result<Vec<Batch>, WriteError> {
         let Some(format) = self.format().cloned() else { return Ok(Vec::new()) };
+        // A draft that was made after they were prepared has dropped their converters.
+        for (index, source) in sources_of(records) {
+            self.converter(source).map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
+        }
         convert(records, &mut self.converters, &format, vet)
     }
+}
+
+/// Each source with the index of its first record.
+fn sources_of(records: &[Record]) -> Vec<(usize, &Source)> {
+    let mut sources: Vec<(usize, &Source)> = Vec::new();
+    for (index, record) in records.iter().enumerate() {
+        if record.value.is_some() && !sources.iter().any(|(_, it)| **it == record.value_schema) {
+            sources.push((index, &record.value_schema));
+        }
+    }
+    sources
 }
 
 /// A sink's own test of a row.
