@@ -437,6 +437,25 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn damaged_metadata_reads_as_with_serde_json_whatever_is_known() {
+        let (known, mut accepted) = (history(r#""refs":null"#), 0);
+        for bytes in crate::rows::tests::mutations(&known.to_text()).take(500) {
+            // The cursor takes a form feed for white space.
+            let text = String::from_utf8_lossy(&bytes).replace('\x0c', " ");
+            let [read, fresh] = [Some(&known), None]
+                .map(|known| Metadata::parse(&text, known).map(|it| it.to_text()));
+            assert_eq!(read, fresh, "{text}");
+            let Ok(read) = read else { continue };
+            assert!(raw_members(&text).is_some(), "{text}");
+            if let Ok(json) = serde_json::from_str::<Value>(&text) {
+                assert_eq!(items(&parsed(&read)["snapshots"]), items(&json["snapshots"]), "{text}");
+                accepted += 1;
+            }
+        }
+        assert!(accepted > 0);
+    }
+
+    #[test]
     fn a_rollback_differs_from_an_expiry() {
         let mut metadata = history(r#""refs":null"#);
         metadata.apply(&[Update::RemoveSnapshots([5].into())], 0);
