@@ -106,7 +106,6 @@ impl Fetcher {
     /// One result for each row. The first row with records gets at least a batch.
     pub(super) async fn fetch(
         &self,
-
         node: NodeId,
         rows: &[Row],
         wait: Duration,
@@ -146,7 +145,6 @@ impl Fetcher {
     /// positions from an earlier leader epoch need a request.
     pub(super) async fn truncations(
         &self,
-
         node: NodeId,
         rows: &[Row],
     ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {

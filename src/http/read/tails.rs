@@ -189,7 +189,7 @@ impl Tails {
             fetcher.wait_for_quota().await;
             let fetched = tokio::select! {
                 biased;
-                fetched = fetcher.fetch( node, &rows, wait, POLL_BYTES) => fetched,
+                fetched = fetcher.fetch(node, &rows, wait, POLL_BYTES) => fetched,
                 () = outdated.notified(), if wait > UNINTERRUPTED_MAX => {
                     wait = WAIT_FIRST;
                     continue;
