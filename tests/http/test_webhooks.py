@@ -194,6 +194,15 @@ def test_an_outage_gets_few_requests_and_makes_few_dead_letters(hook: Hook, stat
     assert sorted(map(int, dead + hook.accepted())) == list(range(100))
 
 
+def test_a_rate_limit_uses_up_attempts_only_if_it_lets_nothing_pass(hook: Hook) -> None:
+    hook.respond = lambda post: 200 if post.body == "a1" or len(hook.tries(post.body)) > 2 else 429
+    hook.configure("attempts = 2", dead_letters=True)
+    hook.produce("a0", "a1", "a2")
+    hook.run()
+    assert hook.accepted() == ["a1", "a2"]
+    assert [letter["value"] for letter in hook.cluster.consume(f"{hook.name}-bad")] == ["a0"]
+
+
 def test_one_slot_keeps_records_without_a_key_in_order(hook: Hook) -> None:
     hook.respond = lambda post: 500 if post.body == "0" and not hook.accepted("a") else 200
     hook.configure("concurrency = 1")
@@ -294,14 +303,14 @@ def test_a_refused_login_is_an_outage_and_a_rejection_one_dead_letter(hook: Hook
 
 
 def test_statuses_decide_between_retries_and_bad_records(hook: Hook) -> None:
-    tries = {"202": 1, "400": 1, "413": 1, "415": 1, "422": 1, "307": 2, "404": 2, "410": 2, "429": 2, "500": 2}
-    hook.respond, hook.headers = lambda post: int(post.body), {307: {"Location": "/other"}, 429: {"Retry-After": "1"}}
+    tries = {"202": 1, "400": 1, "413": 1, "415": 1, "422": 1, "307": 2, "404": 2, "410": 2, "500": 2, "503": 2}
+    hook.respond, hook.headers = lambda post: int(post.body), {307: {"Location": "/other"}, 503: {"Retry-After": "1"}}
     hook.configure("attempts = 2", dead_letters=True)
     hook.cluster.produce(hook.name, [{"value": status} for status in tries], "--create")
     assert "9 dead letters" in hook.run()
     assert {status: len(hook.tries(status)) for status in tries} == tries
     assert {post.path for post in hook.posts} == {"/hunter2"}
-    first, second = hook.tries("429")
+    first, second = hook.tries("503")
     assert second.time - first.time >= 1 and second.headers["webhook-timestamp"] > first.headers["webhook-timestamp"]
     assert sorted(letter["value"] for letter in hook.cluster.consume(f"{hook.name}-bad")) == sorted(tries)[1:]
 

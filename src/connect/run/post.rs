@@ -204,15 +204,16 @@ impl Poster<'_> {
     async fn settle(&mut self, number: u64, verdict: Verdict) -> Result<(), Error> {
         let report = &self.attempt.runner.context.report;
         let Held { schedule, window, .. } = &mut self.held;
+        let (now, is_throttled) = (self.began.elapsed(), matches!(verdict, Verdict::Throttled(..)));
         let fault = match verdict {
             Verdict::Done => {
-                schedule.succeeded(number);
+                schedule.succeeded(number, now);
                 window.finish(number);
                 return Ok(());
             }
             Verdict::Bad(cause) => cause,
-            Verdict::Outage(cause, wait) => {
-                let made = schedule.failed(number, shorten(&cause), wait, self.began.elapsed());
+            Verdict::Outage(cause, wait) | Verdict::Throttled(cause, wait) => {
+                let made = schedule.failed(number, shorten(&cause), wait, is_throttled, now);
                 if self.webhook.attempts != Some(made) {
                     let cause = format!("{}: {cause}", window.record(number).origin);
                     report.failed(State::Retrying, &cause);

@@ -26,6 +26,8 @@ pub(in crate::connect) enum Verdict {
     Bad(String),
     /// The cause quotes no record, and the next request must wait at least that long.
     Outage(String, Duration),
+    /// An outage that the receiver calls its rate limit.
+    Throttled(String, Duration),
 }
 
 /// A webhook, with its connections.
@@ -89,6 +91,7 @@ impl Endpoint {
                 Verdict::Outage(cause("; redirects are not followed, so correct `url`"), wait)
             }
             401 | 403 => Verdict::Outage(cause("; check `secret` and `headers`"), wait),
+            429 => Verdict::Throttled(cause(""), wait),
             _ => Verdict::Outage(cause(""), wait),
         }
     }

@@ -16,6 +16,9 @@ use crate::limits::connect as limits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// For this long after a success, a rate limit uses up no `attempts`. Many limits are per minute.
+const THROTTLE_GRACE: Duration = Duration::from_secs(60);
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Retry,
@@ -25,6 +28,8 @@ enum Kind {
 /// A record whose requests have all failed.
 pub(in crate::connect) struct Failing {
     pub(in crate::connect) failures: u64,
+    /// Those that count against `attempts`.
+    counted: u64,
     /// The cause of the last failure.
     pub(in crate::connect) cause: String,
     due: Duration,
@@ -45,6 +50,7 @@ pub(in crate::connect) struct Schedule {
     /// Records whose back-off is over, in two orders.
     due_by_time: BTreeSet<(Duration, u64)>,
     due_by_failures: BTreeSet<(u64, u64)>,
+    last_success: Option<Duration>,
     /// Failed requests since the last success.
     streak: u64,
     /// Those of them that were a record's first.
@@ -119,8 +125,9 @@ impl Schedule {
     }
 
     /// The receiver has accepted a record.
-    pub(in crate::connect) fn succeeded(&mut self, number: u64) {
+    pub(in crate::connect) fn succeeded(&mut self, number: u64, now: Duration) {
         self.remove(number);
+        self.last_success = Some(now);
         (self.streak, self.first_streak) = (0, 0);
         // Ending all pauses would flood a receiver that accepts only a trickle.
         if let Some(index) = (0..self.pauses.len()).max_by_key(|index| self.pauses[*index]) {
@@ -128,19 +135,24 @@ impl Schedule {
         }
     }
 
-    /// Plans the retry of a failed request. Returns how often its record has failed.
+    /// Plans the retry of a failed request. Returns how many `attempts` its record has used.
     pub(in crate::connect) fn failed(
         &mut self,
         number: u64,
         cause: String,
         retry_after: Duration,
+        is_throttled: bool,
         now: Duration,
     ) -> u64 {
         let began = self.in_flight[&number];
-        let failures = self.failing.get(&number).map_or(0, |failing| failing.failures) + 1;
+        let is_excused =
+            is_throttled && self.last_success.is_some_and(|at| now < at + THROTTLE_GRACE);
+        let before = self.failing.get(&number);
+        let failures = before.map_or(0, |failing| failing.failures) + 1;
+        let counted = before.map_or(0, |failing| failing.counted) + u64::from(!is_excused);
         self.remove(number);
         let due = now + backoff(failures).max(retry_after);
-        self.failing.insert(number, Failing { failures, cause, due });
+        self.failing.insert(number, Failing { failures, counted, cause, due });
         self.waiting.insert((due, number));
 
         self.streak += 1;
@@ -156,7 +168,7 @@ impl Schedule {
         if self.concurrency == 1 && kind == Kind::Retry {
             self.retries_yield_until = end + end.saturating_sub(began);
         }
-        failures
+        counted
     }
 
     /// Forgets a record that is in flight, or has just failed.
@@ -208,6 +220,7 @@ mod tests {
         schedule: Schedule,
         window: Window,
         attempts: Option<u64>,
+        is_throttled: bool,
         now: Duration,
         responses: BTreeSet<(Duration, u64, Option<u64>)>,
         keys: Vec<u64>,
@@ -261,15 +274,16 @@ mod tests {
         fn settle(&mut self, number: u64, failure: Option<Duration>) {
             if let Some(wait) = failure {
                 self.failures += 1;
-                let made = self.schedule.failed(number, String::new(), wait, self.now);
+                let made =
+                    self.schedule.failed(number, String::new(), wait, self.is_throttled, self.now);
                 if self.attempts != Some(made) {
-                    self.not_before.insert(number, self.now + wait.max(backoff(made)));
+                    self.not_before.insert(number, self.now + wait.max(backoff(made.max(1))));
                     return;
                 }
                 self.schedule.remove(number);
                 self.dead += 1;
             } else {
-                self.schedule.succeeded(number);
+                self.schedule.succeeded(number, self.now);
                 self.delivered += 1;
             }
             self.window.finish(number);
@@ -352,10 +366,14 @@ mod tests {
     #[test]
     fn a_rate_limit_gets_one_more_request_for_each_that_it_accepts() {
         let mut run = Run::new(16, 0..2_000);
+        (run.attempts, run.is_throttled) = (Some(2), true);
         for _ in 0..600 {
             let mut token = Some(OK);
             run.pass(100, &mut |_| token.take().unwrap_or((10, Some(1_000))));
         }
         assert!(run.delivered >= 60 && run.failures <= run.delivered + 16 * 60);
+        assert_eq!(run.dead, 0);
+        run.pass(3_600_000, &mut |_| ERROR);
+        assert!(run.dead > 0, "a limit that lets nothing pass is an outage");
     }
 }
