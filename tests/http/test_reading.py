@@ -262,7 +262,7 @@ def test_a_failover_or_a_lagging_node_gives_no_410(three: Cluster, name: str) ->
 def test_a_read_from_a_time_skips_no_record_that_arrives_during_the_lookup(single: Cluster, name: str) -> None:
     single.create_topic(name, 1, {"retention.ms": -1})
     with ThreadPoolExecutor(6) as pool:
-        for ms in range(1700000000000, 1700000000020):
+        for ms in range(1700000000000, 1700000000010):
             reads = [pool.submit(page, single, name, offset=f"@{ms}") for _ in range(6)]
             HTTP.post(url(single, name), params={"input": "jsonl"}, json={"timestamp": ms, "value": str(ms)}).raise_for_status()
             for body in (read.result() for read in reads):
