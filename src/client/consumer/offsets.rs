@@ -200,6 +200,8 @@ impl Lookup<'_> {
                 let mut found = look(OffsetQuery::At(time)).await?;
                 if found.values().any(|offset| offset.0 < 0) {
                     let ends = self.ends(partitions).await?;
+                    // The ends may have passed a record that arrived after the first look.
+                    found = look(OffsetQuery::At(time)).await?;
                     for (partition, offset) in &mut found {
                         if offset.0 < 0 {
                             *offset = ends.get(partition).map_or(Offset::ZERO, |end| end.offset);

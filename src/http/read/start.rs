@@ -59,16 +59,7 @@ pub(crate) async fn find_places(
         }
         let isolation = Isolation::ReadCommitted;
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-        // A time without records falls back on the end, which may have passed a new record by then.
-        let ends = match start {
-            StartAt::Timestamp(_) => lookup.ends(partitions).boxed().await?,
-            _ => BTreeMap::new(),
-        };
-        let mut offsets = lookup.resolve(partitions, start).boxed().await?;
-        for (partition, end) in ends {
-            offsets.entry(partition).and_modify(|offset| *offset = end.offset.min(*offset));
-        }
-        Ok::<_, ClientError>(offsets)
+        lookup.resolve(partitions, start).boxed().await
     };
     let late =
         |_| Error::unavailable(format!("a partition of '{topic}' has no leader that responds"));
