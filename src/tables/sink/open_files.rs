@@ -20,6 +20,9 @@ const ROW_GROUP_BYTES_MIN: usize = 1 << 20;
 /// To free memory, a file's size counts once more for each so many bytes that other files have got
 /// since its last row. By size alone, the past days of a backlog would crowd out the current one.
 const IDLE_BYTES: u64 = 8 << 20;
+/// A file that has been idle for this long is closed to free memory. Ending only its row group would
+/// fill the budget with footers, which cannot reuse the memory that rows have freed on another thread.
+const ABANDONED_BYTES: u64 = 4 * IDLE_BYTES;
 /// Of closed files that wait to be sent together.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
 /// So many closed files force a commit.
@@ -167,7 +170,7 @@ impl OpenFiles {
         }
         file.flush().await?;
         self.memory_bytes = self.memory_bytes - before + file.memory_bytes();
-        if file.memory_bytes() < before {
+        if file.memory_bytes() < before && self.pushed_bytes - file.used_at < ABANDONED_BYTES {
             return Ok(());
         }
         let partition = partition.clone();
