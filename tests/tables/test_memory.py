@@ -57,8 +57,8 @@ def test_a_backlog_stays_under_512_mib(sink: Sink, days: int, columns: int, rows
 
 @pytest.mark.full
 def test_memory_is_flat_at_ten_times_a_backlog_of_500_columns_and_1000_days(sink: Sink) -> None:
-    # The smaller backlog already fills the memory of the open files.
-    names, rows, peaks = [f"c{it}" for it in range(500)], 20_000, []
+    # The smaller backlog must already commit while its open files are full, since the peak is the sum of both.
+    names, rows, peaks = [f"c{it}" for it in range(500)], 50_000, []
     values = [json.dumps({it: random.randrange(100) for it in names}, separators=(",", ":")) for _ in range(1000)]
     for count in (rows, 10 * rows):
         sink.create_topic()
