@@ -53,7 +53,7 @@ def test_rows_wait_for_the_interval_but_not_at_sigterm(sink: Sink) -> None:
     done = describe(sink)
     assert (done["lag"], done["uncommitted"], done["newest_record_ms"]) == (0, 0, 2 * DAY_MS)
     assert done["last_commit_ms"] >= began_ms
-    assert "newest record: 1970-01-03T00:00:00Z" in sink.cluster.run("connect", "describe", sink.name).stdout
+    assert "newest record:      1970-01-03T00:00:00Z" in sink.cluster.run("connect", "describe", sink.name).stdout
 
 
 def test_waiting_rows_outlive_their_topic(sink: Sink) -> None:
