@@ -39,6 +39,12 @@ fn several_mirrors_pass_the_shared_scenarios() {
 }
 
 #[test]
+fn verify_waits_for_new_partitions_to_open() {
+    let (pair, _nodes) = single_nodes();
+    pair.run("a topic create t -p 200; mirror; says 'equal: 200 partitions' m verify");
+}
+
+#[test]
 fn s02_a_log_start_above_32_bits_survives_a_restart() {
     let (pair, [_source, mut target]) = single_nodes();
     let [mut client, _] = pair.clients();

@@ -195,7 +195,7 @@ pub(super) async fn partition(
         .zip(image.state().mirrors().link(id))
         .zip(task.node.host.table.by_id(id, index));
     let ((topic, link), partition) =
-        found.ok_or_else(|| Error("the partition has moved".to_owned()))?;
+        found.ok_or_else(|| Error("the partition has moved, or did not open".to_owned()))?;
     let name = topic.name.as_str();
     let topics = source.topics(Some(&[name])).await?;
     let logs = [

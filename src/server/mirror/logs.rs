@@ -2,6 +2,8 @@
 
 use super::{Node, Result};
 use crate::backup::copying::Rewriter;
+use crate::env::running::RunningInstant;
+use crate::limits::mirror::STALL_TIMEOUT;
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
 use crate::partition::{Isolation, ReadRequest};
@@ -9,6 +11,8 @@ use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// Where a log ends.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -27,6 +31,27 @@ pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let open = open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect();
     let has_keys = partition.ask_log(|log| log.home().supports(Feature::IdempotencyKeys));
     Ok(Rewriter::continuing(end, open).keeping_keys(has_keys))
+}
+
+/// Waits until this node leads each partition, or knows that it will not. The metadata names a leader
+/// before that node has opened the log, or even heard of the topic. May wait for the disk.
+pub(super) async fn await_leadership(node: &Node, places: &[Place]) {
+    let is_decided = |(id, index): Place| {
+        let leader = node.image().topic_by_id(id).and_then(|it| Some(it.partition(index)?.leader));
+        leader.is_some_and(|leader| {
+            leader != Some(node.host.node)
+                || node.host.table.by_id(id, index).is_some_and(|it| it.is_leader())
+        })
+    };
+    let (mut opened, mut advanced) = (node.host.table.len(), RunningInstant::now());
+    for place in places {
+        while !is_decided(*place) && advanced.elapsed() < STALL_TIMEOUT {
+            sleep(Duration::from_millis(20)).await;
+            if node.host.table.len() > opened {
+                (opened, advanced) = (node.host.table.len(), RunningInstant::now());
+            }
+        }
+    }
 }
 
 /// `None` unless this node leads in `epoch`. May wait for the disk.

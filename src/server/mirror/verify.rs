@@ -4,7 +4,7 @@ use super::api::Verification;
 use super::items::Names;
 use super::peers::{self, Call};
 use super::source::{Source, same_topic};
-use super::{Result, Task, compare, fail, on_thread, status};
+use super::{Result, Task, compare, fail, logs, on_thread, status};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::mirror::{DIFFERENCES_MAX, JOBS_MAX, STALL_TIMEOUT};
@@ -102,6 +102,7 @@ async fn run(
     mut places: Vec<Place>,
     report: &watch::Sender<Verification>,
 ) -> Result<()> {
+    logs::await_leadership(&task.node, &places).await;
     let (source, image, records) = (Source::of(task).await?, task.node.image(), Cell::new(0));
     // A team that has moved may delete its old topic, which leaves nothing to compare.
     let listed = source.topics(None).await?;
