@@ -12,6 +12,7 @@ use super::strangers;
 use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
 use crate::schema_client::Outside;
+use crate::types::text::shell_word;
 use clap::builder::StringValueParser;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -121,6 +122,16 @@ impl Connect {
             note(&format!("context: {name} ({})", printable(self.addresses()?)));
         }
         Ok(())
+    }
+
+    /// A command to suggest, with the flags by which the user chose this cluster.
+    pub(super) fn suggest(&self, command: &str) -> String {
+        let bootstrap = self.bootstrap.as_ref().and_then(Sourced::typed);
+        let flags: String = [("--context", self.context.typed()), ("-b", bootstrap)]
+            .into_iter()
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", shell_word(value?))))
+            .collect();
+        printable(&format!("purlin {command}{flags}"))
     }
 
     /// Refuses a variable that replaces the registry of a named context, and reports that for the current one.

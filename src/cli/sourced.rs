@@ -12,6 +12,13 @@ pub(super) struct Sourced<T> {
     pub(super) variable: Option<String>,
 }
 
+impl<T> Sourced<T> {
+    /// The value, if it was on the command line.
+    pub(super) fn typed(&self) -> Option<&T> {
+        self.variable.is_none().then_some(&self.value)
+    }
+}
+
 /// Adds the source to the values of another parser.
 #[derive(Clone)]
 pub(super) struct WithSource<P>(pub(super) P);

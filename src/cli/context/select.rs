@@ -29,6 +29,10 @@ pub(in crate::cli) struct Selection {
 }
 
 impl ContextFlag {
+    pub(in crate::cli) fn typed(&self) -> Option<&String> {
+        self.context.as_ref()?.typed()
+    }
+
     /// Puts the chosen context's settings under the given ones. `bootstrap` comes from `--bootstrap` or its variable.
     pub(in crate::cli) fn apply(
         &self,

@@ -116,10 +116,8 @@ pub(super) async fn run(
     {
         let cause =
             "nothing was promoted: these topics were failed over, and have not been copied since";
-        return Err(Failure::new(
-            cause,
-            format!("purlin mirror verify {name}, to see what they lack"),
-        ));
+        let verify = args.mirror.common.connect.suggest(&format!("mirror verify {name}"));
+        return Err(Failure::new(cause, format!("{verify}, to see what they lack")));
     }
     args.confirm.ask(&match is_planned {
 true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),

@@ -203,10 +203,11 @@ fn as_text(mirror: &Description, by_partition: bool) -> Result<String, Failure> 
 pub(super) fn report(args: &Named, report: &Report, dry_run: bool) -> Result<(), Failure> {
     let mut all = json!(report);
     (all["name"], all["dry_run"]) = (json!(args.name), json!(dry_run));
-    args.common.output.one(&all, |_| report_as_text(&args.name, report, dry_run))
+    args.common.output.one(&all, |_| report_as_text(args, report, dry_run))
 }
 
-fn report_as_text(name: &str, report: &Report, dry_run: bool) -> Result<String, Failure> {
+fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String, Failure> {
+    let name = &args.name;
     let counts = [
         (report.topics.len(), "topic"),
         (report.groups, "group"),
@@ -221,8 +222,10 @@ fn report_as_text(name: &str, report: &Report, dry_run: bool) -> Result<String, 
     let left =
         listed("to fix or waive before a cut-over", &gaps) + &listed("not carried over", others);
     if !dry_run {
-        let next = format!("follow it with: purlin mirror describe {name} --wait");
-        return Ok(format!("created mirror {name}: {counts}{size}\n{left}\n{next}\n"));
+        let next = args.common.connect.suggest(&format!("mirror describe {name} --wait"));
+        return Ok(format!(
+            "created mirror {name}: {counts}{size}\n{left}\nfollow it with: {next}\n"
+        ));
     }
     let rows = report.topics.iter().map(|it| {
         let mut row = json!(it);
