@@ -14,7 +14,6 @@
 use crate::protocol::records::{
     BatchBuilder, BatchHeader, Compression, ControlKind, ControlRecord,
 };
-use crate::types::idempotency::KEY_PRODUCER_MIN;
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::BTreeMap;
@@ -101,7 +100,7 @@ impl Rewriter {
             } else {
                 self.open.insert(header.producer_id, (header.producer_epoch, header.max_timestamp));
             }
-        } else if !self.keeps_keys || header.producer_id < KEY_PRODUCER_MIN {
+        } else if !self.keeps_keys || !header.has_idempotency_key() {
             header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
             header.disown();
         }

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// transactions.
 pub const KEY_PRODUCER_MIN: ProducerId = ProducerId(3 << 61);
 
+/// Kafka clients count from 0, so one that picks an id of the keys' range stays an ordinary producer.
+pub const KEY_SEQUENCE_MIN: i32 = 1 << 30;
+
 /// Why a log refuses a new key.
 pub const TOO_MANY_KEYS: &str = "the partition has no memory for more idempotency keys; send more \
     records with each key, or lower purlin.http.idempotency.ms";

@@ -7,13 +7,10 @@ use super::plan::Stamp;
 use crate::{Call, Error};
 use aws_lc_rs::digest::{Context, SHA256};
 use crc_fast::CrcAlgorithm;
-use purlin_base::types::idempotency::KEY_PRODUCER_MIN;
+use purlin_base::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 const KEY_BYTES_MAX: usize = 255;
-
-/// Logs take a lower sequence for that of an ordinary producer.
-const SEQUENCE_MIN: u64 = 1 << 30;
 
 /// Covers the nodes' clocks, and the time that a write takes.
 const SLACK_MS: i64 = 60_000;
@@ -66,7 +63,7 @@ impl Key {
         Stamp {
             id: ProducerId(KEY_PRODUCER_MIN.0 | number.cast_signed()),
             epoch: ProducerEpoch((self.digest >> 49) as i16),
-            sequence: Sequence((SEQUENCE_MIN + self.digest % SEQUENCE_MIN) as i32),
+            sequence: Sequence(KEY_SEQUENCE_MIN + (self.digest % KEY_SEQUENCE_MIN as u64) as i32),
         }
     }
 }

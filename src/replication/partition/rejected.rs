@@ -9,7 +9,6 @@
 use super::{Inner, Partition};
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PRODUCER_BATCHES_KEPT;
-use crate::log::Keys;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchHeader;
 use crate::types::mutant::Planted;
@@ -50,7 +49,7 @@ pub struct Sent {
 impl Sent {
     /// `None` for a batch without a producer, or with an idempotency key: no other follows that.
     pub fn of(topic: &Topic, index: PartitionIndex, header: &BatchHeader) -> Option<Self> {
-        (header.has_producer() && !Keys::is_key(header)).then_some(())?;
+        (header.has_producer() && !header.has_idempotency_key()).then_some(())?;
         let key = (header.producer_id, header.producer_epoch, index, topic.clone());
         Some(Self { key, first: header.base_sequence, last: header.last_sequence() })
     }

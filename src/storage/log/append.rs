@@ -99,7 +99,7 @@ impl Log {
             }
             return Ok(self.duplicate(seen));
         }
-        let is_key = Keys::is_key(&header);
+        let is_key = header.has_idempotency_key();
         if !is_key
             && origin == Origin::Client
             && self.producers.is_surplus(&header, self.dir.shared.producers_max())
@@ -363,7 +363,7 @@ impl Log {
             active.note(header, interval);
             self.epochs.assign(header.leader_epoch, header.base_offset);
             self.segments.set_end(header.next_offset());
-            if Keys::is_key(header) {
+            if header.has_idempotency_key() {
                 self.dir.list_keys(&mut self.producers);
             }
             let completed = self.producers.apply(header, batch.marker, now);

@@ -18,6 +18,7 @@
 //! 61  records
 //! ```
 
+use crate::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 /// Why bytes are not a record batch.
@@ -313,6 +314,16 @@ impl BatchHeader {
     #[must_use]
     pub fn has_producer(&self) -> bool {
         self.producer_id.0 >= 0
+    }
+
+    /// Whether the batch comes from an HTTP write with an `Idempotency-Key`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_idempotency_key(&self) -> bool {
+        self.producer_id >= KEY_PRODUCER_MIN
+            && self.base_sequence.0 >= KEY_SEQUENCE_MIN
+            && !self.is_transactional()
+            && !self.is_control()
     }
 
     /// Takes a batch outside a transaction from its producer, for another cluster. The first batch

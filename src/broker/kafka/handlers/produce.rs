@@ -262,7 +262,7 @@ async fn append(
     let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
     let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
-    let appended = match batch.header().is_ok_and(Keys::is_key) {
+    let appended = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
         true => partition.append_keyed(batch, &mut acks)?,
         false => partition.append_produced(batch, &mut acks, guard.as_ref()),
     };

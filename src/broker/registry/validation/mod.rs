@@ -20,7 +20,7 @@ use crate::limits::registry::{
     BATCH_CPU_MS_MAX, DECOMPRESSED_BYTES_MAX, POSTPONED_MAX, REVALIDATE_WAIT_MS, VALIDATION_MS_MAX,
     VALIDATION_PAUSE_MS,
 };
-use crate::log::{Incoming, Keys};
+use crate::log::Incoming;
 use crate::metadata::state::configs::validation::Validation;
 use crate::protocol::records::{BatchError, BatchHeader, unpack_records};
 use crate::schema::{Allowance, Exceeded};
@@ -83,7 +83,7 @@ impl Registry {
         self.status.batches[outcome].fetch_add(1, Relaxed);
         if matches!(result, Err(Rejection::Unavailable(_)))
             && header.has_producer()
-            && !Keys::is_key(&header)
+            && !header.has_idempotency_key()
         {
             let mut postponed = self.validator.postponed.lock();
             if postponed.len() >= POSTPONED_MAX {

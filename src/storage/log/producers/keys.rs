@@ -10,16 +10,13 @@ use super::key_index::{KeyIndex, Listing};
 use super::{Producer, Seen};
 use crate::log::error::AppendError;
 use crate::protocol::records::BatchHeader;
-use crate::types::idempotency::KEY_PRODUCER_MIN;
+use crate::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use crate::types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// Bounds the time and size of a snapshot.
 const KEYS_PER_LOG_MAX: usize = 250_000;
-
-/// Kafka clients count from 0, so one that picks an id of the keys' range stays an ordinary producer.
-const KEY_SEQUENCE_MIN: i32 = 1 << 30;
 
 /// Why a leader does not accept a batch with an idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,17 +74,9 @@ impl Keys {
     /// About the memory of one key.
     pub const BYTES_EACH: usize = 112;
 
-    /// Whether the batch was written with a key.
-    pub fn is_key(header: &BatchHeader) -> bool {
-        header.producer_id >= KEY_PRODUCER_MIN
-            && header.base_sequence.0 >= KEY_SEQUENCE_MIN
-            && !header.is_transactional()
-            && !header.is_control()
-    }
-
     /// Whether a client's batch only asks about its key. It has no records, and is never appended.
     pub fn is_probe(header: &BatchHeader) -> bool {
-        header.record_count == 0 && Self::is_key(header)
+        header.record_count == 0 && header.has_idempotency_key()
     }
 
     pub fn count(&self) -> usize {

@@ -159,7 +159,7 @@ impl Producers {
         marker: Option<ControlRecord>,
         origin: Origin,
     ) -> Result<Option<Seen>, AppendError> {
-        if Keys::is_key(header) {
+        if header.has_idempotency_key() {
             return self.keys.check(header);
         }
         let id = header.producer_id;
@@ -219,7 +219,7 @@ impl Producers {
         if !header.has_producer() {
             return None;
         }
-        if Keys::is_key(header) {
+        if header.has_idempotency_key() {
             let batch = seen(header, header.max_timestamp);
             self.keys.insert(header.producer_id, header.producer_epoch, batch, now);
             return None;
