@@ -40,8 +40,14 @@ fn several_mirrors_pass_the_shared_scenarios() {
 
 #[test]
 fn verify_waits_for_new_partitions_to_open() {
-    let (pair, _nodes) = single_nodes();
-    pair.run("a topic create t -p 200; mirror; says 'equal: 200 partitions' m verify");
+    let (pair, [_source, target]) = single_nodes();
+    // The pipe holds up the opening. Creating the topic of the schemas would wait for that by itself.
+    pair.run(&format!(
+        "log={}/logs/t-0; mkdir $log; mkfifo $log/partition.metadata
+        a topic create t -p 1; put a 0 1; mirror --without-schemas
+        (sleep 2; : >$log/partition.metadata) & same",
+        target.data().display()
+    ));
 }
 
 #[test]
