@@ -6,7 +6,7 @@ import io
 import itertools
 import json
 import ssl
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 import fastavro
@@ -213,6 +213,26 @@ def test_an_outage_stops_no_other_partition_and_a_delayed_commit_skips_nothing(t
         response = commit.result()
     assert consumer.call("GET", "offsets", {"partitions": places}) == {"offsets": []}
     assert response.json() == []
+    consumer.call("DELETE", "")
+
+
+def test_a_failed_poll_keeps_the_latest_offset_of_a_partition_that_returned(three: Cluster, name: str) -> None:
+    three.create_topic(name, 3, replicas=1)
+    three.run("group", "seek", name, "--to", "earliest", "--topic", three.create_topic(f"{name}-other"))
+    home = three.node(three.json("group", "describe", name)[0]["coordinator"])
+    missing = next(n for n in range(3) if three.leader(name, n) is not home)
+    three.leader(name, missing).stop()
+    consumer = Instance([home], name, auto_offset_reset="latest")
+    consumer.call("POST", "assignments", {"partitions": [{"topic": name, "partition": missing}]})
+    with ThreadPoolExecutor() as pool:
+        poll = pool.submit(consumer.send, "GET", "records?timeout=30000")
+        # The poll's first lookup is to fail.
+        wait([poll], 2)
+        three.heal()
+        while not wait([poll], 0.2).done:
+            three.produce(name, [{"value": "no JSON", "partition": missing}])
+    assert "is not json" in poll.result().text
+    assert consumer.send("GET", "records").text == poll.result().text
     consumer.call("DELETE", "")
 
 

@@ -293,12 +293,18 @@ impl Instance {
             let fetch_bytes = poll.bytes_max.min(RESPONSE_BYTES / 2);
             let mut reader = Reader::new(caller, &session, fetch_bytes, RESPONSE_BYTES);
             reader.set_turn(self.turn);
-            reader.set_start(reset);
             self.positions.places().for_each(|place| reader.add(place.clone()));
+            // Not left to the reader, whose positions a failed or abandoned poll discards. A second
+            // lookup of the latest offset would skip the records in between.
+            let returned = self.positions.pending().complete_any(caller, reset).boxed();
             let first = tokio::select! {
                 biased;
                 error = caller.ended(&rights) => return Err(error),
                 () = self.rebalanced() => continue,
+                found = returned => {
+                    found?.places().for_each(|place| self.positions.set(place.clone()));
+                    continue;
+                }
                 first = reader.peek(Wait::Until(until)) => first,
             };
             if let Some(lost) = reader.lost().filter(|_| reset.is_some()) {

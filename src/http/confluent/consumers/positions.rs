@@ -10,9 +10,13 @@ use purlin_client::StartAt;
 use purlin_security::security::access::{Operation, Resource};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// Topics that an instance remembers beyond those that it is assigned.
 const FORMER_TOPICS_MAX: usize = 1_000;
+
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(super) struct Positions {
@@ -118,6 +122,29 @@ impl Positions {
         }
         places.into_iter().for_each(|place| self.set(place));
         Ok(())
+    }
+
+    /// A copy with only the partitions whose offsets are yet to be chosen.
+    pub(super) fn pending(&self) -> Self {
+        let mut pending = Self::default();
+        self.places().filter(|it| it.at.is_pending()).for_each(|it| pending.set(it.clone()));
+        pending
+    }
+
+    /// Repeats [`Self::complete`] until some partition has an offset.
+    pub(super) async fn complete_any(
+        mut self,
+        caller: &Caller,
+        reset: Option<StartAt>,
+    ) -> Result<Self, Error> {
+        if self.places.is_empty() {
+            return std::future::pending().await;
+        }
+        while self.places().all(|it| it.at.is_pending()) {
+            sleep(LOOKUP_INTERVAL).await;
+            self.complete(caller, reset).await?;
+        }
+        Ok(self)
     }
 
     /// Chooses the missing offsets by `auto.offset.reset`, in the partitions that are available.
