@@ -231,6 +231,9 @@ def test_a_failover_or_a_lagging_node_gives_no_410(three: Cluster, name: str) ->
     one, other = (node for node in three.nodes if node is not leader)
     alone = three.create_topic(f"{name}-alone", 3, replicas=1)
     eventually(lambda: page(one, alone))
+    interrupted = connect(one, f"{alone}/records?wait=8s", "*/*")
+    # Nothing shows when it has looked up its start.
+    time.sleep(2)
     cursors = [page(one, name)["after"]]
     three.produce(name, [{"value": "old"}])
     cursors.append(page(other, name, after=cursors[0])["after"])
@@ -242,6 +245,8 @@ def test_a_failover_or_a_lagging_node_gives_no_410(three: Cluster, name: str) ->
     with ThreadPoolExecutor() as pool:
         plain, streamed = pool.map(lambda headers: HTTP.get(url(one, alone), headers=headers), [{}, EVENTS])
     assert (plain.status_code, streamed.status_code, "data:" in streamed.text) == (503, 200, False)
+    with interrupted:
+        assert interrupted.recv(12) == b"HTTP/1.1 200", "without a cursor, its retry would begin at a later end"
     three.heal()
 
     # A node that has just returned is no controller, so the others go on without it.

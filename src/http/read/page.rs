@@ -31,8 +31,10 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
         // A node that stops ends the wait early, and a reader of `latest` still needs its cursor.
         error = caller.ended(&rights) => if error.is_retriable() { Ok(()) } else { Err(error) },
     };
-    // After some records, the next request meets the error.
-    if out == OPENING {
+    // The next request meets the error instead, if this one has records, or if a retry of it would
+    // look up a later end and skip what was written meanwhile.
+    let needs_cursor = query.starts_at_latest() && filled.as_ref().is_err_and(Error::is_retriable);
+    if out == OPENING && !needs_cursor {
         filled?;
     }
     out.extend_from_slice(format!(r#"],"after":"{}"}}"#, scan.cursor()).as_bytes());

@@ -90,6 +90,10 @@ impl Query {
         })
     }
 
+    pub(super) fn starts_at_latest(&self) -> bool {
+        matches!(self.start, Start::At(StartAt::Latest))
+    }
+
     pub(super) fn rights(&self) -> [(Operation, Resource<'_>); 1] {
         [(Operation::Read, Resource::topic(&self.topic))]
     }

@@ -46,10 +46,16 @@ fn farewell(error: &Error) -> Bytes {
     }
 }
 
+fn position(scan: &Scan) -> Bytes {
+    format!("event: position\nid: {}\ndata: {{}}\n\n", scan.cursor()).into()
+}
+
 pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Error> {
     let scan = query.open(caller, FETCH_BYTES, CHUNK_BYTES).await?;
-    // One chunk, and the reason for the end.
-    let (chunks, mut body) = mpsc::channel(2);
+    // The first position, one chunk, and the reason for the end.
+    let (chunks, mut body) = mpsc::channel(3);
+    // Before a stop can end the task: a browser without an id would reconnect at a later end.
+    _ = chunks.try_send(position(&scan));
     let caller = caller.clone();
     let task = async move {
         let mut stream = Stream { caller: &caller, query: &query, chunks: &chunks, scan };
@@ -90,10 +96,10 @@ struct Stream<'a> {
 impl Stream<'_> {
     async fn run(&mut self) -> Result<(), Error> {
         let mut left = self.query.limit.unwrap_or(usize::MAX);
-        let (mut position_due, mut last_record) = (Instant::now(), Instant::now());
+        let (mut position_due, mut last_record) = (Instant::now() + POSITION_EVERY, Instant::now());
         while left > 0 {
             if Instant::now() >= position_due {
-                self.send_position().await;
+                self.send(position(&self.scan)).await;
                 position_due = Instant::now() + POSITION_EVERY;
             }
             self.scan.outage.take().map_or(Ok(()), Err)?;
@@ -105,7 +111,7 @@ impl Stream<'_> {
                 if idle_end.is_some_and(|end| Instant::now() >= end) {
                     // Or the id of a rare key's reader would stay behind until retention overtakes it.
                     if self.query.key.is_some() {
-                        self.send_position().await;
+                        self.send(position(&self.scan)).await;
                     }
                     break;
                 }
@@ -137,11 +143,6 @@ impl Stream<'_> {
             tokio::task::consume_budget().await;
         }
         Ok(())
-    }
-
-    async fn send_position(&mut self) {
-        let event = format!("event: position\nid: {}\ndata: {{}}\n\n", self.scan.cursor());
-        self.send(event.into()).await;
     }
 
     async fn send(&mut self, bytes: Bytes) {
