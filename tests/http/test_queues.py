@@ -2,12 +2,13 @@
 
 import json
 import select
+import signal
 import socket
 import ssl
 import subprocess
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from http.client import HTTPResponse
 from pathlib import Path
 from typing import Any
@@ -27,8 +28,9 @@ class Queue:
 
     def __init__(self, cluster: Cluster, name: str, *configs: str, partitions: int = 1) -> None:
         self.cluster, self.name, self.node, self.client = cluster, name, cluster.node(1), CLIENT
-        cluster.create_topic(name, partitions)
         self.alter("share.auto.offset.reset=earliest", "share.record.lock.duration.ms=60000", *configs)
+        # Second, so that a leader that knows the topic knows the configs too.
+        cluster.create_topic(name, partitions)
 
     def alter(self, *configs: str) -> None:
         last = {config.split("=")[0]: config for config in configs}
@@ -108,6 +110,26 @@ def test_a_receipt_outlives_the_node_that_served_and_led(three: Cluster, name: s
     assert plain.ack(accept=jobs) == ordered.ack(accept=[first]) == []
     second = ordered.next()
     assert (first["value"], second["value"], second["deliveries"]) == ("first", "second", 1)
+
+
+def test_a_lagging_node_takes_no_valid_receipt_for_lost(name: str, tmp_path: Path) -> None:
+    with Cluster(tmp_path, nodes=3) as cluster:
+        queue, lagging, first = Queue(cluster, name), cluster.node(3), ("-b", cluster.node(1).kafka)
+        assert queue.receive() == []
+        lagging.process.send_signal(signal.SIGSTOP)
+        cluster.run("topic", "delete", name, "--yes", *first)
+        cluster.run("topic", "create", name, "-p", 1, "-r", 2, "-c", "min.insync.replicas=1", *first)
+        cluster.produce(name, [{"value": "job"}], *first)
+        job, queue.node = queue.next(), lagging
+        # For a while, it has nobody to catch up with.
+        for node in cluster.nodes:
+            node.process.send_signal(signal.SIGCONT if node is lagging else signal.SIGSTOP)
+        with ThreadPoolExecutor() as pool:
+            lost = pool.submit(queue.ack, accept=[job])
+            wait([lost], 3)
+            for node in cluster.nodes:
+                node.process.send_signal(signal.SIGCONT)
+        assert lost.result() == []
 
 
 def gather(queue: Queue, count: int) -> list[Job]:

@@ -3,7 +3,7 @@
 use super::receipt::Receipt;
 use super::settler::{Acks, Settler};
 use super::{group_of, refusal};
-use crate::{Call, Error, Response, json};
+use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;
 use futures::future::join_all;
 use purlin_client::internal::receipts::{Ack, Source};
@@ -57,7 +57,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     // Renewals go first, so that nothing has changed if the group forbids them.
     let (renewals, others) = items.into_iter().partition(|(_, verb)| *verb == Verb::Renew);
     for items in [renewals, others] {
-        outcome.settle(&settler, items).await;
+        outcome.settle(call.host(), &settler, items).await;
         if let Some(error) = outcome.error.take_if(|it| it.status() == StatusCode::BAD_REQUEST) {
             return Err(error);
         }
@@ -105,7 +105,7 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
 }
 
 impl Outcome {
-    async fn settle(&mut self, settler: &Settler, items: Vec<Item>) {
+    async fn settle(&mut self, host: &dyn Host, settler: &Settler, items: Vec<Item>) {
         let mut by_source: BTreeMap<Source, Acks> = BTreeMap::new();
         for (Receipt { source, partition, offset, holder }, verb) in items {
             let ack = Ack { holder, first: offset, last: offset, verb };
@@ -113,7 +113,7 @@ impl Outcome {
         }
         let mut calls = Vec::new();
         for (source, acks) in &by_source {
-            calls.push(settler.settle(source, acks.clone()));
+            calls.push(settler.settle(host, source, acks.clone()));
         }
         for (results, (source, acks)) in join_all(calls).await.into_iter().zip(&by_source) {
             for (partition, result) in results {

@@ -61,6 +61,9 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     if !matches!(call.body().await?.trim_ascii(), b"" | b"{}") {
         return Err(Error::bad_request("receive takes no body; put the parameters in the URL"));
     }
+    if call.host().topic(topic).is_none() {
+        call.host().catch_up().await?;
+    }
     let session = call.session().await?;
     let receiver = Receiver { call: &call, session: &session, group, topic, limit, rights };
     let found = timeout(wait + OVERTIME_MAX, receiver.find(wait)).await;

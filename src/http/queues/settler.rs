@@ -1,7 +1,7 @@
 //! Brings acknowledgements to the leaders of their partitions, also through a failover.
 
-use crate::Session;
 use crate::leaders::Leaders;
+use crate::{Host, Session};
 use futures::future::join_all;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
@@ -45,7 +45,7 @@ impl Settler {
     }
 
     /// Sends acknowledgements until each partition has a final result, or the time is up.
-    pub(super) async fn settle(&self, source: &Source, mut open: Acks) -> Results {
+    pub(super) async fn settle(&self, host: &dyn Host, source: &Source, mut open: Acks) -> Results {
         let silent = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
         let mut results: Results = open.keys().map(|index| (*index, silent())).collect();
         let attempts = async {
@@ -53,7 +53,7 @@ impl Settler {
                 self.leaders.cluster().topic(&source.topic).filter(|it| it.id == source.topic_id);
             let mut backoff = self.leaders.cluster().backoff();
             loop {
-                results.extend(self.attempt(source, cached.take(), &open).await);
+                results.extend(self.attempt(host, source, cached.take(), &open).await);
                 open.retain(|index, _| results[index].as_ref().is_err_and(Error::is_retriable));
                 if open.is_empty() {
                     break;
@@ -67,6 +67,7 @@ impl Settler {
 
     async fn attempt(
         &self,
+        host: &dyn Host,
         source: &Source,
         cached: Option<Arc<TopicInfo>>,
         acks: &Acks,
@@ -77,8 +78,12 @@ impl Settler {
         };
         let topic = match topic {
             Ok(topic) if topic.id == source.topic_id => topic,
-            // The topic was deleted, and its locks with it.
             Ok(_) | Err(Error::UnknownTopic { .. }) => {
+                if !is_deleted(host, source).await {
+                    let lags = Error::refused("acknowledging", ErrorCode::LeaderNotAvailable, None);
+                    return all_failed(acks, &lags);
+                }
+                // Its locks went with it.
                 return acks
                     .iter()
                     .map(|(index, acks)| (*index, Ok(vec![true; acks.len()])))
@@ -111,6 +116,12 @@ impl Settler {
         self.leaders.give_back(node, connection);
         Ok(results)
     }
+}
+
+/// A node that lags may not have heard of the topic yet, so only current metadata counts.
+async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
+    host.catch_up().await.is_ok()
+        && host.topic(&source.topic).is_none_or(|it| it.id != source.topic_id)
 }
 
 fn all_failed(acks: &Acks, error: &Error) -> Results {

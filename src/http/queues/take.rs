@@ -250,10 +250,11 @@ impl Drop for Locks {
         let Ok(permit) = Arc::clone(&self.port.state::<Revocations>().0).try_acquire_owned() else {
             return;
         };
-        let (line, stop) = (Arc::clone(&self.line), self.port.delay_stop());
+        let (line, port) = (Arc::clone(&self.line), Arc::clone(&self.port));
+        let stop = port.delay_stop();
         drop(spawn::spawn("http revocation", async move {
             let _held = (permit, stop);
-            line.settler.settle(&line.source, acks).await;
+            line.settler.settle(port.host(), &line.source, acks).await;
         }));
     }
 }
