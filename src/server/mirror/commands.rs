@@ -139,15 +139,14 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             return Ok(json!(Vec::from_iter(image.state().mirrors().links().filter_map(lineage))));
         }
         Command::Sync => {
-            return Ok(json!(
-                peers::call(
-                    task,
-                    task.mirror(&image)
-                        .map(|_| image.controller().unwrap_or(task.node.host.node))?,
-                    Call::Sync
-                )
-                .await?
-            ));
+            task.mirror(&image)?;
+            let controller = image.controller().unwrap_or(task.node.host.node);
+            let problems = peers::call(task, controller, Call::Sync).await?;
+            // The caller goes on to ask this node about the topics that the round has created.
+            if controller != task.node.host.node {
+                task.node.host.catch_up(STALL_TIMEOUT).await.map_err(Error)?;
+            }
+            return Ok(json!(problems));
         }
         Command::Access => {
             return task.mirror(&image).map(|it| json!((&it.acls, &it.users, &it.group_configs)));
