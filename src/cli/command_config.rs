@@ -53,6 +53,10 @@ pub(super) struct Given {
 }
 
 impl CommandConfig {
+    pub(super) fn typed_file(&self) -> Option<String> {
+        Some(self.command_config.as_ref()?.typed()?.display().to_string())
+    }
+
     pub(super) fn load(&self) -> Result<ClientSettings, Failure> {
         ClientSettings::new(self.read()?.merged())
     }

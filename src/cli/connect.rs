@@ -124,14 +124,17 @@ impl Connect {
         Ok(())
     }
 
-    /// A command to suggest, with the flags by which the user chose this cluster.
+    /// Completes a suggested command with the flags by which the user chose this cluster.
     pub(super) fn suggest(&self, command: &str) -> String {
         let bootstrap = self.bootstrap.as_ref().and_then(Sourced::typed);
-        let flags: String = [("--context", self.context.typed()), ("-b", bootstrap)]
+        let (context, file) = (self.context.typed(), self.config.typed_file());
+        let flags =
+            [("--context", context), ("-b", bootstrap), ("--command-config", file.as_ref())];
+        let flags: String = flags
             .into_iter()
             .filter_map(|(flag, value)| Some(format!(" {flag} {}", shell_word(value?))))
             .collect();
-        printable(&format!("purlin {command}{flags}"))
+        format!("{command}{}", printable(&flags))
     }
 
     /// Refuses a variable that replaces the registry of a named context, and reports that for the current one.

@@ -116,7 +116,7 @@ pub(super) async fn run(
     {
         let cause =
             "nothing was promoted: these topics were failed over, and have not been copied since";
-        let verify = args.mirror.common.connect.suggest(&format!("mirror verify {name}"));
+        let verify = args.mirror.common.connect.suggest(&format!("purlin mirror verify {name}"));
         return Err(Failure::new(cause, format!("{verify}, to see what they lack")));
     }
     args.confirm.ask(&match is_planned {

@@ -42,7 +42,7 @@ pub(super) fn accepted_gaps(mirror: &Description) -> String {
     listed("missing at the failover", &mirror.failover_gaps) + &listed("waivers", &mirror.waivers)
 }
 
-fn readiness(name: &str, list: &Readiness) -> String {
+fn readiness(args: &Named, list: &Readiness) -> String {
     let equal = list.equal.iter().filter(|(kind, _)| *kind != "setting");
     let equal = Vec::from_iter(
         equal.map(|(kind, count)| counted(*count, if kind == "acl" { "ACL" } else { kind })),
@@ -54,7 +54,8 @@ fn readiness(name: &str, list: &Readiness) -> String {
     } else {
         format!("; equal: {}\n", printable(&equal.join(", ")))
     };
-    let advice = api::how_to_waive(name, list.with(Standing::LeftOut));
+    let advice = api::how_to_waive(&args.name, list.with(Standing::LeftOut))
+        .map(|it| args.common.connect.suggest(&it));
     text +=
         &listed("left out", list.with(Standing::LeftOut).map(ToString::to_string).chain(advice));
     for (title, state) in
@@ -121,7 +122,7 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
         }
     }
     line.finish();
-    args.mirror.common.output.one(&found, |it| as_text(it, args.partitions))?;
+    args.mirror.common.output.one(&found, |it| as_text(it, &args))?;
     if args.wait && is_behind(&found) {
         Err(Failure::plain("the mirror does not catch up"))
     } else {
@@ -129,8 +130,8 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     }
 }
 
-fn as_text(mirror: &Description, by_partition: bool) -> Result<String, Failure> {
-    let rows = if by_partition {
+fn as_text(mirror: &Description, args: &DescribeArgs) -> Result<String, Failure> {
+    let rows = if args.partitions {
         let rows = mirror.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| {
                 let mut row = json!(it);
@@ -186,7 +187,7 @@ fn as_text(mirror: &Description, by_partition: bool) -> Result<String, Failure> 
             listed("left out", list.with(Standing::LeftOut).filter(|it| is_news(&it.name)))
                 + &listed("noted", list.with(Standing::Noted))
         }
-        false => readiness(&mirror.name, list),
+        false => readiness(&args.mirror, list),
     });
     Ok(format!(
         "{head}\n{rows}{}{}{}{}",
@@ -222,7 +223,7 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
     let left =
         listed("to fix or waive before a cut-over", &gaps) + &listed("not carried over", others);
     if !dry_run {
-        let next = args.common.connect.suggest(&format!("mirror describe {name} --wait"));
+        let next = args.common.connect.suggest(&format!("purlin mirror describe {name} --wait"));
         return Ok(format!(
             "created mirror {name}: {counts}{size}\n{left}\nfollow it with: {next}\n"
         ));

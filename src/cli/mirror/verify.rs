@@ -145,7 +145,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     })?;
     let next = match api::how_to_waive(name, gaps(&list)) {
         Some(advice) => format!("fix that; or, {advice}"),
-        None => args.mirror.common.connect.suggest(&format!("mirror describe {name}")),
+        None => format!("purlin mirror describe {name}"),
     };
+    let next = args.mirror.common.connect.suggest(&next);
     differences.first().map_or(Ok(()), |it| Err(Failure::new(printable(it), printable(&next))))
 }
