@@ -170,7 +170,7 @@ class Cluster:
         down = [node for node in self.nodes if not node.process or node.process.poll() is not None]
         for node in down:
             node.start()
-        if down and len(self.nodes) > 1:
+        if len(self.nodes) > 1:
             eventually(lambda: self.run("cluster", "health"))
 
     def run(self, *words, input="", status=0, env=None, cwd=None):
@@ -193,6 +193,9 @@ class Cluster:
     def create_topic(self, name, partitions=1, configs=None, replicas=None):
         flags = [word for key, value in (configs or {}).items() for word in ("-c", f"{key}={value}")]
         self.run("topic", "create", name, "-p", partitions, "-r", replicas or len(self.nodes), *flags)
+        # That has waited only for the leaders, and the next command may ask another node.
+        if len(self.nodes) > 1:
+            eventually(lambda: self.run("topic", "describe", name))
         return name
 
     def leader(self, topic, partition=0):

@@ -25,7 +25,8 @@ def secure(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def three_nodes(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("three"), nodes=3) as cluster:
+    # A leader that moves back by itself would end a test's v2 consumer.
+    with Cluster(tmp_path_factory.mktemp("three"), nodes=3, settings={"auto.leader.rebalance.enable": "false"}) as cluster:
         yield cluster
 
 

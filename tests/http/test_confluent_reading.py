@@ -103,12 +103,12 @@ def test_an_instance_ends_when_its_coordinator_moves(three: Cluster, name: str) 
     coordinator.stop()
     others = [node for node in three.nodes if node is not coordinator]
     first.nodes = itertools.cycle(others)
-    eventually(lambda: first.code("GET", "records") == 40403)
+    eventually(lambda: all(first.code("GET", "records") == 40403 for _ in others))
     second = Instance(others, name).subscribe(name)
     assert second.take(2) == [2, 3], "the last response may not have been processed"
     three.heal()
     three.run("partition", "elect", "--all", status=None)
-    eventually(lambda: second.code("GET", "assignments") == 40403)
+    eventually(lambda: all(second.code("GET", "assignments") == 40403 for _ in others))
     third = Instance(others, name).subscribe(name)
     assert third.take(1) == [3], "the unreachable instance has left the group"
     third.call("DELETE", "")
@@ -221,14 +221,15 @@ def test_a_failed_poll_keeps_the_latest_offset_of_a_partition_that_returned(thre
     three.run("group", "seek", name, "--to", "earliest", "--topic", three.create_topic(f"{name}-other"))
     home = three.node(three.json("group", "describe", name)[0]["coordinator"])
     missing = next(n for n in range(3) if three.leader(name, n) is not home)
-    three.leader(name, missing).stop()
+    down = three.leader(name, missing)
+    down.stop()
     consumer = Instance([home], name, auto_offset_reset="latest")
     consumer.call("POST", "assignments", {"partitions": [{"topic": name, "partition": missing}]})
     with ThreadPoolExecutor() as pool:
         poll = pool.submit(consumer.send, "GET", "records?timeout=30000")
         # The poll's first lookup is to fail.
         wait([poll], 2)
-        three.heal()
+        down.start()
         while not wait([poll], 0.2).done:
             three.produce(name, [{"value": "no JSON", "partition": missing}])
     assert "is not json" in poll.result().text

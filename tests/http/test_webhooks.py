@@ -102,7 +102,7 @@ class Hook(ThreadingHTTPServer):
         return self.describe()["statuses"][0].get("stuck", {})
 
     def offset(self) -> int | None:
-        return self.describe()["partitions"][0]["offset"]
+        return eventually(lambda: self.describe()["partitions"])[0]["offset"]
 
 
 @pytest.fixture

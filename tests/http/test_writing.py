@@ -108,8 +108,6 @@ def test_validation_refuses_a_whole_request_and_none_beside_it(single: Cluster, 
 
 def test_writers_share_batches_and_notice_no_change_of_leader(three: Cluster, name: str) -> None:
     three.create_topic(name)
-    three.run("partition", "reassign", f"{name}:0", "--to", "2,3,1")
-    three.run("partition", "elect", "--all")
     serial, acknowledged = itertools.count(), []
 
     def write(stop: threading.Event) -> None:
@@ -118,12 +116,12 @@ def test_writers_share_batches_and_notice_no_change_of_leader(three: Cluster, na
             is_last, value = stop.wait(0.1 - time.time() % 0.1), b"%d" % next(serial)
             acknowledged.append((*places(post(three.node(1), name, value)), value))
 
-    def move() -> None:
-        three.run("partition", "reassign", f"{name}:0", "--to", "3,2,1")
-        three.run("partition", "elect", "--all")
-        assert three.leader(name).id == 3
+    def move(leader: int, other: int) -> None:
+        three.run("partition", "reassign", f"{name}:0", "--to", f"{leader},{other},1")
+        eventually(lambda: three.run("partition", "elect", "--all") and three.leader(name).id == leader)
 
-    for change in (move, three.node(3).kill):
+    move(2, 3)
+    for change in (lambda: move(3, 2), three.node(3).kill):
         stop, before = threading.Event(), len(acknowledged)
         with ThreadPoolExecutor(8) as pool:
             writers = [pool.submit(write, stop) for _ in range(8)]
