@@ -133,8 +133,11 @@ def test_writers_share_batches_and_notice_no_change_of_leader(three: Cluster, na
             for writer in writers:
                 writer.result()
     assert sorted(values(three, name).items()) == sorted(acknowledged)
-    dump = three.run("log", "dump", next(three.node(1).data.glob(f"logs/{name}-0/*.log"))).stdout
-    assert 0 < dump.count("base_offset") < len(acknowledged)
+    (segment,) = three.node(1).data.glob(f"logs/{name}-0/*.log")
+    dump = ("log", "dump", segment, "-o", "jsonl")
+    # Small writes reach their segment about a second after the write-ahead log.
+    eventually(lambda: f'"last_offset":{len(acknowledged) - 1},' in three.run(*dump).stdout)
+    assert 0 < three.run(*dump).stdout.count("base_offset") < len(acknowledged)
 
 
 def test_a_slow_partition_holds_up_no_other_of_its_leader(three: Cluster, name: str) -> None:
