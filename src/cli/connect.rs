@@ -126,6 +126,11 @@ impl Connect {
 
     /// Completes a suggested command with the flags by which the user chose this cluster.
     pub(super) fn suggest(&self, command: &str) -> String {
+        format!("{command}{}", self.typed_flags())
+    }
+
+    /// The flags by which the user chose this cluster, each after a space.
+    pub(super) fn typed_flags(&self) -> String {
         let bootstrap = self.bootstrap.as_ref().and_then(Sourced::typed);
         let (context, file) = (self.context.typed(), self.config.typed_file());
         let flags =
@@ -134,7 +139,7 @@ impl Connect {
             .into_iter()
             .filter_map(|(flag, value)| Some(format!(" {flag} {}", shell_word(value?))))
             .collect();
-        format!("{command}{}", printable(&flags))
+        printable(&flags).to_string()
     }
 
     /// Refuses a variable that replaces the registry of a named context, and reports that for the current one.

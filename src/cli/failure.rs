@@ -75,6 +75,17 @@ impl Failure {
         }
     }
 
+    /// Names the `flags` that chose the cluster, if the advice has a command without them.
+    pub(super) fn on_cluster(mut self, flags: &str) -> Self {
+        if let Self::Failed { cause, next } = &mut self {
+            let last = next.as_mut().unwrap_or(cause);
+            if last.contains("purlin mirror ") && !last.contains(flags) {
+                last.push_str(&format!("\nto reach this cluster, add{flags}"));
+            }
+        }
+        self
+    }
+
     /// Tells it on stderr. If even that is gone, the exit code has to do.
     pub(super) fn report(&self) {
         let mut out = io::stderr().lock();

@@ -51,6 +51,14 @@ fn verify_waits_for_new_partitions_to_open() {
 }
 
 #[test]
+fn advice_names_the_cluster_that_the_command_chose() {
+    let target = node(&[]);
+    let address = target.bootstrap();
+    Pair::new(address.clone(), address.clone(), "t")
+        .run(&format!("fails 'add -b {address}' b mirror pause absent"));
+}
+
+#[test]
 fn s02_a_log_start_above_32_bits_survives_a_restart() {
     let (pair, [_source, mut target]) = single_nodes();
     let [mut client, _] = pair.clients();

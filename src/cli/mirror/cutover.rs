@@ -18,7 +18,7 @@ pub(in crate::cli) struct Args {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    mirror: Named,
+    pub(super) mirror: Named,
 }
 
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(in crate::cli) struct PromoteArgs {
     #[arg(long, value_name = "ITEM", value_parser = check_waiver)]
     waive: Vec<String>,
     #[command(flatten)]
-    args: Args,
+    pub(super) args: Args,
 }
 
 pub(super) async fn promote(PromoteArgs { waive, args }: PromoteArgs) -> Result<(), Failure> {

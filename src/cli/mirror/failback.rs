@@ -48,7 +48,7 @@ pub(in crate::cli) struct Args {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    mirror: Named,
+    pub(super) mirror: Named,
 }
 
 #[derive(Default, Serialize)]

@@ -231,8 +231,28 @@ impl Named {
     }
 }
 
+impl MirrorCommand {
+    fn cluster(&self) -> &ClusterArgs {
+        match self {
+            Self::List(common) => common,
+            Self::Create(CreateArgs { mirror, .. })
+            | Self::Describe(show::DescribeArgs { mirror, .. })
+            | Self::Pause(mirror)
+            | Self::Resume(mirror)
+            | Self::Update(UpdateArgs { mirror, .. })
+            | Self::Delete(DeleteArgs { mirror, .. })
+            | Self::Verify(verify::Args { mirror, .. })
+            | Self::Promote(cutover::PromoteArgs { args: cutover::Args { mirror, .. }, .. })
+            | Self::Failover { args: cutover::Args { mirror, .. }, .. }
+            | Self::Failback(failback::Args { mirror, .. }) => &mirror.common,
+        }
+    }
+}
+
 pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
-    match command {
+    // Two clusters are involved, and a suggested command may otherwise reach the wrong one.
+    let flags = command.cluster().connect.typed_flags();
+    let result = match command {
         MirrorCommand::Create(args) => block_on(create(args)),
         MirrorCommand::List(args) => block_on(show::list(args)),
         MirrorCommand::Describe(args) => block_on(show::describe(args)),
@@ -246,7 +266,8 @@ pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
             block_on(cutover::run(args, Some(fencing), Vec::new()))
         }
         MirrorCommand::Failback(args) => block_on(failback::run(args)),
-    }
+    };
+    result.map_err(|failure| failure.on_cluster(&flags))
 }
 
 async fn create(
@@ -268,7 +289,9 @@ async fn create(
         report.is_ok() && !dry_run && mirror.change::<Vec<String>>(Command::Sync).await.is_err();
     line.finish();
     if is_late {
-        warn("the topics are not created yet; see purlin mirror describe");
+        let describe =
+            args.common.connect.suggest(&format!("purlin mirror describe {}", args.name));
+        warn(&format!("the topics are not created yet; see {describe}"));
     }
     show::report(&args, &report?, dry_run)
 }

@@ -17,7 +17,7 @@ pub(in crate::cli) struct DescribeArgs {
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
-    mirror: Named,
+    pub(super) mirror: Named,
 }
 
 pub(super) fn listed(title: &str, items: impl IntoIterator<Item = impl ToString>) -> String {

@@ -23,7 +23,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "ITEM", value_parser = api::check_waiver)]
     waive: Vec<String>,
     #[command(flatten)]
-    mirror: Named,
+    pub(super) mirror: Named,
 }
 
 /// The gaps, without the records that have arrived at the source since the comparison began.
