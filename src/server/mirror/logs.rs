@@ -36,12 +36,14 @@ pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
 /// Waits until this node leads each partition, or knows that it will not. The metadata names a leader
 /// before that node has opened the log, or even heard of the topic. May wait for the disk.
 pub(super) async fn await_leadership(node: &Node, places: &[Place]) {
-    let is_decided = |(id, index): Place| {
-        let leader = node.image().topic_by_id(id).and_then(|it| Some(it.partition(index)?.leader));
-        leader.is_some_and(|leader| {
-            leader != Some(node.host.node)
-                || node.host.table.by_id(id, index).is_some_and(|it| it.is_leader())
-        })
+    let leader = |(id, index): Place| Some(node.image().topic_by_id(id)?.partition(index)?.leader);
+    if places.iter().any(|place| leader(*place).is_none()) {
+        // What is still unknown after this was deleted. Without a quorum, the comparison says so.
+        let _ = node.host.catch_up(STALL_TIMEOUT).await;
+    }
+    let is_decided = |place: Place| {
+        leader(place) != Some(Some(node.host.node))
+            || node.host.table.by_id(place.0, place.1).is_some_and(|it| it.is_leader())
     };
     let (mut opened, mut advanced) = (node.host.table.len(), RunningInstant::now());
     for place in places {
