@@ -29,6 +29,8 @@ pub(super) struct Loader<'a> {
     /// The topic's id in the target.
     pub(super) target_id: TopicId,
     pub(super) index: i32,
+    /// Whether the target supports idempotency keys.
+    pub(super) keeps_keys: bool,
 }
 
 impl Loader<'_> {
@@ -40,7 +42,7 @@ impl Loader<'_> {
         restored: Offset,
     ) -> Result<Loaded, Error> {
         let mut loaded = Loaded::default();
-        let mut rewriter = Rewriter::new(partition.start, restored);
+        let mut rewriter = Rewriter::new(partition.start, restored).keeping_keys(self.keeps_keys);
         // Restored chunks are read too, to find the transactions that they leave open.
         for chunk in &partition.chunks {
             let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk).await?;

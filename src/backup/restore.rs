@@ -18,6 +18,7 @@ use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::settings::topic::RETENTION_MS;
 use crate::types::restore::RESTORE_CONFIG;
+use crate::types::version::Feature;
 use crate::types::{Offset, TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
@@ -255,6 +256,12 @@ impl<'a> Job<'a> {
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
 
+        let version = async || session.admin.metadata_version().await;
+        let version = session.retrying(Some(&[]), version).await?;
+        // A key's id depends on its topic's name.
+        let keeps_keys =
+            version.supports(Feature::IdempotencyKeys) && self.options.rename.is_none();
+
         let (summary, ends) = (self.snapshot.summary(), &ends);
         match origin {
             Origin::Backup(_) => session.meter.begin("restoring", summary.bytes),
@@ -264,7 +271,7 @@ impl<'a> Job<'a> {
             (0..).zip(&topic.partitions).map(move |(index, partition)| async move {
                 let restored = offset_of(ends, &topic.name, index)?;
                 let marker = &topic_marker(&self.marker, topic);
-                let loader = Loader { session, marker, topic, target_id, index };
+                let loader = Loader { session, marker, topic, target_id, index, keeps_keys };
                 match origin {
                     Origin::Backup(store) => loader.run(store, partition, restored).await,
                     Origin::Tier(tier) => {

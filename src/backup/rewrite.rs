@@ -3,8 +3,8 @@
 //!
 //! - Empty batches fill every gap, so the log is contiguous from offset 0.
 //! - Producer ids are removed, because the target allocates the same ones again. Transactions need
-//!   theirs, and get ids from a range that no cluster allocates. A mirror keeps idempotency keys,
-//!   which are the same in every cluster.
+//!   theirs, and get ids from a range that no cluster allocates. Idempotency keys are the same in
+//!   every cluster, so they stay if the target supports them, also where their records are gone.
 //! - Delete horizons are removed, so readers of the target get the full `delete.retention.ms` to see
 //!   a tombstone. The records that it deletes may be back, from an earlier increment.
 //! - A transaction that is open at the end is aborted there. No coordinator would ever end it.
@@ -42,11 +42,9 @@ impl Rewriter {
         Self { start, restored, ..Self::default() }
     }
 
-    /// Begins with empty batches from the target's log end up to `end`.
-    pub(super) fn filled(restored: Offset, end: Offset) -> Self {
-        let mut rewriter = Self { restored, next: restored.min(end), ..Self::default() };
-        rewriter.fill(end);
-        rewriter
+    /// For a log whose offsets below `attached` get only empty batches, from the target's end on.
+    pub(super) fn attaching(restored: Offset, attached: Offset) -> Self {
+        Self { restored, next: restored.min(attached), ..Self::default() }
     }
 
     /// Continues a log that ends at `end`, and has these open transactions.
@@ -84,8 +82,9 @@ impl Rewriter {
     /// Adds the next saved batch, whose checksum was verified.
     pub fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
         let in_transaction = header.is_transactional() && header.has_producer();
+        let is_key = self.keeps_keys && header.has_idempotency_key();
         if header.next_offset() <= self.start
-            || header.record_count == 0
+            || (header.record_count == 0 && !is_key)
             || (header.is_control() && !in_transaction)
         {
             return;
@@ -100,11 +99,27 @@ impl Rewriter {
             } else {
                 self.open.insert(header.producer_id, (header.producer_epoch, header.max_timestamp));
             }
-        } else if !self.keeps_keys || !header.has_idempotency_key() {
+        } else if !is_key {
             header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
             header.disown();
         }
         self.emit(&header, &batch[BatchHeader::SIZE..]);
+    }
+
+    /// Adds only the idempotency key of a batch whose records stay in the bucket.
+    pub(super) fn push_key(&mut self, header: &BatchHeader) {
+        if self.keeps_keys && header.has_idempotency_key() && header.base_offset >= self.next {
+            self.fill(header.base_offset);
+            let key = BatchHeader {
+                attributes: header.attributes & BatchHeader::LOG_APPEND_TIME_BIT,
+                max_timestamp: header.max_timestamp,
+                producer_id: header.producer_id,
+                producer_epoch: header.producer_epoch,
+                base_sequence: header.base_sequence,
+                ..filler(header.base_offset, header.last_offset_delta)
+            };
+            self.emit(&key, &[]);
+        }
     }
 
     /// Extends the log to `end` and aborts the open transactions. Returns their number.
@@ -152,21 +167,7 @@ impl Rewriter {
     pub fn fill(&mut self, until: Offset) {
         while self.next < until {
             let span = i32::try_from(until.since(self.next)).unwrap_or(FILLER_SPAN_MAX);
-            let header = BatchHeader {
-                base_offset: self.next,
-                batch_length: (BatchHeader::SIZE - BatchHeader::LENGTH_PREFIX) as i32,
-                leader_epoch: LeaderEpoch::NONE,
-                crc: 0,
-                attributes: 0,
-                last_offset_delta: span - 1,
-                base_timestamp: TimestampMs::NONE,
-                max_timestamp: TimestampMs::NONE,
-                producer_id: ProducerId::NONE,
-                producer_epoch: ProducerEpoch::NONE,
-                base_sequence: Sequence::NONE,
-                record_count: 0,
-            };
-            self.emit(&header, &[]);
+            self.emit(&filler(self.next, span - 1), &[]);
         }
     }
 
@@ -179,5 +180,22 @@ impl Rewriter {
         let crc = crc32c::crc32c_append(crc, records);
         self.output.extend_from_slice(&BatchHeader { crc, ..header.clone() }.encode());
         self.output.extend_from_slice(records);
+    }
+}
+
+fn filler(base_offset: Offset, last_offset_delta: i32) -> BatchHeader {
+    BatchHeader {
+        base_offset,
+        batch_length: (BatchHeader::SIZE - BatchHeader::LENGTH_PREFIX) as i32,
+        leader_epoch: LeaderEpoch::NONE,
+        crc: 0,
+        attributes: 0,
+        last_offset_delta,
+        base_timestamp: TimestampMs::NONE,
+        max_timestamp: TimestampMs::NONE,
+        producer_id: ProducerId::NONE,
+        producer_epoch: ProducerEpoch::NONE,
+        base_sequence: Sequence::NONE,
+        record_count: 0,
     }
 }

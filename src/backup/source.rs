@@ -174,7 +174,7 @@ impl<'a> Source<'a> {
     ) -> Result<Option<Fetched>, Error> {
         let row = requests::fetch_row(self.index, epoch, offset, max_bytes);
         let rows = [(&*self.topic.name, self.topic.source_id(), row)];
-        let request = requests::fetch(rows, COLD_FETCH_WAIT_MS, 1, max_bytes);
+        let request = requests::fetch_to_copy(rows, COLD_FETCH_WAIT_MS, max_bytes);
         let fetch = self.session.quota.fetch(self.session, node, request, || self.what());
         let Some(row) = fetch.await? else { return Ok(None) };
         if row.error_code == ErrorCode::OffsetOutOfRange {

@@ -23,6 +23,7 @@ use purlin_base::protocol::messages::produce::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_messages::types::tags::COPIER_TAG;
 
 /// The last version of Fetch that names topics.
 pub const FETCH_BY_NAME: i16 = 12;
@@ -95,6 +96,17 @@ pub fn fetch<'a>(
     }
     let (min_bytes, max_bytes) = (int(bytes_min), int(bytes_max));
     FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
+}
+
+/// As [`fetch`], for a mirror or a backup.
+pub fn fetch_to_copy<'a>(
+    rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
+    max_wait_ms: i32,
+    bytes_max: usize,
+) -> FetchRequest {
+    let mut request = fetch(rows, max_wait_ms, 1, bytes_max);
+    request.unknown_tagged_fields.push(COPIER_TAG, Bytes::new());
+    request
 }
 
 /// The `keys` of each resource, or all of them.

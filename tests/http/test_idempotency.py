@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import pytest
 from purlin_cluster import ADMIN_PASSWORD, Cluster, Node, eventually
-from writing import places, post, refusal, values
+from writing import places, post, refusal, register, values
 
 BUDGET = 128 << 20
 OUT_OF_ORDER_SEQUENCE = 45
@@ -162,24 +162,93 @@ def test_each_user_has_keys_of_their_own(secure: Cluster, name: str, tmp_path: P
         assert "Write" in refusal(write(name, secure.url, "absent"), 403)
 
 
-def test_a_key_outlives_its_compacted_record_but_no_restore(small: Cluster, name: str, tmp_path: Path) -> None:
-    small.create_topic(name, 1, {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0})
-    places(post(small, name, "first", key="other"))
-    assert places(post(small, name, "old", "k", key="ann")) == [(0, 1)]
-    small.run("cluster", "backup", tmp_path / "backup")
-    eventually(lambda: places(post(small, name, "new", key="ann")) and (0, 1) not in values(small, name))
+def write_old_value(cluster: Cluster, name: str) -> None:
+    cluster.create_topic(name, 1, {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0})
+    places(post(cluster, name, "first", key="other"))
+    assert places(post(cluster, name, "old", "k", key="ann")) == [(0, 1)]
+
+
+def compact_old_value(cluster: Cluster, name: str) -> None:
+    eventually(lambda: places(post(cluster, name, "new", key="ann")) and (0, 1) not in values(cluster, name))
+
+
+def assert_knows_old_value(cluster: Cluster, name: str) -> None:
+    assert eventually(lambda: places(post(cluster, name, "old", "k", key="ann"))) == [(0, 1)]
+    refusal(post(cluster, name, "other", "k", key="ann"), 422)
+
+
+def test_a_key_outlives_its_compacted_record_and_a_restore(small: Cluster, name: str, tmp_path: Path) -> None:
+    write_old_value(small, name)
+    small.run("cluster", "backup", tmp_path / "before")
+    compact_old_value(small, name)
     node = small.node(1)
     for loses_snapshots in (False, True):
         node.kill()
         for snapshot in node.data.glob(f"logs/{name}-0/*.snapshot") if loses_snapshots else ():
             snapshot.unlink()
         node.start()
-        assert eventually(lambda: places(post(small, name, "old", "k", key="ann"))) == [(0, 1)]
-        refusal(post(small, name, "other", "k", key="ann"), 422)
-    small.run("topic", "delete", name, "--yes")
-    small.run("cluster", "restore", tmp_path / "backup", "--topic", name)
-    assert values(small, name) == {(0, 0): b"first", (0, 1): b"old"}
-    assert places(post(small, name, "old", "k", key="ann")) == [(0, 2)]
+        assert_knows_old_value(small, name)
+    small.run("cluster", "backup", tmp_path / "after")
+    for backup, last in (("before", b"old"), ("after", b"new")):
+        small.run("topic", "delete", name, "--yes")
+        small.run("cluster", "restore", tmp_path / backup, "--topic", name)
+        assert_knows_old_value(small, name)
+        assert max(values(small, name).items())[1] == last
+
+
+def test_a_mirror_learns_a_key_whose_record_is_compacted(single: Cluster, small: Cluster, name: str) -> None:
+    write_old_value(small, name)
+    compact_old_value(small, name)
+    single.run("mirror", "create", name, "--from", small.bootstrap, "-t", name, "--without-access", "--without-schemas")
+    eventually(lambda: single.run("mirror", "verify", name, "--waive", "setting:*"))
+    single.run("mirror", "failover", name, "--keep-source", "--yes")
+    assert_knows_old_value(single, name)
+    assert set(values(single, name).values()) == {b"first", b"new"}
+
+
+def test_a_restore_from_a_tier_learns_the_keys_that_are_not_expired(name: str, tmp_path: Path) -> None:
+    settings = {"purlin.remote.url": (tmp_path / "bucket").as_uri(), "purlin.remote.upload.interval.ms": 200}
+    ancient = '{"timestamp":1000,"value":"jam"}'
+
+    def upload(cluster: Cluster, end: int) -> None:
+        eventually(lambda: cluster.json("topic", "describe", name)[0]["partitions"][0]["remote_end_offset"] == end)
+
+    with Cluster(tmp_path / "lost", settings=settings) as lost:
+        lost.create_topic(name, 1, {"remote.storage.enable": "true", "retention.ms": -1})
+        places(post(lost, name, ancient, "expired", input="jsonl"))
+        upload(lost, 1)
+        places(post(lost, name, "without a key"))
+        first = places(post(lost, name, "milk\nsugar", "k", input="lines"))
+        places(post(lost, name, "without a key"))
+        upload(lost, 5)
+        stored = values(lost, name)
+    with Cluster(tmp_path, settings=settings) as cluster:
+        cluster.run("cluster", "restore", settings["purlin.remote.url"])
+        for crashes in (False, True):
+            if crashes:
+                cluster.node(1).kill()
+                cluster.node(1).start()
+            assert eventually(lambda: places(post(cluster, name, "milk\nsugar", "k", input="lines"))) == first
+            refusal(post(cluster, name, "coffee", "k"), 422)
+        assert values(cluster, name) == stored
+        # Its block was not downloaded.
+        assert places(post(cluster, name, ancient, "expired", input="jsonl")) == [(0, 5)]
+
+
+def test_a_retry_under_a_new_key_schema_is_refused(single: Cluster, name: str) -> None:
+    single.create_topic(name, 8)
+    schema = '{"type":"record","name":"Key","fields":[{"name":"id","type":"long"}%s]}'
+    register(single, f"{name}-key", schema % "")
+    lines = [f'{{"key":{{"id":{number}}},"value":"tea"}}' for number in range(4)]
+
+    def attempt(line: str) -> httpx.Response:
+        return post(single, name, line, line, input="jsonl", key_schema=f"{name}-key")
+
+    first = [places(attempt(line)) for line in lines]
+    assert [places(attempt(line)) for line in lines] == first
+    register(single, f"{name}-key", schema % ',{"name":"site","type":"long","default":0}')
+    assert all("key schema" in refusal(attempt(line), 422) for line in lines)
+    assert len(values(single, name)) == len(lines)
 
 
 def test_a_retry_keeps_its_partitions_when_new_keys_get_the_added_ones(small: Cluster, name: str) -> None:

@@ -1,6 +1,6 @@
 //! Attaching one partition: empty batches up to the attached end, the records that are copied, the
 //! missing transaction markers, and then the request that puts the source's records in place of the
-//! empty batches.
+//! empty batches. Some of those carry the idempotency keys that have not expired.
 
 use super::contents::{Contents, Key};
 use super::extent::Extent;
@@ -9,12 +9,17 @@ use crate::backup::format::Topic;
 use crate::backup::load::{Loaded, Loader};
 use crate::backup::rewrite::Rewriter;
 use crate::backup::source::{Fetched, Source};
+use crate::client::bulk::{Resource, described};
+use crate::client::requests::none_if;
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlKind};
-
-use crate::remote::Unfinished;
+use crate::remote::{self, Entry, Home, Objects, Unfinished};
+use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
 use crate::types::tier::Attachment;
 use crate::types::{Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 /// The partitions to attach.
 pub(in crate::backup) struct Attachments<'a> {
@@ -41,11 +46,13 @@ impl Attachments<'_> {
         if restored > end && loader.topic.edition.is_none() {
             check_markers_begin_at(loader, end).await?;
         }
-        let mut rewriter = Rewriter::filled(restored, attached);
+        let mut rewriter = Rewriter::attaching(restored, attached).keeping_keys(loader.keeps_keys);
         let has_grown = extent.may_grow && start < restored && restored <= end;
         let last = if has_grown { batch_before(loader, restored).await? } else { None };
         let marker = last.filter(BatchHeader::is_control);
-        let mut sent_bytes = self.copy(loader, extent, &mut rewriter, marker).await?;
+        let mut sent_bytes = self.copy_keys(loader, key, start..attached, &mut rewriter).await?;
+        rewriter.fill(attached);
+        sent_bytes += self.copy(loader, extent, &mut rewriter, marker).await?;
         rewriter.fill(end);
         mark(&mut rewriter, &extent.markers);
         let aborted_transactions = rewriter.finish(end);
@@ -67,6 +74,53 @@ impl Attachments<'_> {
         Ok(Loaded { sent_bytes, aborted_transactions })
     }
 
+    /// Downloads the blocks of `offsets` that may have a live idempotency key, so that a retry is
+    /// recognised. Returns the bytes that it has sent.
+    async fn copy_keys(
+        &self,
+        loader: &Loader<'_>,
+        key: Key,
+        offsets: Range<Offset>,
+        rewriter: &mut Rewriter,
+    ) -> Result<u64, Error> {
+        let Some(tier) = self.contents.partitions.get(&key) else { return Ok(0) };
+        let offsets = offsets.start.max(rewriter.end())..offsets.end.min(tier.manifest.keys_end());
+        if offsets.is_empty() || !loader.keeps_keys {
+            return Ok(0);
+        }
+        let since = SystemClock.now().0.saturating_sub(key_lifetime_ms(loader).await?);
+        let is_recent = |entry: &&Entry| entry.newest.0 >= since;
+        let home = Home::new(tier.head.pointer.cluster, key.0);
+        let objects = Objects { store: self.contents.store, home: &home, index: key.1 };
+        let mut sent_bytes = 0;
+        for entry in tier.manifest.entries().iter().filter(is_recent) {
+            let found = objects.within(std::slice::from_ref(entry), offsets.clone()).await;
+            for block in self.unless_lost(found)?.blocks.iter().filter(is_recent) {
+                let batches = self.unless_lost(objects.batches(block).await)?;
+                // A manifest may use only a part of a block.
+                let end = block.end.min(offsets.end);
+                for (header, _) in BatchIter::new(&batches).flatten() {
+                    if header.base_offset >= block.start && header.next_offset() <= end {
+                        rewriter.push_key(&header);
+                    }
+                }
+                if rewriter.buffered() > loader.session.request_bytes() / 2 {
+                    sent_bytes += loader.send(rewriter.take()).await?;
+                }
+            }
+        }
+        Ok(sent_bytes)
+    }
+
+    /// The retry of a lost record has to be stored, so its key is not needed.
+    fn unless_lost<T: Default>(&self, result: Result<T, remote::Error>) -> Result<T, Error> {
+        result.or_else(|it| if it.is_loss() { Ok(T::default()) } else { Err(self.failed(it)) })
+    }
+
+    fn failed(&self, error: remote::Error) -> Error {
+        Error::io(self.contents.url.as_ref())(std::io::Error::other(error))
+    }
+
     /// Returns the bytes that it has sent. If the target ends with a `marker`, that must be the
     /// source's, and not one with which an earlier run ended its copy.
     async fn copy(
@@ -76,11 +130,11 @@ impl Attachments<'_> {
         rewriter: &mut Rewriter,
         mut marker: Option<BatchHeader>,
     ) -> Result<u64, Error> {
-        let failed = |error| Error::io(self.contents.url.as_ref())(std::io::Error::other(error));
         let (mut next, mut sent_bytes) = (extent.start.max(extent.attached), 0);
         for blocks in &extent.copied {
             for block in &blocks.entries {
-                let batches = blocks.objects().batches(block).await.map_err(failed)?;
+                let batches =
+                    blocks.objects().batches(block).await.map_err(|it| self.failed(it))?;
                 for (header, batch) in BatchIter::new(&batches).flatten() {
                     // A manifest may use only a part of a block.
                     if header.next_offset() <= next.max(block.start)
@@ -114,6 +168,20 @@ impl Attachments<'_> {
         }
         Ok(sent_bytes)
     }
+}
+
+/// The setting of the partition's leader in the target, or the default if the user may not read it.
+async fn key_lifetime_ms(loader: &Loader<'_>) -> Result<i64, Error> {
+    let (session, topic, name) = (loader.session, &loader.topic.name, HTTP_IDEMPOTENCY_MS.name);
+    let describe = async || {
+        let (node, _) = session.leader(topic, loader.index)?;
+        let request = Resource::Cluster.request(&[&node.to_string()], Some(&[name]));
+        described(Resource::Cluster, session.call(node, &request).await?)
+    };
+    let found = session.retrying(Some(&[topic]), describe).await;
+    let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
+    let value = found.values().find_map(|it| it.effective.get(name)?.parse().ok());
+    Ok(value.unwrap_or_else(|| HTTP_IDEMPOTENCY_MS.default()))
 }
 
 fn mark(rewriter: &mut Rewriter, markers: &[(Unfinished, TimestampMs)]) {

@@ -42,7 +42,7 @@ pub(super) struct Uploaded {
 #[derive(Debug)]
 pub(super) struct Contents<'a> {
     pub(super) url: &'a str,
-    store: &'a Store,
+    pub(super) store: &'a Store,
     pub(super) cluster: ClusterId,
     pub(super) catalog: Option<Catalog>,
     pub(super) partitions: BTreeMap<Key, Uploaded>,

@@ -26,6 +26,15 @@ impl Admin {
         Ok(response.supported_features.iter().any(|it| it.name.as_str() == FEATURE_NAME))
     }
 
+    /// The finalised metadata version, as one broker knows it.
+    #[doc(hidden)]
+    pub async fn metadata_version(&self) -> Result<MetadataVersion, Error> {
+        let response = self.cluster.ask_any(&requests::api_versions()).await?;
+        super::check("the cluster's features".to_owned(), response.error_code, None)?;
+        let found = response.finalized_features.iter().find(|it| it.name.as_str() == FEATURE_NAME);
+        Ok(found.map_or(MetadataVersion::INITIAL, |it| MetadataVersion(it.max_version_level)))
+    }
+
     /// An entry for each broker that responds. Kafka and the first release respond without a report.
     #[doc(hidden)]
     pub async fn reports(&self, brokers: &[ClusterBroker]) -> BTreeMap<NodeId, Option<Report>> {

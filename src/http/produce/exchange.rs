@@ -69,7 +69,7 @@ impl From<Failure> for Error {
             Some(ErrorCode::InvalidProducerEpoch) => Self::new(
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "key_reused",
-                "this Idempotency-Key was used with another body or other parameters",
+                "this Idempotency-Key was used with another body, other parameters or another key schema",
                 "Use a new key for each request, and repeat it only for retries.",
             ),
             _ if may_be_stored => Self::outcome_unknown(message)

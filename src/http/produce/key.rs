@@ -9,6 +9,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use crc_fast::CrcAlgorithm;
 use purlin_base::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_client::ProducerRecord;
 
 const KEY_BYTES_MAX: usize = 255;
 
@@ -50,6 +51,14 @@ impl Key {
         let crc = |bytes: &[u8]| crc_fast::checksum(CrcAlgorithm::Crc64Nvme, bytes);
         let parts = [self.digest, crc(name.as_bytes()), crc(value)];
         self.digest = crc(parts.map(u64::to_be_bytes).as_flattened());
+    }
+
+    /// Adds the records' keys as they are stored. A new key schema changes their bytes, and with
+    /// them the partitions, where a retry would not find its first attempt.
+    pub(super) fn cover_keys(&mut self, records: &[ProducerRecord]) {
+        let mut keys = crc_fast::Digest::new(CrcAlgorithm::Crc64Nvme);
+        records.iter().filter_map(|it| it.key.as_deref()).for_each(|key| keys.update(key));
+        self.cover("keys", &keys.finalize().to_be_bytes());
     }
 
     /// Where records without a key go.

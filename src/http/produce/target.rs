@@ -170,7 +170,8 @@ impl Target {
         let topic = self.rules();
         let (count, keyless) = match key {
             None => (topic.leaders.len(), self.sticky_partition(flight.records.bytes())),
-            Some(key) => {
+            Some(mut key) => {
+                key.cover_keys(flight.records.list());
                 let others = key::other_counts(topic, now);
                 let earlier = match others.is_empty() {
                     true => None,

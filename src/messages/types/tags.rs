@@ -12,6 +12,8 @@ pub const HORIZON_TAG: u32 = 10_002;
 pub const ATTACH_TAG: u32 = 10_003;
 /// Metadata: a node without a quorum returns it, empty, if the request has it.
 pub const NO_QUORUM_TAG: u32 = 10_004;
+/// Fetch: a mirror or a backup also gets the empty batches that hold idempotency keys.
+pub const COPIER_TAG: u32 = 10_005;
 /// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
 pub const REBALANCE_TAG: u32 = 10_100;
 /// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.

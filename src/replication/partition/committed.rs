@@ -7,6 +7,7 @@ use super::{Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition};
 use super::{ReadAnswer, ReadRequest};
 use crate::env::spawn;
 use crate::log::Log;
+use crate::log::compact::occupied::Audience;
 use crate::replica::{self, Role};
 use crate::types::{LeaderEpoch, Offset};
 use std::sync::Arc;
@@ -30,7 +31,7 @@ impl Partition {
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
     #[doc(hidden)]
     pub fn read_known(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.tiered().read_tiers(Inner::admit_known, request)?.0)
+        self.reads_for(Audience::Consumer).read_known(request)
     }
 
     /// As [`Self::list_offset`] in any role. A result that later records could change gives
@@ -123,7 +124,7 @@ impl Partition {
 }
 
 impl Inner {
-    fn admit_known(&self, request: &ReadRequest) -> Result<&Log, Error> {
+    pub(super) fn admit_known(&self, request: &ReadRequest) -> Result<&Log, Error> {
         let log = self.readable_log()?;
         let known = self.log_start(log)..=self.replica.high_watermark();
         known.contains(&request.offset).then_some(log).ok_or(Error::NotLeader)

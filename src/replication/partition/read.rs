@@ -1,8 +1,9 @@
 //! Reading: from the tail cache at once, or from the disk away from the async workers.
 
+use super::tiers::Admit;
 use super::{Error, Inner, Partition};
 use crate::env::spawn;
-use crate::log::compact::occupied::{Occupied, occupied};
+use crate::log::compact::occupied::{Audience, Occupied, occupied};
 use crate::log::{self, Log, ReadPlan};
 use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
@@ -95,7 +96,12 @@ impl Partition {
     /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
     /// the leader may well have that offset, so it is not out of range.
     pub fn read_from_any(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.tiered().read_tiers(Inner::admit_any, request)?.0)
+        self.reads_for(Audience::Consumer).read_from_any(request)
+    }
+
+    #[doc(hidden)]
+    pub fn reads_for(&self, audience: Audience) -> Reads<'_> {
+        Reads { partition: self, audience }
     }
 
     /// As [`Self::epoch_end_offset`], of this replica's own log, leader or not (KIP-392).
@@ -150,7 +156,7 @@ impl Partition {
     /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
     /// watermark and log end the answer is empty.
     pub fn read(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.tiered().read_tiers(Inner::admit_led, request)?.0)
+        self.reads_for(Audience::Consumer).read(request)
     }
 
     /// The bytes of a read, from the disk if need be; checksums are verified there. Empty when
@@ -160,34 +166,7 @@ impl Partition {
     /// [`Error::Corrupt`] for damaged bytes, which are never served; [`Error::Storage`] when the
     /// disk does not read.
     pub async fn load(&self, records: Records) -> Result<Bytes, Error> {
-        let mut plan = match records {
-            Records::Ready(bytes) => return Ok(bytes),
-            Records::Cold(plan) => plan,
-        };
-        let mut without_records = Bytes::new();
-        loop {
-            let (done, bytes) = match self.ahead.take(&plan).await {
-                Some(bytes) => (plan, bytes),
-                None => self.load_cold(plan).await?,
-            };
-            let (bytes, next) = match occupied(&bytes) {
-                Occupied::None { last, next } => (last, next),
-                Occupied::Some { batches, next } => {
-                    self.read_ahead(&done, next);
-                    return Ok(batches);
-                }
-                Occupied::Nothing => return Ok(without_records),
-            };
-            let further = {
-                let inner = self.lock();
-                let log = inner.log.as_ref().filter(|log| next >= log.log_start_offset());
-                log.and_then(|log| done.read_on(log, next))
-            };
-            match further {
-                Some(further) => (plan, without_records) = (further, bytes),
-                None => return Ok(bytes),
-            }
-        }
+        self.reads_for(Audience::Consumer).load(records).await
     }
 
     /// The batches of a plan, and the plan again.
@@ -205,6 +184,67 @@ impl Partition {
             Err(error) => {
                 self.read_failed(&error);
                 Err(error.into())
+            }
+        }
+    }
+}
+
+/// A partition as one audience reads it.
+#[derive(Debug, Clone, Copy)]
+pub struct Reads<'a> {
+    partition: &'a Partition,
+    audience: Audience,
+}
+
+impl Reads<'_> {
+    /// As [`Partition::read`].
+    pub fn read(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+        self.read_tiers(Inner::admit_led, request)
+    }
+
+    /// As [`Partition::read_from_any`].
+    pub fn read_from_any(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+        self.read_tiers(Inner::admit_any, request)
+    }
+
+    /// As [`Partition::read_known`].
+    pub fn read_known(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+        self.read_tiers(Inner::admit_known, request)
+    }
+
+    fn read_tiers(self, admit: Admit, request: ReadRequest) -> Result<ReadAnswer, Error> {
+        Ok(self.partition.tiered().read_tiers(admit, request, self.audience)?.0)
+    }
+
+    /// As [`Partition::load`].
+    pub async fn load(self, records: Records) -> Result<Bytes, Error> {
+        let Self { partition, audience } = self;
+        let mut plan = match records {
+            Records::Ready(bytes) => return Ok(bytes),
+            Records::Cold(plan) => plan,
+        };
+        let mut without_records = Bytes::new();
+        loop {
+            let (done, bytes) = match partition.ahead.take(&plan).await {
+                Some(bytes) => (plan, bytes),
+                None => partition.load_cold(plan).await?,
+            };
+            let (bytes, next) = match occupied(&bytes, audience) {
+                Occupied::None { last, next } => (last, next),
+                Occupied::Some { batches, next } => {
+                    partition.read_ahead(&done, next);
+                    return Ok(batches);
+                }
+                Occupied::Nothing => return Ok(without_records),
+            };
+            let further = {
+                let inner = partition.lock();
+                let log = inner.log.as_ref().filter(|log| next >= log.log_start_offset());
+                log.and_then(|log| done.read_on(log, next))
+            };
+            match further {
+                Some(further) => (plan, without_records) = (further, bytes),
+                None => return Ok(bytes),
             }
         }
     }
@@ -245,7 +285,12 @@ impl Inner {
     }
 
     /// Reads below the high watermark.
-    pub(super) fn read(&self, log: &Log, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    pub(super) fn read(
+        &self,
+        log: &Log,
+        request: ReadRequest,
+        audience: Audience,
+    ) -> Result<ReadAnswer, Error> {
         let high_watermark = self.replica.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
         let upto = match request.isolation {
@@ -261,7 +306,7 @@ impl Inner {
             let mut without_records = Bytes::new();
             loop {
                 let Some(bytes) = plan.bytes_if_cached() else { break Records::Cold(plan) };
-                let (bytes, next) = match occupied(&bytes) {
+                let (bytes, next) = match occupied(&bytes, audience) {
                     Occupied::None { last, next } => (last, next),
                     Occupied::Some { batches, .. } => break Records::Ready(batches),
                     Occupied::Nothing => break Records::Ready(without_records),

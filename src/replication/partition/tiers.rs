@@ -15,7 +15,7 @@ use super::{
 use crate::env::sync::Mutex;
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::log::Log;
-use crate::log::compact::occupied::{Occupied, occupied};
+use crate::log::compact::occupied::{Audience, Occupied, occupied};
 use crate::protocol::records::BatchIter;
 use crate::remote::{self, Entry, Home, Miss, Objects, Remote, Source, settled};
 use crate::types::point::Snapshot;
@@ -116,7 +116,7 @@ impl TieredLog<'_> {
 
     /// As [`Partition::read`], but waits for the download of remote records.
     pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        settled(|| match self.read_tiers(Inner::admit_led, request) {
+        settled(|| match self.read_tiers(Inner::admit_led, request, Audience::Consumer) {
             Ok((_, Some(loading))) => Err(loading),
             done => Ok(done.map(|(answer, _)| answer)),
         })
@@ -160,6 +160,7 @@ impl TieredLog<'_> {
         self,
         admit: Admit,
         mut request: ReadRequest,
+        audience: Audience,
     ) -> Result<(ReadAnswer, Option<Miss>), Error> {
         let (mut without_records, mut skips) = (None, 0);
         loop {
@@ -168,14 +169,17 @@ impl TieredLog<'_> {
             let Some(evicted) =
                 inner.history.evicted(log).filter(|it| request.offset < it.offsets.end)
             else {
-                let mut answer = inner.read(log, request)?;
+                let mut answer = inner.read(log, request, audience)?;
                 if let Some(batch) = without_records.filter(|_| answer.records.is_empty()) {
                     answer.records = Records::Ready(batch);
                 }
                 return Ok((answer, None));
             };
-            let mut answer =
-                inner.read(log, ReadRequest { offset: log.log_end_offset(), ..request })?;
+            let mut answer = inner.read(
+                log,
+                ReadRequest { offset: log.log_end_offset(), ..request },
+                audience,
+            )?;
             drop(inner);
             if request.bytes_max == 0 && !request.at_least_one {
                 return Ok((answer, None));
@@ -188,7 +192,7 @@ impl TieredLog<'_> {
                 Err(loading) => return Ok((answer, Some(loading))),
             };
             self.0.tiers.clear_fault(request.offset..batches.next);
-            match occupied(&batches.bytes) {
+            match occupied(&batches.bytes, audience) {
                 Occupied::Some { batches: records, .. } => {
                     answer.records = Records::Ready(records);
                     let is_committed = request.isolation == Isolation::ReadCommitted;

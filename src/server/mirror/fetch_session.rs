@@ -54,7 +54,7 @@ impl FetchSession {
                 ..Default::default()
             }
         });
-        let mut request = requests::fetch(rows, wait_ms, 1, bytes_max);
+        let mut request = requests::fetch_to_copy(rows, wait_ms, bytes_max);
         (request.session_id, request.session_epoch) = (self.id, self.epoch);
         request.forgotten_topics_data = forgotten.collect();
         self.sent = wanted;

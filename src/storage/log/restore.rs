@@ -7,6 +7,7 @@ use super::validate::invalid;
 use crate::limits;
 use crate::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};
 use crate::types::restore::RESTORED_PRODUCER_MIN;
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::{Bytes, BytesMut};
 
@@ -21,6 +22,7 @@ pub struct RestoredBatches {
     starts: Vec<(Offset, usize)>,
     end: Offset,
     is_mirrored: bool,
+    has_keys: bool,
 }
 
 impl RestoredBatches {
@@ -37,6 +39,7 @@ impl RestoredBatches {
     fn new(bytes: BytesMut, is_mirrored: bool) -> Result<Self, AppendError> {
         let corrupt = |error: BatchError| AppendError::Corrupt(error.to_string());
         let (mut starts, mut position, mut end) = (Vec::new(), 0, None);
+        let mut has_keys = false;
         for batch in BatchIter::new(&bytes) {
             let (header, batch) = batch.map_err(corrupt)?;
             if !is_mirrored {
@@ -47,10 +50,11 @@ impl RestoredBatches {
             }
             starts.push((header.base_offset, position));
             position += batch.len();
+            has_keys |= header.has_idempotency_key();
             end = Some(header.next_offset());
         }
         let end = end.ok_or_else(|| invalid("there is no record batch"))?;
-        Ok(Self { bytes, starts, end, is_mirrored })
+        Ok(Self { bytes, starts, end, is_mirrored, has_keys })
     }
 
     /// The offset after the last batch.
@@ -66,7 +70,7 @@ fn check_batch(header: &BatchHeader, batch: &[u8]) -> Result<(), AppendError> {
     let has_allowed_producer = if header.is_transactional() {
         header.producer_id >= RESTORED_PRODUCER_MIN
     } else {
-        !header.has_producer() && !header.is_control()
+        header.has_idempotency_key() || (!header.has_producer() && !header.is_control())
     };
     if !has_allowed_producer {
         return Err(invalid(format!("producer {} cannot be restored", header.producer_id)));
@@ -101,7 +105,10 @@ impl Log {
                 "producer {id} wrote to the partition during the restore"
             )));
         }
-        let RestoredBatches { mut bytes, starts, end, is_mirrored } = batches;
+        let RestoredBatches { mut bytes, starts, end, is_mirrored, has_keys } = batches;
+        if has_keys && !self.dir.supports(Feature::IdempotencyKeys) {
+            return Err(invalid("idempotency keys need metadata version 10"));
+        }
         if end <= self.segments.end() {
             return Ok(());
         }

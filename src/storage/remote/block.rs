@@ -18,6 +18,7 @@ pub struct BlockBuilder {
     /// The epoch of each producer whose last batch is transactional; `None` after a marker.
     transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
     transactions_end: Offset,
+    keys_end: Offset,
     records: i64,
 }
 
@@ -31,6 +32,8 @@ pub struct Summary {
     pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
     /// After the last transactional batch; zero without one.
     pub(super) transactions_end: Offset,
+    /// After the last batch with an idempotency key; zero without one.
+    pub(super) keys_end: Offset,
 }
 
 impl BlockBuilder {
@@ -56,6 +59,7 @@ impl BlockBuilder {
             epochs: Vec::new(),
             transactions: BTreeMap::new(),
             transactions_end: Offset::ZERO,
+            keys_end: Offset::ZERO,
             records: 0,
         }
     }
@@ -80,6 +84,9 @@ impl BlockBuilder {
                 self.transactions.insert(header.producer_id, open);
                 self.transactions_end = header.next_offset();
             }
+            if header.has_idempotency_key() {
+                self.keys_end = header.next_offset();
+            }
             if !header.is_control() {
                 entry.max_timestamp = entry.max_timestamp.max(header.max_timestamp);
             }
@@ -100,7 +107,8 @@ impl BlockBuilder {
     /// The block's bytes. Without timestamps, its age counts from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
         self.add(format::seal(&aborted));
-        let Self { mut entry, chunks, epochs, transactions, transactions_end, records } = self;
+        let Self { mut entry, chunks, epochs, transactions, transactions_end, keys_end, records } =
+            self;
         if entry.newest <= TimestampMs::NONE {
             entry.newest = now;
         }
@@ -114,7 +122,7 @@ impl BlockBuilder {
         });
         let (has_gaps, transactions) =
             (records < entry.end.since(entry.start), transactions.collect());
-        (Summary { entry, has_gaps, epochs, transactions, transactions_end }, chunks)
+        (Summary { entry, has_gaps, epochs, transactions, transactions_end, keys_end }, chunks)
     }
 }
 

@@ -27,6 +27,10 @@ pub struct Manifest {
     /// No transactional batch lies at or after it. Sealed separately, behind the rest.
     #[serde(skip)]
     plain_from: Option<Offset>,
+    /// No batch with an idempotency key lies at or after it. Sealed behind `plain_from` unless it is
+    /// zero, which it is below metadata version 10.
+    #[serde(skip)]
+    keys_end: Offset,
 }
 
 impl Manifest {
@@ -42,10 +46,15 @@ impl Manifest {
     }
 
     pub(super) fn unseal(bytes: &[u8]) -> Option<Self> {
-        let (page, length) = format::unseal_first::<Self>(bytes)?;
-        let plain_from =
-            if length < bytes.len() { Some(format::unseal(&bytes[length..])?) } else { None };
-        Some(Self { plain_from, ..page })
+        let (mut page, mut at) = format::unseal_first::<Self>(bytes)?;
+        if at < bytes.len() {
+            let (plain_from, length) = format::unseal_first(&bytes[at..])?;
+            (page.plain_from, at) = (Some(plain_from), at + length);
+        }
+        if at < bytes.len() {
+            page.keys_end = format::unseal(&bytes[at..])?;
+        }
+        Some(page)
     }
 
     /// Sets whether it records where transactions end, which needs metadata version 9.
@@ -56,6 +65,11 @@ impl Manifest {
     /// No transactional batch lies at or after this offset.
     pub fn plain_from(&self) -> Offset {
         self.plain_from.map_or(self.end, |it| it.min(self.end))
+    }
+
+    /// No batch with an idempotency key lies at or after this offset.
+    pub fn keys_end(&self) -> Offset {
+        self.keys_end.min(self.end)
     }
 
     pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
@@ -115,6 +129,7 @@ impl Manifest {
         assert_eq!(block.entry.start, self.end, "uploads are contiguous");
         self.end = block.entry.end;
         self.plain_from = self.plain_from.map(|it| it.max(block.transactions_end));
+        self.keys_end = self.keys_end.max(block.keys_end);
         self.entries.push(block.entry);
         self.epochs.extend(block.epochs);
         self.epochs.dedup_by_key(|epoch| epoch.0);
@@ -174,14 +189,18 @@ impl Manifest {
     /// Forgets the leaders and producers of the cluster that wrote the blocks.
     pub fn restore(&mut self) {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
+        self.keys_end = Offset::ZERO;
         // Until the markers that the restore appends are uploaded.
         self.unfinished.iter_mut().for_each(|one| one.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
     /// The object's bytes, and what the metadata says of them.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
-        let extension = self.plain_from.as_ref().map(format::seal).unwrap_or_default();
-        let bytes = Bytes::from([format::seal(self), extension].concat());
+        let keys_end = self.plain_from.and(Some(self.keys_end)).filter(|it| *it > Offset::ZERO);
+        let extensions = self.plain_from.iter().chain(&keys_end).map(format::seal);
+        let bytes = Bytes::from(
+            Vec::from_iter([format::seal(self)].into_iter().chain(extensions)).concat(),
+        );
 
         let newest = self.entries.iter().map(|entry| entry.max_timestamp).max();
         let pointer = Pointer {

@@ -23,6 +23,7 @@ use crate::kafka::metrics::Metrics;
 use crate::kafka::read_only;
 use crate::kafka::view::NodeAddress;
 use crate::limits;
+use crate::log::compact::occupied::Audience;
 use crate::partition::{ChangeCount, Isolation, Partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
@@ -31,6 +32,7 @@ use crate::protocol::messages::fetch::{
 };
 use crate::protocol::{Str, messages};
 use crate::security::access::QuotaKind;
+use crate::types::tags::COPIER_TAG;
 use crate::types::{NodeId, Offset};
 
 mod pass;
@@ -238,6 +240,10 @@ async fn fetch(
         call,
         version: call.version,
         isolation,
+        audience: match request.unknown_tagged_fields.get(COPIER_TAG) {
+            Some(_) => Audience::Copier,
+            None => Audience::Consumer,
+        },
         rack,
         watch: &watch,
         batch_limit: Arc::default(),

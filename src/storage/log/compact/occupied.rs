@@ -1,36 +1,50 @@
 //! Hides the empty batches that compaction leaves from consumers.
 //!
-//! Only replicas need them. kafka-go crashes on several in a row, and kafkajs and Sarama before
+//! Only replicas and copies need them. kafka-go crashes on several in a row, and kafkajs and Sarama before
 //! 1.46 never get past a response that ends with one.
 
-use crate::protocol::records::BatchIter;
+use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::Offset;
 use bytes::Bytes;
 use std::ops::Range;
 
-/// Stored batches as a consumer gets them.
+/// Who reads through the Kafka port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Audience {
+    Consumer,
+    /// A mirror or a backup, which also needs the empty batches that hold idempotency keys.
+    Copier,
+}
+
+impl Audience {
+    fn needs(self, header: &BatchHeader) -> bool {
+        header.record_count > 0 || (self == Self::Copier && header.has_idempotency_key())
+    }
+}
+
+/// Stored batches as a reader gets them.
 pub enum Occupied {
     /// There are no batches.
     Nothing,
-    /// The batches with records. The consumer continues at `next`.
+    /// The batches that the reader needs. It continues at `next`.
     Some { batches: Bytes, next: Offset },
-    /// No batch has records. If none follows either, `last` moves the consumer to `next`.
+    /// The reader needs none of them. If none follows either, `last` moves the reader to `next`.
     None { last: Bytes, next: Offset },
 }
 
-/// Copies only where an empty batch lies between two with records.
-pub fn occupied(batches: &Bytes) -> Occupied {
+/// Copies only where a hidden batch lies between two others.
+pub fn occupied(batches: &Bytes, audience: Audience) -> Occupied {
     let mut runs: Vec<Range<usize>> = Vec::new();
     let (mut last, mut next) = (0..0, Offset::ZERO);
     for (header, batch) in BatchIter::new(batches).map_while(Result::ok) {
         last = last.end..last.end + batch.len();
-        let has_records = header.record_count > 0;
+        let is_needed = audience.needs(&header);
         match runs.last_mut() {
-            _ if !has_records => {}
+            _ if !is_needed => {}
             Some(run) if run.end == last.start => run.end = last.end,
             _ => runs.push(last.clone()),
         }
-        if has_records || runs.is_empty() {
+        if is_needed || runs.is_empty() {
             next = header.next_offset();
         }
     }

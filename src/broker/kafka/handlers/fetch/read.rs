@@ -1,6 +1,7 @@
 //! Reads the partitions of a fetch, within its limits.
 
 use crate::log::BatchLimit;
+use crate::log::compact::occupied::Audience;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -87,6 +88,7 @@ pub(super) struct Reader<'a> {
     pub(super) call: &'a Call,
     pub(super) version: i16,
     pub(super) isolation: Isolation,
+    pub(super) audience: Audience,
     /// Where the client is; empty if it does not say.
     pub(super) rack: &'a str,
     pub(super) watch: &'a Watch,
@@ -287,7 +289,11 @@ impl Reader<'_> {
         let read = partition.known_epoch_end(wanted.last_fetched_epoch).and_then(|ended| {
             // Only a leader may tell a client that it has diverged.
             let diverges = ended.is_some_and(|(_, end)| end < wanted.fetch_offset);
-            if diverges { Err(Error::NotLeader) } else { partition.read_known(request) }
+            if diverges {
+                Err(Error::NotLeader)
+            } else {
+                partition.reads_for(self.audience).read_known(request)
+            }
         });
         let answer = read.map_err(|error| {
             mode.refer(partition.topic_partition());
@@ -318,10 +324,11 @@ impl Reader<'_> {
         if without_records {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
+        let reads = partition.reads_for(self.audience);
         let read = if self.version >= NEARBY_SINCE {
-            partition.read_from_any(request)
+            reads.read_from_any(request)
         } else {
-            partition.read(request)
+            reads.read(request)
         };
         let mut answer = match read {
             Ok(answer) => answer,
@@ -367,7 +374,8 @@ impl Reader<'_> {
     }
 
     async fn load(&self, partition: &Partition, answer: ReadAnswer) -> Result<Found, ErrorCode> {
-        let records = partition.load(answer.records.within(&self.batch_limit)).await;
+        let records =
+            partition.reads_for(self.audience).load(answer.records.within(&self.batch_limit)).await;
         let records = records.map_err(|error| errors::fetch_code(&error, self.version))?;
         if self.version < ZSTD_SINCE && has_zstd(&records) {
             return Err(ErrorCode::UnsupportedCompressionType);
