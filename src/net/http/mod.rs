@@ -8,6 +8,7 @@ mod login;
 mod open;
 #[cfg(test)]
 mod tests;
+mod unread;
 
 pub use login::{CurrentRules, Guard, Login, LoginError};
 
@@ -17,7 +18,6 @@ use crate::metrics;
 use crate::security::access::audit;
 use crate::security::tls::{self, Failure, Stream};
 use axum::Router;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use axum::serve::Listener;
@@ -39,6 +39,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
+use unread::Unread;
 
 /// How long a stopping port waits for a client to close after its last response.
 const LAST_LINGER: Duration = Duration::from_millis(200);
@@ -229,8 +230,13 @@ impl Port {
     async fn exchange(&self, stream: &mut Watched<'_>, peer: &Peer, activity: &Arc<Activity>) {
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
-            let response = Arc::clone(&self.handler).call(request.map(Body::new), peer);
-            response.map(|it| Ok::<_, Infallible>(it.map(|body| idle::Outgoing::new(body, busy))))
+            let (request, unread) = Unread::watch(request);
+            let response = Arc::clone(&self.handler).call(request, peer);
+            async move {
+                let mut response = response.await;
+                unread.settle(&mut response).await;
+                Ok::<_, Infallible>(response.map(|body| idle::Outgoing::new(body, busy)))
+            }
         });
         let mut server = http1::Builder::new();
         server.max_header_size(self.limits.head_bytes);

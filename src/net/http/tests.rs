@@ -47,3 +47,23 @@ async fn a_head_is_bounded_in_size_and_in_time() {
     let address = start(Limits { idle: Duration::from_millis(50), ..Limits::DEFAULT }).await;
     assert_eq!(status(&mut connect(address).await, "x: unfinished").await, None);
 }
+
+#[tokio::test]
+async fn a_response_before_the_body_keeps_the_connection_or_says_that_it_closes() {
+    let address = start(Limits::DEFAULT).await;
+    for (rest, closes) in [
+        ("content-length: 2\r\n\r\nab", false),
+        ("content-length: 2\r\n\r\na", true),
+        ("content-length: 2\r\nexpect: 100-continue\r\n\r\n", true),
+        ("content-length: 1000000\r\n\r\na", true),
+        ("transfer-encoding: chunked\r\n\r\n1\r\na\r\n", true),
+    ] {
+        let (mut socket, mut response) = (connect(address).await, [0; 1024]);
+        socket.write_all(format!("GET / HTTP/1.1\r\n{rest}").as_bytes()).await.expect("open");
+        let count = socket.read(&mut response).await.expect("a response");
+        let response = String::from_utf8_lossy(&response[..count]);
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        assert_eq!(response.contains("connection: close"), closes, "{rest:?}");
+        assert_eq!(status(&mut socket, "\r\n").await.is_none(), closes, "{rest:?}");
+    }
+}

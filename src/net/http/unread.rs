@@ -1,0 +1,86 @@
+//! The rest of a request's body, after a response that did not need it.
+//!
+//! hyper closes such a connection without saying so in the response, and the next request of a client
+//! that pools its connections fails.
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderValue, header};
+use axum::response::Response;
+use bytes::Bytes;
+use futures::future::poll_fn;
+use hyper::body::{Frame, Incoming, SizeHint};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+/// So much is read, for so long, to keep the connection.
+const DISCARDED_BYTES_MAX: u64 = 64 * 1024;
+const DISCARD_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// Gets the body if the handler drops it before its end.
+pub(super) struct Unread {
+    body: oneshot::Receiver<Incoming>,
+    /// Reading would ask the client to send a body that it still holds back.
+    awaits_continue: bool,
+}
+
+impl Unread {
+    pub(super) fn watch(request: Request<Incoming>) -> (Request, Self) {
+        let (sender, body) = oneshot::channel();
+        let awaits_continue = request.headers().contains_key(header::EXPECT);
+        (request.map(|it| Body::new(Lent(Some((it, sender))))), Self { body, awaits_continue })
+    }
+
+    /// Discards the rest, or else tells the client that the connection closes.
+    pub(super) async fn settle(mut self, response: &mut Response) {
+        let Ok(mut body) = self.body.try_recv() else { return };
+        let is_small = body.size_hint().exact().is_some_and(|it| it <= DISCARDED_BYTES_MAX);
+        let discard = async {
+            while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+            {
+            }
+        };
+        if self.awaits_continue || !is_small || timeout(DISCARD_TIME_MAX, discard).await.is_err() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+    }
+}
+
+/// A body as its handler has it. `None` after its end.
+struct Lent(Option<(Incoming, oneshot::Sender<Incoming>)>);
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        if let Some((body, sender)) = self.0.take().filter(|(body, _)| !body.is_end_stream()) {
+            let _ = sender.send(body);
+        }
+    }
+}
+
+impl HttpBody for Lent {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let Some((body, _)) = &mut self.0 else { return Poll::Ready(None) };
+        let frame = ready!(Pin::new(body).poll_frame(context));
+        if frame.is_none() {
+            self.0 = None;
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.as_ref().is_none_or(|(body, _)| body.is_end_stream())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.as_ref().map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
+    }
+}
