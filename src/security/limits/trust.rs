@@ -26,7 +26,7 @@ pub(crate) const ADMIN_LOGINS_MAX: usize = 2;
 /// How long a request waits for its turn at a password check.
 pub const ADMIN_LOGIN_WAIT_MS_MAX: u64 = 5_000;
 
-/// How long a verified password is remembered.
+/// How long the verdict on a password is remembered.
 pub(crate) const ADMIN_LOGIN_CACHE_MS: u64 = 60_000;
 
 /// Verified passwords that are remembered.

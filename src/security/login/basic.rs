@@ -2,7 +2,7 @@
 
 use super::{Guesses, verify_password};
 use crate::env::spawn;
-use crate::env::sync::{Mutex, MutexGuard};
+use crate::env::sync::Mutex;
 use crate::limits::trust::{
     ADMIN_AUTHORIZATION_BYTES_MAX, ADMIN_LOGIN_CACHE_MS, ADMIN_LOGIN_WAIT_MS_MAX,
     ADMIN_LOGINS_CACHED_MAX, ADMIN_LOGINS_MAX,
@@ -28,8 +28,33 @@ pub struct BasicLogins {
     checks: Arc<Semaphore>,
     /// Lazy, because seeding the generator slows the start of a node that has no logins.
     cache_key: LazyLock<[u8; 32]>,
-    /// Recent logins, oldest first.
-    verified: Mutex<VecDeque<([u8; 32], Instant)>>,
+    verified: Recent,
+    /// Repeating one of these is no new guess. So a client with an outdated password does not
+    /// throttle those at its address that have the current one.
+    refused: Recent,
+}
+
+/// A keyed hash of a name, a password and the user's stored keys.
+type Attempt = [u8; 32];
+
+/// Oldest first.
+#[derive(Default)]
+struct Recent(Mutex<VecDeque<(Attempt, Instant)>>);
+
+impl Recent {
+    fn contains(&self, attempt: &Attempt) -> bool {
+        let mut all = self.0.lock();
+        all.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
+        all.iter().any(|(known, _)| known == attempt)
+    }
+
+    fn insert(&self, attempt: Attempt) {
+        let mut all = self.0.lock();
+        if all.len() >= ADMIN_LOGINS_CACHED_MAX {
+            all.pop_front();
+        }
+        all.push_back((attempt, Instant::now()));
+    }
 }
 
 impl std::fmt::Debug for BasicLogins {
@@ -55,7 +80,8 @@ impl BasicLogins {
             guesses: Guesses::new(0),
             checks: Arc::new(Semaphore::new(ADMIN_LOGINS_MAX)),
             cache_key: LazyLock::new(random),
-            verified: Mutex::default(),
+            verified: Recent::default(),
+            refused: Recent::default(),
         }
     }
 
@@ -67,13 +93,19 @@ impl BasicLogins {
         value: &[u8],
     ) -> Result<AdminLogin, BasicRefusal> {
         let login = Some(value).filter(|value| value.len() <= ADMIN_AUTHORIZATION_BYTES_MAX);
-        let login = login.and_then(AdminLogin::parse);
-        // Before the cache, which would otherwise confirm guesses at any rate.
-        self.admit(ip, login.as_ref().map_or("", |login| &login.user))?;
-        let Some(login) = login else {
+        let Some(login) = login.and_then(AdminLogin::parse) else {
+            self.admit(ip, "")?;
             return Err(self.fail(ip, None, "malformed"));
         };
-        self.verify(ip, rules, &login).await?;
+        let attempt = self.attempt(rules, &login);
+        if self.refused.contains(&attempt) {
+            return Err(self.refuse(ip, Some(&login.user), "bad_credentials"));
+        }
+        // Before the verified logins, which would otherwise confirm guesses at any rate.
+        self.admit(ip, &login.user)?;
+        if !self.verified.contains(&attempt) {
+            self.verify(ip, rules, &login, attempt).await?;
+        }
         self.guesses.succeeded(ip, &login.user);
         Ok(login)
     }
@@ -88,15 +120,21 @@ impl BasicLogins {
 
     fn fail(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
         self.guesses.failed(ip, user.unwrap_or_default());
+        self.refuse(ip, user, reason)
+    }
+
+    fn refuse(&self, ip: IpAddr, user: Option<&str>, reason: &'static str) -> BasicRefusal {
         metrics::authentication_failed(MECHANISM, reason);
         audit::login_failed(ip, self.listener, MECHANISM, user, reason);
         BasicRefusal::Wrong
     }
 
-    fn verified(&self) -> MutexGuard<'_, VecDeque<([u8; 32], Instant)>> {
-        let mut verified = self.verified.lock();
-        verified.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
-        verified
+    /// The stored keys are a part of it, so a changed or deleted user misses both caches.
+    fn attempt(&self, rules: &Rules, login: &AdminLogin) -> Attempt {
+        let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
+        let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];
+        parts.extend(stored.iter().flatten().map(|credential| &credential.stored_key[..]));
+        mac(&*self.cache_key, &parts)
     }
 
     async fn verify(
@@ -104,15 +142,8 @@ impl BasicLogins {
         ip: IpAddr,
         rules: &Rules,
         login: &AdminLogin,
+        attempt: Attempt,
     ) -> Result<(), BasicRefusal> {
-        // The stored keys are part of the entry, so a changed or deleted user misses the cache.
-        let stored = ScramMechanism::ALL.map(|mechanism| rules.credential(&login.user, mechanism));
-        let mut parts = vec![login.user.as_bytes(), login.password.expose().as_bytes()];
-        parts.extend(stored.iter().flatten().map(|credential| &credential.stored_key[..]));
-        let entry = mac(&*self.cache_key, &parts);
-        if self.verified().iter().any(|(known, _)| *known == entry) {
-            return Ok(());
-        }
         let wait = Duration::from_millis(ADMIN_LOGIN_WAIT_MS_MAX);
         let permit = timeout(wait, Arc::clone(&self.checks).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or(BasicRefusal::Busy)?;
@@ -124,13 +155,10 @@ impl BasicLogins {
             verify_password(&rules, &user, Secret::expose(&password))
         });
         if checking.await != Some(true) {
+            self.refused.insert(attempt);
             return Err(self.fail(ip, Some(&login.user), "bad_credentials"));
         }
-        let mut verified = self.verified();
-        if verified.len() >= ADMIN_LOGINS_CACHED_MAX {
-            verified.pop_front();
-        }
-        verified.push_back((entry, Instant::now()));
+        self.verified.insert(attempt);
         Ok(())
     }
 }
