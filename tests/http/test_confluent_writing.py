@@ -65,10 +65,10 @@ def test_v2_and_v3_encode_with_each_kind_of_schema(single: Cluster, name: str) -
         assert unfit["error_code"] == 42203 and unfit["message"].startswith("records[1]: ")
 
         ways = [{}, {"schema_id": number}, {"schema_version": 1}, {"type": kind.upper(), "schema": schema}]
-        body = text("fails validation") + "".join(json.dumps({"value": way | {"data": value}}) for way in ways)
-        response = CLIENT.post(single.url + v3_path(single, topic), content=body)
-        refused, *reports = map(json.loads, response.text.splitlines())
-        assert response.status_code == refused["error_code"] == 400
+        url, body = single.url + v3_path(single, topic), "".join(json.dumps({"value": way | {"data": value}}) for way in ways)
+        refused = CLIENT.post(url, content=body + text("fails validation"))
+        assert refused.status_code == refused.json()["error_code"] == 400 and "record 5" in refused.json()["message"]
+        reports = map(json.loads, CLIENT.post(url, content=body).text.splitlines())
         assert [it.get("value", it) for it in reports] == 4 * [{
             "type": kind.upper(), "subject": f"{topic}-value", "schema_id": number, "schema_version": 1,
             "size": 5 + len(encoded),
@@ -105,7 +105,7 @@ def test_v3_reports_on_a_record(single: Cluster, name: str) -> None:
             "error_code": 200, "cluster_id": path.split("/")[4], "topic_name": name, "partition_id": 1, "offset": 0,
             "timestamp": record["timestamp"], "key": {"type": "BINARY", "size": 2}, "value": {"type": "JSON", "size": 7},
         }
-    for body in ("", f"[{text('a')}]", text("a") + "{", '{"value":{"type":"XML"}}'):
+    for body in ("", f"[{text('a')}]", text("a") + "{", text("a") + '{"value":{"type":"XML"}}'):
         assert CLIENT.post(single.url + path, content=body).status_code == 400
     assert CLIENT.post(f"{single.url}/v3/clusters/another/topics/{name}/records", json=record).status_code == 404
     (found,) = stored(single, name).values()
@@ -114,16 +114,17 @@ def test_v3_reports_on_a_record(single: Cluster, name: str) -> None:
     assert CLIENT.post(single.url + path, json={"value": named}).json()["value"]["subject"] == f"{name}-Order"
 
 
-def test_v3_gives_one_chunked_record_its_own_status(single: Cluster, name: str) -> None:
+def test_v3_gives_a_short_chunked_request_its_own_status(single: Cluster, name: str) -> None:
     path, bad = v3_path(single, single.create_topic(name)), '{"partition_id":9}\n'
-    for body, status, codes in [(bad, 404, [40402]), (text("a"), 200, [200]), (bad + text("b"), 200, [40402, 200])]:
+    for body, status, codes in [(bad, 404, [40402]), (text("a"), 200, [200]), (text("lost") + bad, 404, [40402]),
+                                (text("b") + text("c"), 200, [200, 200])]:
         with socket.create_connection(tuple(single.node(1).http.split(":")), 90) as link:
             # In one piece, so that no pause of this process makes it a stream.
             link.sendall(f"POST {path} HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n{len(body):x}\r\n{body}\r\n0\r\n\r\n".encode())
             response = http.client.HTTPResponse(link)
             response.begin()
             assert (response.status, [json.loads(it)["error_code"] for it in response.read().splitlines()]) == (status, codes)
-    assert list(values(single, name).values()) == [b"a", b"b"]
+    assert list(values(single, name).values()) == [b"a", b"b", b"c"]
 
 
 def test_v3_reports_while_a_stream_is_open(single: Cluster, name: str) -> None:

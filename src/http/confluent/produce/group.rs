@@ -1,4 +1,4 @@
-//! Writes a group of v3 records, each of which succeeds or fails alone, and reports on them in order.
+//! Writes a group of v3 records, and reports on each of them in order.
 
 use super::fields::{Codec, Field};
 use super::{headers, object, timestamp};
@@ -104,12 +104,20 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// With a `key`, one bad record fails all, since every attempt must make the same batches.
+/// What a group is a part of.
+#[derive(Clone, Copy)]
+pub(super) enum Scope {
+    /// It is a whole request, so one bad record fails all.
+    Request(Option<Key>),
+    /// Its status is sent already, so a bad record fails alone.
+    Stream,
+}
+
 pub(super) async fn write(
     call: &Call,
     target: Target,
     objects: &[Bytes],
-    key: Option<Key>,
+    scope: Scope,
 ) -> Result<Reports, Error> {
     let session = call.session().await?;
     let mut records = Records::new(objects.first().cloned().unwrap_or_default());
@@ -121,13 +129,14 @@ pub(super) async fn write(
         tokio::task::consume_budget().await;
         let read = reader.read(json).await;
         match read.and_then(|(record, accepted)| records.push(record).map(|()| accepted)) {
-            Err(error) if key.is_some() => {
+            Err(error) if matches!(scope, Scope::Request(_)) => {
                 return Err(error.at(&format!("record {}", verdicts.len() + 1)));
             }
             verdict => verdicts.push(verdict),
         }
     }
-    let payment = records.payment();
+    let (payment, key) =
+        (records.payment(), if let Scope::Request(key) = scope { key } else { None });
     let mut outcomes = target.write(records, key).await.map_err(|fault| fault.error)?.into_iter();
     let (cluster, topic) = (Value::from(call.host().cluster_id()), Value::from(call.name(1)));
     let head = format!(r#"{{"error_code":200,"cluster_id":{cluster},"topic_name":{topic}"#);

@@ -2,10 +2,10 @@
 //!
 //! A chunked request is a stream: it gets 200 first, and its objects are written in groups as they
 //! arrive. Any other is one group, and gets the status of its first failed record. So does a chunked
-//! one that ends promptly after one object, because many libraries send every body in chunks.
+//! one that ends promptly, because many libraries send every body in chunks.
 
 use super::documents::Scanner;
-use super::group::{self, Reports};
+use super::group::{self, Reports, Scope};
 use crate::body::too_slow;
 use crate::produce::{Key, Target};
 use crate::{BODY_BYTES_MAX, BodyStream, Call, Error, Response, json, streamed};
@@ -31,7 +31,7 @@ const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
 /// While others wait for its memory, an object has twice this long.
 const STALL: Duration = Duration::from_secs(2);
 
-/// How long a chunked request may take to show that it has only one object.
+/// How long a chunked request may take to end, before it counts as a stream.
 const OPENING_MAX: Duration = Duration::from_millis(500);
 
 fn malformed() -> Error {
@@ -51,17 +51,22 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     if let Some(key) = &mut key {
         key.cover("v3", &body);
     }
-    let (mut objects, mut rest) = (Vec::new(), body);
+    let too_many = || Error::too_large(format!("a request may have {GROUP_MAX} records"));
+    let objects = split(body)?.ok_or_else(too_many)?;
+    group::write(&call, target, &objects, Scope::Request(key)).await.map(with_status)
+}
+
+/// The objects of a whole body. `None` if they are too many for one group.
+fn split(mut rest: Bytes) -> Result<Option<Vec<Bytes>>, Error> {
+    let mut objects = Vec::new();
     while objects.is_empty() || !rest.trim_ascii_start().is_empty() {
         if objects.len() == GROUP_MAX {
-            return Err(Error::too_large(format!(
-                "more than {GROUP_MAX} records need Transfer-Encoding: chunked"
-            )));
+            return Ok(None);
         }
         let end = Scanner::default().first_end(&rest).ok().flatten().ok_or_else(malformed)?;
         objects.push(rest.split_to(end));
     }
-    group::write(&call, target, &objects, key).await.map(with_status)
+    Ok(Some(objects))
 }
 
 fn with_status(Reports { text, failure }: Reports) -> Response {
@@ -79,8 +84,6 @@ struct Upload {
     end: Option<Result<(), Error>>,
     buffer: BytesMut,
     scanner: Scanner,
-    /// The objects that were read before the status was sent.
-    opening: Vec<Bytes>,
     /// With the length of the buffer that it pays for.
     lease: Option<(Lease, usize)>,
 }
@@ -88,16 +91,18 @@ struct Upload {
 impl Upload {
     async fn respond(call: Call, target: Target) -> Result<Response, Error> {
         let (body, buffer, scanner) = (call.body_stream()?, BytesMut::new(), Scanner::default());
-        let mut upload =
-            Self { call, body, end: None, buffer, scanner, opening: Vec::new(), lease: None };
+        let mut upload = Self { call, body, end: None, buffer, scanner, lease: None };
         if upload.call.header("expect").is_some() {
             // A final status in place of `100 Continue` would tell the client not to upload.
             upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
         }
         if timeout(OPENING_MAX, upload.read_opening()).await.unwrap_or(Ok(false))? {
-            return group::write(&upload.call, target, &upload.opening, None)
-                .await
-                .map(with_status);
+            let body = upload.buffer.split().freeze();
+            if let Some(objects) = split(body.clone())? {
+                let scope = Scope::Request(None);
+                return group::write(&upload.call, target, &objects, scope).await.map(with_status);
+            }
+            upload.buffer = body.into();
         }
         let reports = stream::unfold(Some(upload), |upload| async {
             let mut upload = upload?;
@@ -109,12 +114,11 @@ impl Upload {
         Ok(streamed("application/json", reports.boxed()))
     }
 
-    /// Returns whether the body ends after its first object. Cancelling it loses nothing.
+    /// Returns whether the buffer has the whole body. Cancelling it loses nothing.
     async fn read_opening(&mut self) -> Result<bool, Error> {
-        self.opening = self.next_objects().await?;
-        while self.opening.len() == 1 && self.buffer.trim_ascii_start().is_empty() {
+        while self.buffer.len() <= BODY_BYTES_MAX {
             if let Some(end) = &self.end {
-                return Ok(end.is_ok());
+                return end.clone().map(|()| true);
             }
             self.receive(Instant::now() + OBJECT_TIME_MAX).await?;
         }
@@ -134,19 +138,22 @@ impl Upload {
             () = Target::pace(caller) => {}
         }
         let written = async {
-            group::write(&self.call, Target::open(caller, topic).await?, &objects, None).await
+            group::write(&self.call, Target::open(caller, topic).await?, &objects, Scope::Stream)
+                .await
         };
         let text = match written.await {
             Ok(reports) => reports.text,
             Err(error) => group::failure_report(&error).repeat(objects.len()).into(),
         };
         // A copy frees the written objects' memory, before the client is waited for.
-        (self.buffer, self.lease) = (BytesMut::from(&*self.buffer), None);
+        if self.buffer.len() <= GATHERED_BYTES_MAX {
+            (self.buffer, self.lease) = (BytesMut::from(&*self.buffer), None);
+        }
         Ok(Some(text))
     }
 
     async fn next_objects(&mut self) -> Result<Vec<Bytes>, Error> {
-        let mut objects = std::mem::take(&mut self.opening);
+        let mut objects = Vec::new();
         let mut deadline = Instant::now() + OBJECT_TIME_MAX;
         while objects.len() < GROUP_MAX {
             match (self.scanner.first_end(&self.buffer), &self.end) {
