@@ -1,6 +1,7 @@
 //! One request and its response between two nodes.
 //!
-//! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`.
+//! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`. A last
+//! byte confirms that the forwarding node has the response, and that its client still waits.
 
 use crate::call::Arrival;
 use crate::{BODY_BYTES_MAX, Call, Caller, Error, Response, routes};
@@ -13,6 +14,7 @@ use purlin_security::security::tls::{Pipe, PipeReader, PipeWriter};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 const HEAD_BYTES_MAX: usize = 256 * 1024;
@@ -23,6 +25,10 @@ const EXCHANGE_MAX: Duration = Duration::from_secs(90);
 
 /// A request's method, target and scheme, or a response's status; then the headers.
 type Head = (Vec<String>, Vec<(String, String)>);
+
+/// In the extensions of a response, it gets the forwarding node's confirmation.
+#[derive(Clone)]
+pub(crate) struct Confirmation(pub(crate) mpsc::Sender<()>);
 
 async fn write(
     to: &mut PipeWriter,
@@ -83,12 +89,12 @@ pub(crate) async fn send(
         drop(body);
         let (status, headers) = read_head(&mut reader).await?;
         let length = read_length(&mut reader, RESPONSE_BYTES_MAX).await?;
-        // Giving up early would lose the records that the other node has handed out.
         let lease = call.port().memory().responses().take(length).await;
         let mut response =
             Response::new(lease.attach(read_bytes(&mut reader, length).await?).into());
         *response.status_mut() = status.concat().parse().map_err(io::Error::other)?;
         *response.headers_mut() = headers;
+        let _ = writer.write_u8(1).await;
         io::Result::Ok(response)
     };
     let response = timeout(EXCHANGE_MAX, exchange).await.unwrap_or_else(|late| Err(late.into()));
@@ -122,5 +128,9 @@ async fn respond(caller: Caller, Pipe { mut reader, mut writer }: Pipe) -> Optio
     };
     let (head, body) = result.unwrap_or_else(|error| form.render(error)).into_parts();
     let body = to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
-    write(&mut writer, &[head.status.as_str()], &head.headers, &body).await.ok()
+    write(&mut writer, &[head.status.as_str()], &head.headers, &body).await.ok()?;
+    drop(body);
+    let Confirmation(confirm) = head.extensions.get()?;
+    reader.read_u8().await.ok()?;
+    confirm.try_send(()).ok()
 }

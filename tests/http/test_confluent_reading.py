@@ -5,6 +5,8 @@ import base64
 import io
 import itertools
 import json
+import signal
+import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
@@ -214,6 +216,37 @@ def test_an_outage_stops_no_other_partition_and_a_delayed_commit_skips_nothing(t
     assert consumer.call("GET", "offsets", {"partitions": places}) == {"offsets": []}
     assert response.json() == []
     consumer.call("DELETE", "")
+
+
+def test_records_come_again_if_the_forwarding_node_hangs(three: Cluster, name: str) -> None:
+    three.create_topic(name)
+    three.run("group", "seek", name, "--to", "earliest", "--topic", name)
+    home = three.node(three.json("group", "describe", name)[0]["coordinator"])
+    three.run("partition", "reassign", name, "--to", home.id)
+    other = next(node for node in three.nodes if node is not home)
+    consumer, url = Instance([home], name), f"{home.url}/v1/topics/{name}/records"
+    consumer.call("POST", "assignments", {"partitions": [{"topic": name, "partition": 0}]})
+    HTTP.post(url, content="0")
+    assert [it["value"] for it in eventually(lambda: HTTP.get(f"{other.url}{consumer.path}/records").json())] == [0]
+    with socket.create_connection(tuple(other.http.split(":")), 90) as link:
+        link.sendall(f"GET {consumer.path}/records?timeout=30000 HTTP/1.1\r\nHost: {other.http}\r\n\r\n".encode())
+        # An instance serves one request at a time, so this hangs once the poll has arrived.
+        eventually(lambda: is_busy(f"{home.url}{consumer.path}/assignments"))
+        other.process.send_signal(signal.SIGSTOP)
+        try:
+            assert HTTP.post(url, content="1").is_success
+            assert [it["value"] for it in consumer.call("GET", "records?timeout=10000")] == [1]
+        finally:
+            other.kill()
+    consumer.call("DELETE", "")
+
+
+def is_busy(url: str) -> bool:
+    try:
+        HTTP.get(url, timeout=0.5)
+    except httpx.TimeoutException:
+        return True
+    return False
 
 
 def test_a_failed_poll_keeps_the_latest_offset_of_a_partition_that_returned(three: Cluster, name: str) -> None:

@@ -40,6 +40,8 @@ pub(super) struct Instance {
     turn: usize,
     /// The positions that the last poll moved, until the client commits them or polls again.
     unconfirmed: Vec<Commit>,
+    /// Where the records of a poll begin, until its response is sent.
+    poll_starts: Vec<Place>,
     /// The last automatic commit.
     committed: Vec<Commit>,
 }
@@ -80,6 +82,7 @@ impl Instance {
             positions: Positions::default(),
             turn: 0,
             unconfirmed: Vec::new(),
+            poll_starts: Vec::new(),
             committed: Vec::new(),
         }
     }
@@ -315,15 +318,30 @@ impl Instance {
             let response =
                 records::list(&mut reader, first?, format, &decoder, poll.bytes_max).await?;
             let before = self.positions.commits();
+            let starts = self.positions.places().cloned().collect();
             reader.places().for_each(|place| self.positions.set(place.clone()));
             self.unconfirmed = self.positions.commits();
             self.unconfirmed.retain(|after| {
                 let known = before.binary_search_by(|it| it.partition.cmp(&after.partition));
                 !known.is_ok_and(|at| before[at] == *after)
             });
+            if !self.unconfirmed.is_empty() {
+                self.poll_starts = starts;
+            }
             self.turn = reader.turn();
             return Ok(response);
         }
+    }
+
+    /// Empty unless the request that was just served is a poll that has moved positions.
+    pub(super) fn take_poll_starts(&mut self) -> Vec<Place> {
+        std::mem::take(&mut self.poll_starts)
+    }
+
+    /// Offers the records of a poll again, whose response did not reach its client.
+    pub(super) fn undo_poll(&mut self, starts: Vec<Place>) {
+        starts.into_iter().for_each(|place| self.positions.set(place));
+        self.unconfirmed.clear();
     }
 
     /// Leaves a position that is gone to `auto.offset.reset`. A new topic is the group's to assign.

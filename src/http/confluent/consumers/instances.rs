@@ -3,7 +3,8 @@
 use super::instance::Instance;
 use super::requests::{Command, Settings};
 use crate::confluent::error::{INSTANCE_EXISTS, INSTANCE_NOT_FOUND, coded};
-use crate::{Caller, Error, Port, Response, Session, no_content};
+use crate::forward::Confirmation;
+use crate::{Call, Caller, Error, Port, Response, Session, no_content};
 use futures::FutureExt as _;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const INSTANCES_MAX: usize = 2_000;
 const INSTANCES_PER_USER_MAX: usize = 1_000;
@@ -23,6 +24,9 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Once the coordinator has moved, no request reaches an instance, and its successor needs its partitions.
 const COORDINATOR_CHECK: Duration = Duration::from_secs(3);
 
+/// How long a forwarding node may take to confirm a poll's response. After it, the records come again.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     pub(super) user: Principal,
@@ -31,11 +35,17 @@ pub(super) struct Key {
 }
 
 type Reply = oneshot::Sender<Result<Response, Error>>;
-type Request = Box<(Caller, Command, Reply)>;
+
+struct Request {
+    caller: Caller,
+    command: Command,
+    is_forwarded: bool,
+    reply: Reply,
+}
 
 /// An entry counts until its task closes the channel.
 #[derive(Default)]
-pub(super) struct Instances(Mutex<HashMap<Key, mpsc::Sender<Request>>>);
+pub(super) struct Instances(Mutex<HashMap<Key, mpsc::Sender<Box<Request>>>>);
 
 fn not_found() -> Error {
     let message = "the consumer instance was not found; instances end after five idle minutes or \
@@ -74,12 +84,13 @@ impl Instances {
     pub(super) async fn ask(
         &self,
         key: &Key,
-        caller: &Caller,
+        call: &Call,
         command: Command,
     ) -> Result<Response, Error> {
         let (reply, response) = oneshot::channel();
         let requests = self.0.lock().get(key).cloned().ok_or_else(not_found)?;
-        match requests.try_send(Box::new((caller.clone(), command, reply))) {
+        let (caller, is_forwarded) = (call.caller().clone(), call.is_forwarded());
+        match requests.try_send(Box::new(Request { caller, command, is_forwarded, reply })) {
             Ok(()) => {}
             Err(TrySendError::Closed(_)) => return Err(not_found()),
             Err(TrySendError::Full(_)) => {
@@ -90,7 +101,18 @@ impl Instances {
     }
 }
 
-async fn run(port: Arc<Port>, mut instance: Instance, mut requests: mpsc::Receiver<Request>) {
+/// Returns whether the result has reached the node to which its client is connected.
+async fn deliver(reply: Reply, mut result: Result<Response, Error>, is_forwarded: bool) -> bool {
+    let (Ok(response), true) = (&mut result, is_forwarded) else {
+        return reply.send(result).is_ok();
+    };
+    let (confirm, mut confirmation) = mpsc::channel(1);
+    response.extensions_mut().insert(Confirmation(confirm));
+    _ = reply.send(result);
+    timeout(CONFIRMATION_WAIT, confirmation.recv()).await == Ok(Some(()))
+}
+
+async fn run(port: Arc<Port>, mut instance: Instance, mut requests: mpsc::Receiver<Box<Request>>) {
     let _leaves_first = port.delay_stop();
     let mut used = Instant::now();
     let mut last_reply = None;
@@ -110,7 +132,7 @@ async fn run(port: Arc<Port>, mut instance: Instance, mut requests: mpsc::Receiv
                 continue;
             }
         };
-        let (caller, command, mut reply) = *request;
+        let Request { caller, command, is_forwarded, mut reply } = *request;
         let is_last = matches!(command, Command::Delete);
         let is_poll = matches!(command, Command::Poll(_));
         let result = tokio::select! {
@@ -119,10 +141,13 @@ async fn run(port: Arc<Port>, mut instance: Instance, mut requests: mpsc::Receiv
             () = reply.closed(), if is_poll => Ok(no_content()),
             result = instance.serve(&caller, command).boxed() => result,
         };
+        let starts = instance.take_poll_starts();
         if is_last {
             last_reply = Some((reply, result));
-        } else {
+        } else if starts.is_empty() {
             _ = reply.send(result);
+        } else if !deliver(reply, result, is_forwarded).await {
+            instance.undo_poll(starts);
         }
         used = Instant::now();
     }
