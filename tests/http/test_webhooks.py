@@ -134,6 +134,21 @@ def test_values_are_signed_and_sent_once(hook: Hook) -> None:
     hook.run()
     assert len({post.headers["webhook-id"] for post in hook.posts}) == len(hook.posts) == 6
 
+    hook.file.write_text(hook.file.read_text().replace("name = '", "name = 'second-"))
+    hook.run()
+    assert len({post.headers["webhook-id"] for post in hook.posts}) == len(hook.posts) == 7
+
+
+def test_a_stop_waits_for_the_retry_of_an_overtaken_record(hook: Hook) -> None:
+    hook.respond = lambda post: 503 if post.body == "a0" and not hook.released.is_set() else 200
+    hook.produce("a0", "b0", "b1")
+    with hook.spawn() as pipeline:
+        eventually(lambda: hook.accepted("b1") and sum(post.status == 503 for post in hook.posts) >= 4)
+        hook.released.set()
+        assert pipeline.end() == 0
+    hook.run()
+    assert sorted(hook.accepted()) == ["a0", "b0", "b1"]
+
 
 def test_a_hanging_request_holds_back_only_its_key(hook: Hook) -> None:
     hook.hang_at("a1")

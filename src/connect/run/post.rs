@@ -190,7 +190,10 @@ impl Poster<'_> {
         let Origin::Topic { topic, partition, offset } = origin else {
             unreachable!("a webhook's source is a topic")
         };
-        let id = format!("msg_{}_{partition}_{offset}_{result}", self.reader.topic_id(topic));
+        // Two pipelines may make different events of one record, for the same receiver.
+        let pipeline = crc32c::crc32c(self.attempt.runner.pipeline.name.as_bytes());
+        let topic = self.reader.topic_id(topic);
+        let id = format!("msg_{pipeline:08x}_{topic}_{partition}_{offset}_{result}");
         let (endpoint, value) = (self.endpoint.clone(), value.clone().unwrap_or_default());
         let request = spawn::spawn("webhook", async move { endpoint.post(&id, value).await });
         let task = Task(request.abort_handle());
@@ -247,7 +250,8 @@ impl Poster<'_> {
         Ok(())
     }
 
-    /// Completes what was begun, except for retries, commits, and moves the reader back to there.
+    /// Completes what was begun, commits, and moves the reader back to there. Retries go on only
+    /// while that can save later records from being repeated.
     async fn drain(&mut self) -> Result<(), Error> {
         let (deadline, mut result) = (Instant::now() + DRAIN, Ok(()));
         self.forget_if_lost();
@@ -257,12 +261,18 @@ impl Poster<'_> {
             while let Err(error) = self.start().await {
                 result = result.and(Err(error));
             }
-            if !self.held.schedule.has_first_requests() {
+            let Held { schedule, window, requests, .. } = &mut self.held;
+            let wake = schedule.next_wake().map(|at| self.began + at).filter(|at| *at < deadline);
+            let may_retry = wake.is_some() || !requests.is_empty();
+            if !(schedule.has_first_requests() || (may_retry && window.has_overtaken())) {
                 break;
             }
-            let next = tokio::time::timeout_at(deadline, self.held.requests.next()).await;
-            let Ok(Some((number, verdict))) = next else { break };
-            result = result.and(self.settle(number, verdict).await);
+            tokio::select! {
+                Some((number, verdict)) = requests.next() => {
+                    result = result.and(self.settle(number, verdict).await);
+                }
+                () = tokio::time::sleep_until(wake.unwrap_or(deadline)) => {}
+            }
         }
         let committed = self.commit().await;
         self.forget();

@@ -54,6 +54,14 @@ impl Window {
         !self.is_empty() && self.finished.len() == self.records.len()
     }
 
+    /// Whether a finished record lies behind an unfinished one, so that a stop would repeat it.
+    pub(in crate::connect) fn has_overtaken(&self) -> bool {
+        self.partitions.values().any(|queue| {
+            let finished = queue.iter().map(|(number, _)| self.finished.contains(number));
+            finished.skip_while(|it| *it).any(|it| it)
+        })
+    }
+
     /// Adds a record of a topic.
     pub(in crate::connect) fn push(&mut self, mut record: Record) {
         detach(&mut record);
