@@ -39,6 +39,11 @@ impl Topics for ImageTopics<'_> {
         self.0.topic_by_id(topic)?.partition(index)?.leader
     }
 
+    fn leader_epochs(&self, topic: TopicId) -> Vec<LeaderEpoch> {
+        let partitions = self.0.topic_by_id(topic).into_iter().flat_map(|it| it.partitions());
+        partitions.map(|(_, partition)| partition.leader_epoch).collect()
+    }
+
     fn supports(&self, feature: Feature) -> bool {
         self.0.state().metadata_version().supports(feature)
     }

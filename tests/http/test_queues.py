@@ -267,6 +267,35 @@ def test_a_new_group_starts_at_its_first_receive_and_follows_new_partitions(sing
     assert values(finish(waiting)["records"]) == ["added"]
 
 
+def test_a_new_group_gets_the_later_jobs_of_a_partition_that_was_down(three: Cluster, name: str) -> None:
+    queue = Queue(three, name, "share.auto.offset.reset=latest", partitions=2)
+    for partition in range(2):
+        three.run("partition", "reassign", f"{name}:{partition}", "--to", partition + 1)
+        queue.add("older than the group", partition=partition)
+    three.node(2).stop()
+    # A receive without a job would wait for the missing partition.
+    with ThreadPoolExecutor() as pool:
+        receiving = pool.submit(queue.receive, wait="30s")
+        while not wait([receiving], 0.2).done:
+            queue.add("first", partition=0)
+    three.heal()
+    queue.add("later", partition=1)
+    assert set(values(queue.receive(limit=1000) + queue.receive(limit=1000))) - {"first"} == {"later"}
+
+
+def test_an_empty_list_does_not_stand_for_jobs_in_the_bucket(name: str, tmp_path: Path) -> None:
+    settings = {"purlin.remote.url": (tmp_path / "bucket").as_uri(), "purlin.remote.upload.interval.ms": 100,
+                "log.retention.check.interval.ms": 100}
+    with Cluster(tmp_path, settings=settings) as cluster:
+        queue = Queue(cluster, name)
+        queue.add("remote")
+        cluster.run("topic", "alter", name, "-c", "remote.storage.enable=true", "-c", "local.retention.ms=1", "-c", "segment.ms=1")
+        first_segment = cluster.node(1).data / f"logs/{name}-0/{0:020}.log"
+        eventually(lambda: not first_segment.exists())
+        assert values(queue.receive()) == ["remote"]
+        assert queue.receive() == []
+
+
 def test_receipts_end_with_their_topic_and_with_a_seek(single: Cluster, name: str) -> None:
     queue = Queue(single, name)
     queue.add("old")

@@ -153,11 +153,11 @@ fn epoch_end(partition: &Partition, epoch: LeaderEpoch) -> Offset {
     }
 }
 
-/// Resolves `share.auto.offset.reset`.
+/// Resolves `share.auto.offset.reset`. `initial` is the leader epoch in which the group subscribed.
 async fn first_offset(
     partition: &Arc<Partition>,
     settings: &ShareSettings,
-    epoch: LeaderEpoch,
+    (initial, epoch): (Option<LeaderEpoch>, LeaderEpoch),
     now: TimestampMs,
     on_download: impl FnOnce(),
 ) -> Result<Offset, Error> {
@@ -181,7 +181,11 @@ async fn first_offset(
         // The next fetch starts another load, which costs a write to the store.
         tokio::time::sleep(Duration::from_millis(SEARCH_RETRY_MS)).await;
     }
-    let found = found?.offset;
+    let mut found = found?.offset;
+    // The partition was down or has failed over, and its later jobs are newer than the group.
+    if let Some(initial) = initial.filter(|it| *it < epoch && spec == OffsetSpec::Latest) {
+        found = found.min(partition.epoch_end_offset(epoch, initial)?.1);
+    }
     Ok(if found == Offset::NONE { end } else { found })
 }
 
@@ -203,8 +207,15 @@ impl Queue {
         let start = match claimed.start {
             Some(start) => start,
             None => {
-                first_offset(&partition, &settings, epoch, host.clock.earliest(), on_download)
-                    .await?
+                let initial = host.coordinators.shares().initial_epoch(&key).await?;
+                first_offset(
+                    &partition,
+                    &settings,
+                    (initial, epoch),
+                    host.clock.earliest(),
+                    on_download,
+                )
+                .await?
             }
         };
         let token = claimed.token;

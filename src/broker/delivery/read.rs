@@ -44,6 +44,8 @@ pub(crate) struct Taken {
     pub(crate) is_alone: bool,
     /// The turn ended before the deliverable records did.
     pub(crate) has_more: bool,
+    /// It has no records, because the next ones are on their way from the bucket.
+    pub(crate) is_downloading: bool,
     /// See [`Queue::hand_over`].
     locks_stored: Option<oneshot::Receiver<Result<(), Error>>>,
 }
@@ -201,7 +203,10 @@ impl Queue {
             }
             must_wait.then(|| inner.ticket())
         };
+        let is_remote = |(offset, _, _)| self.partition.tiered().is_remote(offset);
         Ok(Taken {
+            is_downloading: chunks.is_empty()
+                && self.next_read().ok().flatten().is_some_and(is_remote),
             batches: if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() },
             acquired: take.acquired().to_vec(),
             records: take.records(),

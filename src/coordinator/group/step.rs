@@ -46,6 +46,11 @@ pub trait Topics {
     fn leader(&self, _: TopicId, _: crate::types::PartitionIndex) -> Option<crate::types::NodeId> {
         None
     }
+    /// That of each partition, in order.
+    #[doc(hidden)]
+    fn leader_epochs(&self, _: TopicId) -> Vec<crate::types::LeaderEpoch> {
+        Vec::new()
+    }
     #[doc(hidden)]
     fn supports(&self, _: crate::types::version::Feature) -> bool {
         true

@@ -279,6 +279,10 @@ pub enum Operation {
         token: Token,
         from: Offset,
     },
+    /// Reads the partition's leader epoch from when the group first read its topic.
+    InitialEpoch {
+        key: Key,
+    },
 }
 
 /// The outcome of an operation that succeeded.
@@ -292,6 +296,7 @@ pub enum Outcome {
     Holds(Holds),
     Loaded(Claimed, Expired),
     Index { pages: Vec<IndexPage>, next: Option<Offset> },
+    InitialEpoch(Option<LeaderEpoch>),
 }
 
 impl Operation {
@@ -306,6 +311,7 @@ impl Operation {
             | Self::Expire(Write { key, .. }, _)
             | Self::WriteIndex(Write { key, .. }, ..)
             | Self::ReadIndex { key, .. }
+            | Self::InitialEpoch { key }
             | Self::Check { key, .. }
             | Self::DueLetters { key, .. }
             | Self::Reset { key, .. }
@@ -323,6 +329,7 @@ impl Operation {
                 | Self::Describe { .. }
                 | Self::Summarize { .. }
                 | Self::ReadIndex { .. }
+                | Self::InitialEpoch { .. }
         )
     }
 
@@ -349,7 +356,7 @@ impl Outcome {
     /// An upper bound of its encoded size.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Done | Self::Unfinished => 0,
+            Self::Done | Self::Unfinished | Self::InitialEpoch(_) => 0,
             Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
             Self::Loaded(claimed, _) => ROW_BYTES + claimed.ranges.packed_bytes(),
             Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,

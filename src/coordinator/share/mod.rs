@@ -146,6 +146,21 @@ impl Shares {
         }
     }
 
+    /// The partition's leader epoch from when the group first read its topic, if that is known.
+    pub async fn initial_epoch(
+        self: &Arc<Self>,
+        key: &Key,
+    ) -> Result<Option<LeaderEpoch>, StateError> {
+        let version = self.runtime.local.metadata.image().state().metadata_version();
+        if !version.supports(Feature::JobIndex) {
+            return Ok(None);
+        }
+        match self.run(Operation::InitialEpoch { key: key.clone() }).await? {
+            Outcome::InitialEpoch(epoch) => Ok(epoch),
+            _ => Err(StateError::Unavailable),
+        }
+    }
+
     /// The pages of a share-partition's job index, in ascending order. Needs `Feature::JobIndex`.
     pub async fn read_index(
         self: &Arc<Self>,

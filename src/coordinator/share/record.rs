@@ -45,6 +45,8 @@ schema! {
     struct Count {
         /// The number.
         count: i64, 0..;
+        /// The leader epoch of each of those partitions then.
+        leader_epochs: Vec<LeaderEpoch>, 0.., tag 0;
     }
 
     /// A snapshot, or an update to it.

@@ -43,6 +43,8 @@ pub struct Store {
 struct TopicState {
     /// Partitions at or above this count were added while the group read the topic.
     initial_count: i64,
+    /// The leader epoch of each of the others at that time. Empty below metadata version 10.
+    initial_epochs: Vec<LeaderEpoch>,
     partitions: BTreeMap<PartitionIndex, Stored>,
 }
 
@@ -242,6 +244,10 @@ impl Store {
             Operation::ReadIndex { key, token, from } => {
                 self.owned(&key, token).map(|_| self.indexes.read(&key, from))?
             }
+            Operation::InitialEpoch { key } => {
+                let topic = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?;
+                Outcome::InitialEpoch(topic.initial_epochs.get(key.partition.0 as usize).copied())
+            }
             Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
             Operation::Reset { key, start, finished } => {
                 self.initialize(topics, &key.group, key.topic, batch)?;
@@ -292,10 +298,21 @@ impl Store {
         let known = topics.by_id(topic).filter(|_| !batch.is_full());
         let count = i64::from(known.ok_or(StateError::Unavailable)?.partition_count);
         let key = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
-        self.topic_entry(&key).initial_count = count;
-        let value = Count { count, ..Default::default() };
+        let mut value = Count { count, ..Default::default() };
+        if topics.supports(Feature::JobIndex) {
+            value.leader_epochs = topics.leader_epochs(topic);
+        }
         batch.push(KeyLayout::of(&key, 0).with(record::TOPIC, &value));
+        self.set_initial(&key, value);
         Ok(())
+    }
+
+    fn set_initial(&mut self, key: &Key, Count { count, leader_epochs, .. }: Count) {
+        self.bytes += size_of_val(&*leader_epochs);
+        let topic = self.topic_entry(key);
+        topic.initial_count = count;
+        let old = std::mem::replace(&mut topic.initial_epochs, leader_epochs);
+        self.bytes -= size_of_val(&*old);
     }
 
     fn claim(
@@ -474,7 +491,8 @@ impl Store {
     fn remove_topic(&mut self, key: &Key) {
         if let Some(old) = self.topics.remove(&key.of_topic()) {
             let partitions: usize = old.partitions.values().map(Stored::bytes).sum();
-            self.bytes -= ROW_BYTES + key.group.len() + partitions;
+            self.bytes -=
+                ROW_BYTES + key.group.len() + partitions + size_of_val(&*old.initial_epochs);
         }
     }
 
@@ -593,9 +611,7 @@ impl Store {
         let key = Key { group, topic: layout.topic, partition: layout.partition };
         match (kind, value) {
             (record::TOKENS, Some(value)) => self.last_token = read_value::<Count>(value)?.count,
-            (record::TOPIC, Some(value)) => {
-                self.topic_entry(&key).initial_count = read_value::<Count>(value)?.count;
-            }
+            (record::TOPIC, Some(value)) => self.set_initial(&key, read_value(value)?),
             (record::TOPIC, None) => self.remove_topic(&key),
             (record::SNAPSHOT, Some(value)) => {
                 let (mut stored, ranges) = Stored::parse(read_value(value)?)?;

@@ -39,7 +39,10 @@ impl Kind {
     /// Kafka's clients take a coordinator's error in a fetch for fatal, so the fetch tries again
     /// itself. Without a session, an empty response must mean that there are no jobs.
     fn retries(self, error: &Error) -> bool {
-        matches!((self, error), (Self::Session, Error::Unavailable) | (_, Error::Downloading))
+        matches!(
+            (self, error),
+            (Self::Session, Error::Unavailable) | (Self::Session | Self::Watch, Error::Downloading)
+        )
     }
 }
 
@@ -67,8 +70,8 @@ pub(super) struct Slot {
     has_records: bool,
     /// Nothing will wake the fetch for this partition.
     needs_poll: bool,
-    /// Why the last read failed. It does not end the fetch, or clients would spin through an outage
-    /// of the bucket.
+    /// Why the last take brought no records although there may be some. It does not end the fetch,
+    /// or clients would spin through an outage of the bucket.
     unreadable: Option<Error>,
 }
 
@@ -189,7 +192,7 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
     }
     for slot in &mut slots {
         slot.queue = None;
-        if let Some(error) = slot.unreadable.take() {
+        if let Some(error) = slot.unreadable.take().filter(|_| slot.outcome.is_none()) {
             slot.fail(scope, error);
         }
     }
@@ -231,7 +234,11 @@ async fn take(
 ) -> Result<Option<Lease>, usize> {
     let paying = scope.broker.hooks.pools.responses.take(wish.bytes_max, least);
     let until = wish.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
-    let Ok(mut lease) = timeout_at(until, paying).await else { return Ok(None) };
+    let Ok(mut lease) = timeout_at(until, paying).await else {
+        let ready = slots.iter_mut().filter(|slot| slot.has_records);
+        ready.for_each(|slot| slot.unreadable = Some(Error::Unavailable));
+        return Ok(None);
+    };
     let batch = &Arc::new(BatchLimit::default());
     batch.allow(lease.bytes().max(least));
     let mut limits = Limits {
@@ -257,7 +264,11 @@ async fn take(
                     break;
                 }
             }
-            Ok(taken) if taken.has_more => wake.notify_one(),
+            Ok(taken) if taken.has_more => {
+                slot.unreadable = Some(Error::Unavailable);
+                wake.notify_one();
+            }
+            Ok(taken) if taken.is_downloading => slot.unreadable = Some(Error::Downloading),
             Ok(_) => {}
             Err(error @ Error::Storage(_)) => {
                 (slot.unreadable, slot.needs_poll) = (Some(error), true)
