@@ -68,6 +68,14 @@ def test_a_password_and_a_host_acl_apply_at_every_node(secure: Cluster, name: st
     assert shown.status_code == 200 and "allowed" in shown.text, shown.text
 
 
+def test_an_outdated_password_does_not_throttle_the_current_one_but_guesses_do(secure: Cluster, name: str) -> None:
+    path = f"/v1/topics/{secure.create_topic(name)}/records"
+    with client(secure.node(1), "admin", "127.0.0.23") as shared:
+        assert {shared.get(path, auth=("admin", "outdated")).status_code for _ in range(60)} == {401}
+        assert shared.get(path).status_code == 200
+        assert any(shared.get(path, auth=("admin", f"guess {number}")).status_code == 429 for number in range(1000))
+
+
 def test_a_stream_ends_with_its_rights_or_its_password(secure: Cluster, name: str) -> None:
     _, other, path = tenant(secure, name)
     deny = ["--user", name, "--deny", "--operation", "read", "--topic", name]
@@ -112,6 +120,22 @@ def test_a_repeat_spends_no_quota_on_stored_batches(secure: Cluster, name: str) 
     secure.run("quota", "set", "--user", name, "producer_byte_rate=10000")
     client(leader, name).post(path, content="within the quota").raise_for_status()
     assert client(leader, name).post(path, **request).json() == first
+
+
+def test_a_repeat_under_other_limits_writes_just_the_missing_records(secure: Cluster, name: str) -> None:
+    leader, _, path = tenant(secure, name)
+    lines = [f"{number:090000}" for number in range(9)]
+    request = {"content": "\n".join(lines), "params": {"input": "lines"}, "headers": {"Idempotency-Key": "once"}}
+    secure.run("topic", "alter", name, "-c", "max.message.bytes=400000")
+    secure.run("quota", "set", "--user", name, "producer_byte_rate=1000")
+    eventually(lambda: client(leader, name).post(path, content=" " * 400_000).status_code == 413)
+    partial = client(leader, name).post(path, **request)
+    assert (partial.status_code, [it["offset"] for it in partial.json()["offsets"]]) == (429, [0, 1, 2, 3] + [None] * 5)
+    secure.run("topic", "alter", name, "-c", "max.message.bytes=1000000")
+    secure.run("quota", "set", "--user", name, "producer_byte_rate=100000000")
+    whole = eventually(lambda: (it := client(secure.node(3 - leader.id), name).post(path, **request)).is_success and it)
+    assert [it["offset"] for it in whole.json()["offsets"]] == list(range(9))
+    assert [record["value"] for record in secure.consume(name)] == lines
 
 
 def connect(address: str, source: str = HOME) -> socket.socket:

@@ -253,14 +253,25 @@ def test_a_retry_under_a_new_key_schema_is_refused(single: Cluster, name: str) -
 
 def test_a_retry_keeps_its_partitions_when_new_keys_get_the_added_ones(small: Cluster, name: str) -> None:
     small.create_topic(name, 2)
+    set_lifetime(small, 8)
     small.run("topic", "alter", name, "--partitions", 5)
-    # The addition has to be older than the lifetime, and the key younger.
-    time.sleep(8)
     first = places(post(small, name, SPREAD, "k", input="jsonl"))
     assert {partition for partition, _ in first} == {0, 1}
-    set_lifetime(small, 8)
+    # That keeps the key, and must not put the added partitions off.
+    set_lifetime(small, 600)
+    new_keys = map(str, itertools.count())
+    eventually(lambda: max(places(post(small, name, SPREAD, next(new_keys), input="jsonl")))[0] > 1)
     assert places(post(small, name, SPREAD, "k", input="jsonl")) == first
-    assert max(places(post(small, name, SPREAD, "new", input="jsonl")))[0] > 1
+
+
+@pytest.mark.parametrize(("before", "after"), [(500, 300), (500, 900), (500, 100_000), (100_000, 500)])
+def test_a_retry_may_divide_its_records_differently(single: Cluster, name: str, before: int, after: int) -> None:
+    single.create_topic(name, 1, {"max.message.bytes": before})
+    lines = [f"{number:050}" for number in range(40)]
+    first = places(post(single, name, "\n".join(lines), "k", input="lines"))
+    single.run("topic", "alter", name, "-c", f"max.message.bytes={after}")
+    assert places(post(single, name, "\n".join(lines), "k", input="lines")) == first
+    assert [value.decode() for value in values(single, name).values()] == lines
 
 
 def crc_table() -> list[int]:

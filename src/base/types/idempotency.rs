@@ -20,4 +20,7 @@ pub struct Growth {
     /// By the controller's clock.
     pub at: TimestampMs,
     pub former_count: usize,
+    /// The cluster's dynamic `purlin.http.idempotency.ms` then. A later change must not move the time
+    /// at which the partitions come into use.
+    pub lifetime_ms: Option<i64>,
 }

@@ -12,6 +12,7 @@ use purlin_base::protocol::messages::produce::{
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TimestampMs};
 use purlin_client::Error as ClientError;
 use purlin_client::internal::cluster::{Backoff, Purpose};
+use purlin_messages::types::tags::KEY_RECORDS_TAG;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -40,6 +41,8 @@ pub(crate) struct Stored {
     pub(crate) offset: Offset,
     /// The leader's time, if the topic stamps it.
     pub(crate) append_time: Option<TimestampMs>,
+    /// The batch's records, if an earlier attempt with its idempotency key has stored it.
+    pub(super) earlier_count: Option<usize>,
 }
 
 impl Stored {
@@ -255,7 +258,9 @@ impl Exchange<'_> {
 fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, ClientError> {
     if row.error_code == ErrorCode::None {
         let append_time = Some(TimestampMs(row.log_append_time_ms)).filter(|time| time.0 >= 0);
-        return Ok(Stored { offset: row.base_offset, append_time });
+        let count = row.unknown_tagged_fields.get(KEY_RECORDS_TAG).and_then(|it| it.first_chunk());
+        let earlier_count = count.map(|it| u32::from_be_bytes(*it) as usize);
+        return Ok(Stored { offset: row.base_offset, append_time, earlier_count });
     }
     let detail = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
     Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))

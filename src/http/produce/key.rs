@@ -79,34 +79,29 @@ impl Key {
 
 /// The partition count for a new key: that of one lifetime ago, which every node knows by now.
 pub(super) fn partition_count(topic: &TopicRules, now: TimestampMs) -> usize {
-    count_at(topic, now.0.saturating_sub(topic.key_lifetime_ms))
+    let former = topic.former_counts.iter().find(|(until, _)| *until > now);
+    former.map_or(topic.leaders.len(), |(_, count)| *count)
 }
 
 /// The other counts that an earlier attempt may have used, if [`partition_count`] changed lately.
 pub(super) fn other_counts(topic: &TopicRules, now: TimestampMs) -> Vec<usize> {
-    let then = now.0.saturating_sub(topic.key_lifetime_ms);
-    let oldest = then.saturating_sub(topic.key_lifetime_ms).saturating_sub(SLACK_MS);
-    let possible = count_at(topic, oldest)..=count_at(topic, then + SLACK_MS);
-    let counts = topic.growths.iter().map(|it| it.former_count).chain([topic.leaders.len()]);
-    counts.filter(|count| possible.contains(count) && *count != count_at(topic, then)).collect()
-}
-
-fn count_at(topic: &TopicRules, time_ms: i64) -> usize {
-    let next = topic.growths.iter().find(|growth| growth.at.0 > time_ms);
-    next.map_or(topic.leaders.len(), |growth| growth.former_count)
+    let count_at = |ms| partition_count(topic, TimestampMs(ms));
+    let oldest = now.0.saturating_sub(topic.key_lifetime_ms).saturating_sub(SLACK_MS);
+    let possible = count_at(oldest)..=count_at(now.0 + SLACK_MS);
+    let counts = topic.former_counts.iter().map(|(_, count)| *count).chain([topic.leaders.len()]);
+    counts.filter(|count| possible.contains(count) && *count != count_at(now.0)).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::plan::tests::topic;
     use super::*;
-    use purlin_base::types::idempotency::Growth;
 
     #[test]
     fn a_retry_within_the_lifetime_considers_the_count_of_its_first_attempt() {
         let minute = |number: i64| TimestampMs(number * 60_000);
-        let growth = |(at, former_count)| Growth { at: minute(at), former_count };
-        let topic = TopicRules { growths: [(20, 2), (24, 3)].map(growth).into(), ..topic(5) };
+        let topic =
+            TopicRules { former_counts: vec![(minute(30), 2), (minute(34), 3)], ..topic(5) };
         assert_eq!([29, 30, 34].map(|at| partition_count(&topic, minute(at))), [2, 3, 5]);
         for first in 0..60 {
             let used = partition_count(&topic, minute(first));

@@ -128,6 +128,15 @@ pub(super) fn divide(
     };
     let mut places: Vec<(i32, usize)> = records.iter().map(place).zip(0..).collect();
     places.sort_unstable();
+    pack(topic, records, places)
+}
+
+/// Fills batches with the records at these partitions and indexes, in that order.
+pub(super) fn pack(
+    topic: &TopicRules,
+    records: &[ProducerRecord],
+    places: impl IntoIterator<Item = (i32, usize)>,
+) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     for (partition, index) in places {
         let bytes = records[index].bytes_max();
@@ -157,7 +166,7 @@ pub(super) mod tests {
             name: "t".into(),
             id: TopicId::ZERO,
             leaders: vec![None; partitions],
-            growths: Vec::new(),
+            former_counts: Vec::new(),
             key_lifetime_ms: 600_000,
             batch_bytes_max: 500,
             is_compacted: false,

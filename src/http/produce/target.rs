@@ -13,6 +13,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use purlin_client::{Error as ClientError, ProducerRecord};
 use purlin_schema::schema::{Allowance, Exceeded};
 use purlin_security::security::access::{Operation, Resource};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -189,9 +190,13 @@ impl Target {
         if let Some(key) = flight.key {
             self.check_elsewhere(&flight, key, &parts).await?;
         }
-        let [part] = &*parts else { return Ok(Box::pin(self.send_all(&flight, &parts)).await?) };
-        let result = self.send(&flight, part, 0).await;
-        Ok(outcomes(part, &result).collect())
+        if let [part] = &*parts {
+            let result = self.send(&flight, part, 0).await;
+            if other_count(part, &result).is_none() {
+                return Ok(outcomes(part.partition, part.indexes.len(), &result).collect());
+            }
+        }
+        Ok(Box::pin(self.send_all(&flight, &parts)).await?)
     }
 
     fn check_all(&self, flight: &Flight) -> Result<(), Fault> {
@@ -291,46 +296,56 @@ impl Target {
         for own in plan::by_partition(parts) {
             sends.push(self.send_in_order(flight, own, answers.next().and_then(Result::ok)));
         }
-        let results = join_all(sends).await;
         let mut all = vec![None; flight.records.list().len()];
-        for (part, result) in parts.iter().zip(results.iter().flatten()) {
-            for (index, outcome) in part.indexes.iter().zip(outcomes(part, result)) {
+        for (own, outcomes) in plan::by_partition(parts).zip(join_all(sends).await) {
+            for (index, outcome) in own.iter().flat_map(|part| &part.indexes).zip(outcomes) {
                 all[*index] = Some(outcome);
             }
         }
         Ok(all.into_iter().flatten().collect())
     }
 
-    /// Skips the parts that an earlier attempt stored, which could use up a retry's whole quota.
-    /// `probed` is the partition's answer about the first.
+    /// Returns an outcome for each record of one partition's parts. Skips the batches that an earlier
+    /// attempt stored, which could use up a retry's whole quota. `probed` is about the first of them.
     async fn send_in_order(
         &self,
         flight: &Flight,
         parts: &[Part],
         mut probed: Option<Stored>,
-    ) -> Vec<Result<Stored, Arc<Error>>> {
-        let mut results = Vec::with_capacity(parts.len());
-        while let Some((key, count)) = flight.key
-            && results.len() < parts.len()
-        {
-            if probed.is_none() {
-                let empty = plan::builder(0, Some(key.stamp(count, results.len()))).build();
+    ) -> Vec<Outcome> {
+        let (partition, mut parts) = (parts[0].partition, VecDeque::from(parts.to_vec()));
+        let (mut all, mut key) = (Vec::new(), flight.key);
+        for number in 0.. {
+            let Some(part) = parts.pop_front() else { break };
+            if let Some((key, count)) = key.filter(|_| probed.is_none()) {
+                let empty = plan::builder(0, Some(key.stamp(count, number))).build();
                 // Leaves time for the part itself, whose failure is the one to report.
                 let deadline = flight.deadline - SHORT_WAIT;
-                probed = self.link.send(parts[0].partition, empty, deadline).await.ok();
+                probed = self.link.send(partition, empty, deadline).await.ok();
             }
-            let Some(stored) = probed.take().filter(|it| it.offset != Offset::NONE) else { break };
-            results.push(Ok(stored));
-        }
-        for (number, part) in parts.iter().enumerate().skip(results.len()) {
-            results.push(self.send(flight, part, number).await);
-            if results[number].is_err() {
+            let result = match probed.take().filter(|it| it.offset != Offset::NONE) {
+                Some(stored) => Ok(stored),
+                None => {
+                    key = None;
+                    self.send(flight, &part, number).await
+                }
+            };
+            let mut count = part.indexes.len();
+            if let Some(stored) = other_count(&part, &result) {
+                let later = parts.iter().flat_map(|it| &it.indexes);
+                let indexes: Vec<usize> = part.indexes.iter().chain(later).copied().collect();
+                count = stored.min(indexes.len());
+                let rest = indexes[count..].iter().map(|index| (partition, *index));
+                parts = plan::pack(self.rules(), flight.records.list(), rest).into();
+            }
+            all.extend(outcomes(partition, count, &result));
+            if result.is_err() {
                 let skipped = Error::unavailable("an earlier record of this partition failed");
-                results.resize(parts.len(), Err(Arc::new(skipped)));
-                break;
+                let count = parts.drain(..).map(|part| part.indexes.len()).sum();
+                all.extend(outcomes(partition, count, &Err(Arc::new(skipped))));
             }
         }
-        results
+        all
     }
 
     /// Sends the `number`th part of its partition.
@@ -369,9 +384,19 @@ fn refuse_reuse(answers: &[Result<Stored, Failure>]) -> Result<(), Error> {
     reuse.map_or(Ok(()), |reuse| Err(reuse.clone().into()))
 }
 
-fn outcomes(part: &Part, result: &Result<Stored, Arc<Error>>) -> impl Iterator<Item = Outcome> {
-    (0..part.indexes.len()).map(|place| Outcome {
-        partition: part.partition,
+/// The records of the stored batch, if an earlier attempt ended it elsewhere than `part` ends.
+fn other_count(part: &Part, result: &Result<Stored, Arc<Error>>) -> Option<usize> {
+    result.as_ref().ok()?.earlier_count.filter(|count| *count != part.indexes.len())
+}
+
+/// For each record of one batch.
+fn outcomes(
+    partition: i32,
+    count: usize,
+    result: &Result<Stored, Arc<Error>>,
+) -> impl Iterator<Item = Outcome> {
+    (0..count).map(move |place| Outcome {
+        partition,
         result: result.clone().map(|first| first.plus(place)),
     })
 }

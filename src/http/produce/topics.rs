@@ -2,8 +2,7 @@
 
 use crate::Error;
 use futures::future::BoxFuture;
-use purlin_base::types::idempotency::Growth;
-use purlin_base::types::{NodeId, ProducerId, TopicId};
+use purlin_base::types::{NodeId, ProducerId, TimestampMs, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -14,8 +13,8 @@ pub struct TopicRules {
     pub id: TopicId,
     /// One for each partition.
     pub leaders: Vec<Option<NodeId>>,
-    /// Oldest first.
-    pub growths: Vec<Growth>,
+    /// Earlier partition counts, oldest first, each with the time until which new keys use it.
+    pub former_counts: Vec<(TimestampMs, usize)>,
     pub key_lifetime_ms: i64,
     pub batch_bytes_max: usize,
     pub is_compacted: bool,

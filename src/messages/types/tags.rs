@@ -14,6 +14,8 @@ pub const ATTACH_TAG: u32 = 10_003;
 pub const NO_QUORUM_TAG: u32 = 10_004;
 /// Fetch: a mirror or a backup also gets the empty batches that hold idempotency keys.
 pub const COPIER_TAG: u32 = 10_005;
+/// A partition of a Produce response: how many records the stored batch of an idempotency key has.
+pub const KEY_RECORDS_TAG: u32 = 10_006;
 /// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
 pub const REBALANCE_TAG: u32 = 10_100;
 /// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.

@@ -2,9 +2,12 @@
 //!
 //! The retry of an HTTP write must go to the partitions of its first attempt, from any node.
 
+use super::configs::ConfigResource;
 use super::proposal::Extension;
 use super::validated::{self, AddedPartitions, unpinned};
 use super::{Delta, Refusal, State, Topic};
+use crate::settings::Only;
+use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
 use crate::types::TimestampMs;
 use crate::types::idempotency::Growth;
 use crate::types::version::Feature;
@@ -32,6 +35,8 @@ pub(super) fn add_partitions(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let outcomes = validated::add_partitions(state, added, delta);
+    let lifetime_ms =
+        HTTP_IDEMPOTENCY_MS.given(&Only(state.configs(&ConfigResource::BrokerDefault)));
     for ((_, item), outcome) in added.iter().zip(&outcomes) {
         if outcome.is_ok()
             && let Some(name) = state.topic_by_id(item.topic).map(|topic| topic.name.clone())
@@ -40,7 +45,7 @@ pub(super) fn add_partitions(
             if topic.growths.len() == GROWTHS_MAX {
                 topic.growths.remove(0);
             }
-            topic.growths.push(Growth { at, former_count: item.first });
+            topic.growths.push(Growth { at, former_count: item.first, lifetime_ms });
         }
     }
     outcomes

@@ -42,6 +42,7 @@ use crate::protocol::messages::produce::{
 use crate::protocol::records::{BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
+use crate::types::tags::KEY_RECORDS_TAG;
 use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use parts::Parts;
 use redirect::Redirect;
@@ -67,6 +68,8 @@ struct TopicRows {
     topic_id: TopicId,
     target: Option<Arc<Target>>,
     rows: Vec<(PartitionIndex, Row)>,
+    /// Whether a batch has an idempotency key, so that the sender is the HTTP port.
+    has_keys: bool,
 }
 
 /// Appends, and says how the answer comes. `request` was decoded from `body`.
@@ -188,11 +191,12 @@ async fn append_topic(
         }
         target => target.as_ref().ok().map(|target| Topic::Name(target.name.clone())),
     };
-    let mut traffic = Traffic::default();
+    let (mut traffic, mut has_keys) = (Traffic::default(), false);
     for data in topic.partition_data {
         let (index, batch) = (data.index, parts.next(data.records));
         let header = requested.as_ref().zip(batch.header().ok());
         let sent = header.and_then(|(topic, header)| Sent::of(topic, index, header));
+        has_keys |= batch.header().is_ok_and(BatchHeader::has_idempotency_key);
         let batch_bytes = batch.bytes().len() as u64;
         let result = match (&target, acks) {
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
@@ -213,7 +217,7 @@ async fn append_topic(
         rows.push((index, row));
     }
     let target = target.ok().inspect(|target| traffic.record(&target.name));
-    TopicRows { name: topic.name, topic_id: topic.topic_id, target, rows }
+    TopicRows { name: topic.name, topic_id: topic.topic_id, target, rows, has_keys }
 }
 
 /// One partition's part of a request.
@@ -351,7 +355,20 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
     for topic in topics {
         let mut partition_responses = Vec::with_capacity(topic.rows.len());
         for (index, row) in topic.rows {
+            let stored_before = match &row {
+                Row::Done(it)
+                    if topic.has_keys && it.duplicate && it.base_offset != Offset::NONE =>
+                {
+                    Some(it.last_offset.next().since(it.base_offset) as u32)
+                }
+                _ => None,
+            };
             let mut response = row_response(index, row);
+            if let Some(count) = stored_before {
+                response
+                    .unknown_tagged_fields
+                    .push(KEY_RECORDS_TAG, count.to_be_bytes().to_vec().into());
+            }
             if call.version >= LEADER_HINTS_SINCE
                 && response.error_code == ErrorCode::NotLeaderOrFollower
                 && let Some(target) = &topic.target

@@ -100,15 +100,12 @@ impl Keys {
         }
     }
 
-    /// The earlier batch with this key. Fails if that was another request's.
+    /// The earlier batch with this key. Fails if that was another request's. Its length may differ,
+    /// since a retry divides its records by the limits and the schema of its own time.
     pub(in crate::log) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
         let Some(position) = self.positions.get(&header.producer_id) else { return Ok(None) };
         let entry = &self.entries[position - self.removed];
-        let is_as_long =
-            Self::is_probe(header) || entry.last_offset_delta == header.last_offset_delta;
-        if (entry.epoch, entry.sequence) != (header.producer_epoch, header.base_sequence)
-            || !is_as_long
-        {
+        if (entry.epoch, entry.sequence) != (header.producer_epoch, header.base_sequence) {
             let cause = "the idempotency key was used for another request";
             return Err(AppendError::InvalidProducerEpoch(cause.to_owned()));
         }

@@ -281,10 +281,10 @@ fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
         assert_eq!(producers.active().len(), 1);
         producers.expire(NOW, 0, Offset(13));
         producers.forget_below(Offset(13));
-        for count in [3, 0] {
+        for count in [3, 2, 0] {
             assert_eq!(check(&producers, &header(KEY, 5, DIGEST, count, 0)).unwrap(), Some(10));
         }
-        for (epoch, step, count) in [(4, 0, 3), (6, 0, 3), (5, 1, 3), (5, 0, 2), (5, 1, 0)] {
+        for (epoch, step, count) in [(4, 0, 3), (6, 0, 3), (5, 1, 3), (5, 1, 0)] {
             let refusal = check(&producers, &header(KEY, epoch, DIGEST + step, count, 0));
             assert!(matches!(refusal, Err(AppendError::InvalidProducerEpoch(_))));
         }
