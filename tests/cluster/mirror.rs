@@ -54,7 +54,7 @@ fn verify_waits_for_new_partitions_to_open() {
 fn advice_names_the_cluster_that_the_command_chose() {
     let target = node(&[]);
     let address = target.bootstrap();
-    Pair::new(address.clone(), address.clone(), "t")
+    Pair::new(address, address, "t")
         .run(&format!("fails 'add -b {address}' b mirror pause absent"));
 }
 
