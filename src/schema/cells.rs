@@ -17,6 +17,12 @@ const TRUE: [&str; 10] =
     ["true", "t", "yes", "y", "1", "wahr", "vrai", "verdadero", "vero", "waar"];
 const FALSE: [&str; 9] = ["false", "f", "no", "n", "0", "falsch", "faux", "falso", "onwaar"];
 
+/// The boolean that a cell spells, in any case.
+pub fn parse_boolean(text: &str) -> Option<bool> {
+    let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+    is_among(&TRUE).then_some(true).or_else(|| is_among(&FALSE).then_some(false))
+}
+
 /// What a field takes.
 #[derive(Clone, Copy)]
 pub(super) struct Column {
@@ -185,11 +191,8 @@ impl<'a> Typing<'a> {
     }
 
     fn boolean(&self, text: &str) -> Result<Node, Mismatch> {
-        let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
-        match (is_among(&TRUE), is_among(&FALSE)) {
-            (false, false) => Err(self.refusal("a boolean", text, String::new())),
-            (value, _) => Ok(Value::Bool(value).into()),
-        }
+        let truth = parse_boolean(text);
+        Ok(Value::Bool(truth.ok_or_else(|| self.refusal("a boolean", text, String::new()))?).into())
     }
 
     /// Spreadsheets round long numbers to 1.23457E+15, and some write a thousand as 1.000.

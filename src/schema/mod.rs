@@ -26,7 +26,7 @@ mod wire;
 pub use allowance::{Allowance, Exceeded};
 pub use avro::Temporal;
 pub use cell_format::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
-pub use cells::is_same_name;
+pub use cells::{is_same_name, parse_boolean};
 pub use compatibility::Level;
 pub use compatibility::Policy;
 pub use diff::Change;

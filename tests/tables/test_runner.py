@@ -34,6 +34,14 @@ def test_from_a_csv_file_to_sql(sink: Sink, tmp_path: Path, monkeypatch: pytest.
     assert words(sink.cluster.run("connect", "describe", "sales-lake").stdout) == words(description)
 
 
+def test_the_cells_of_a_csv_file_get_their_types(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure('columns = { id = "long", total = "decimal(20,2)", paid = "boolean", day = "date", note = "string" }')
+    sink.cluster.run("produce", sink.name, "-i", "csv", input="id,total,paid,day,note\n1,9.50,TRUE,2026-01-31,a\n2,,,,\n")
+    sink.run()
+    assert sink.select("id, total::text, paid, day::text, note") == [(1, "9.50", True, "2026-01-31", "a"), (2, None, None, None, "")]
+
+
 def test_rows_wait_for_the_interval_but_not_at_sigterm(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(interval="1h")

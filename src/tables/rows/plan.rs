@@ -190,7 +190,7 @@ fn may_convert(shape: &Shape, kind: &Type) -> bool {
         Shape::Json | Shape::Labelled(..) => true,
         Shape::Record { .. } | Shape::Map(..) => matches!(kind, Type::Struct(_) | Type::Map(_)),
         Shape::List(_) => matches!(kind, Type::List(_)),
-        Shape::String | Shape::Text => kind.is_primitive() && *kind != Type::Boolean,
+        Shape::String | Shape::Text => kind.is_primitive(),
         Shape::Boolean => *kind == Type::Boolean,
         Shape::Bytes => matches!(kind, Type::Binary | Type::Fixed(_)),
         Shape::Int | Shape::Long => is_number || kind.temporal().is_some(),

@@ -5,7 +5,7 @@ use crate::files::{Leaf, Storage};
 use crate::types::Type;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use purlin_schema::schema::{Guid, Shape, Temporal, parse_float, parse_unscaled};
+use purlin_schema::schema::{Guid, Shape, Temporal, parse_boolean, parse_float, parse_unscaled};
 
 const DAY_MICROS: i128 = 86_400_000_000;
 
@@ -44,6 +44,16 @@ impl Reading {
     }
 }
 
+/// Whether a value is an empty cell of a CSV file, in a column that has no empty value.
+#[inline]
+pub(super) fn is_empty_cell(kind: &Type, value: Value<'_>) -> bool {
+    !is_verbatim(kind) && value.kind() == Kind::String && value.text().trim().is_empty()
+}
+
+fn is_verbatim(kind: &Type) -> bool {
+    matches!(kind, Type::String | Type::Binary | Type::Fixed(_))
+}
+
 /// The stored form of a value, in its own text or in `buffer`. The error says what was expected.
 /// Sets `is_cut` if nanoseconds are lost.
 pub(super) fn convert<'a>(
@@ -54,13 +64,14 @@ pub(super) fn convert<'a>(
     is_cut: &mut bool,
 ) -> Result<&'a [u8], String> {
     let (text, is_string) = (value.text(), value.kind() == Kind::String);
+    let text = if is_string && !is_verbatim(&leaf.kind) { text.trim() } else { text };
     buffer.clear();
     match &leaf.kind {
         Type::String if reading == Reading::Json => return Ok(value.json().as_bytes()),
         Type::String if is_string || reading == Reading::Text => return Ok(text.as_bytes()),
         Type::String => return Err("a string".to_owned()),
         Type::Boolean => {
-            let truth = text.parse::<bool>().ok().filter(|_| !is_string || reading == Reading::Key);
+            let truth = if is_string { parse_boolean(text) } else { text.parse().ok() };
             buffer.push(truth.ok_or("a boolean")?.into());
         }
         Type::Int => store(integer(text), leaf.storage, buffer).ok_or("an int of 32 bits")?,
@@ -109,7 +120,7 @@ fn integer(text: &str) -> Option<i128> {
 
 /// Days for a date, and otherwise microseconds.
 fn time(temporal: Temporal, reading: Reading, value: Value<'_>, is_cut: &mut bool) -> Option<i128> {
-    let (text, unit) = (value.text(), temporal.unit_nanos());
+    let (text, unit) = (value.text().trim(), temporal.unit_nanos());
     let nanos = match (value.kind(), reading) {
         (Kind::String, _) => with_unit(text).or_else(|| iso_8601(temporal, text))?,
         (_, Reading::Unit(nanos)) => integer(text)?.checked_mul(nanos.into())?,

@@ -2,7 +2,7 @@
 
 use super::Envelope;
 use super::plan::{Form, Members, Node, Plan, Root};
-use super::primitive::{Reading, convert, store};
+use super::primitive::{Reading, convert, is_empty_cell, store};
 use super::tokens::{Kind, Value};
 use crate::files::{Cells, Leaf, Levels};
 use crate::types::{Reserved, Type, VALUE_COLUMN, path_of};
@@ -149,6 +149,9 @@ impl<'a> Shredder<'a> {
             _ => return self.null(node, levels, path),
         };
         match node.form {
+            Form::Primitive(_) if is_empty_cell(&self.leaves[node.leaves.start].kind, value) => {
+                self.null(node, levels, path)
+            }
             Form::Primitive(reading) => {
                 self.primitive(node.leaves.start, reading, value, levels, path)
             }

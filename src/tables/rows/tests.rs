@@ -87,8 +87,9 @@ pub(crate) fn stored(file: &Bytes, column: &str) -> Vec<String> {
 fn a_value_is_stored_exactly_or_not_at_all() {
     // A type, values that all mean the first, and values that do not fit.
     for (kind, same, bad) in [
-        ("boolean", "true", r#"1 "true""#),
-        ("int", r#"1000 1e3 1000.0 "1000""#, r#"9.5 2147483648 "" true [1]"#),
+        ("boolean", r#"true "true" "TRUE" "t" "yes" "1""#, r#"1 "2" "maybe""#),
+        ("boolean", r#"false "False" "0""#, "0"),
+        ("int", r#"1000 1e3 1000.0 "1000" "\t1000""#, r#"9.5 2147483648 "x" true [1]"#),
         ("long", "-9223372036854775808", "9223372036854775808 1e400"),
         ("float", r#""0.1" 0.1"#, "16777217 1e39 1e-50"),
         ("double", r#""-Infinity""#, r#"9007199254740993 "inf" {}"#),
@@ -121,6 +122,21 @@ fn a_value_is_stored_exactly_or_not_at_all() {
         }
         assert_eq!(stored(&sample.finish(), "c"), vec![same[0]; same.len()], "{kind}");
     }
+}
+
+#[test]
+fn an_empty_cell_is_null_unless_its_column_has_an_empty_value() {
+    let null = "boolean int long float double decimal(4,2) date time timestamp timestamptz uuid";
+    let empty = ["string", "binary"].map(|kind| (kind, r#""""#));
+    for (kind, expected) in null.split(' ').map(|kind| (kind, "null")).chain(empty) {
+        let mut sample = Sample::new(&declared(&format!("c: {kind}, l: list<{kind}>")), &[]);
+        sample.push(r#"{"c":"","l":[""]}"#).expect(kind);
+        let file = sample.finish();
+        assert_eq!(stored(&file, "c"), [expected], "{kind}");
+        assert_eq!(stored(&file, "l"), [format!("[{expected}]")], "{kind}");
+    }
+    let mut keyed = Sample::new(&declared("id: long"), &["id".to_owned()]);
+    assert!(keyed.push(r#"{"id":""}"#).expect_err("no key").contains("null or missing"));
 }
 
 #[test]
