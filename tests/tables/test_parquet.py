@@ -58,11 +58,20 @@ def test_a_second_instance_fences_the_first(sink: Sink) -> None:
 def test_any_text_can_name_a_partition_unless_it_is_too_long(sink: Sink) -> None:
     sink.create_topic()
     sink.configure('columns = { city = "string" }\npartition_by = ["city"]', "parquet")
-    cities = ["../up", "São Paulo 100%", "x" * 250, None]
-    sink.send({"city": it} for it in [*cities, "x" * 251])
+    cities = ["../up", "São Paulo 100%", "x" * 244, None]
+    sink.send({"city": it} for it in [*cities, "x" * 245])
     assert "too long for a directory" in sink.run(status=1)
     assert sink.select("city") == [(it,) for it in cities]
-    assert len(list(sink.path.glob("city=*/*.parquet"))) == len(cities)
+    assert len(list(sink.path.glob("city_value=*/*.parquet"))) == len(cities)
+
+
+def test_pyarrow_reads_the_directory(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure('columns = { zip = "string", day = "date" }\npartition_by = ["_topic", "day(_timestamp)", "zip"]', "parquet")
+    sink.send([{"zip": "007"}])
+    sink.run()
+    assert parquet.read_table(sink.path)["zip"].to_pylist() == ["007"]
+    assert sink.select("zip") == [("007",)]
 
 
 def test_a_kill_after_each_write_to_a_bucket(sink: Sink, seaweed: Seaweed) -> None:

@@ -10,7 +10,7 @@ use super::{REQUESTS_MAX, check, fatal};
 use crate::commit::{Instance, Journal, Position};
 use crate::rows::Row;
 use crate::store::{self, Store, file_name};
-use crate::types::{Scalar, Schema, Transform};
+use crate::types::{Scalar, Schema};
 use futures::future::{BoxFuture, try_join_all};
 use purlin_connect::connect::{
     Advance, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
@@ -93,12 +93,8 @@ impl SinkConnector for Connector {
             let mut lines = vec![format!("files go to {}", self.url)];
             lines.extend(check::columns(&mut mapper, context, vet_path).await?);
             let path = self.url.trim_start_matches("file://").replace('\'', "''");
-            // DuckDB would guess a column's type from the names of the directories.
-            let has_column =
-                self.options.partitions().iter().any(|it| it.transform == Transform::Identity);
-            let hive = if has_column { ", hive_partitioning = false" } else { "" };
             lines.push(check::query(&format!(
-                "SELECT * FROM read_parquet('{path}/**/*.parquet', union_by_name = true{hive})"
+                "SELECT * FROM read_parquet('{path}/**/*.parquet', union_by_name = true)"
             )));
             Ok(lines)
         })

@@ -128,29 +128,41 @@ impl PartitionSpec {
         self.fields.iter().map(|field| field.field_id).max().unwrap_or(FIRST_FIELD_ID - 1)
     }
 
-    /// A partition's directory, such as `day=2026-01-31/region=eu`, with names and values
+    /// A partition's directory, such as `day=2026-01-31/region_value=eu`, with names and values
     /// percent-encoded. Empty without fields.
     pub(crate) fn path(&self, schema: &Schema, partition: &[Option<Scalar>]) -> String {
-        let parts = self.fields.iter().zip(partition).map(|(field, value)| {
+        let (mut names, mut parts) = (Vec::new(), Vec::new());
+        for (field, value) in self.fields.iter().zip(partition) {
             let text = match (value, field.result_type(schema)) {
                 (Some(value), Some(kind)) => text_of(field.transform, &kind, value),
                 _ => "__HIVE_DEFAULT_PARTITION__".to_owned(),
             };
-            let [name, text] = [&field.directory(schema), &text]
-                .map(|part| utf8_percent_encode(part, ESCAPED).to_string());
-            format!("{name}={text}")
-        });
-        parts.collect::<Vec<_>>().join("/")
+            let name = field.directory(schema, &names);
+            let [escaped, text] = [&name, &text].map(|part| utf8_percent_encode(part, ESCAPED));
+            parts.push(format!("{escaped}={text}"));
+            names.push(name);
+        }
+        parts.join("/")
     }
 }
 
 impl PartitionField {
-    /// Readers make a column of a directory's name, so it must not hide another.
-    fn directory(&self, schema: &Schema) -> String {
+    /// Readers skip a directory whose name starts with `_` or `.`. They make a column of any other
+    /// name, with a guessed type, so it must differ from the columns and the `outer` directories.
+    fn directory(&self, schema: &Schema, outer: &[String]) -> String {
+        let is_free = |name: &str| {
+            let mut taken = schema.fields.iter().map(|field| &field.name).chain(outer);
+            !name.is_empty() && !taken.any(|other| other.eq_ignore_ascii_case(name))
+        };
         let short = self.transform.to_string();
-        let is_free = !schema.fields.iter().any(|field| field.name.eq_ignore_ascii_case(&short));
-        let is_of_timestamp = self.name == format!("{}_{short}", Reserved::Timestamp.name());
-        if is_free && is_of_timestamp { short } else { self.name.clone() }
+        if self.name == format!("{}_{short}", Reserved::Timestamp.name()) && is_free(&short) {
+            return short;
+        }
+        let mut name = self.name.trim_start_matches(['_', '.']).to_owned();
+        while !is_free(&name) {
+            name.push_str(if name.is_empty() { "value" } else { "_value" });
+        }
+        name
     }
 
     /// The type of its values. `None` if `schema` lacks a source that the transform applies to.

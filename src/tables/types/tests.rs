@@ -98,11 +98,12 @@ fn partitions_round_down_before_1970() {
     let spec_of = |item: &str| PartitionSpec::new(&[item.parse().expect(item)], &schema);
     for (item, value, path) in [
         ("day(_timestamp)", Scalar::Long(-1), "day=1969-12-31"),
-        ("year(_timestamp)", Scalar::Long(0), "_timestamp_year=1970"),
+        ("year(_timestamp)", Scalar::Long(0), "timestamp_year=1970"),
         (" Hours( at )", Scalar::Long(-1), "at_hour=1969-12-31-23"),
         ("month(s.on)", Scalar::Int(-32), "s.on_month=1969-11"),
         ("year(at)", Scalar::Long(i64::MAX), "at_year=294247"),
-        ("region", Scalar::String("../e u".into()), "region=..%2Fe%20u"),
+        ("region", Scalar::String("../e u".into()), "region_value=..%2Fe%20u"),
+        ("_topic", Scalar::String("t".into()), "topic=t"),
     ] {
         let spec = spec_of(item).expect(item);
         assert_eq!(spec.path(&schema, &[spec.fields[0].transform.apply(value)]), path);
@@ -114,6 +115,14 @@ fn partitions_round_down_before_1970() {
     );
     let unknown = json!({"fields": [{"name": "z", "source-id": 1, "transform": "zorder"}]});
     assert!(PartitionSpec::from_json(&unknown).expect_err("unknown").contains("zorder"));
+}
+
+#[test]
+fn no_directory_is_hidden_or_shares_a_name() {
+    let schema = table("`_`: int, `.a`: int, _a: int, Topic: int");
+    let items = ["_", ".a", "_a", "_topic"].map(|item| item.parse().expect(item));
+    let path = PartitionSpec::new(&items, &schema).expect("valid").path(&schema, &vec![None; 4]);
+    assert_eq!(path.replace("=__HIVE_DEFAULT_PARTITION__", ""), "value/a/a_value/topic_value");
 }
 
 #[test]
