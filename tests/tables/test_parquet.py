@@ -74,6 +74,21 @@ def test_pyarrow_reads_the_directory(sink: Sink) -> None:
     assert sink.select("zip") == [("007",)]
 
 
+@pytest.mark.parametrize("has_schema", [False, True])
+def test_a_new_column_can_name_the_partitions(sink: Sink, has_schema: bool) -> None:
+    def run(fields: dict[str, str], by: str, status: int = 0) -> str:
+        columns = "[decode]" if has_schema else "[sink.columns]\n" + "".join(f'{name} = "{kind}"\n' for name, kind in fields.items())
+        sink.configure(f'partition_by = ["{by}"]\n{columns}', "parquet")
+        sink.send([dict.fromkeys(fields, 1)], *(sink.register(fields) if has_schema else ()))
+        return sink.run(status)
+
+    sink.create_topic()
+    run({"id": "long"}, "id")
+    assert '"shop" does not exist' in run({"id": "long"}, "shop", status=1)
+    run({"id": "long", "shop": "int"}, "shop")
+    assert len(list(sink.path.glob("shop_value=*/*.parquet"))) == 2
+
+
 def test_a_kill_after_each_write_to_a_bucket(sink: Sink, seaweed: Seaweed) -> None:
     def ids() -> list[int]:
         files = (parquet.ParquetFile(BufferReader(seaweed.read(it))) for it in seaweed.urls(url) if it.endswith(".parquet"))

@@ -10,7 +10,7 @@ use super::{REQUESTS_MAX, check, fatal};
 use crate::commit::{Instance, Journal, Position};
 use crate::rows::Row;
 use crate::store::{self, Store, file_name};
-use crate::types::{Scalar, Schema};
+use crate::types::{PartitionSpec, Scalar, Schema};
 use futures::future::{BoxFuture, try_join_all};
 use purlin_connect::connect::{
     Advance, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
@@ -60,11 +60,30 @@ impl Connector {
 }
 
 /// Continues from the stored schema, so that no column has two incompatible types.
-fn resume(mapper: &mut Mapper, position: &Position) -> Result<(), Error> {
-    match &position.state()["schema"] {
-        serde_json::Value::Null => Ok(()),
-        json => mapper.adopt(&Schema::from_json(json).map_err(fatal)?, None, 0),
+async fn resume(mapper: &mut Mapper, position: &Position, context: &Context) -> Result<(), Error> {
+    let mut schema = match &position.state()["schema"] {
+        serde_json::Value::Null => return Ok(()),
+        json => Schema::from_json(json).map_err(fatal)?,
+    };
+    // `partition_by` may name a column that a newer schema adds, or `columns` does.
+    let items = mapper.options().partitions();
+    let subjects = context.topics.iter().filter(|_| has_own_schemas(context));
+    for subject in subjects.map(|topic| Some(format!("{topic}-value"))).chain([None]) {
+        if items.iter().all(|item| schema.named(&item.column).is_some()) {
+            break;
+        }
+        let source = match subject {
+            Some(subject) => match mapper.latest(&subject).await {
+                Err(Error::Fatal(_)) => continue,
+                source => source?,
+            },
+            None => None,
+        };
+        mapper.adopt(&schema, Some(&PartitionSpec::default()), 0)?;
+        mapper.foresee(&source).await?;
+        schema = mapper.format().map_or(schema, |format| format.schema().clone());
     }
+    mapper.adopt(&schema, None, 0)
 }
 
 impl SinkConnector for Connector {
@@ -88,7 +107,7 @@ impl SinkConnector for Connector {
         Box::pin(async move {
             let mut mapper = Mapper::open(&self.options, context).await?;
             if let Some(position) = self.inspect(context).await? {
-                resume(&mut mapper, &position)?;
+                resume(&mut mapper, &position, context).await?;
             }
             let mut lines = vec![format!("files go to {}", self.url)];
             lines.extend(check::columns(&mut mapper, context, vet_path).await?);
@@ -105,13 +124,13 @@ impl SinkConnector for Connector {
             let mut mapper = Mapper::open(&self.options, context).await?;
             // Settings that do not fit the files must not fence a working instance.
             if let Some(position) = self.inspect(context).await? {
-                resume(&mut mapper, &position)?;
+                resume(&mut mapper, &position, context).await?;
             }
             if !has_own_schemas(context) {
                 mapper.foresee(&None).await?;
             }
             let directory = self.claim(context).await?;
-            resume(&mut mapper, directory.journal.position())?;
+            resume(&mut mapper, directory.journal.position(), context).await?;
             Ok(Box::new(Writer { directory, mapper, files: OpenFiles::default() }) as _)
         })
     }
