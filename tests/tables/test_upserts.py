@@ -93,6 +93,20 @@ def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
     assert sink.select("id, note") == [(0, "new"), *((it, "old") for it in range(2, 12)), (12, "new")]
 
 
+def test_columns_that_another_engine_renames_still_get_their_values(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(UPSERT + 'columns = { id = "long", note = "string", size = "int" }')
+    sink.send(event("c", 1, id=it, note="old", size=it) for it in range(3))
+    sink.run()
+    sink.table().update_schema().rename_column("id", "no").rename_column("note", "text").rename_column("size", "n").commit()
+    # The type of `size` now comes from the table.
+    sink.configure(NOTES)
+    sink.send([event("u", 2, id=0, note="new", size=5), event("u", 3, id=1, note=UNCHANGED, size=6), None], key='{"id":2}')
+    sink.run()
+    assert sink.select('"no", text, n, _rest') == [(0, "new", 5, None), (1, "old", 6, None)]
+    assert "note" not in sink.table().schema().column_names
+
+
 def test_a_row_that_a_rollback_brings_back_is_replaced(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(NOTES, interval="100ms")

@@ -13,7 +13,7 @@ pub(crate) struct Key(Vec<Field>);
 impl Key {
     pub(crate) fn new(schema: &Schema, names: &[String]) -> Result<Self, Incompatible> {
         let column = |name: &String| {
-            let cause = match schema.fields.iter().find(|field| field.name == *name) {
+            let cause = match schema.fields.iter().find(|field| field.has_name(name)) {
                 None => "does not exist; declare it in `columns`, or correct `key`".to_owned(),
                 Some(_) if Reserved::named(name).is_some() => {
                     "is not part of the value; correct `key`".to_owned()
@@ -24,7 +24,7 @@ impl Key {
                 {
                     format!("is a {kind}, which cannot identify a row; correct `key`")
                 }
-                Some(field) => return Ok(field.clone()),
+                Some(field) => return Ok(field.known_as(name)),
             };
             Err(Incompatible(format!("the key column {name:?} {cause}")))
         };

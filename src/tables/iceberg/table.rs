@@ -2,7 +2,7 @@
 
 use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
-use super::metadata::Metadata;
+use super::metadata::{Metadata, items};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
 use super::view::{Access, View};
@@ -40,9 +40,13 @@ impl Columns {
             "spec-id",
             metadata.number("default-spec-id"),
         ));
+        let schemas = metadata.get("schemas");
+        let mut history: Vec<_> = items(&schemas).iter().collect();
+        history.sort_by_key(|json| json["schema-id"].as_i64());
+        let history = history.into_iter().filter_map(|json| Schema::from_json(json).ok());
         Ok(Self {
             version,
-            schema: schema.map_err(|it| unwritable(&it))?,
+            schema: schema.map_err(|it| unwritable(&it))?.with_former_names(history),
             spec: spec.map_err(|it| unwritable(&it))?,
         })
     }

@@ -89,8 +89,10 @@ impl Converter {
         }
         let mut positions = Vec::new();
         for column in key.map_or(&[][..], Key::columns) {
-            let position =
-                plan.members.position(&column.name, 0).filter(|_| wanted.may_fill(&column.name));
+            let position = plan
+                .members
+                .position(&column.name, 0)
+                .filter(|_| column.names().any(|name| wanted.may_fill(name)));
             positions.push(position.ok_or_else(|| {
                 Incompatible(format!("the record's schema lacks the key column {:?}", column.name))
             })?);
@@ -152,16 +154,17 @@ impl Converter {
         let (value, leaves) = (self.tokens.parse(json)?, self.layout.leaves());
         let mut shredder =
             Shredder::new(&self.plan, leaves, &mut self.row.cells, &mut self.scratch);
-        for node in self.key.iter().map(|position| &self.plan.members.nodes[*position]) {
+        let members = &self.plan.members;
+        for &position in &self.key {
             let part = match value.kind() {
                 Kind::Object => value
                     .members()
-                    .filter(|(key, _)| key.text() == node.name)
+                    .filter(|(key, _)| members.position(key.text(), position) == Some(position))
                     .last()
                     .map(|(_, part)| part),
                 _ => (self.key.len() == 1).then_some(value),
             };
-            shredder.column(node, part)?;
+            shredder.column(&members.nodes[position], part)?;
         }
         self.hash()
     }

@@ -60,8 +60,8 @@ impl Members {
         }
     }
 
-    fn push(&mut self, node: Node) {
-        self.positions.insert(node.name.clone(), self.nodes.len());
+    fn push(&mut self, field: &Field, node: Node) {
+        self.positions.extend(field.names().map(|name| (name.to_owned(), self.nodes.len())));
         self.nodes.push(node);
     }
 }
@@ -75,7 +75,7 @@ impl Plan {
         let (mut members, mut reserved, mut leaf) = (Members::default(), Vec::new(), 0);
         for field in &schema.fields {
             match Reserved::named(&field.name) {
-                None => members.push(member(field, record, "", &mut leaf)?),
+                None => members.push(field, member(field, record, "", &mut leaf)?),
                 Some(column) if takes(&field.kind, &column.field().kind) => {
                     reserved.push((column, node(field, None, "", &mut leaf)?));
                 }
@@ -89,9 +89,9 @@ impl Plan {
                 }
             }
         }
-        let root = match &members.nodes[..] {
+        let root = match (members.nodes.len(), members.position(VALUE_COLUMN, 0)) {
             _ if wrapped.is_some() => Root::Value,
-            [only] if shape.is_none() && only.name == VALUE_COLUMN => Root::Either,
+            (1, Some(_)) if shape.is_none() => Root::Either,
             _ => Root::Object,
         };
         Ok(Self { members, reserved, root, label: label_of(record) })
@@ -126,7 +126,7 @@ fn member(
     parent: &str,
     leaf: &mut usize,
 ) -> Result<Node, Incompatible> {
-    let shape = record.and_then(|record| record.field(&field.name));
+    let shape = record.and_then(|record| field.names().find_map(|name| record.field(name)));
     let is_closed = matches!(record.map(Shape::bare), Some(Shape::Record { is_open: false, .. }));
     if field.required && is_closed && shape.is_none() {
         return Err(Incompatible(format!(
@@ -160,7 +160,7 @@ fn node(
         Type::Struct(fields) => {
             let mut members = Members::default();
             for field in fields {
-                members.push(member(field, bare, &path, leaf)?);
+                members.push(field, member(field, bare, &path, leaf)?);
             }
             Form::Struct(members)
         }

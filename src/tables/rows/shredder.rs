@@ -118,8 +118,9 @@ impl<'a> Shredder<'a> {
                 return Err(format!("expected an object, found {}", value.describe()));
             }
             _ => {
-                for node in &plan.members.nodes {
-                    self.column(node, (node.name == VALUE_COLUMN).then_some(value))?;
+                let filled = plan.members.position(VALUE_COLUMN, 0);
+                for (position, node) in plan.members.nodes.iter().enumerate() {
+                    self.column(node, (Some(position) == filled).then_some(value))?;
                 }
             }
         }

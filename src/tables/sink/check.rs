@@ -79,7 +79,7 @@ async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
 fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
     let options = mapper.options();
     let stored = mapper.format().map_or(&[][..], |format| &format.schema().fields);
-    let has_column = |name: &str| stored.iter().chain(&options.columns).any(|it| it.name == name);
+    let has_column = |name: &str| stored.iter().chain(&options.columns).any(|it| it.has_name(name));
     let mut rests = Vec::new();
     for record in sample.iter().filter(|it| it.value_schema.is_none() && options.subject.is_none())
     {

@@ -1,9 +1,11 @@
 //! A table's schema is the union of the versions that it has met, matched by name.
 //!
 //! Fields are only added or widened, so the order in which versions arrive changes no type.
+//! A field that another engine has renamed is matched by its former names too.
 
 use super::wanted::check_names;
 use super::{Field, Incompatible, Reserved, Schema, Type, Wanted, path_of};
+use std::collections::BTreeMap;
 
 impl Schema {
     /// The wanted columns, followed by those for a record's position, key and headers.
@@ -23,7 +25,7 @@ impl Schema {
     ) -> Result<Option<Self>, Incompatible> {
         let mut next = self.clone();
         for column in wanted.fields() {
-            add(&mut next.fields, column, "").map_err(|Conflict { path, stored, new }| {
+            add(&mut next.fields, column, wanted.fields(), "").map_err(|conflict| {
                 let (source, advice) = if wanted.declares(&column.name) {
                     ("`columns`", "declare the table's type")
                 } else {
@@ -32,10 +34,16 @@ impl Schema {
                         "declare the table's type in `columns` to convert each value",
                     )
                 };
-                Incompatible(format!(
-                    "column {path:?} is {stored} in the table, but {new} in {source}; {advice}, \
-                     or write to a new table"
-                ))
+                Incompatible(match conflict {
+                    Conflict::Type { path, stored, new } => format!(
+                        "column {path:?} is {stored} in the table, but {new} in {source}; {advice}, \
+                         or write to a new table"
+                    ),
+                    Conflict::Renamed { path, name } => format!(
+                        "column {path:?} was renamed to {name:?} in the table, but {source} has both; \
+                         leave one out, or add a column {path:?} with another engine"
+                    ),
+                })
             })?;
         }
         if next == *self {
@@ -45,16 +53,66 @@ impl Schema {
         assign_ids(&mut next.fields, &mut last_column_id.max(self.highest_field_id()));
         Ok(Some(next))
     }
+
+    /// Gives each field the names that it was the last to have in `history`, which is oldest first.
+    pub(crate) fn with_former_names(mut self, history: impl Iterator<Item = Self>) -> Self {
+        let mut holders = Holders::new();
+        history.for_each(|schema| note_holders(&schema.fields, -1, &mut holders));
+        note_holders(&self.fields, -1, &mut holders);
+        let mut names = BTreeMap::<_, Vec<_>>::new();
+        for ((_, name), id) in holders {
+            names.entry(id).or_default().extend(Reserved::named(&name).is_none().then_some(name));
+        }
+        set_former_names(&mut self.fields, &mut names);
+        self
+    }
 }
 
-struct Conflict {
-    path: String,
-    stored: Type,
-    new: Type,
+/// The id of a field, by its parent's id and a name.
+type Holders = BTreeMap<(i32, String), i32>;
+
+fn note_holders(fields: &[Field], parent: i32, holders: &mut Holders) {
+    for field in fields {
+        holders.insert((parent, field.name.clone()), field.id);
+        note_holders(field.kind.children(), field.id, holders);
+    }
 }
 
-fn add(fields: &mut Vec<Field>, new: &Field, parent: &str) -> Result<(), Conflict> {
-    match fields.iter_mut().find(|field| field.name == new.name) {
+fn set_former_names(fields: &mut [Field], names: &mut BTreeMap<i32, Vec<String>>) {
+    for field in fields {
+        field.former_names = names.remove(&field.id).unwrap_or_default();
+        field.former_names.retain(|name| *name != field.name);
+        set_former_names(field.kind.children_mut(), names);
+    }
+}
+
+enum Conflict {
+    Type {
+        path: String,
+        stored: Type,
+        new: Type,
+    },
+    /// Two fields would fill the column that now has `name`.
+    Renamed {
+        path: String,
+        name: String,
+    },
+}
+
+/// `new` is one of `siblings`.
+fn add(
+    fields: &mut Vec<Field>,
+    new: &Field,
+    siblings: &[Field],
+    parent: &str,
+) -> Result<(), Conflict> {
+    let is_rival =
+        |field: &Field, other: &Field| other.name != new.name && field.has_name(&other.name);
+    match fields.iter_mut().find(|field| field.has_name(&new.name)) {
+        Some(field) if field.name != new.name && siblings.iter().any(|it| is_rival(field, it)) => {
+            let (path, name) = (path_of(parent, &new.name), field.name.clone());
+            return Err(Conflict::Renamed { path, name });
+        }
         Some(field) => unite(field, new, parent)?,
         None => fields.push(new.clone()),
     }
@@ -65,7 +123,7 @@ fn unite(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
     let path = path_of(parent, &field.name);
     match (&mut field.kind, &new.kind) {
         (Type::Struct(fields), Type::Struct(added)) => {
-            added.iter().try_for_each(|new| add(fields, new, &path))?;
+            added.iter().try_for_each(|new| add(fields, new, added, &path))?;
         }
         (Type::List(element), Type::List(new)) => unite(element, new, &path)?,
         // Iceberg allows no change of a map's keys.
@@ -74,7 +132,9 @@ fn unite(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
         }
         (stored, new) if holds(stored, new) => {}
         (stored, new) if widens(stored, new) => stored.clone_from(new),
-        (stored, new) => return Err(Conflict { path, stored: stored.clone(), new: new.clone() }),
+        (stored, new) => {
+            return Err(Conflict::Type { path, stored: stored.clone(), new: new.clone() });
+        }
     }
     Ok(())
 }

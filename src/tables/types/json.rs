@@ -41,6 +41,7 @@ fn read_fields(json: &Value) -> Result<Vec<Field>, String> {
             required: field["required"] == true,
             kind: read_type(&field["type"]).map_err(|cause| format!("column {name:?}: {cause}"))?,
             others: others.map(|(key, value)| (key.clone(), value.clone())).collect(),
+            former_names: Vec::new(),
         });
     }
     Ok(fields)

@@ -63,6 +63,8 @@ pub(crate) struct Field {
     pub(crate) kind: Type,
     /// Its other members in JSON, such as `doc`, which evolution keeps.
     others: Vec<(String, serde_json::Value)>,
+    /// Its names before another engine renamed it, which records may still use.
+    former_names: Vec<String>,
 }
 
 /// One version of a table's columns.
@@ -121,7 +123,29 @@ impl Type {
 impl Field {
     /// An optional field without an id.
     pub(crate) fn new(name: &str, kind: Type) -> Self {
-        Self { id: -1, name: name.to_owned(), required: false, kind, others: Vec::new() }
+        Self {
+            id: -1,
+            name: name.to_owned(),
+            required: false,
+            kind,
+            others: Vec::new(),
+            former_names: Vec::new(),
+        }
+    }
+
+    /// The names by which a member of a record fills it, the current one first.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.name).chain(&self.former_names).map(String::as_str)
+    }
+
+    /// A copy in which `name`, one of its names, comes first.
+    pub(crate) fn known_as(&self, name: &str) -> Self {
+        let former_names = self.names().filter(|own| *own != name).map(str::to_owned).collect();
+        Self { name: name.to_owned(), former_names, ..self.clone() }
+    }
+
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.names().any(|own| own == name)
     }
 
     pub(crate) fn required(id: i32, name: &str, kind: Type) -> Self {
@@ -138,7 +162,7 @@ impl Schema {
     /// The column with a name, or else the field of a struct with a path such as `address.city`.
     pub(crate) fn named(&self, name: &str) -> Option<&Field> {
         fn find<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
-            fields.iter().find(|field| field.name == name).or_else(|| {
+            fields.iter().find(|field| field.has_name(name)).or_else(|| {
                 fields.iter().find_map(|field| {
                     let Type::Struct(inner) = &field.kind else { return None };
                     find(inner, name.strip_prefix(&field.name)?.strip_prefix('.')?)

@@ -93,6 +93,33 @@ fn any_other_change_names_the_column() {
 }
 
 #[test]
+fn a_renamed_field_keeps_a_name_until_another_field_takes_it() {
+    let old = table("a: int, s: struct<b: int>, c: int, d: int");
+    let edited = |schema: &Schema, edits: &[(&str, &str)]| {
+        let text = edits.iter().fold(schema.to_json().to_string(), |text, (old, new)| {
+            text.replace(&format!("{old:?}"), &format!("{new:?}"))
+        });
+        Schema::from_json(&text.parse().expect("JSON")).expect("valid")
+    };
+    // `c` is renamed, and a later `c` is dropped again. `d` is only dropped.
+    let renamed = edited(&old, &[("a", "a2"), ("b", "b2"), ("c", "c2"), ("_offset", "o")]);
+    let with_c = renamed.evolved(&declared("c: int"), 0).expect("compatible").expect("changed");
+    let mut now = renamed.clone();
+    now.fields.retain(|field| field.name != "d");
+    let now = now.with_former_names([old, renamed, with_c].into_iter());
+    for columns in ["a: int, s: struct<b: int>", "a2: int, s: struct<b2: int>"] {
+        assert_eq!(now.evolved(&declared(columns), 50), Ok(None));
+    }
+    let next = now.evolved(&declared("a: long, c: int, d: int"), 50).expect("compatible");
+    let next = next.expect("changed");
+    let printed = [1, 51, 52].map(|id| next.field(id).expect("a field").to_string());
+    assert_eq!(printed, ["a2: long", "c: int", "d: int"]);
+    assert_eq!(now.named("_offset"), None);
+    let both = now.evolved(&declared("s: struct<b2: int, b: int>"), 50).expect_err("ambiguous");
+    assert!(both.0.contains(r#""s.b" was renamed to "b2""#), "{both}");
+}
+
+#[test]
 fn partitions_round_down_before_1970() {
     let schema = table("at: timestamp, s: struct<on: date>, region: string, year: int");
     let spec_of = |item: &str| PartitionSpec::new(&[item.parse().expect(item)], &schema);

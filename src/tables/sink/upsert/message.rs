@@ -105,7 +105,8 @@ impl<'a> Message<'a> {
             return Ok(());
         }
         for field in &schema.fields {
-            let json = || self.row.get(&field.name).map_or("", |json| json.get());
+            let json =
+                || field.names().find_map(|name| self.row.get(name)).map_or("", |json| json.get());
             let remedy = match field.kind {
                 Type::Date | Type::Time | Type::Timestamp | Type::Timestamptz
                     if json().parse::<i64>().is_ok() =>

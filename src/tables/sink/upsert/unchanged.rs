@@ -79,10 +79,10 @@ async fn read<'a>(
     names.insert(Reserved::Rest.name());
     let mut columns = Columns::new();
     for field in &schema.fields {
-        if names.contains(field.name.as_str()) {
+        for name in field.names().filter(|name| names.contains(name)) {
             let chunks = stored.read_all(stored.footer.column_ranges(group, field)).await?;
             let values = stored.footer.json_values(group, field, &chunks, rows);
-            columns.insert(&field.name, values.map_err(|cause| unreadable(file, &cause))?);
+            columns.insert(name, values.map_err(|cause| unreadable(file, &cause))?);
         }
     }
     Ok(columns)
