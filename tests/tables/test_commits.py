@@ -12,6 +12,7 @@ import pyarrow as pa
 import pytest
 from lakes import SHORT_HISTORY, Lake, full, places
 from purlin_cluster import eventually
+from pyarrow import parquet
 from pyiceberg.types import StringType
 from servers import Proxy, Request, Response, Rule
 
@@ -139,6 +140,28 @@ def test_an_outage_does_not_undo_a_takeover(lake: Lake) -> None:
             assert old.wait(90) == 1
             assert "fenced" in old.output
     assert lake.ids() == [0, 1]
+
+
+@places("bucket")
+@pytest.mark.parametrize("refused", ["data", "commit"])
+def test_a_merge_that_the_store_refuses_stops_no_rows(lake: Lake, refused: str) -> None:
+    def refuse(request: Request) -> Response:
+        if refused == "data":
+            is_merged = request.path.endswith(".parquet") and request.body and parquet.read_metadata(pa.BufferReader(request.body)).num_rows > 1
+        else:
+            is_merged = is_commit(request) and json.loads(request.body)["snapshots"][-1]["summary"]["operation"] == "replace"
+        return Response(413) if is_merged else request.forward()
+
+    settings = 'properties = { "commit.manifest.min-count-to-merge" = "9" }' if refused == "commit" else ""
+    with intercepted(lake, refuse, settings), lake.spawn() as run:
+        for _ in range(10):
+            lake.deliver(run)
+        eventually(lambda: "413" in run.output)
+        assert "a file stays unmerged" in run.output
+        lake.deliver(run)
+        assert run.end() == 0 and "retrying" not in run.output
+    assert ("manifests stay unmerged" in run.output) == (refused == "commit")
+    assert lake.ids() == list(range(11))
 
 
 @places("bucket")

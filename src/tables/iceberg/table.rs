@@ -158,6 +158,18 @@ impl Table {
         Ok(outcome)
     }
 
+    /// Commits a change that keeps the rows. After the inner error, the writer can go on without it.
+    pub(crate) async fn try_rewrite(
+        &mut self,
+        change: &Change,
+    ) -> Result<Result<Outcome, Error>, Error> {
+        let result = self.commit(change).await;
+        if result.is_err() {
+            self.refresh().await?;
+        }
+        Ok(result)
+    }
+
     fn settle<'a>(&'a mut self, proposal: &'a Proposal, change: &'a Change) -> Reply<'a, Outcome> {
         Box::pin(async {
             let mut transaction =
@@ -186,8 +198,12 @@ impl Table {
 
     /// Does a bounded part of what is due, or of everything if `is_last`. Returns whether more is left.
     pub(crate) async fn upkeep(&mut self, is_last: bool) -> Result<bool, Error> {
-        if !self.view.contents().merges(self.view.metadata()).is_empty() {
-            self.commit(&Change { is_rewrite: true, ..Change::default() }).await?;
+        if self.upkeep.may_merge() && !self.view.contents().merges(self.view.metadata()).is_empty()
+        {
+            let change = Change { is_rewrite: true, ..Change::default() };
+            if let Err(error) = self.try_rewrite(&change).await? {
+                self.upkeep.postpone_merging(&error);
+            }
         }
         self.upkeep.step(&mut self.view, &self.position, &self.names, is_last).await
     }

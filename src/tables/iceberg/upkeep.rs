@@ -19,7 +19,7 @@ use tokio::time::Instant;
 const ROUND_SNAPSHOTS: i64 = 50;
 const ROUND_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Between two warnings, and between two attempts to list the whole table.
+/// Between two warnings, and between two attempts to list the whole table or to merge its manifests.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
@@ -29,6 +29,7 @@ pub(super) struct Upkeep {
     expired: BTreeSet<String>,
     has_swept: bool,
     last_sweep: Option<Instant>,
+    last_failed_merge: Option<Instant>,
     warning: Option<String>,
     /// The time and the table's sequence number.
     last_round: Option<(Instant, i64)>,
@@ -55,6 +56,15 @@ impl Upkeep {
         }
         self.tolerate(view.prune().await);
         Ok(has_more)
+    }
+
+    pub(super) fn may_merge(&self) -> bool {
+        self.last_failed_merge.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
+    }
+
+    pub(super) fn postpone_merging(&mut self, error: &Error) {
+        self.last_failed_merge = Some(Instant::now());
+        self.warn(format!("manifests stay unmerged for now: {error}"));
     }
 
     /// Deletes only old metadata files.

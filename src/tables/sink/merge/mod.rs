@@ -7,7 +7,7 @@ use super::mapper::label_of;
 use super::open_files::{OpenFile, OpenFiles};
 use super::stored_file::{StoredFile, deleted_rows, unreadable};
 use super::upsert::Upserts;
-use crate::files::{FileWriter, Layout};
+use crate::files::{DataFile, FileWriter, Layout};
 use crate::iceberg::{Change, Outcome, Table};
 use plan::Candidate;
 use purlin_connect::connect::{Error, Report};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a file that could not be copied is left alone.
+/// How long a file that could not be merged is left alone.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 /// After so many conflicts in a row, a run does not wait for its merges.
 const CONFLICTS_MAX: u32 = 3;
@@ -42,11 +42,15 @@ impl Merger {
         self.failed.retain(|_, since| since.elapsed() < RETRY_AFTER);
         let inventory = Inventory::of(table);
         let jobs = self.jobs(table, &inventory, upserts);
-        let (mut files, mut replaced) = (OpenFiles::default(), BTreeSet::new());
+        let (mut added, mut replaced) = (Vec::new(), BTreeSet::new());
         for inputs in &jobs {
             let Some(output) = self.merge(table, inputs).await else { continue };
-            if output.writer.rows() > 0 {
-                files.add(output, inputs[0].file.partition.clone()).await?;
+            match store(output, inputs[0]).await {
+                Ok(files) => added.extend(files),
+                Err(error) => {
+                    self.postpone(&mut inputs.iter().map(|item| &*item.file.path), &error);
+                    continue;
+                }
             }
             replaced.extend(inputs.iter().map(|item| item.file.path.as_str()));
         }
@@ -56,14 +60,21 @@ impl Merger {
         let mut removed = inventory.spent_deletes(&replaced);
         // A rollback could bring back a data file that needs these deletes.
         let exclusive = !removed.is_empty();
-        removed.extend(replaced.into_iter().map(str::to_owned));
-        let added = files.finish().await?;
+        removed.extend(replaced.iter().map(|path| (*path).to_owned()));
         let change = Change { added, removed, is_rewrite: true, exclusive, ..Change::default() };
-        self.conflicts = match table.commit(&change).await? {
-            Outcome::Done => 0,
-            Outcome::Conflict => self.conflicts + 1,
-        };
+        match table.try_rewrite(&change).await? {
+            Ok(Outcome::Done) => self.conflicts = 0,
+            Ok(Outcome::Conflict) => self.conflicts += 1,
+            Err(error) => self.postpone(&mut replaced.into_iter(), &error),
+        }
         Ok(self.conflicts < CONFLICTS_MAX)
+    }
+
+    fn postpone(&mut self, paths: &mut dyn Iterator<Item = &str>, error: &Error) {
+        let text = format!("a file stays unmerged for now: {error}");
+        purlin_base::warn!("{text}");
+        self.report.set_last_error(&text);
+        self.failed.extend(paths.map(|path| (path.to_owned(), Instant::now())));
     }
 
     fn jobs<'a>(
@@ -93,15 +104,21 @@ impl Merger {
         let mut output = None;
         for item in inputs {
             if let Err(error) = copy(table, item, &mut output).await {
-                let text = format!("a file stays unmerged for now: {error}");
-                purlin_base::warn!("{text}");
-                self.report.set_last_error(&text);
-                self.failed.insert(item.file.path.clone(), Instant::now());
+                self.postpone(&mut std::iter::once(&*item.file.path), &error);
                 return None;
             }
         }
         output
     }
+}
+
+/// Uploads one merged file by itself, so that its failure spares the others.
+async fn store(output: OpenFile, first: &Item) -> Result<Vec<DataFile>, Error> {
+    let mut files = OpenFiles::default();
+    if output.writer.rows() > 0 {
+        files.add(output, first.file.partition.clone()).await?;
+    }
+    files.finish().await
 }
 
 /// Appends the remaining rows of a file to `output`, which takes the columns of its first input.
