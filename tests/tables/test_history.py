@@ -1,6 +1,8 @@
 """A table stays small and quick however many commits it takes."""
 
 import json
+import os
+import resource
 import time
 from pathlib import Path
 
@@ -131,3 +133,21 @@ def test_waiting_for_a_topic_adds_no_snapshots(lake: Lake) -> None:
     with lake.spawn() as pipeline:
         eventually(lambda: pipeline.output.count("retrying") >= 2)
     assert len(lake.table().snapshots()) == 1
+
+
+@places("directory")
+def test_retries_add_no_snapshots_and_leave_no_files(lake: Lake) -> None:
+    # The process inherits that Python ignores SIGXFSZ. So small files are stored, and the large row is not.
+    with lake.sink.spawn(restore_signals=False) as pipeline:
+        lake.deliver(pipeline)
+        before = len(lake.table().snapshots())
+        unlimited = resource.prlimit(pipeline.pid, resource.RLIMIT_FSIZE, (50_000, resource.RLIM_INFINITY))
+        rows = [{"id": 1}, {"id": 2, "padding": os.urandom(60_000).hex()}]
+        lake.sink.cluster.produce(lake.sink.name, [{"value": json.dumps(it), "timestamp": it["id"] * DAY_MS} for it in rows])
+        lake.sent += 2
+        eventually(lambda: pipeline.output.count("retrying") >= 3)
+        assert len(lake.table().snapshots()) == before
+        resource.prlimit(pipeline.pid, resource.RLIMIT_FSIZE, unlimited)
+        eventually(lambda: lake.offset() == 3 and not lake.audit())
+        assert len(lake.table().snapshots()) == before + 2
+    lake.assert_exact()

@@ -72,6 +72,11 @@ impl Instance {
         self.memory.lock().destination.is_some()
     }
 
+    /// Whether the stored epoch is the one that this instance has claimed last.
+    pub(crate) fn holds(&self, stored: &Position) -> bool {
+        stored.is_owned_by(self.owner) && self.memory.lock().epoch == Some(stored.epoch())
+    }
+
     pub(crate) fn claim(&self, stored: &Position) -> Proposal {
         let seen = self.memory.lock().epoch.unwrap_or(stored.epoch());
         Proposal::Claim { owner: self.owner, commit: self.new_id(), seen }

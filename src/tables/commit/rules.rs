@@ -41,6 +41,10 @@ impl Position {
         self.epoch
     }
 
+    pub(super) fn is_owned_by(&self, owner: u64) -> bool {
+        self.epoch > 0 && self.owner == owner
+    }
+
     /// The id of the last commit. In a table, it is also the id of that commit's snapshot.
     pub(crate) fn commit(&self) -> i64 {
         self.commit
@@ -72,6 +76,11 @@ impl Position {
         } else {
             Err(Stop::Moved)
         }
+    }
+
+    /// Fails if `later`, of a newer epoch, has other offsets.
+    pub(crate) fn check_progress(&self, later: &Self) -> Result<(), Stop> {
+        if later.topics == self.topics { Ok(()) } else { Err(Stop::Moved) }
     }
 
     pub(crate) fn to_json(&self) -> Value {

@@ -12,7 +12,7 @@ pub(crate) const COUNT_PROPERTY: &str = "history.expire.purlin-max-snapshots";
 /// Stands for `AUTO_SNAPSHOTS_MAX`, until somebody asks for more than a day of history.
 pub(crate) const COUNT_AUTO: &str = "auto";
 
-/// Every commit rewrites the list of snapshots. This many last for a day of commits each minute, with their merges.
+/// Every commit rewrites the list of snapshots. This many last for 33 hours of commits each minute, less their merges.
 const AUTO_SNAPSHOTS_MAX: i64 = 2_000;
 
 pub(super) const DAY_MS: i64 = 86_400_000;

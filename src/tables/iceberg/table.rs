@@ -18,6 +18,8 @@ pub(crate) struct Table {
     /// What this writer has committed last. Before its claim, what it has read.
     position: Position,
     is_claimed: bool,
+    /// Whether a failure may have left uncommitted files of this epoch.
+    may_have_orphans: bool,
     names: Names,
     columns: Columns,
     formats: Formats,
@@ -68,6 +70,7 @@ impl Table {
         Ok(Some(Self {
             position: view.position().clone(),
             is_claimed: false,
+            may_have_orphans: false,
             names: view.names(0),
             columns: Columns::of(view.metadata())?,
             formats: Formats::default(),
@@ -123,12 +126,40 @@ impl Table {
     }
 
     /// Commits the next epoch, which fences other instances. They may have moved the position until then.
+    ///
+    /// After an outage, the instance keeps its epoch: a snapshot for each retry would displace the
+    /// history. If a commit from before the outage arrives late, the next one finds the position moved.
     pub(crate) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
+        if !self.view.access.instance.holds(self.view.position()) {
+            return self.take_next_epoch().await;
+        }
+        (self.position, self.may_have_orphans) = (self.view.position().clone(), true);
+        self.begin_epoch().await
+    }
+
+    /// Ends an epoch in which a failure may have left files, so that upkeep can delete them. No file
+    /// may be waiting for its commit.
+    pub(crate) async fn abandon_orphans(&mut self) -> Result<(), Error> {
+        if std::mem::take(&mut self.may_have_orphans) {
+            let held = self.position.clone();
+            self.take_next_epoch().await?;
+            // The sink has not seen what a late commit has added.
+            held.check_progress(&self.position).map_err(stopped)?;
+            self.upkeep.sweep_again();
+        }
+        Ok(())
+    }
+
+    async fn take_next_epoch(&mut self) -> Result<(), Error> {
         let claim = self.view.access.instance.claim(&self.position);
         self.settle(&claim, &Change::default()).await?;
         self.view.access.instance.claimed(&self.position);
+        self.begin_epoch().await
+    }
+
+    async fn begin_epoch(&mut self) -> Result<(), Error> {
         (self.names, self.is_claimed) = (self.view.names(self.position.epoch()), true);
         self.view.access.catalog.publish().await
     }
@@ -165,6 +196,7 @@ impl Table {
     ) -> Result<Result<Outcome, Error>, Error> {
         let result = self.commit(change).await;
         if result.is_err() {
+            self.may_have_orphans = true;
             self.refresh().await?;
         }
         Ok(result)

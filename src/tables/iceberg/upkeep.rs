@@ -58,6 +58,11 @@ impl Upkeep {
         Ok(has_more)
     }
 
+    /// A new epoch has begun.
+    pub(super) fn sweep_again(&mut self) {
+        (self.has_swept, self.last_sweep, self.last_round) = (false, None, None);
+    }
+
     pub(super) fn may_merge(&self) -> bool {
         self.last_failed_merge.is_none_or(|time| time.elapsed() >= RETRY_INTERVAL)
     }

@@ -295,11 +295,16 @@ impl Sink for Writer {
     fn upkeep(&mut self, is_last: bool) -> Reply<'_, bool> {
         Box::pin(async move {
             let Some(table) = &mut self.table else { return Ok(false) };
-            if !std::mem::take(&mut self.has_just_committed) {
+            let has_committed = std::mem::take(&mut self.has_just_committed);
+            if !has_committed {
                 table.refresh().await?;
             }
             let mut has_more = false;
             if self.settings.maintains {
+                // This adds a snapshot, so it waits for proof that the outage is over.
+                if has_committed || is_last {
+                    table.abandon_orphans().await?;
+                }
                 has_more = self.merger.step(table, self.upserts.as_ref()).await?;
                 has_more |= table.upkeep(is_last && !has_more).await?;
             } else if !self.settings.location.has_catalog() {

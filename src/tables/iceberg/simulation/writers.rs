@@ -129,6 +129,7 @@ impl Run {
             let change =
                 Change { added, advances: advance(table.position(), to), ..Change::default() };
             self.commit(&mut table, change, json!({})).await?;
+            table.abandon_orphans().await?;
             self.pause(100).await;
         }
     }
