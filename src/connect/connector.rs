@@ -14,6 +14,7 @@ use crate::limits::connect as limits;
 use crate::schema_client::Registry;
 use crate::types::{Offset, TopicId};
 use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,8 +197,8 @@ pub trait Sink: Send {
     /// The topics for which it has offsets.
     fn topics(&mut self) -> Reply<'_, StoredTopics>;
 
-    /// The stored offset of the next record. Called whenever this instance gains the partition.
-    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>>;
+    /// The stored position. Called whenever this instance gains the partition.
+    fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>>;
 
     /// Adds records to the next commit. `records` may be empty. `advances` is what a commit right
     /// after this write would get, for a sink that locks its offsets first.
@@ -234,6 +235,22 @@ pub struct Partition {
     pub index: i32,
 }
 
+/// A sink's position in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bookmark {
+    /// The offset of the next record to read.
+    pub offset: Offset,
+    /// `None` if a release before 0.1.3 has stored the offset.
+    pub basis: Option<Basis>,
+}
+
+/// What the runner knew of the log when it stored an offset. It must never outlast that offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Basis {
+    /// At the end of this leader epoch, the log had all records that the sink has read.
+    pub leader_epoch: i32,
+}
+
 /// A conditional update of a partition's stored offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Advance {
@@ -243,6 +260,8 @@ pub struct Advance {
     pub from: Option<Offset>,
     /// The offset of the next record to read.
     pub to: Offset,
+    /// Replaces the stored one.
+    pub basis: Option<Basis>,
 }
 
 /// A failed [`Sink::write`].

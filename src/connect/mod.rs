@@ -29,8 +29,8 @@ mod topics;
 mod webhook;
 
 pub use connector::{
-    Advance, CommitInterval, Context, Partition, Reply, Sink, SinkConnector, StoredTopics,
-    WriteError,
+    Advance, Basis, Bookmark, CommitInterval, Context, Partition, Reply, Sink, SinkConnector,
+    StoredTopics, WriteError,
 };
 pub use error::Error;
 pub use inspect::Description;

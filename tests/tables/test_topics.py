@@ -1,12 +1,92 @@
 """Topics that are widened, recreated, restored, mirrored, compacted, tiered or transactional; security and failover."""
 
 import json
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
+from postgres import Postgres
 from purlin_cluster import Cluster, eventually
 from sinks import METRICS, Sink, metrics
+
+
+def sink_of_kind(like: Sink, kind: str, postgres: Postgres, label: str = "") -> tuple[Sink, Callable[[], list[int]]]:
+    """Another pipeline from the topic of `like`, and a function that gives its sorted ids."""
+    folder, name = like.file.with_name(kind + label), f"{like.name}_{kind}{label}"
+    folder.mkdir()
+    sink = Sink(like.cluster, like.readers, name, folder)
+    sink.configure(kind=kind, interval="100ms")
+    text = sink.file.read_text().replace(f'topic = "{name}"', f'topic = "{like.name}"')
+    head = text.partition("url = ")[0]
+    if kind == "file":
+        sink.file.write_text(f'{head}path = "{sink.path}"\n')
+        return sink, lambda: sorted(json.loads(line)["id"] for line in sink.path.read_text().splitlines())
+    if kind == "postgres":
+        postgres.sql(f"CREATE TABLE {name} (id int)")
+        sink.file.write_text(f'{head}url = "{postgres.url}"\ntable = "{name}"\nmode = "insert"\n')
+        return sink, lambda: [int(it) for it in postgres.sql(f"SELECT id FROM {name} ORDER BY id").split()]
+    sink.file.write_text(text)
+    return sink, sink.ids
+
+
+def drop_bases(file_sink: Sink) -> None:
+    """Leaves the offsets as release 0.1.2 stores them."""
+    file = file_sink.path.with_name(".table.purlin-offsets")
+    file.write_text(json.dumps({key: value for key, value in json.loads(file.read_text()).items() if key != "bases"}))
+
+
+def test_sinks_that_are_ahead_of_a_mirror_continue_at_the_fork(sink: Sink, postgres: Postgres, tmp_path: Path) -> None:
+    sinks = {kind: sink_of_kind(sink, kind, postgres) for kind in ("iceberg", "postgres", "file")}
+    staying, staying_ids = sink_of_kind(sink, "parquet", postgres)
+    (old, old_ids), (late, _) = (sink_of_kind(sink, "file", postgres, it) for it in ("old", "late"))
+    with Cluster(tmp_path / "main", http=False) as main, Cluster(tmp_path / "standby", http=False) as standby:
+        for each in (sink, staying, old, late, *(it for it, _ in sinks.values())):
+            each.cluster = main
+        sink.create_topic()
+        sink.send_ids([0, 1])
+        standby.run("mirror", "create", "m", "--from", main.bootstrap, "--topic", sink.name, "--without-access", "--without-schemas")
+        standby.run("mirror", "verify", "m")
+        standby.run("mirror", "failover", "m", "--keep-source", "--yes")
+        sink.send_ids([2, 3])
+        for each in (old, late, *(it for it, _ in sinks.values())):
+            each.run()
+            each.cluster = standby
+        sink.cluster, expected = standby, [0, 1, 2, 3, 10, 11, 12]
+
+        drop_bases(old)
+        assert "continuing at 2" in old.run()
+        sink.send_ids([10, 11, 12])
+        assert "WARN" not in old.run() and old_ids() == expected
+        drop_bases(old)
+        assert "WARN" not in old.run() and old_ids() == expected, "an upgrade after the failover"
+        drop_bases(late)
+        assert "from 2 up to 4 are skipped" in late.run()
+        for each, ids in sinks.values():
+            assert "continuing at 2" in each.run() and ids() == expected
+
+        with staying.spawn() as running:
+            eventually(lambda: staying_ids() == [0, 1, 2, 3])
+            standby.run("mirror", "failback", "m", "--yes", "--save", tmp_path / "saved")
+            eventually(lambda: staying_ids() == expected)
+            assert running.end() == 0 and "continuing at 2" in running.output
+        returning, ids = sinks["iceberg"]
+        returning.cluster = main
+        assert "WARN" not in returning.run() and ids() == expected
+
+
+def test_the_offsets_of_an_earlier_postgres_sink_continue(sink: Sink, postgres: Postgres) -> None:
+    target, ids = sink_of_kind(sink, "postgres", postgres)
+    sink.create_topic()
+    sink.send_ids([0])
+    target.run()
+    postgres.sql("ALTER TABLE purlin_offsets DROP basis; CREATE ROLE guest LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO guest")
+    as_owner = target.file.read_text()
+    for number, text in enumerate([as_owner.replace("postgres@", "guest@"), as_owner], 1):
+        target.file.write_text(text)
+        sink.send_ids([number])
+        assert ("ADD basis" in target.run()) == (text != as_owner)
+    assert ids() == [0, 1, 2] and "leader_epoch" in postgres.sql("TABLE purlin_offsets")
 
 
 @pytest.mark.parametrize("kind", ["parquet", "iceberg"])
@@ -138,6 +218,6 @@ def test_a_broker_dies_while_rows_wait_for_their_commit(sink: Sink, tmp_path: Pa
             cluster.leader(sink.name).kill()
             sink.send_ids([2, 3])
             eventually(lambda: has_read(4))
-            assert run.end() == 0, run.output
+            assert run.end() == 0 and "other records" not in run.output, run.output
         assert sink.ids() == [0, 1, 2, 3]
         assert "0 records read" in sink.run()

@@ -6,7 +6,8 @@
 use super::position::{FileId, Mark};
 use super::{blocking, directory_of, failure};
 use crate::connect::connector::{
-    Advance, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
+    Advance, Basis, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics,
+    WriteError,
 };
 use crate::connect::error::Error;
 use crate::connect::record::Record;
@@ -36,6 +37,9 @@ struct State {
     end: Mark,
     /// The next offset, by `TOPIC_ID/PARTITION`.
     offsets: BTreeMap<String, i64>,
+    /// By the same keys. A release before 0.1.3 drops them when it moves the offsets.
+    #[serde(default)]
+    bases: BTreeMap<String, Basis>,
 }
 
 #[derive(Debug, Clone)]
@@ -208,12 +212,14 @@ impl FileSink {
             length += 1;
         }
         file.sync_data().map_err(fail)?;
+        let (offsets, bases) = stored.map(|state| (state.offsets, state.bases)).unwrap_or_default();
         let state = State {
             version: STATE_VERSION,
             pipeline: pipeline.to_owned(),
             inode: FileId::of(&metadata).inode,
             end: Mark::at(&file, length).map_err(fail)?.unwrap_or_default(),
-            offsets: stored.map(|state| state.offsets).unwrap_or_default(),
+            offsets,
+            bases,
         };
         self.store(&state)?;
         Ok((file, state))
@@ -284,7 +290,10 @@ impl Output {
             self.state.end = end.ok_or_else(truncated)?;
         }
         for advance in advances {
-            self.state.offsets.insert(key_of(&advance.partition), advance.to.0);
+            let key = key_of(&advance.partition);
+            self.state.bases.remove(&key);
+            self.state.bases.extend(advance.basis.map(|basis| (key.clone(), basis)));
+            self.state.offsets.insert(key, advance.to.0);
         }
         self.sink.store(&self.state)
     }
@@ -308,9 +317,11 @@ impl Sink for Appender {
         Box::pin(std::future::ready(Ok(topics)))
     }
 
-    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
-        let stored = self.output.lock().state.offsets.get(&key_of(partition)).copied();
-        Box::pin(std::future::ready(Ok(stored.map(Offset))))
+    fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
+        let (state, key) = (&self.output.lock().state, key_of(partition));
+        let basis = state.bases.get(&key).copied();
+        let stored = state.offsets.get(&key).map(|at| Bookmark { offset: Offset(*at), basis });
+        Box::pin(std::future::ready(Ok(stored)))
     }
 
     fn write<'a>(

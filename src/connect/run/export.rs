@@ -4,16 +4,20 @@
 //! first of its records is `commit_interval` old, and when the attempt ends.
 
 use super::dead_letters::{DeadLetters, Sent};
+use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
 use super::reader::{self, Mode, Offsets, Reader};
 use super::{Attempt, stop_at, stop_at_fault};
-use crate::connect::connector::{Advance, Context, Partition, Sink, SinkConnector, WriteError};
+use crate::client::Cluster;
+use crate::connect::connector::{
+    Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError,
+};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::Record;
 use crate::connect::report::{Report, Work};
 use crate::limits::connect as limits;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -93,7 +97,24 @@ struct Claim {
     committed: Offset,
     /// The offset of the next record to write.
     next: Offset,
+    proof: Proof,
+    /// The leader epoch in which `next` was checked against the log.
+    checked: Option<LeaderEpoch>,
+    /// Whether the next commit stores its position, even without records.
+    is_dirty: bool,
     forebears: Vec<Forebear>,
+}
+
+impl Claim {
+    /// Records of a new leader must wait for the check, since they may follow a fork.
+    fn is_checked(&self, cluster: &Cluster) -> bool {
+        self.checked.is_some() && self.checked == forks::current_epoch(cluster, &self.partition)
+    }
+
+    fn basis(&self) -> Option<Basis> {
+        let Proof::Epoch(epoch) = self.proof else { return None };
+        Some(Basis { leader_epoch: epoch.0 })
+    }
 }
 
 /// The writes since the last commit.
@@ -135,15 +156,15 @@ impl Export<'_> {
                 }
                 due = due.max(Instant::now() + interval / 2);
             }
-            self.gather(&mut input, due).await?;
-            let positions = self.reader.positions();
-            if !self.follows_claims(&positions, &input) {
+            self.gather(&mut input, due).await.map_err(|error| self.doubt(error))?;
+            if !self.follows_claims(&self.reader.positions(), &input) {
                 input.clear();
                 self.commit().await?;
                 self.claim().await?;
                 continue;
             }
-            let result = self.deliver(&mut input, &positions).await;
+            let is_checked = self.check(&mut input).await?;
+            let result = self.deliver(&mut input, &self.reader.positions()).await;
             if result.is_ok() && (Instant::now() >= due || self.reader.is_at_end()) {
                 self.commit().await?;
             }
@@ -155,7 +176,7 @@ impl Export<'_> {
                 }
             }
             result?;
-            if self.reader.tend().await? {
+            if self.reader.tend().await? && is_checked {
                 self.commit().await?;
                 self.upkeep(None).await?;
                 break;
@@ -222,7 +243,8 @@ impl Export<'_> {
         self.epoch = self.reader.epoch();
         for place in self.reader.positions().into_keys() {
             let partition = self.reader.partition(&place);
-            let stored = self.sink.offset(&partition).await?;
+            let bookmark = self.sink.bookmark(&partition).await?;
+            let stored = bookmark.map(|bookmark| bookmark.offset);
             let (next, forebears) =
                 self.lineage.resume(&mut *self.sink, &partition, stored).await?;
             let next = match next {
@@ -230,15 +252,83 @@ impl Export<'_> {
                 None => reader::find_start(self.attempt.cluster, &partition).await?,
             };
             self.reader.seek(&place, next);
-            self.claims
-                .insert(place, Claim { partition, stored, committed: next, next, forebears });
+            let proof = match bookmark.filter(|it| it.offset == next).map(|it| it.basis) {
+                Some(Some(basis)) => Proof::Epoch(LeaderEpoch(basis.leader_epoch)),
+                Some(None) => Proof::Missing,
+                None => Proof::Needless,
+            };
+            let claim = Claim {
+                partition,
+                stored,
+                committed: next,
+                next,
+                proof,
+                checked: None,
+                is_dirty: false,
+                forebears,
+            };
+            self.claims.insert(place, claim);
         }
+        self.check(&mut VecDeque::new()).await?;
         // Without a membership there are no positions, so none was corrected.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
             self.reader.done();
             self.attempt.set_running();
         }
         Ok(())
+    }
+
+    /// Checks the claims whose leaders have changed, and drops their records from `input`. Returns
+    /// false if some must be checked again.
+    async fn check(&mut self, input: &mut VecDeque<Record>) -> Result<bool, Error> {
+        let mut due = BTreeMap::<String, BTreeMap<i32, Spot>>::new();
+        for ((topic, index), claim) in &self.claims {
+            if !claim.is_checked(self.attempt.cluster) {
+                let spot = Spot { offset: claim.next, proof: claim.proof };
+                due.entry(topic.clone()).or_default().insert(*index, spot);
+            }
+        }
+        let mut is_complete = true;
+        for (topic, spots) in due {
+            input.retain(|record| {
+                let place = record.origin.partition();
+                !place.is_some_and(|(name, index)| **name == *topic && spots.contains_key(&index))
+            });
+            let found = forks::locate(&self.attempt, &topic, &spots).await?;
+            is_complete &= found.len() == spots.len();
+            if found.iter().any(|(index, (spot, _))| spot.offset != spots[index].offset) {
+                self.commit().await?;
+            }
+            let positions = self.reader.positions();
+            for (index, old) in spots {
+                let place = (topic.clone(), index);
+                let claim = self.claims.get_mut(&place).expect("invariant: it was listed above");
+                if let Some(&(spot, epoch)) = found.get(&index) {
+                    claim.is_dirty |= spot.supersedes(old);
+                    (claim.next, claim.proof, claim.checked) =
+                        (spot.offset, spot.proof, Some(epoch));
+                    claim.committed = claim.committed.min(claim.next);
+                }
+                if positions.get(&place) != Some(&claim.next) {
+                    self.reader.seek(&place, claim.next);
+                }
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// A new leader refuses an offset past its log's end before [`Self::check`] can move it to the fork.
+    fn doubt(&self, error: Error) -> Error {
+        let cluster = self.attempt.cluster;
+        let is_new = |((topic, index), claim): &(&(String, i32), &Claim)| {
+            !claim.is_checked(cluster) && cluster.leader(topic, *index).is_some()
+        };
+        match (&error, self.claims.iter().find(is_new)) {
+            (Error::Fatal(_), Some(((topic, index), _))) => {
+                Error::Outage(format!("{topic}-{index} has a new leader"))
+            }
+            _ => error,
+        }
     }
 
     async fn deliver(
@@ -303,9 +393,7 @@ impl Export<'_> {
             }
         };
         for Advance { partition, to, .. } in &advances {
-            let place = (partition.topic.to_string(), partition.index);
-            let claim = self.claims.get_mut(&place).filter(|claim| claim.partition == *partition);
-            if let Some(claim) = claim {
+            if let Some(claim) = self.claim_of(partition) {
                 claim.next = *to;
             }
         }
@@ -329,9 +417,11 @@ impl Export<'_> {
             status.commit_us += began.elapsed().as_micros() as u64;
             status.sink_failing = false;
         });
-        for claim in self.claims.values_mut().filter(|claim| claim.next > claim.committed) {
-            (claim.stored, claim.committed) = (Some(claim.next), claim.next);
-            claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(claim.next));
+        for Advance { partition, to, .. } in &advances {
+            if let Some(claim) = self.claim_of(partition) {
+                (claim.stored, claim.committed, claim.is_dirty) = (Some(*to), *to, false);
+                claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(*to));
+            }
         }
         let offsets: Offsets =
             self.claims.iter().map(|(place, claim)| (place.clone(), claim.next)).collect();
@@ -345,16 +435,23 @@ impl Export<'_> {
         Ok(())
     }
 
+    /// `None` for the partition of an ancestor.
+    fn claim_of(&mut self, partition: &Partition) -> Option<&mut Claim> {
+        let place = (partition.topic.to_string(), partition.index);
+        self.claims.get_mut(&place).filter(|claim| claim.partition == *partition)
+    }
+
     fn advances(&self, positions: &Offsets, unwritten: &VecDeque<Record>) -> Vec<Advance> {
         let unwritten = reader::first_offsets(unwritten);
         let mut advances = Vec::new();
         for (place, claim) in &self.claims {
             let to = unwritten.get(place).or(positions.get(place));
-            if let Some(&to) = to.filter(|to| **to > claim.committed) {
+            if let Some(&to) = to.filter(|to| **to > claim.committed || claim.is_dirty) {
                 advances.push(Advance {
                     partition: claim.partition.clone(),
                     from: claim.stored,
                     to,
+                    basis: claim.basis(),
                 });
                 advances.extend(claim.forebears.iter().filter_map(|forebear| forebear.advance(to)));
             }

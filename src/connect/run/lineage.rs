@@ -28,7 +28,12 @@ impl Forebear {
     pub(super) fn advance(&self, to: Offset) -> Option<Advance> {
         let to = to.min(self.end);
         let partition = self.partition.clone();
-        (Some(to) > self.stored).then_some(Advance { partition, from: self.stored, to })
+        (Some(to) > self.stored).then_some(Advance {
+            partition,
+            from: self.stored,
+            to,
+            basis: None,
+        })
     }
 
     /// That update was committed.
@@ -86,7 +91,7 @@ impl Lineage {
         let (mut next, mut forebears, mut end) = (own, Vec::new(), Offset(i64::MAX));
         for ancestor in self.0.get(&**topic).into_iter().flatten() {
             let partition = Partition { topic_id: ancestor.id, ..partition.clone() };
-            let stored = sink.offset(&partition).await?;
+            let stored = sink.bookmark(&partition).await?.map(|bookmark| bookmark.offset);
             if ancestor.ends.is_empty() {
                 if let (None, Some(stored)) = (next, stored) {
                     purlin_base::warn!(

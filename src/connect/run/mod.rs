@@ -9,6 +9,7 @@
 mod copy;
 mod dead_letters;
 mod export;
+mod forks;
 mod import;
 mod instance;
 mod lineage;

@@ -374,8 +374,14 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
     Ok(bytes)
 }
 
-fn explain(error: client::Error) -> Error {
+pub(super) fn explain(error: client::Error) -> Error {
     match error {
+        client::Error::OffsetOutOfRange { asked, latest, .. } if asked > latest => {
+            Error::Fatal(format!(
+                "{error}; the pipeline has read more than this cluster has; use the cluster that it \
+                 has read from, or run `purlin connect delete FILE` to read the topic again"
+            ))
+        }
         client::Error::OffsetOutOfRange { .. } => Error::Fatal(format!(
             "{error}; records were deleted before they were read; to continue at the earliest \
              offset, set deleted_records = \"skip\" in [source]"

@@ -2,7 +2,8 @@
 
 use super::Bug;
 use purlin_base::types::{Offset, TopicId};
-use purlin_connect::connect::{Advance, Partition, StoredTopics};
+use purlin_connect::connect::{Advance, Basis, Bookmark, Partition, StoredTopics};
+use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ pub(crate) struct Position {
 struct Topic {
     name: String,
     offsets: BTreeMap<i32, Offset>,
+    bases: BTreeMap<i32, Basis>,
 }
 
 /// Why a writer cannot go on.
@@ -63,6 +65,11 @@ impl Position {
         self.topics.get(&partition.topic_id)?.offsets.get(&partition.index).copied()
     }
 
+    pub(crate) fn bookmark(&self, partition: &Partition) -> Option<Bookmark> {
+        let basis = self.topics.get(&partition.topic_id)?.bases.get(&partition.index).copied();
+        Some(Bookmark { offset: self.offset(partition)?, basis })
+    }
+
     /// Whether the writer that committed this position may continue, now that `stored` was read.
     pub(crate) fn check(&self, stored: &Self) -> Result<(), Stop> {
         if (stored.commit, &stored.topics) == (self.commit, &self.topics)
@@ -85,12 +92,15 @@ impl Position {
 
     pub(crate) fn to_json(&self) -> Value {
         let mut topics = Map::new();
-        for (id, Topic { name, offsets }) in &self.topics {
+        for (id, Topic { name, offsets, bases }) in &self.topics {
             let offsets: Map<_, _> = offsets
                 .iter()
                 .map(|(index, offset)| (index.to_string(), offset.0.into()))
                 .collect();
-            topics.insert(id.to_string(), json!({ "name": name, "offsets": offsets }));
+            topics.insert(
+                id.to_string(),
+                json!({ "name": name, "offsets": offsets, "bases": bases }),
+            );
         }
         json!({
             "format": FORMAT,
@@ -110,9 +120,10 @@ impl Position {
             for (index, offset) in topic["offsets"].as_object()? {
                 offsets.insert(index.parse().ok()?, Offset(offset.as_i64()?));
             }
+            let bases = Option::deserialize(&topic["bases"]).ok()?.unwrap_or_default();
             topics.insert(
                 TopicId::parse(id)?,
-                Topic { name: topic["name"].as_str()?.to_owned(), offsets },
+                Topic { name: topic["name"].as_str()?.to_owned(), offsets, bases },
             );
         }
         Some(Self {
@@ -163,13 +174,15 @@ impl Proposal {
     ) -> Result<Self, Stop> {
         assert!(from.epoch > 0, "invariant: a writer claims an epoch before it commits");
         let mut to = Position { commit, ..from.clone() };
-        for Advance { partition, from: expected, to: next } in advances {
+        for Advance { partition, from: expected, to: next, basis } in advances {
             if from.offset(partition) != *expected {
                 return Err(Stop::Moved);
             }
             let topic = to.topics.entry(partition.topic_id).or_default();
             topic.name = partition.topic.to_string();
             topic.offsets.insert(partition.index, *next);
+            topic.bases.remove(&partition.index);
+            topic.bases.extend(basis.map(|basis| (partition.index, basis)));
         }
         to.state = state.unwrap_or(to.state);
         Ok(Self::Advance { from: from.clone(), to })
@@ -227,7 +240,8 @@ mod tests {
     #[test]
     fn the_stored_position_decides() {
         let partition = Partition { topic: "orders".into(), topic_id: TopicId([1; 16]), index: 2 };
-        let advances = [Advance { partition: partition.clone(), from: None, to: Offset(5) }];
+        let basis = Some(Basis { leader_epoch: 3 });
+        let advances = [Advance { partition: partition.clone(), from: None, to: Offset(5), basis }];
         let first =
             written(&Proposal::Claim { owner: 1, commit: 1, seen: 0 }, &Position::default());
         let append = Proposal::advance(&first, 2, &advances, Some(json!(7))).expect("at the start");

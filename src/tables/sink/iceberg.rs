@@ -11,10 +11,9 @@ use crate::iceberg::{Change, Location, Outcome, Table};
 use crate::store::Store;
 use futures::future::BoxFuture;
 use purlin_connect::connect::{
-    Advance, CommitInterval, Context, Error, Partition, Record, Reply, Report, Settings, Sink,
-    SinkConnector, StoredTopics, WriteError,
+    Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Report, Settings,
+    Sink, SinkConnector, StoredTopics, WriteError,
 };
-use purlin_messages::types::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -137,7 +136,7 @@ struct Writer {
     /// `None` until a record tells the columns of a new table.
     table: Option<Table>,
     /// The offsets after the records that gave no row before the table existed.
-    unstored: BTreeMap<Partition, Offset>,
+    unstored: BTreeMap<Partition, Bookmark>,
     files: OpenFiles,
     upserts: Option<Upserts>,
     merger: Merger,
@@ -231,8 +230,8 @@ impl Sink for Writer {
         Box::pin(async { Ok(topics.unwrap_or_default()) })
     }
 
-    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
-        let stored = self.table.as_ref().and_then(|table| table.position().offset(partition));
+    fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
+        let stored = self.table.as_ref().and_then(|table| table.position().bookmark(partition));
         Box::pin(async move { Ok(stored.or(self.unstored.get(partition).copied())) })
     }
 
@@ -257,7 +256,11 @@ impl Sink for Writer {
         Box::pin(async move {
             self.mapper.discard();
             if self.table.is_none() || !self.unstored.is_empty() {
-                self.unstored.extend(advances.iter().map(|it| (it.partition.clone(), it.to)));
+                self.unstored.extend(
+                    advances.iter().map(|it| {
+                        (it.partition.clone(), Bookmark { offset: it.to, basis: it.basis })
+                    }),
+                );
             }
             let Some(table) = &mut self.table else {
                 self.mapper.committed();
@@ -267,7 +270,14 @@ impl Sink for Writer {
                 advances.to_vec()
             } else {
                 let unstored = std::mem::take(&mut self.unstored).into_iter();
-                unstored.map(|(partition, to)| Advance { partition, from: None, to }).collect()
+                unstored
+                    .map(|(partition, at)| Advance {
+                        partition,
+                        from: None,
+                        to: at.offset,
+                        basis: at.basis,
+                    })
+                    .collect()
             };
             let schema = self.mapper.format().map(|format| format.schema());
             let schema = schema.filter(|schema| schema.fields != table.schema().fields).cloned();

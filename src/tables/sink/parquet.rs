@@ -13,10 +13,9 @@ use crate::store::{self, Store, file_name};
 use crate::types::{PartitionSpec, Scalar, Schema};
 use futures::future::{BoxFuture, try_join_all};
 use purlin_connect::connect::{
-    Advance, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
+    Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
     SinkConnector, StoredTopics, WriteError,
 };
-use purlin_messages::types::Offset;
 use serde_json::json;
 
 const STAGED: &str = "staged";
@@ -230,8 +229,8 @@ impl Sink for Writer {
         Box::pin(async { Ok(self.directory.journal.position().topics()) })
     }
 
-    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
-        Box::pin(async { Ok(self.directory.journal.position().offset(partition)) })
+    fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
+        Box::pin(async { Ok(self.directory.journal.position().bookmark(partition)) })
     }
 
     fn write<'a>(

@@ -9,14 +9,13 @@ mod state;
 use super::catalog::{self, Table};
 use super::database::{Connection, Database, OrCannot};
 use crate::connect::connector::{
-    Advance, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
+    Advance, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use crate::connect::error::Error;
 use crate::connect::events;
 use crate::connect::record::Record;
 use crate::connect::settings::Settings;
 use crate::limits::postgres as limits;
-use crate::types::Offset;
 use changes::{Action, Change, Decoder, Mode};
 use futures::future::{BoxFuture, join_all, try_join_all};
 use rules::{Bypass, Rules};
@@ -182,8 +181,8 @@ impl Sink for Writer {
         Box::pin(self.state.topics(&self.connection))
     }
 
-    fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
-        Box::pin(self.state.offset(&self.connection, partition))
+    fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
+        Box::pin(self.state.bookmark(&self.connection, partition))
     }
 
     fn write<'a>(

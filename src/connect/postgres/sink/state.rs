@@ -5,12 +5,13 @@
 //! then on, earlier events and the other copies are obsolete.
 
 use super::changes::{Action, Change};
-use crate::connect::connector::{Advance, Partition, StoredTopics};
+use crate::connect::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use crate::connect::error::Error;
 use crate::connect::events::Truncations;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
 use crate::types::{Offset, TopicId};
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use tokio_postgres::types::{PgLsn, ToSql};
 use tokio_postgres::{Client, Statement};
@@ -18,10 +19,41 @@ use tokio_postgres::{Client, Statement};
 /// Prepared statements on the state of one pipeline.
 pub(super) struct State {
     pipeline: String,
+    /// Whether `purlin_offsets` has the column `basis`.
+    has_basis: bool,
     insert_offset: Statement,
     update_offset: Statement,
     share_truncations: Statement,
     read_truncations: Statement,
+}
+
+/// The JSON in the column `basis`. An earlier release, or an operator, may have moved the offset since.
+#[derive(Serialize, Deserialize)]
+struct Noted {
+    offset: i64,
+    #[serde(flatten)]
+    basis: Basis,
+}
+
+/// Adds the column to the table of an earlier release. Returns false if this role cannot do so now.
+async fn add_basis(client: &Client) -> Result<bool, Error> {
+    const FIND: &str = "
+        SELECT FROM pg_attribute WHERE attrelid = 'purlin_offsets'::regclass AND attname = 'basis'";
+    // One transaction. While it waits for its lock, all other sinks wait too.
+    const ADD: &str = "
+        SELECT set_config('lock_timeout', '2s', true);
+        ALTER TABLE purlin_offsets ADD COLUMN IF NOT EXISTS basis text";
+    if client.query_opt(FIND, &[]).await.or_cannot("look up table purlin_offsets")?.is_some() {
+        return Ok(true);
+    }
+    let added = client.batch_execute(ADD).await.or_cannot("alter table purlin_offsets");
+    if let Err(error) = &added {
+        purlin_base::warn!(
+            "{error}; the sink may miss records after a mirror's failover until the table's owner \
+             runs ALTER TABLE purlin_offsets ADD basis text"
+        );
+    }
+    Ok(added.is_ok())
 }
 
 /// Whether the tables exist.
@@ -73,7 +105,7 @@ impl State {
             SELECT pg_advisory_xact_lock(hashtext('purlin_offsets'), 0);
             CREATE TABLE IF NOT EXISTS purlin_offsets (
                 pipeline text, topic_id text, partition integer,
-                topic text NOT NULL, next_offset bigint NOT NULL,
+                topic text NOT NULL, next_offset bigint NOT NULL, basis text,
                 PRIMARY KEY (pipeline, topic_id, partition));
             CREATE TABLE IF NOT EXISTS purlin_sources (
                 pipeline text, target text, source text NOT NULL, PRIMARY KEY (pipeline, target));
@@ -84,15 +116,20 @@ impl State {
         if !exists(client).await? {
             client.batch_execute(CREATE).await.or_cannot("create table purlin_offsets")?;
         }
+        let has_basis = add_basis(client).await?;
+        let [column, value, set] =
+            if has_basis { [", basis", ", $6", ", basis = $6"] } else { [""; 3] };
+        let insert = format!(
+            "INSERT INTO purlin_offsets (pipeline, topic_id, partition, next_offset, topic{column}) \
+             VALUES ($1, $2, $3, $4, $5{value}) ON CONFLICT DO NOTHING"
+        );
+        let update = format!(
+            "UPDATE purlin_offsets SET next_offset = $4{set} \
+             WHERE pipeline = $1 AND topic_id = $2 AND partition = $3 AND next_offset = $5"
+        );
         let statements = futures::try_join!(
-            client.prepare(
-                "INSERT INTO purlin_offsets (pipeline, topic_id, partition, next_offset, topic) \
-                 VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING"
-            ),
-            client.prepare(
-                "UPDATE purlin_offsets SET next_offset = $4 \
-                 WHERE pipeline = $1 AND topic_id = $2 AND partition = $3 AND next_offset = $5"
-            ),
+            client.prepare(&insert),
+            client.prepare(&update),
             client.prepare(
                 "SELECT pg_advisory_xact_lock_shared(hashtext('purlin_truncations'), hashtext($1))"
             ),
@@ -104,7 +141,14 @@ impl State {
         let (insert_offset, update_offset, share_truncations, read_truncations) =
             statements.or_cannot("use table purlin_offsets")?;
         let pipeline = pipeline.to_owned();
-        Ok(Self { pipeline, insert_offset, update_offset, share_truncations, read_truncations })
+        Ok(Self {
+            pipeline,
+            has_basis,
+            insert_offset,
+            update_offset,
+            share_truncations,
+            read_truncations,
+        })
     }
 
     /// The topics that have stored offsets.
@@ -115,30 +159,40 @@ impl State {
         Ok(rows.iter().filter_map(|row| Some((TopicId::parse(row.get(0))?, row.get(1)))).collect())
     }
 
-    /// The stored offset of the next record.
-    pub(super) async fn offset(
+    pub(super) async fn bookmark(
         &self,
         client: &Client,
         partition: &Partition,
-    ) -> Result<Option<Offset>, Error> {
-        let query = "SELECT next_offset FROM purlin_offsets \
-                     WHERE pipeline = $1 AND topic_id = $2 AND partition = $3";
+    ) -> Result<Option<Bookmark>, Error> {
+        let query = format!(
+            "SELECT next_offset, {} FROM purlin_offsets \
+             WHERE pipeline = $1 AND topic_id = $2 AND partition = $3",
+            if self.has_basis { "basis" } else { "NULL::text" }
+        );
         let topic_id = topic_key(partition);
-        let row = client.query_opt(query, &[&self.pipeline, &topic_id, &partition.index]).await;
-        Ok(row.or_cannot("read the stored offset")?.map(|row| Offset(row.get(0))))
+        let row = client.query_opt(&query, &[&self.pipeline, &topic_id, &partition.index]).await;
+        Ok(row.or_cannot("read the stored offset")?.map(|row| {
+            let offset = Offset(row.get(0));
+            let noted =
+                row.get::<_, Option<&str>>(1).and_then(|json| serde_json::from_str(json).ok());
+            let basis = noted.filter(|it: &Noted| it.offset == offset.0).map(|it| it.basis);
+            Bookmark { offset, basis }
+        }))
     }
 
     /// Moves an offset in the open transaction. The condition fences a former owner.
     pub(super) async fn advance(&self, client: &Client, advance: &Advance) -> Result<(), Error> {
-        let Advance { partition, from, to } = advance;
+        let Advance { partition, from, to, basis } = advance;
         let (topic_id, topic) = (topic_key(partition), &*partition.topic);
         let (statement, last): (_, &(dyn ToSql + Sync)) = match from {
             Some(from) => (&self.update_offset, &from.0),
             None => (&self.insert_offset, &topic),
         };
-        let changed = client
-            .execute(statement, &[&self.pipeline, &topic_id, &partition.index, &to.0, last])
-            .await;
+        let noted =
+            basis.and_then(|basis| serde_json::to_string(&Noted { offset: to.0, basis }).ok());
+        let all: [&(dyn ToSql + Sync); 6] =
+            [&self.pipeline, &topic_id, &partition.index, &to.0, last, &noted];
+        let changed = client.execute(statement, &all[..statement.params().len()]).await;
         if changed.or_cannot("store the offset")? == 0 {
             return Err(Error::Outage(format!(
                 "another instance has moved the stored offset of {topic}-{}",

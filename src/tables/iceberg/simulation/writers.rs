@@ -26,7 +26,12 @@ pub(super) fn end(position: &Position) -> i64 {
 }
 
 fn advance(position: &Position, to: i64) -> Vec<Advance> {
-    vec![Advance { partition: partition(), from: position.offset(&partition()), to: Offset(to) }]
+    vec![Advance {
+        partition: partition(),
+        from: position.offset(&partition()),
+        to: Offset(to),
+        basis: None,
+    }]
 }
 
 /// A writer's state lists what it has done, and is committed with it.

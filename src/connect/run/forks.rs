@@ -1,0 +1,284 @@
+//! Checks a sink's offsets against the logs, at the start and after each change of leader.
+//!
+//! A mirror's failover or failback keeps a topic's id, but gives the offsets from the *fork* on to
+//! other records. So does an election that loses records. The leader tells the fork as the end of an
+//! earlier leader epoch (KIP-320).
+
+use super::reader::explain;
+use super::{Attempt, best_effort};
+use crate::client::StartAt;
+use crate::client::consumer::{Isolation, Lookup, may_pass};
+use crate::client::{self, Admin, Cluster, requests};
+use crate::connect::connector::Partition;
+use crate::connect::error::Error;
+use crate::connect::store;
+use crate::protocol::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use crate::types::bounds::EPOCH_GAP;
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use std::collections::BTreeMap;
+
+/// Epochs that are further apart have a cut-over or a forced recovery between them.
+const JUMP: i32 = EPOCH_GAP / 2;
+
+/// The end of a source's epoch, while its mirror is still copying.
+const OPEN: Offset = Offset(i64::MAX);
+
+/// Where a sink is in a partition, and how that is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Spot {
+    pub(super) offset: Offset,
+    pub(super) proof: Proof,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// The sink has read nothing under this topic id.
+    Needless,
+    /// An earlier release has stored the offset.
+    Missing,
+    Epoch(LeaderEpoch),
+}
+
+/// What a partition's leader has said.
+#[derive(Debug, Clone, Copy)]
+struct Log {
+    epoch: LeaderEpoch,
+    start: Offset,
+    /// `None` if the leader is read-only, and may lack records.
+    end: Option<Offset>,
+    /// The end of the epoch in [`Spot::question`], if it knows one.
+    fork: Option<Offset>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Continue,
+    Rewind(Offset),
+    /// The offset is past a fork, but may have been stored after the cut-over.
+    Doubt(Offset),
+    /// A mirror has yet to copy the records before the offset.
+    Wait,
+    OutOfRange,
+}
+
+impl Spot {
+    /// The epoch whose end must not be below the offset.
+    fn question(self, current: LeaderEpoch) -> Option<LeaderEpoch> {
+        match self.proof {
+            Proof::Epoch(epoch) if epoch.is_known() && epoch < current => Some(epoch),
+            Proof::Missing if current.0 >= EPOCH_GAP => Some(LeaderEpoch(current.0 - JUMP)),
+            _ => None,
+        }
+    }
+
+    fn judge(self, log: Log) -> Verdict {
+        let is_past_end = log.end.is_some_and(|end| self.offset > end);
+        match log.fork {
+            Some(OPEN) if is_past_end => Verdict::Wait,
+            Some(fork) if fork < self.offset && self.proof == Proof::Missing && !is_past_end => {
+                Verdict::Doubt(fork)
+            }
+            Some(fork) if fork < self.offset => Verdict::Rewind(fork),
+            _ if is_past_end => Verdict::OutOfRange,
+            _ => Verdict::Continue,
+        }
+    }
+
+    /// Metadata may lag. An epoch before that of the last record would later show a false fork.
+    fn next_epoch(self, current: LeaderEpoch) -> LeaderEpoch {
+        match self.proof {
+            Proof::Epoch(epoch) if epoch.0.saturating_sub(current.0) <= JUMP => epoch.max(current),
+            _ => current,
+        }
+    }
+
+    /// Whether it is worth a commit without records. A mirror forgets the cut-over before its last.
+    pub(super) fn supersedes(self, old: Self) -> bool {
+        match (self.proof, old.proof) {
+            _ if self.offset != old.offset => true,
+            (Proof::Epoch(new), Proof::Epoch(old)) => new.0.abs_diff(old.0) > JUMP as u32,
+            (_, proof) => proof == Proof::Missing,
+        }
+    }
+}
+
+/// The leader epoch in the client's metadata, which no fetched record exceeds.
+pub(super) fn current_epoch(cluster: &Cluster, partition: &Partition) -> Option<LeaderEpoch> {
+    Some(cluster.topic(&partition.topic)?.partition(partition.index)?.leader_epoch)
+}
+
+/// Where to go on in partitions of `topic`, and the epoch for which that holds. Leaves out those
+/// whose leaders are changing.
+pub(super) async fn locate(
+    attempt: &Attempt<'_>,
+    topic: &str,
+    spots: &BTreeMap<i32, Spot>,
+) -> Result<BTreeMap<i32, (Spot, LeaderEpoch)>, Error> {
+    let (mut found, mut published) = (BTreeMap::new(), None);
+    for (index, log) in survey(attempt.cluster, topic, spots).await? {
+        let spot = spots[&index];
+        let mut offset = spot.offset;
+        match spot.judge(log) {
+            Verdict::Continue => {}
+            Verdict::Rewind(fork) => {
+                purlin_base::warn!(
+                    "{topic}-{index} has other records from offset {fork} on, as after a failover, \
+                     but the sink had read to {offset}; continuing at {fork}, so records that are \
+                     produced again are repeated"
+                );
+                offset = fork;
+            }
+            Verdict::Doubt(fork) => {
+                if published.is_none() {
+                    let group = store::client_name(&attempt.runner.pipeline.name);
+                    published = Some(Admin::new(attempt.cluster.clone()).committed(&group).await?);
+                }
+                // A mirror copies the group's offsets only up to the fork.
+                let here = published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
+                if here.is_none_or(|here| here.offset <= fork) {
+                    purlin_base::warn!(
+                        "{topic}-{index} was cut over at offset {fork}, and the sink's offset has no \
+                         leader epoch; if it is from the other cluster, the records from {fork} up \
+                         to {offset} are skipped"
+                    );
+                }
+            }
+            Verdict::Wait => {
+                let cause =
+                    format!("the mirror has yet to copy {topic}-{index} up to offset {offset}");
+                return Err(Error::Outage(cause));
+            }
+            Verdict::OutOfRange => {
+                return Err(explain(client::Error::OffsetOutOfRange {
+                    topic: topic.to_owned(),
+                    partition: index,
+                    asked: offset,
+                    earliest: log.start,
+                    latest: log.end.unwrap_or(OPEN),
+                }));
+            }
+        }
+        let epoch = spot.next_epoch(log.epoch);
+        if matches!(spot.proof, Proof::Epoch(old) if old > epoch) {
+            purlin_base::warn!(
+                "the sink's offset for {topic}-{index} is from a mirror of this cluster; if that has \
+                 failed over, records before offset {offset} may be skipped"
+            );
+        }
+        found.insert(index, (Spot { offset, proof: Proof::Epoch(epoch) }, log.epoch));
+    }
+    Ok(found)
+}
+
+async fn survey(
+    cluster: &Cluster,
+    topic: &str,
+    spots: &BTreeMap<i32, Spot>,
+) -> Result<BTreeMap<i32, Log>, Error> {
+    let (mut epochs, mut questions) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<_>>::new());
+    for (&index, spot) in spots {
+        let Some((node, epoch)) = cluster.leader(topic, index) else { continue };
+        epochs.insert(index, epoch);
+        if let Some(leader_epoch) = spot.question(epoch) {
+            questions.entry(node).or_default().push(OffsetForLeaderPartition {
+                partition: PartitionIndex(index),
+                current_leader_epoch: epoch,
+                leader_epoch,
+                ..Default::default()
+            });
+        }
+    }
+    let mut forks = BTreeMap::new();
+    for (node, rows) in questions {
+        let asked: Vec<i32> = rows.iter().map(|row| row.partition.0).collect();
+        match best_effort(epoch_ends(cluster, node, topic, rows)).await {
+            Some(Ok(ends)) => forks.extend(ends),
+            Some(Err(error)) if !is_transient(&error) => return Err(error.into()),
+            _ => {}
+        }
+        epochs.retain(|index, _| forks.contains_key(index) || !asked.contains(index));
+    }
+    let lookup =
+        Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
+    let indexes: Vec<i32> = epochs.keys().copied().collect();
+    let starts = lookup.resolve(&indexes, StartAt::Earliest).await?;
+    let ends = lookup.ends(&indexes).await?;
+    let log = |(index, epoch): (i32, LeaderEpoch)| {
+        // The responses must be of one epoch.
+        cluster.leader(topic, index).filter(|(_, now)| *now == epoch)?;
+        let end = ends.get(&index).filter(|end| !end.is_provisional).map(|end| end.offset);
+        let fork = forks.get(&index).copied().filter(|fork| *fork >= Offset::ZERO);
+        Some((index, Log { epoch, start: *starts.get(&index)?, end, fork }))
+    };
+    Ok(epochs.into_iter().filter_map(log).collect())
+}
+
+/// Leaves out the partitions with a transient error.
+async fn epoch_ends(
+    cluster: &Cluster,
+    node: NodeId,
+    topic: &str,
+    partitions: Vec<OffsetForLeaderPartition>,
+) -> Result<Vec<(i32, Offset)>, client::Error> {
+    let topics =
+        vec![OffsetForLeaderTopic { topic: topic.into(), partitions, ..Default::default() }];
+    let request =
+        OffsetForLeaderEpochRequest { replica_id: NodeId::NONE, topics, ..Default::default() };
+    let response = cluster.broker(node).await?.call(&request).await?;
+    let mut ends = Vec::new();
+    for row in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        match requests::check(row.error_code, &format!("checking the offsets of topic {topic}")) {
+            Ok(()) => ends.push((row.partition.0, row.end_offset)),
+            Err(error) if is_transient(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(ends)
+}
+
+fn is_transient(error: &client::Error) -> bool {
+    error.is_retriable() || error.code().is_some_and(may_pass)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(offset: i64, epoch: Option<i32>) -> Spot {
+        let proof = epoch.map_or(Proof::Missing, |epoch| Proof::Epoch(LeaderEpoch(epoch)));
+        Spot { offset: Offset(offset), proof }
+    }
+
+    #[test]
+    fn only_evidence_of_a_fork_moves_an_offset() {
+        let (rewind, doubt) = (|| Verdict::Rewind(Offset(10)), Verdict::Doubt(Offset(10)));
+        for (spot, fork, end, verdict) in [
+            (at(15, Some(0)), Some(10), 12, rewind()),
+            (at(15, Some(0)), Some(10), 20, rewind()),
+            (at(10, Some(0)), Some(10), 20, Verdict::Continue),
+            (at(15, Some(0)), Some(OPEN.0), 12, Verdict::Wait),
+            (at(15, Some(0)), Some(OPEN.0), 15, Verdict::Continue),
+            (at(15, Some(0)), None, 12, Verdict::OutOfRange),
+            (at(15, None), Some(10), 12, rewind()),
+            (at(15, None), Some(10), 20, doubt),
+            (at(15, None), None, 20, Verdict::Continue),
+        ] {
+            let (end, fork) = (Some(Offset(end)), fork.map(Offset));
+            let log = Log { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
+            assert_eq!(spot.judge(log), verdict, "{spot:?} {log:?}");
+        }
+    }
+
+    #[test]
+    fn an_election_is_checked_but_only_a_cut_over_is_stored() {
+        let asked = |spot: Spot, current| spot.question(LeaderEpoch(current)).map(|it| it.0);
+        assert_eq!([3, 4].map(|current| asked(at(1, Some(3)), current)), [None, Some(3)]);
+        assert_eq!([9, EPOCH_GAP].map(|current| asked(at(1, None), current)), [None, Some(JUMP)]);
+        let kept = [2, 5, EPOCH_GAP].map(|epoch| at(1, Some(epoch)).next_epoch(LeaderEpoch(4)).0);
+        assert_eq!(kept, [4, 5, 4]);
+        let old = [at(1, Some(3)), at(2, Some(3)), at(1, Some(EPOCH_GAP)), at(1, None)];
+        assert_eq!(old.map(|old| at(1, Some(4)).supersedes(old)), [false, true, true, true]);
+    }
+}
