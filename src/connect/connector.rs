@@ -249,6 +249,8 @@ pub struct Bookmark {
 pub struct Basis {
     /// At the end of this leader epoch, the log had all records that the sink has read.
     pub leader_epoch: i32,
+    /// The topic's partitions when the sink first stored a basis. It owes the later ones from offset 0.
+    pub partitions: i32,
 }
 
 /// A conditional update of a partition's stored offset.

@@ -286,7 +286,7 @@ def test_a_start_mends_the_hint_and_deletes_only_its_own_orphans(lake: Lake) -> 
 @places("directory")
 def test_tables_that_cannot_be_written_safely_are_refused(lake: Lake, tmp_path: Path) -> None:
     lake.run()
-    file = lake.sink.path / "metadata/v2.metadata.json"
+    file = lake.sink.path / "metadata/v3.metadata.json"
     text, stored = file.read_text(), lake.stored()
     for change, cause in [
         ({"format-version": 3}, "format version 3"),

@@ -129,10 +129,11 @@ def test_an_age_that_is_raised_later_is_not_cut_short(lake: Lake) -> None:
 @places("directory")
 def test_waiting_for_a_topic_adds_no_snapshots(lake: Lake) -> None:
     lake.run()
+    assert len(lake.table().snapshots()) == 2, "the claim, and the start of the topic"
     lake.sink.file.write_text(lake.sink.file.read_text().replace('topic = "', 'topic = "absent-'))
     with lake.spawn() as pipeline:
         eventually(lambda: pipeline.output.count("retrying") >= 2)
-    assert len(lake.table().snapshots()) == 1
+    assert len(lake.table().snapshots()) == 2
 
 
 @places("directory")

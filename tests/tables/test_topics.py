@@ -75,6 +75,42 @@ def test_sinks_that_are_ahead_of_a_mirror_continue_at_the_fork(sink: Sink, postg
         assert "WARN" not in returning.run() and ids() == expected
 
 
+@pytest.mark.parametrize(("kind", "first_rows"), [("iceberg", 1), ("postgres", 0)])
+def test_records_that_are_deleted_before_a_partition_is_first_read(sink: Sink, postgres: Postgres, kind: str, first_rows: int) -> None:
+    def lose(partition: int, count: int) -> None:
+        sink.send_ids([10 * partition, 10 * partition + 1], partition=partition)
+        sink.cluster.run("topic", "delete-records", f"{sink.name}:{partition}", "--before", count, "--yes")
+        target.file.write_text(stops)
+        assert f"offset 0 of {sink.name}-{partition}" in target.run(status=1)
+        target.file.write_text(stops.replace("[sink]", 'deleted_records = "skip"\n[sink]'))
+        target.run()
+
+    target, ids = sink_of_kind(sink, kind, postgres)
+    stops = target.file.read_text()
+    sink.create_topic(2)
+    sink.send_ids(range(first_rows), partition=0)
+    target.run()
+    lose(1, 1)
+    sink.cluster.run("topic", "alter", sink.name, "-p", 3)
+    lose(2, 2)
+    assert ids() == [*range(first_rows), 11]
+
+
+def test_older_deletions_stop_neither_a_new_nor_an_upgraded_sink(sink: Sink, postgres: Postgres) -> None:
+    target, ids = sink_of_kind(sink, "file", postgres)
+    sink.create_topic(2)
+    sink.send_ids([0], partition=0)
+    sink.send_ids([1], partition=1)
+    sink.cluster.run("topic", "delete-records", f"{sink.name}:1", "--before", 1, "--yes")
+    assert "WARN" not in target.run()
+    drop_bases(target)
+    file = target.path.with_name(".table.purlin-offsets")
+    state = json.loads(file.read_text())
+    file.write_text(json.dumps(state | {"offsets": {key: at for key, at in state["offsets"].items() if key.endswith("/0")}}))
+    sink.send_ids([2], partition=1)
+    assert "WARN" not in target.run() and ids() == [0, 2]
+
+
 def test_the_offsets_of_an_earlier_postgres_sink_continue(sink: Sink, postgres: Postgres) -> None:
     target, ids = sink_of_kind(sink, "postgres", postgres)
     sink.create_topic()

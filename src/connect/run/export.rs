@@ -67,6 +67,7 @@ pub(super) async fn run(
     };
     let mut export = Export {
         attempt,
+        source,
         report,
         reader,
         sink,
@@ -98,6 +99,8 @@ struct Claim {
     /// The offset of the next record to write.
     next: Offset,
     proof: Proof,
+    /// See [`Basis::partitions`].
+    first_partitions: i32,
     /// The leader epoch in which `next` was checked against the log.
     checked: Option<LeaderEpoch>,
     /// Whether the next commit stores its position, even without records.
@@ -113,7 +116,7 @@ impl Claim {
 
     fn basis(&self) -> Option<Basis> {
         let Proof::Epoch(epoch) = self.proof else { return None };
-        Some(Basis { leader_epoch: epoch.0 })
+        Some(Basis { leader_epoch: epoch.0, partitions: self.first_partitions })
     }
 }
 
@@ -125,6 +128,7 @@ struct Pending {
 
 struct Export<'a> {
     attempt: Attempt<'a>,
+    source: &'a TopicSource,
     report: &'a Report,
     reader: Reader,
     sink: Box<dyn Sink>,
@@ -247,8 +251,14 @@ impl Export<'_> {
             let stored = bookmark.map(|bookmark| bookmark.offset);
             let (next, forebears) =
                 self.lineage.resume(&mut *self.sink, &partition, stored).await?;
+            let first_partitions = match bookmark.and_then(|it| it.basis) {
+                Some(basis) => basis.partitions,
+                None => self.first_partitions(&partition).await?,
+            };
             let next = match next {
                 Some(offset) => offset,
+                // Records that were deleted there must not go unnoticed.
+                None if partition.index >= first_partitions => Offset::ZERO,
                 None => reader::find_start(self.attempt.cluster, &partition).await?,
             };
             self.reader.seek(&place, next);
@@ -263,6 +273,7 @@ impl Export<'_> {
                 committed: next,
                 next,
                 proof,
+                first_partitions,
                 checked: None,
                 is_dirty: false,
                 forebears,
@@ -276,6 +287,13 @@ impl Export<'_> {
             self.attempt.set_running();
         }
         Ok(())
+    }
+
+    /// Partition 0 has it, unless the sink has yet to store a basis for this topic.
+    async fn first_partitions(&mut self, of: &Partition) -> Result<i32, Error> {
+        let first = self.sink.bookmark(&Partition { index: 0, ..of.clone() }).await?;
+        let stored = first.and_then(|it| it.basis).map(|basis| basis.partitions);
+        Ok(stored.unwrap_or_else(|| self.reader.partition_count(&of.topic)))
     }
 
     /// Checks the claims whose leaders have changed, and drops their records from `input`. Returns
@@ -294,7 +312,7 @@ impl Export<'_> {
                 let place = record.origin.partition();
                 !place.is_some_and(|(name, index)| **name == *topic && spots.contains_key(&index))
             });
-            let found = forks::locate(&self.attempt, &topic, &spots).await?;
+            let found = forks::locate(&self.attempt, self.source, &topic, &spots).await?;
             is_complete &= found.len() == spots.len();
             if found.iter().any(|(index, (spot, _))| spot.offset != spots[index].offset) {
                 self.commit().await?;

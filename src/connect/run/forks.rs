@@ -11,6 +11,7 @@ use crate::client::consumer::{Isolation, Lookup, may_pass};
 use crate::client::{self, Admin, Cluster, requests};
 use crate::connect::connector::Partition;
 use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
 use crate::connect::store;
 use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -73,7 +74,7 @@ impl Spot {
         }
     }
 
-    fn judge(self, log: Log) -> Verdict {
+    fn judge(self, log: Log, skips_deleted: bool) -> Verdict {
         let is_past_end = log.end.is_some_and(|end| self.offset > end);
         match log.fork {
             Some(OPEN) if is_past_end => Verdict::Wait,
@@ -81,7 +82,7 @@ impl Spot {
                 Verdict::Doubt(fork)
             }
             Some(fork) if fork < self.offset => Verdict::Rewind(fork),
-            _ if is_past_end => Verdict::OutOfRange,
+            _ if is_past_end || (self.offset < log.start && !skips_deleted) => Verdict::OutOfRange,
             _ => Verdict::Continue,
         }
     }
@@ -94,12 +95,13 @@ impl Spot {
         }
     }
 
-    /// Whether it is worth a commit without records. A mirror forgets the cut-over before its last.
+    /// Whether it is worth a commit without records. Only a stored start shows later that records were
+    /// deleted unread, and a mirror forgets the cut-over before its last.
     pub(super) fn supersedes(self, old: Self) -> bool {
         match (self.proof, old.proof) {
             _ if self.offset != old.offset => true,
             (Proof::Epoch(new), Proof::Epoch(old)) => new.0.abs_diff(old.0) > JUMP as u32,
-            (_, proof) => proof == Proof::Missing,
+            _ => true,
         }
     }
 }
@@ -113,6 +115,7 @@ pub(super) fn current_epoch(cluster: &Cluster, partition: &Partition) -> Option<
 /// whose leaders are changing.
 pub(super) async fn locate(
     attempt: &Attempt<'_>,
+    source: &TopicSource,
     topic: &str,
     spots: &BTreeMap<i32, Spot>,
 ) -> Result<BTreeMap<i32, (Spot, LeaderEpoch)>, Error> {
@@ -120,7 +123,7 @@ pub(super) async fn locate(
     for (index, log) in survey(attempt.cluster, topic, spots).await? {
         let spot = spots[&index];
         let mut offset = spot.offset;
-        match spot.judge(log) {
+        match spot.judge(log, source.skips_deleted) {
             Verdict::Continue => {}
             Verdict::Rewind(fork) => {
                 purlin_base::warn!(
@@ -264,10 +267,12 @@ mod tests {
             (at(15, None), Some(10), 12, rewind()),
             (at(15, None), Some(10), 20, doubt),
             (at(15, None), None, 20, Verdict::Continue),
+            (at(4, Some(0)), None, 5, Verdict::OutOfRange),
+            (at(5, Some(0)), None, 5, Verdict::Continue),
         ] {
             let (end, fork) = (Some(Offset(end)), fork.map(Offset));
             let log = Log { epoch: LeaderEpoch(EPOCH_GAP), start: Offset(5), end, fork };
-            assert_eq!(spot.judge(log), verdict, "{spot:?} {log:?}");
+            assert_eq!(spot.judge(log, false), verdict, "{spot:?} {log:?}");
         }
     }
 

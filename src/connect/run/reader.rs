@@ -175,6 +175,10 @@ impl Reader {
         self.topics.get(topic).map_or(TopicId::ZERO, |(id, _)| *id)
     }
 
+    pub(super) fn partition_count(&self, topic: &str) -> i32 {
+        self.topics.get(topic).map_or(0, |(_, count)| *count as i32)
+    }
+
     pub(super) fn partition(&self, (topic, index): &(String, i32)) -> Partition {
         Partition {
             topic: Arc::from(topic.as_str()),
