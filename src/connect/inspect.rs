@@ -50,7 +50,7 @@ pub struct Description {
     /// Its row in a listing.
     #[serde(flatten)]
     pub summary: Summary,
-    /// The instances, last reported first.
+    /// The instances, last reported first, and fenced ones last.
     pub statuses: Vec<Status>,
     /// The positions of a source other than a topic.
     pub positions: Positions,
@@ -93,7 +93,8 @@ pub async fn describe(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Descr
 
 async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Description {
     let mut statuses: Vec<Status> = stored.statuses.into_values().collect();
-    statuses.sort_by_key(|status| std::cmp::Reverse(status.updated_ms));
+    // A fenced instance may report after its successor, which speaks for the pipeline.
+    statuses.sort_by_key(|status| (status.is_fenced(), std::cmp::Reverse(status.updated_ms)));
     let stale_ms = SystemClock.now().0 - limits::STATUS_STALE_MS;
     for status in &mut statuses {
         if status.state.is_alive() && status.updated_ms < stale_ms {

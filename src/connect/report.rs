@@ -150,6 +150,11 @@ pub struct Status {
 }
 
 impl Status {
+    /// Whether it ended because another instance took over.
+    pub(super) fn is_fenced(&self) -> bool {
+        self.state == State::Failed && self.last_error == Some(Error::Fenced.to_string())
+    }
+
     /// The unit of `lag`.
     pub fn lag_unit(&self) -> &'static str {
         if self.topics.is_empty() { "bytes" } else { "records" }

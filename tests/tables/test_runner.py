@@ -64,6 +64,25 @@ def test_rows_wait_for_the_interval_but_not_at_sigterm(sink: Sink) -> None:
     assert "newest record:      1970-01-03T00:00:00Z" in sink.cluster.run("connect", "describe", sink.name).stdout
 
 
+def test_a_takeover_commits_soon_and_stays_visible(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(interval="1h")
+    sink.send_ids([0])
+    with sink.spawn("--instance", "a", *METRICS) as first:
+        eventually(lambda: metrics(first)["uncommitted_records"] and describe(sink)["state"] == "running")
+        with sink.spawn("--instance", "b", *METRICS) as second:
+            eventually(lambda: sink.ids() == [0], "the first commit", seconds=20)
+            sink.send_ids([1])
+            eventually(lambda: metrics(second)["uncommitted_records"] == 1)
+            assert second.end() == 0
+        assert first.end() == 1
+    assert (describe(sink)["state"], sink.status()["instance"], sink.status()["commits"]) == ("stopped", "b", 2)
+    snapshots = len(sink.table().snapshots())
+    sink.cluster.run("connect", "run", sink.file, "--exit-at-end", "--instance", "a")
+    assert "taken over" in describe(sink)["last_error"]
+    assert len(sink.table().snapshots()) == snapshots + 1, "only the claim"
+
+
 def test_waiting_rows_outlive_their_topic(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(interval="1h")

@@ -7,6 +7,7 @@ use super::dead_letters::{DeadLetters, Sent};
 use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
 use super::reader::{self, Mode, Offsets, Reader};
+use super::status::Rivals;
 use super::{Attempt, stop_at, stop_at_fault};
 use crate::client::Cluster;
 use crate::connect::connector::{
@@ -16,6 +17,7 @@ use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::Record;
 use crate::connect::report::{Report, Work};
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
 use crate::types::{LeaderEpoch, Offset};
 use std::collections::{BTreeMap, VecDeque};
@@ -35,6 +37,13 @@ const IDLE_UPKEEP_MAX: Duration = Duration::from_secs(300);
 /// A sink that has had nothing to commit for so long counts as recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(10);
 
+/// The longest `commit_interval` until the first commit after a takeover. Instances that are restarted
+/// whenever they are fenced would otherwise never commit.
+const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
+
+/// So long after an instance was fenced, no other takes over. Its successor commits meanwhile.
+const TAKEOVER_PAUSE_MS: i64 = 2_000;
+
 /// So many dead letters force a commit, since they are remembered until then.
 const UNCOMMITTED_DEAD_LETTERS_MAX: u64 = 100_000;
 
@@ -43,7 +52,13 @@ pub(super) async fn run(
     source: &TopicSource,
     connector: &dyn SinkConnector,
     sent: &mut Sent,
+    rivals: Rivals,
 ) -> Result<(), Error> {
+    if let Some(fenced_ms) = rivals.fenced_ms {
+        let left_ms =
+            TAKEOVER_PAUSE_MS.saturating_sub(SystemClock.now().0.saturating_sub(fenced_ms));
+        tokio::time::sleep(Duration::from_millis(left_ms.clamp(0, TAKEOVER_PAUSE_MS) as u64)).await;
+    }
     let context =
         Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
     let report = &*context.report;
@@ -65,6 +80,7 @@ pub(super) async fn run(
             return result;
         }
     };
+    let is_taking_over = rivals.exist && report.status().commits == 0;
     let mut export = Export {
         attempt,
         source,
@@ -76,7 +92,8 @@ pub(super) async fn run(
         claims: BTreeMap::new(),
         epoch: None,
         pending: None,
-        upkeep_due: Instant::now(),
+        is_taking_over,
+        upkeep_due: Instant::now() + if is_taking_over { IDLE_UPKEEP_MIN } else { Duration::ZERO },
         idle_since: Instant::now(),
     };
     let result = export.pump().await;
@@ -138,6 +155,8 @@ struct Export<'a> {
     /// The group's epoch when the claims were made.
     epoch: Option<i32>,
     pending: Option<Pending>,
+    /// Until the first commit.
+    is_taking_over: bool,
     upkeep_due: Instant,
     /// The last commit, or else the start.
     idle_since: Instant,
@@ -152,7 +171,10 @@ impl Export<'_> {
         self.claim().await?;
         while !runner.options.shutdown.has_begun() {
             if self.pending.is_none() {
-                let (now, interval) = (Instant::now(), runner.pipeline.commit_interval);
+                let (now, mut interval) = (Instant::now(), runner.pipeline.commit_interval);
+                if self.is_taking_over {
+                    interval = interval.min(TAKEOVER_INTERVAL);
+                }
                 // Records arrive during the upkeep too, so it counts towards the interval.
                 due = now + interval;
                 if now >= self.upkeep_due && !self.upkeep(Some(now + interval / 2)).await? {
@@ -448,7 +470,7 @@ impl Export<'_> {
         }
         self.reader.committed(offsets);
         self.report.exported(work);
-        self.idle_since = Instant::now();
+        (self.idle_since, self.is_taking_over) = (Instant::now(), false);
         self.upkeep_due = self.idle_since;
         Ok(())
     }

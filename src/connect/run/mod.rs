@@ -34,7 +34,7 @@ use crate::limits::connect as limits;
 use futures::future::BoxFuture;
 use futures::future::LocalBoxFuture;
 use instance::Instance;
-use status::Reporter;
+use status::{Reporter, Rivals};
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -211,7 +211,14 @@ impl Runner {
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
-            Route::Export(from, to) => export::run(attempt, from, &**to, sent).await,
+            Route::Export(from, to) => {
+                // Other sinks share the partitions, or wait for a lock.
+                let rivals = match reporter.as_ref().filter(|_| to.is_typed()) {
+                    Some(reporter) => reporter.rivals().await,
+                    None => Rivals::default(),
+                };
+                export::run(attempt, from, &**to, sent, rivals).await
+            }
             Route::Post(from, to) => post::run(attempt, from, to, sent).await,
         }
     }

@@ -22,22 +22,38 @@ struct Shared {
     cluster: Arc<Cluster>,
     context: Context,
     producer: OnceCell<Producer>,
-    has_inherited: OnceCell<()>,
+    rivals: OnceCell<Rivals>,
+}
+
+/// What the stored statuses told of other writers when this instance started.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rivals {
+    /// Whether one was running, or has just been fenced and may be restarted.
+    pub(super) exist: bool,
+    /// When one was last fenced.
+    pub(super) fenced_ms: Option<i64>,
 }
 
 impl Reporter {
     pub(super) fn start(cluster: Arc<Cluster>, context: Context) -> Self {
-        let (producer, has_inherited) = (OnceCell::new(), OnceCell::new());
-        let shared = Arc::new(Shared { cluster, context, producer, has_inherited });
+        let (producer, rivals) = (OnceCell::new(), OnceCell::new());
+        let shared = Arc::new(Shared { cluster, context, producer, rivals });
         Self { task: Task::start("connect-status", shared.clone().keep_reporting()), shared }
     }
 
-    /// Stores the last status. A fenced instance leaves none: its successor speaks for the pipeline.
+    /// Knows of none if the statuses cannot be read now.
+    pub(super) async fn rivals(&self) -> Rivals {
+        let rivals = self.shared.rivals.get_or_try_init(|| self.shared.inherit());
+        best_effort(rivals).await.and_then(Result::ok).copied().unwrap_or_default()
+    }
+
+    /// Stores the last status. A fenced instance leaves none if the pipeline was deleted, or if its
+    /// successor has the same name.
     pub(super) async fn finish(self, is_fenced: bool) {
         let Self { shared, task } = self;
         drop(task);
         let instance = shared.context.report.status().instance;
-        let stored = if is_fenced {
+        let stored = if is_fenced && best_effort(shared.has_others()).await != Some(true) {
             let tombstone = store::remove(&shared.context.pipeline, Entry::Status(&instance));
             best_effort(shared.send(tombstone)).await
         } else {
@@ -78,17 +94,26 @@ impl Shared {
     }
 
     async fn store(&self) -> Result<(), Error> {
-        self.has_inherited.get_or_try_init(|| self.inherit()).await?;
+        self.rivals.get_or_try_init(|| self.inherit()).await?;
         let status = self.context.report.status();
         self.send(store::set(&self.context.pipeline, Entry::Status(&status.instance), &status))
             .await
     }
 
+    async fn has_others(&self) -> bool {
+        let own = self.context.report.status().instance;
+        let stored = store::load(&self.cluster, &self.context.pipeline, View::Statuses).await;
+        stored.is_ok_and(|stored| stored.statuses.keys().any(|name| *name != own))
+    }
+
     /// Keeps the pipeline's last commit and this instance's last error, and removes old instances.
-    async fn inherit(&self) -> Result<(), Error> {
+    async fn inherit(&self) -> Result<Rivals, Error> {
         let Context { pipeline, report, .. } = &self.context;
-        let own = report.status();
+        let (own, mut rivals) = (report.status(), Rivals::default());
         for (name, old) in store::load(&self.cluster, pipeline, View::Statuses).await?.statuses {
+            let is_recent = old.updated_ms >= own.updated_ms - limits::STATUS_STALE_MS;
+            rivals.exist |= is_recent && (old.state.is_alive() || old.is_fenced());
+            rivals.fenced_ms = rivals.fenced_ms.max(old.is_fenced().then_some(old.updated_ms));
             report.update(|status| {
                 if old.sink == status.sink && old.last_commit_ms > status.last_commit_ms {
                     status.last_commit_ms = old.last_commit_ms;
@@ -106,7 +131,7 @@ impl Shared {
                 self.send(store::remove(pipeline, Entry::Status(&name))).await?;
             }
         }
-        Ok(())
+        Ok(rivals)
     }
 
     async fn send(&self, record: ProducerRecord) -> Result<(), Error> {
