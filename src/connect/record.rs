@@ -33,6 +33,8 @@ pub struct Record {
     pub fault: Option<Box<str>>,
     /// Whether it goes to every partition of the topic, as an event about all keys must.
     pub broadcast: bool,
+    /// Whether its topic has other partitions, whose records may overtake it.
+    pub has_siblings: bool,
 }
 
 /// The schema that a key or value was written with.
@@ -60,6 +62,7 @@ impl Record {
             result: 0,
             fault: None,
             broadcast: false,
+            has_siblings: false,
         }
     }
 

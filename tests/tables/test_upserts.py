@@ -166,6 +166,38 @@ def test_a_truncation_applies_once_and_drops_earlier_events(sink: Sink) -> None:
     assert sink.ids() == [3, 4]
 
 
+@pytest.mark.parametrize("kind", ["iceberg", "postgres"])
+def test_truncated_rows_stay_out_whichever_partition_lags(sink: Sink, postgres: Postgres, kind: str) -> None:
+    def deliver(partition: int, *events: tuple[int, dict[str, Any]], status: int = 0) -> str:
+        records = [{"partition": partition, "timestamp": time, "value": json.dumps(value)} for time, value in events]
+        sink.cluster.produce(sink.name, records)
+        return sink.run(status)
+
+    def ids() -> list[int]:
+        return sink.ids() if kind == "iceberg" else [int(it) for it in postgres.sql(f"SELECT id FROM {sink.name} ORDER BY id").split()]
+
+    def debezium(op: str, lsn: int, **row: Any) -> tuple[int, dict[str, Any]]:
+        return 9, {"op": op, "after": row, "source": {"schema": "public", "table": "t", "lsn": lsn}}
+
+    flatten = """[transform]\njq = 'if .op == "d" or .op == "t" then . else .after end'"""
+    sink.create_topic(2)
+    sink.configure(NOTES + flatten, interval="100ms")
+    if kind == "postgres":
+        postgres.sql(f"CREATE TABLE {sink.name} (id int PRIMARY KEY)")
+        head = sink.file.read_text().partition("[sink]")[0]
+        sink.file.write_text(f'{head}[sink]\ntype = "postgres"\nurl = "{postgres.url}"\ntable = "{sink.name}"\n{flatten}')
+    of_earlier_capture = event("c", 8, id=1)
+    of_earlier_capture["source"]["generation"] = "earlier"
+    deliver(0, (5, event("t", 5)), (6, event("c", 6, id=3)))
+    deliver(1, (1, of_earlier_capture), (5, event("c", 4, id=2)), (5, event("t", 5)), (5, event("c", 7, id=4)))
+    assert ids() == [3, 4]
+
+    deliver(0, debezium("t", 20))
+    deliver(1, debezium("c", 19, id=5), debezium("c", 21, id=6), debezium("c", 31, id=7))
+    assert "would delete later rows" in deliver(0, debezium("t", 30), status=1)
+    assert ids() == [6, 7]
+
+
 def test_doubtful_records_are_bad_and_change_nothing(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(

@@ -5,15 +5,16 @@
 
 mod object;
 mod stand_in;
+mod truncations;
 
 pub use object::{Object, Text, string};
 pub use stand_in::{REMEDY, StandIns};
+pub(super) use truncations::keep_place;
+pub use truncations::{Arrival, Truncations, advance_truncations};
 
 use super::record::Record;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// The header with `schema.table` on the source's records. Tombstones, and the results of a
@@ -98,24 +99,6 @@ pub struct Place<'a> {
     pub generation: Cow<'a, str>,
     /// The commit's LSN, and the count within the transaction.
     pub sequence: (u64, i64),
-}
-
-/// The sequence of a table's last truncation, by generation.
-///
-/// A truncation is in every partition, and partitions are read in any order. So its first copy is
-/// applied, and the other copies and all earlier events are dropped.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Truncations(pub BTreeMap<String, (u64, i64)>);
-
-impl Truncations {
-    /// Whether the event at `place` is to be applied. Remembers it if it is a truncation.
-    pub fn admit(&mut self, place: &Place<'_>, is_truncation: bool) -> bool {
-        let is_current = self.0.get(&*place.generation).is_none_or(|last| place.sequence > *last);
-        if is_current && is_truncation {
-            self.0.insert(place.generation.to_string(), place.sequence);
-        }
-        is_current
-    }
 }
 
 /// A record's key, which gives the key columns that its value lacks.

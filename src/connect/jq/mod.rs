@@ -8,6 +8,7 @@ mod worker;
 pub use worker::serve as serve_jq;
 
 use super::error::Error;
+use super::events;
 use super::record::Record;
 use super::settings::Settings;
 use crate::jq::frame;
@@ -156,6 +157,9 @@ fn decode(
             worker::RESULT => {
                 let (key, value) = (response.field()?, response.field()?);
                 let source = input.front_mut()?;
+                if source.result == 0 && program.sets_value() {
+                    events::keep_place(source);
+                }
                 source.numbers.clear();
                 source.value_schema.take_if(|_| program.sets_value());
                 source.key_schema.take_if(|_| program.sets_key());

@@ -117,7 +117,11 @@ impl Reader {
         while bytes < bytes_max && !is_revoking {
             let Ok(next) = tokio::time::timeout_at(deadline, self.next()).await else { break };
             match next.map_err(explain)? {
-                Next::Records(batch) => bytes += append(into, batch)?,
+                Next::Records(batch) => {
+                    let (known, count) = (into.len(), self.partition_count(&batch.place().0));
+                    bytes += append(into, batch)?;
+                    into.range_mut(known..).for_each(|record| record.has_siblings = count > 1);
+                }
                 Next::Revoking => is_revoking = true,
                 Next::End => break,
             }

@@ -3,7 +3,7 @@
 //! Names in a record only select among the configured tables and their columns.
 
 use super::debezium::Producer;
-use crate::connect::events::{self, Event, Key, Name, Object, Place, StandIns};
+use crate::connect::events::{self, Arrival, Event, Key, Name, Object, Place, StandIns};
 use crate::connect::postgres::catalog::{Table, list};
 use crate::connect::postgres::values::Documents;
 use crate::connect::record::{Origin, Record};
@@ -64,6 +64,7 @@ pub(super) struct Change<'a> {
     /// The same for the old row, or empty.
     pub(super) before: Vec<Cell<'a>>,
     pub(super) place: Option<Place<'a>>,
+    pub(super) arrival: Arrival<'a>,
     /// Whether a database has made this change, with its own triggers and foreign keys.
     pub(super) is_replicated: bool,
     /// Whether it was an update there.
@@ -179,6 +180,7 @@ impl Decoder {
             action,
             cells: vec![Cell::Absent; table.columns.len()],
             before: Vec::new(),
+            arrival: Arrival::new(record, event.as_ref()),
             place: event.as_mut().and_then(|event| event.place.take()),
             is_replicated: self.mode == Mode::Upsert && (event.is_some() || has_header),
             is_update: event.as_ref().is_some_and(|event| event.op == "u"),

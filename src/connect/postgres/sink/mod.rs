@@ -248,8 +248,11 @@ impl Writer {
                 self.state.set_source(&self.connection, table, source).await?;
             }
         }
-        self.state.drop_obsolete(&self.connection, tables, &mut changes).await.or_cannot(action)?;
-        let rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
+        let refused = self.state.drop_obsolete(&self.connection, tables, &mut changes).await;
+        let mut rejected = refused.or_cannot(action)?;
+        if rejected.is_empty() {
+            rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
+        }
         if rejected.is_empty() {
             return Ok(());
         }

@@ -1,13 +1,9 @@
-//! The sink's own tables: its offsets, and the source and last truncation of each table.
-//!
-//! A truncate event is in every partition of its topic, and partitions are read at different speeds.
-//! The first copy to arrive empties the table, before any later event can have been applied. From
-//! then on, earlier events and the other copies are obsolete.
+//! The sink's own tables: its offsets, and the source and [`Truncations`] of each table.
 
 use super::changes::{Action, Change};
 use crate::connect::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use crate::connect::error::Error;
-use crate::connect::events::Truncations;
+use crate::connect::events::{Truncations, advance_truncations};
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
 use crate::types::{Offset, TopicId};
@@ -238,21 +234,23 @@ impl State {
     }
 
     /// Removes the changes that a truncation has made obsolete, and records new truncations. Other
-    /// instances cannot truncate until the open transaction ends.
+    /// instances cannot truncate until the open transaction ends. Returns the bad records.
     pub(super) async fn drop_obsolete(
         &self,
         client: &Client,
         tables: &[Table],
         changes: &mut Vec<Change<'_>>,
-    ) -> Result<(), tokio_postgres::Error> {
+    ) -> Result<Vec<(usize, String)>, tokio_postgres::Error> {
         const LOCK: &str =
             "SELECT pg_advisory_xact_lock(hashtext('purlin_truncations'), hashtext($1))";
         const RECORD: &str = "
             INSERT INTO purlin_truncations (pipeline, target, generation, commit_lsn, change)
-            VALUES ($1, $2, $3, $4, $5) ON CONFLICT (pipeline, target, generation)
-            DO UPDATE SET commit_lsn = $4, change = $5";
-        if changes.iter().all(|change| change.place.is_none()) {
-            return Ok(());
+            SELECT $1, $2, * FROM unnest($3::text[], $4::pg_lsn[], $5::bigint[])
+            ON CONFLICT (pipeline, target, generation)
+            DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
+        let mut rejected = Vec::new();
+        if !changes.iter().any(|change| change.arrival.needs_order()) {
+            return Ok(rejected);
         }
         if changes.iter().any(|change| change.action == Action::Truncate) {
             client.execute(LOCK, &[&self.pipeline]).await?;
@@ -267,19 +265,24 @@ impl State {
                 last[table].0.insert(row.get(1), (row.get::<_, PgLsn>(2).into(), row.get(3)));
             }
         }
+        let mut next = last.clone();
+        advance_truncations(changes, |change| (change.table, &change.arrival));
         changes.retain(|change| {
-            let Some(place) = &change.place else { return true };
-            last[change.table].admit(place, change.action == Action::Truncate)
+            let is_admitted = next[change.table].admit(&change.arrival);
+            is_admitted.map_err(|cause| rejected.push((change.record, cause))) == Ok(true)
         });
-        for change in changes.iter().filter(|change| change.action == Action::Truncate) {
-            let Some(place) = &change.place else { continue };
-            let (target, generation) = (tables[change.table].sql(), &*place.generation);
-            let (commit, count) = (PgLsn::from(place.sequence.0), place.sequence.1);
-            client
-                .execute(RECORD, &[&self.pipeline, &target, &generation, &commit, &count])
-                .await?;
+        // Without the exclusive lock, only the keys of this instance's partitions change.
+        for ((table, last), next) in tables.iter().zip(&last).zip(&next) {
+            let changed = next.0.iter().filter(|(key, mark)| last.0.get(*key) != Some(mark));
+            let (keys, (lsns, counts)): (Vec<_>, (Vec<_>, Vec<_>)) =
+                changed.map(|(key, (lsn, count))| (key, (PgLsn::from(*lsn), *count))).unzip();
+            if !keys.is_empty() {
+                client
+                    .execute(RECORD, &[&self.pipeline, &table.sql(), &keys, &lsns, &counts])
+                    .await?;
+            }
         }
-        Ok(())
+        Ok(rejected)
     }
 }
 

@@ -4,7 +4,9 @@ use super::message::{Members, Message, join, members_of};
 use crate::rows::Row;
 use crate::sink::mapper::{Format, Mapper};
 use bytes::Bytes;
-use purlin_connect::connect::events::{Action, Object, Place, REMEDY, Truncations};
+use purlin_connect::connect::events::{
+    Action, Object, Place, REMEDY, Truncations, advance_truncations,
+};
 use purlin_connect::connect::{Record, WriteError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -93,10 +95,19 @@ impl Changes {
         let own = Self { serial: self.serial, ..Self::new(self.state.clone()) };
         let mut batch =
             Batch { own, earlier: self, is_committed, mapper, format: &format, deleted: None };
-        let rejected: Vec<_> = (records.iter().enumerate())
-            .filter_map(|(index, record)| Some((index, batch.add(record).err()?)))
-            .collect();
+        let (mut messages, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
+        for (index, record) in records.iter().enumerate() {
+            match Message::parse(record) {
+                Ok(message) => messages.push((index, message)),
+                Err(cause) => rejected.push((index, cause)),
+            }
+        }
+        advance_truncations(&mut messages, |(_, message)| (0, &message.arrival));
+        for (index, message) in messages {
+            rejected.extend(batch.add(&records[index], &message).err().map(|cause| (index, cause)));
+        }
         if !rejected.is_empty() {
+            rejected.sort_by_key(|(index, _)| *index);
             return Err(WriteError::Rejected(rejected));
         }
         let Self { rows, is_truncated, state, serial, .. } = batch.own;
@@ -129,8 +140,7 @@ struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// An error is the record's fault, and leaves no trace.
-    fn add(&mut self, record: &'a Record) -> Result<(), String> {
-        let message = Message::parse(record)?;
+    fn add(&mut self, record: &'a Record, message: &Message<'a>) -> Result<(), String> {
         match (&message.source_table, &self.own.state.source) {
             (Some(name), Some(source)) if name.is(source) => {}
             // Tombstones bypass filters, so those of other tables are to be expected.
@@ -142,9 +152,7 @@ impl<'a> Batch<'a> {
             }
             _ => {}
         }
-        if let Some(place) = &message.place
-            && !self.own.state.truncations.admit(place, message.action == Action::Truncate)
-        {
+        if !self.own.state.truncations.admit(&message.arrival)? {
             return Ok(());
         }
         match message.action {
@@ -159,7 +167,7 @@ impl<'a> Batch<'a> {
                 }
                 self.own.rows.insert(hash, None);
             }
-            Action::Upsert => self.upsert(record, &message)?,
+            Action::Upsert => self.upsert(record, message)?,
         }
         if let Some(name) = &message.source_table {
             self.own.state.source.get_or_insert_with(|| name.to_string());

@@ -2,7 +2,7 @@
 
 use crate::types::{Field, Schema, Type};
 use purlin_connect::connect::Record;
-use purlin_connect::connect::events::{Action, Event, Key, Name, Object, Place, StandIns};
+use purlin_connect::connect::events::{Action, Arrival, Event, Key, Name, Object, Place, StandIns};
 use purlin_records::typed::Part;
 use std::borrow::Cow;
 
@@ -17,6 +17,7 @@ pub(super) struct Message<'a> {
     pub(super) unchanged: Vec<String>,
     pub(super) source_table: Option<Name<'a>>,
     pub(super) place: Option<Place<'a>>,
+    pub(super) arrival: Arrival<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
     /// `None` unless it is an event.
@@ -34,6 +35,7 @@ impl<'a> Message<'a> {
             unchanged: Vec::new(),
             source_table: event.as_ref().map_or_else(|| Name::in_header(record), Name::in_event),
             place: None,
+            arrival: Arrival::new(record, event.as_ref()),
             before: None,
             op: None,
         };
