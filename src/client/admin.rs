@@ -24,7 +24,7 @@ pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, Tran
 use super::cluster::{Cluster, Snapshot, TopicInfo};
 use super::connection::Connection;
 use super::consumer::offsets::resolve;
-use super::consumer::{Isolation, OffsetQuery, StartAt, list_offsets};
+use super::consumer::{Isolation, Lookup, OffsetQuery, StartAt, list_offsets};
 use super::{Address, Error, requests};
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
@@ -41,6 +41,7 @@ use purlin_base::protocol::{ErrorCode, Request, Str};
 use purlin_base::types::{NodeId, Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How often an administrative request is sent again because the controller moved.
 const CONTROLLER_ATTEMPTS_MAX: u32 = 20;
@@ -453,7 +454,36 @@ impl Admin {
             .filter_map(|(number, start)| Some((number, (start, *latest.get(&number)?))))
             .collect())
     }
+
+    /// As [`Self::offsets`], but soon leaves out the partitions whose leaders cannot tell, as a new one
+    /// without enough in-sync replicas cannot.
+    #[doc(hidden)]
+    pub async fn known_offsets(
+        &self,
+        name: &str,
+    ) -> Result<BTreeMap<i32, (Offset, Offset)>, Error> {
+        if let Ok(all) = tokio::time::timeout(ALL_OFFSETS_WAIT, self.offsets(name)).await {
+            return all;
+        }
+        let (cluster, isolation) = (&*self.cluster, Isolation::ReadUncommitted);
+        let lookup = Lookup { cluster, topic: name, isolation, accepts_read_only: false };
+        let count = cluster.require_topic(name).await?.partitions.len() as i32;
+        let mut known = BTreeMap::new();
+        for (node, led) in lookup.by_leader(0..count) {
+            let starts = lookup.at_leader(node, &led, OffsetQuery::Earliest).await;
+            let ends = lookup.at_leader(node, &led, OffsetQuery::Latest).await;
+            let mut ends = BTreeMap::from_iter(ends.unwrap_or_default());
+            let range = |(index, start): (i32, Result<Offset, Error>)| {
+                Some((index, (start.ok()?, ends.remove(&index)?.ok()?)))
+            };
+            known.extend(starts.unwrap_or_default().into_iter().filter_map(range));
+        }
+        Ok(known)
+    }
 }
+
+/// Outlasts the opening of a new partition, and a planned change of leader.
+const ALL_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
 /// What has configs. [`Resource`] is released, and cannot name a group.
 struct Configured {

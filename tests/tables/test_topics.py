@@ -75,6 +75,31 @@ def test_sinks_that_are_ahead_of_a_mirror_continue_at_the_fork(sink: Sink, postg
         assert "WARN" not in returning.run() and ids() == expected
 
 
+def test_a_leader_without_enough_replicas_holds_up_no_other_partition(sink: Sink, postgres: Postgres, tmp_path: Path) -> None:
+    def has(number: int) -> bool:
+        return target.path.exists() and f"{number}}}" in target.path.read_text()
+
+    target, _ = sink_of_kind(sink, "file", postgres)
+    with Cluster(tmp_path / "three", nodes=3, http=False) as cluster:
+        target.cluster = sink.cluster = cluster
+        cluster.create_topic(sink.name, 2, {"min.insync.replicas": 3})
+        cluster.run("partition", "reassign", f"{sink.name}:1", "--to", "1,2")
+        with target.spawn():
+            sink.send_ids([0], partition=0)
+            eventually(lambda: has(0))
+            cluster.node(3).stop()
+            # This record stays above the high watermark, so the next leader cannot tell the latest offset.
+            cluster.produce(sink.name, [{"value": "{}", "partition": 0}], "--acks", 1)
+            successor = cluster.node(3 - cluster.leader(sink.name).id)
+            cluster.run("node", "drain", 3 - successor.id)
+            eventually(lambda: cluster.leader(sink.name) is successor)
+            rows = cluster.json("topic", "describe", sink.name)[0]["partitions"]
+            assert [row["log_end_offset"] for row in rows] == [None, 0]
+            for number in (1, 2):
+                sink.send_ids([number], partition=1)
+                eventually(lambda number=number: has(number))
+
+
 @pytest.mark.parametrize(("kind", "first_rows"), [("iceberg", 1), ("postgres", 0)])
 def test_records_that_are_deleted_before_a_partition_is_first_read(sink: Sink, postgres: Postgres, kind: str, first_rows: int) -> None:
     def lose(partition: int, count: int) -> None:

@@ -27,7 +27,7 @@ impl Lags {
         partition: i32,
     ) -> Option<(Offset, Offset)> {
         if !self.topics.contains_key(topic) {
-            let asked = tokio::time::timeout(TELL_MAX, admin.offsets(topic)).await;
+            let asked = tokio::time::timeout(TELL_MAX, admin.known_offsets(topic)).await;
             let offsets = asked.ok().and_then(Result::ok).unwrap_or_default();
             self.topics.insert(topic.to_owned(), offsets);
         }

@@ -105,7 +105,7 @@ async fn partition_rows(
     admin: &Admin,
     topic: &TopicInfo,
 ) -> Result<Vec<PartitionRow>, Failure> {
-    let offsets = admin.offsets(&topic.name).await?;
+    let offsets = admin.known_offsets(&topic.name).await?;
     let mut sizes: BTreeMap<(i32, i32), i64> = BTreeMap::new();
     let mut tiers: BTreeMap<i32, TierUsage> = BTreeMap::new();
     for node in cluster.snapshot().brokers.keys() {

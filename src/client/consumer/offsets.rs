@@ -126,6 +126,32 @@ impl Lookup<'_> {
         }
     }
 
+    /// Those of the partitions that have a leader, with their leader epochs.
+    pub fn by_leader(
+        self,
+        partitions: impl Iterator<Item = i32>,
+    ) -> BTreeMap<NodeId, Vec<(i32, LeaderEpoch)>> {
+        let mut led = BTreeMap::<NodeId, Vec<_>>::new();
+        for index in partitions {
+            if let Some((node, epoch)) = self.cluster.leader(self.topic, index) {
+                led.entry(node).or_default().push((index, epoch));
+            }
+        }
+        led
+    }
+
+    /// Asks one leader once, for partitions with their leader epochs.
+    pub async fn at_leader(
+        self,
+        node: NodeId,
+        partitions: &[(i32, LeaderEpoch)],
+        query: OffsetQuery,
+    ) -> Result<Vec<(i32, Result<Offset, Error>)>, Error> {
+        let wanted =
+            Vec::from_iter(partitions.iter().map(|&(index, epoch)| (self.topic, index, epoch)));
+        ask(self.cluster, node, self.topic, &wanted, query, self.isolation).await
+    }
+
     /// The end of each partition.
     pub async fn ends(self, partitions: &[i32]) -> Result<BTreeMap<i32, End>, Error> {
         let mut ends = BTreeMap::new();

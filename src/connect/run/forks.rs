@@ -6,18 +6,19 @@
 
 use super::reader::explain;
 use super::{Attempt, best_effort};
-use crate::client::StartAt;
-use crate::client::consumer::{Isolation, Lookup, may_pass};
+use crate::client::consumer::{Isolation, Lookup, OffsetQuery, may_pass};
 use crate::client::{self, Admin, Cluster, requests};
 use crate::connect::connector::Partition;
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::store;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use crate::types::bounds::EPOCH_GAP;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use futures::future::join_all;
 use std::collections::BTreeMap;
 
 /// Epochs that are further apart have a cut-over or a forced recovery between them.
@@ -47,7 +48,7 @@ pub(super) enum Proof {
 struct Log {
     epoch: LeaderEpoch,
     start: Offset,
-    /// `None` if the leader is read-only, and may lack records.
+    /// `None` if the leader is read-only, or too few replicas have confirmed its high watermark.
     end: Option<Offset>,
     /// The end of the epoch in [`Spot::question`], if it knows one.
     fork: Option<Offset>,
@@ -175,47 +176,60 @@ pub(super) async fn locate(
     Ok(found)
 }
 
+/// Asks each leader once, so that one which cannot respond holds up no other partition.
 async fn survey(
     cluster: &Cluster,
     topic: &str,
     spots: &BTreeMap<i32, Spot>,
 ) -> Result<BTreeMap<i32, Log>, Error> {
-    let (mut epochs, mut questions) = (BTreeMap::new(), BTreeMap::<NodeId, Vec<_>>::new());
-    for (&index, spot) in spots {
-        let Some((node, epoch)) = cluster.leader(topic, index) else { continue };
-        epochs.insert(index, epoch);
-        if let Some(leader_epoch) = spot.question(epoch) {
-            questions.entry(node).or_default().push(OffsetForLeaderPartition {
-                partition: PartitionIndex(index),
-                current_leader_epoch: epoch,
-                leader_epoch,
-                ..Default::default()
-            });
-        }
-    }
-    let mut forks = BTreeMap::new();
-    for (node, rows) in questions {
-        let asked: Vec<i32> = rows.iter().map(|row| row.partition.0).collect();
-        match best_effort(epoch_ends(cluster, node, topic, rows)).await {
-            Some(Ok(ends)) => forks.extend(ends),
-            Some(Err(error)) if !is_transient(&error) => return Err(error.into()),
-            _ => {}
-        }
-        epochs.retain(|index, _| forks.contains_key(index) || !asked.contains(index));
-    }
     let lookup =
         Lookup { cluster, topic, isolation: Isolation::ReadUncommitted, accepts_read_only: true };
-    let indexes: Vec<i32> = epochs.keys().copied().collect();
-    let starts = lookup.resolve(&indexes, StartAt::Earliest).await?;
-    let ends = lookup.ends(&indexes).await?;
-    let log = |(index, epoch): (i32, LeaderEpoch)| {
-        // The responses must be of one epoch.
-        cluster.leader(topic, index).filter(|(_, now)| *now == epoch)?;
-        let end = ends.get(&index).filter(|end| !end.is_provisional).map(|end| end.offset);
-        let fork = forks.get(&index).copied().filter(|fork| *fork >= Offset::ZERO);
-        Some((index, Log { epoch, start: *starts.get(&index)?, end, fork }))
-    };
-    Ok(epochs.into_iter().filter_map(log).collect())
+    let led = lookup.by_leader(spots.keys().copied());
+    let asked = led.iter().map(|(node, led)| best_effort(ask(lookup, *node, led, spots)));
+    let mut logs = BTreeMap::new();
+    for found in join_all(asked).await.into_iter().flatten() {
+        logs.extend(unless_transient(found)?.into_iter().flatten());
+    }
+    if logs.len() < led.values().map(Vec::len).sum() {
+        best_effort(cluster.refresh(Some(&[topic]))).await;
+    }
+    Ok(logs)
+}
+
+/// Leaves out the partitions with a transient error. The leader refuses any other epoch than in `led`.
+async fn ask(
+    lookup: Lookup<'_>,
+    node: NodeId,
+    led: &[(i32, LeaderEpoch)],
+    spots: &BTreeMap<i32, Spot>,
+) -> Result<Vec<(i32, Log)>, client::Error> {
+    let questions = led.iter().filter_map(|&(index, epoch)| {
+        Some(OffsetForLeaderPartition {
+            partition: PartitionIndex(index),
+            current_leader_epoch: epoch,
+            leader_epoch: spots[&index].question(epoch)?,
+            ..Default::default()
+        })
+    });
+    let forks = epoch_ends(lookup.cluster, node, lookup.topic, questions.collect()).await?;
+    let mut starts = BTreeMap::from_iter(lookup.at_leader(node, led, OffsetQuery::Earliest).await?);
+    let mut ends = BTreeMap::from_iter(lookup.at_leader(node, led, OffsetQuery::Latest).await?);
+    let mut logs = Vec::new();
+    for &(index, epoch) in led {
+        let (Some(start), Some(end)) = (starts.remove(&index), ends.remove(&index)) else {
+            continue;
+        };
+        let end = requests::none_if(ErrorCode::OffsetNotAvailable, end);
+        let (Some(start), Some(end)) = (unless_transient(start)?, unless_transient(end)?) else {
+            continue;
+        };
+        let fork = forks.get(&index).copied();
+        if fork.is_some() || spots[&index].question(epoch).is_none() {
+            let fork = fork.filter(|fork| *fork >= Offset::ZERO);
+            logs.push((index, Log { epoch, start, end, fork }));
+        }
+    }
+    Ok(logs)
 }
 
 /// Leaves out the partitions with a transient error.
@@ -224,25 +238,29 @@ async fn epoch_ends(
     node: NodeId,
     topic: &str,
     partitions: Vec<OffsetForLeaderPartition>,
-) -> Result<Vec<(i32, Offset)>, client::Error> {
+) -> Result<BTreeMap<i32, Offset>, client::Error> {
+    let mut ends = BTreeMap::new();
+    if partitions.is_empty() {
+        return Ok(ends);
+    }
     let topics =
         vec![OffsetForLeaderTopic { topic: topic.into(), partitions, ..Default::default() }];
     let request =
         OffsetForLeaderEpochRequest { replica_id: NodeId::NONE, topics, ..Default::default() };
     let response = cluster.broker(node).await?.call(&request).await?;
-    let mut ends = Vec::new();
     for row in response.topics.iter().flat_map(|topic| &topic.partitions) {
-        match requests::check(row.error_code, &format!("checking the offsets of topic {topic}")) {
-            Ok(()) => ends.push((row.partition.0, row.end_offset)),
-            Err(error) if is_transient(&error) => {}
-            Err(error) => return Err(error),
-        }
+        let checked =
+            requests::check(row.error_code, &format!("checking the offsets of topic {topic}"));
+        ends.extend(unless_transient(checked)?.map(|()| (row.partition.0, row.end_offset)));
     }
     Ok(ends)
 }
 
-fn is_transient(error: &client::Error) -> bool {
-    error.is_retriable() || error.code().is_some_and(may_pass)
+fn unless_transient<T>(result: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
+    match result {
+        Err(error) if error.is_retriable() || error.code().is_some_and(may_pass) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 #[cfg(test)]

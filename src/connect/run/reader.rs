@@ -384,7 +384,9 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
 
 pub(super) fn explain(error: client::Error) -> Error {
     match error {
-        client::Error::OffsetOutOfRange { asked, latest, .. } if asked > latest => {
+        client::Error::OffsetOutOfRange { asked, latest, .. }
+            if (Offset::ZERO..asked).contains(&latest) =>
+        {
             Error::Fatal(format!(
                 "{error}; the pipeline has read more than this cluster has; use the cluster that it \
                  has read from, or run `purlin connect delete FILE` to read the topic again"
