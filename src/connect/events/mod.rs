@@ -9,8 +9,8 @@ mod truncations;
 
 pub use object::{Object, Text, string};
 pub use stand_in::{REMEDY, StandIns};
-pub(super) use truncations::keep_place;
 pub use truncations::{Arrival, Truncations, advance_truncations};
+pub(super) use truncations::{is_truncation_copy, keep_place};
 
 use super::record::Record;
 use serde_json::value::RawValue;

@@ -80,6 +80,14 @@ fn is_up_to(event: Mark, other: Mark) -> bool {
     event.0 <= other.0 && event.1 <= other.1
 }
 
+/// Whether it is a copy of a truncate event of Purlin's source.
+pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
+    let value = record.value.as_deref().filter(|_| Name::in_header(record).is_some());
+    let value = value.filter(|value| memchr::memmem::find(value, br#""op":"t""#).is_some());
+    let event = value.and_then(|value| Event::of(&Object::parse(value).ok()?).ok()?);
+    event.is_some_and(|event| event.action == Action::Truncate)
+}
+
 /// Copies the place of an event to a header, before a transform replaces the value.
 pub(in crate::connect) fn keep_place(record: &mut Record) {
     let header = |value: &[u8]| {

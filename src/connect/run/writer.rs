@@ -7,6 +7,8 @@ use crate::client::{
     TransactionalProducer,
 };
 use crate::connect::error::Error;
+use crate::connect::events::is_truncation_copy;
+use crate::connect::jq::Program;
 use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
 use crate::connect::record::{Origin, Record};
 use crate::connect::report::{Counts, shorten};
@@ -17,6 +19,7 @@ use crate::protocol::records::{self, BatchHeader, Header};
 use crate::types::{ProducerEpoch, ProducerId};
 use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A producer as its coordinator knows it.
@@ -54,6 +57,19 @@ pub(in crate::connect) fn verify_dead_letters(topic: &Topic) -> Result<(), Error
         return Err(Error::Fatal(cause));
     }
     Ok(())
+}
+
+/// The partitions for an event about all keys. It must precede the later events in each of them.
+fn reach(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i32>> {
+    let all = 0..count as i32;
+    let Some((topic, index)) = record.origin.partition().filter(|_| is_truncation_copy(record))
+    else {
+        return record.broadcast.then_some(all);
+    };
+    // Each source partition has its own copy. That is enough if keys keep their partitions.
+    let sets_key = attempt.runner.pipeline.transform.as_ref().is_some_and(Program::sets_key);
+    let is_alike = attempt.cluster.topic(topic).is_some_and(|it| it.partitions.len() == count);
+    Some(if is_alike && !sets_key { index..index + 1 } else { all })
 }
 
 /// A transactional producer that begins a transaction when it is needed.
@@ -119,8 +135,8 @@ impl Writer {
                 self.counts.written_bytes += record.bytes() as u64;
                 let topic = targets.topic_of(&record).expect("invariant: the record was admitted");
                 let (name, count) = (topic.name.clone(), topic.partitions);
-                if record.broadcast {
-                    for partition in 0..count as i32 {
+                if let Some(partitions) = reach(attempt, &record, count) {
+                    for partition in partitions {
                         self.send(outgoing(name.clone(), partition, record.clone())).await?;
                     }
                 } else {
