@@ -78,6 +78,23 @@ def test_the_table_equals_the_database(sink: Sink, postgres: Postgres, tmp_path:
     sink.cluster.run("connect", "delete", capture)
 
 
+@pytest.mark.parametrize("partitions", [3, 2])
+def test_a_truncation_keeps_its_order_through_a_pipeline_between_topics(sink: Sink, postgres: Postgres, tmp_path: Path, partitions: int) -> None:
+    raw, table = sink.cluster.create_topic(f"{sink.name}-raw", partitions), f"relayed{partitions}"
+    sources = {"capture": (f'type = "postgres"\nurl = "{postgres.url}"\ntable = "{table}"', raw), "relay": (f'type = "topic"\ntopic = "{raw}"', sink.name)}
+    for role, (source, topic) in sources.items():
+        (tmp_path / role).write_text(f'name = "{role}{partitions}"\n[source]\n{source}\n[sink]\ntype = "topic"\ntopic = "{topic}"\n')
+    sink.create_topic(3)
+    sink.configure(NOTES)
+    for first, step in ((0, f"CREATE TABLE {table} (id int PRIMARY KEY, note text)"), (100, f"TRUNCATE {table}")):
+        postgres.sql(f"{step}; INSERT INTO {table} SELECT generate_series({first}, {first + 29})")
+        for role in sources:
+            sink.cluster.run("connect", "run", tmp_path / role, "--exit-at-end")
+    sink.run()
+    assert sink.ids() == list(range(100, 130))
+    sink.cluster.run("connect", "delete", tmp_path / "capture")
+
+
 def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(NOTES, interval="1h")
@@ -105,6 +122,10 @@ def test_columns_that_another_engine_renames_still_get_their_values(sink: Sink) 
     sink.run()
     assert sink.select('"no", text, n, _rest') == [(0, "new", 5, None), (1, "old", 6, None)]
     assert "note" not in sink.table().schema().column_names
+    sink.send([{"no": 3, "text": "new", "note": "old"}, {"id": 4, "text": "new", "note": None}, {"id": 5, "note": "old", "text": None}])
+    sink.send([None], key='{"no":1}')
+    sink.run()
+    assert sink.select('"no", text') == [(0, "new"), (3, "new"), (4, "new"), (5, "old")]
 
 
 def test_a_row_that_a_rollback_brings_back_is_replaced(sink: Sink) -> None:

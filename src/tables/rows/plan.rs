@@ -60,6 +60,10 @@ impl Members {
         }
     }
 
+    pub(super) fn has_former_names(&self) -> bool {
+        self.positions.len() > self.nodes.len()
+    }
+
     fn push(&mut self, field: &Field, node: Node) {
         self.positions.extend(field.names().map(|name| (name.to_owned(), self.nodes.len())));
         self.nodes.push(node);

@@ -208,7 +208,8 @@ impl<'a> Shredder<'a> {
         Ok(())
     }
 
-    /// A repeated member has its last value.
+    /// A repeated member has its last value. Among the names of a renamed column, a value wins over null,
+    /// and then the current name does.
     fn object(
         &mut self,
         members: &Members,
@@ -221,7 +222,15 @@ impl<'a> Shredder<'a> {
         for (key, value) in object.members() {
             match members.position(key.text(), likely) {
                 Some(position) => {
-                    self.scratch.pending[base + position] = value.index();
+                    let slot = &mut self.scratch.pending[base + position];
+                    let wins = |other: Value<'_>| {
+                        other.kind() == Kind::Null
+                            || (value.kind() != Kind::Null
+                                && members.nodes[position].name == key.text())
+                    };
+                    if *slot == 0 || !members.has_former_names() || wins(object.at(*slot)) {
+                        *slot = value.index();
+                    }
                     likely = position + 1;
                 }
                 None => self.undeclared(key, value, path)?,

@@ -72,13 +72,21 @@ impl<'a> Message<'a> {
         let has_source_key =
             self.op.is_some() || (record.value.is_none() && self.source_table.is_some());
         let source_key = record_key.as_ref().filter(|_| has_source_key);
-        if let Some(other) =
-            source_key.and_then(|it| it.other_columns(key.iter().map(|it| &*it.name)))
-        {
+        // A renamed column has several names.
+        let names = key.iter().map(|field| match &record_key {
+            Some(Key::Columns(columns)) => {
+                field.names().find(|name| columns.get(name).is_some()).unwrap_or(&field.name)
+            }
+            _ => &field.name,
+        });
+        if let Some(other) = source_key.and_then(|it| it.other_columns(names.clone())) {
             return Err(format!("the record's key is ({other}); list those columns in `key`"));
         }
-        for Field { name, kind, .. } in key {
-            if members.iter().any(|(member, json)| member == name && json != "null") {
+        for (field @ Field { name, kind, .. }, name_in_key) in key.iter().zip(names) {
+            let has_value = |(member, json): &(Cow<'_, str>, Cow<'_, str>)| {
+                json != "null" && field.names().any(|name| name == member)
+            };
+            if members.iter().any(has_value) {
                 continue;
             }
             // Such bytes are often valid text, which matches no row: a tombstone would be lost.
@@ -88,7 +96,9 @@ impl<'a> Message<'a> {
                     .to_owned());
             }
             let json = match (&record_key, key.len()) {
-                (Some(Key::Columns(columns)), _) => columns.get(name).map(|it| it.get().to_owned()),
+                (Some(Key::Columns(columns)), _) => {
+                    columns.get(name_in_key).map(|it| it.get().to_owned())
+                }
                 (Some(Key::Single(text)), 1) => Some(json_of_text(text, kind)),
                 (Some(Key::Binary), 1) => return Err("the key is not UTF-8".to_owned()),
                 _ => None,
