@@ -8,7 +8,7 @@ use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
 use futures::future::BoxFuture;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
-use purlin_messages::types::findings::{Code, FENCED};
+use purlin_messages::types::findings::{Code, FENCED, MIRROR_FENCED};
 use purlin_messages::types::health::{Finding, Impact, Report};
 use purlin_messages::types::rebalance::{DownState, HealingStatus};
 use serde::Serialize;
@@ -571,7 +571,9 @@ fn works(health: &Health) -> Vec<String> {
     let mut works = Vec::new();
     if all > 0 {
         works.push(format!("reads: {read} of {all} partitions"));
-        works.push(format!("writes with acks=all: {written} of {all} partitions"));
+        let is_fenced = health.findings.iter().any(|it| it.finding.code == MIRROR_FENCED.name);
+        let except = if is_fenced { ", except in the topics that a mirror has fenced" } else { "" };
+        works.push(format!("writes with acks=all: {written} of {all} partitions{except}"));
     }
     if metadata_works(health) {
         let may_fail = health.quorum.as_ref().map_or(0, |quorum| quorum.may_fail);
