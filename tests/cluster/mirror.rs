@@ -424,8 +424,16 @@ fn s22_many_partitions_share_connections_and_a_rate_limit() {
 fn the_standby_drill_runs_as_written() {
     let (pair, _nodes) = single_nodes();
     let page = include_str!("../../docs/operating/MIRRORS.md");
-    let script: String = page.split("```").filter_map(|it| it.strip_prefix("sh\n")).collect();
-    pair.run(&format!("MAIN=$A STANDBY=$B T=drill\n{script}\nsoon is 'before during after' values b; is 'before during after' values a"));
+    let blocks: Vec<_> = page.split("```").filter_map(|it| it.strip_prefix("sh\n")).collect();
+    let [drill, clean_up] = blocks[..] else { panic!("{blocks:?}") };
+    pair.run(&format!(
+        "unset PURLIN_BOOTSTRAP; export XDG_CONFIG_HOME=$PWD; MAIN=$A T=drill
+        echo bootstrap.servers=$A >main.properties; echo bootstrap.servers=$B >standby.properties
+        for site in main standby; do purlin context add $site --command-config $site.properties; done
+        {drill}
+        soon is 'before during after' values b; is 'before during after' values a
+        {clean_up}"
+    ));
 }
 
 #[test]
