@@ -35,8 +35,10 @@ impl Fitness {
         let unmoved = self.0.get(&beat.node_id).filter(|seen| seen.position == position);
         let since_ms = unmoved.and_then(|seen| seen.behind_since_ms).unwrap_or(now_ms);
         let behind_since_ms = (beat.applied_index < applied_index).then_some(since_ms);
-        let stalled =
-            now_ms - since_ms >= APPLY_STALL_MS && !Planted::StalledApplyIgnored.is_active();
+        // A hung disk also stalls the metadata, so fencing would mask `BadDiskKeepsLeading`.
+        let is_ignored =
+            Planted::StalledApplyIgnored.is_active() || Planted::BadDiskKeepsLeading.is_active();
+        let stalled = now_ms - since_ms >= APPLY_STALL_MS && !is_ignored;
         self.0.insert(beat.node_id, Seen { position, behind_since_ms, ready: beat.ready, stalled });
     }
 
