@@ -187,8 +187,9 @@ def test_a_truncation_applies_once_and_drops_earlier_events(sink: Sink) -> None:
     assert sink.ids() == [3, 4]
 
 
+@pytest.mark.parametrize("database", ["postgresql", "mysql"])
 @pytest.mark.parametrize("kind", ["iceberg", "postgres"])
-def test_truncated_rows_stay_out_whichever_partition_lags(sink: Sink, postgres: Postgres, kind: str) -> None:
+def test_truncated_rows_stay_out_whichever_partition_lags(sink: Sink, postgres: Postgres, kind: str, database: str) -> None:
     def deliver(partition: int, *events: tuple[int, dict[str, Any]], status: int = 0) -> str:
         records = [{"partition": partition, "timestamp": time, "value": json.dumps(value)} for time, value in events]
         sink.cluster.produce(sink.name, records)
@@ -198,7 +199,8 @@ def test_truncated_rows_stay_out_whichever_partition_lags(sink: Sink, postgres: 
         return sink.ids() if kind == "iceberg" else [int(it) for it in postgres.sql(f"SELECT id FROM {sink.name} ORDER BY id").split()]
 
     def debezium(op: str, lsn: int, **row: Any) -> tuple[int, dict[str, Any]]:
-        return 9, {"op": op, "after": row, "source": {"schema": "public", "table": "t", "lsn": lsn}}
+        source = {"schema": "public", "table": "t", "ts_ms": 1000, "lsn" if database == "postgresql" else "pos": lsn}
+        return 9, {"op": op, "after": row, "source": source, "ts_ms": 1800, "ts_us": 1_800_000 + lsn}
 
     flatten = """[transform]\njq = 'if .op == "d" or .op == "t" then . else .after end'"""
     sink.create_topic(2)

@@ -46,6 +46,8 @@ pub struct Event<'a> {
     pub source: Object<'a>,
     pub place: Option<Place<'a>>,
     pub stand_ins: StandIns<'a>,
+    /// When the connector handled it, by the connector's clock.
+    handled_us: Option<u64>,
 }
 
 impl<'a> Event<'a> {
@@ -75,7 +77,9 @@ impl<'a> Event<'a> {
             list.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
         });
         let stand_ins = unchanged.map_or(StandIns::Unlisted, StandIns::Listed);
-        Ok(Some(Self { op, action, before: value.get("before"), row, source, place, stand_ins }))
+        let in_us = || value.positive("ts_ms")?.checked_mul(1000);
+        let (before, handled_us) = (value.get("before"), value.positive("ts_us").or_else(in_us));
+        Ok(Some(Self { op, action, before, row, source, place, stand_ins, handled_us }))
     }
 
     pub fn is_keyless(&self) -> bool {

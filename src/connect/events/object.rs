@@ -32,6 +32,11 @@ impl<'a> Object<'a> {
         string(self.get(name)?)
     }
 
+    /// A number above 0. Decoded Protobuf has large numbers in quotes, and 0 for an absent one.
+    pub(super) fn positive(&self, name: &str) -> Option<u64> {
+        self.get(name)?.get().trim_matches('"').parse().ok().filter(|number| *number > 0)
+    }
+
     pub fn object(&self, name: &str) -> Option<Self> {
         serde_json::from_str(self.get(name)?.get()).ok()
     }

@@ -5,40 +5,92 @@
 //! sequences tell what is earlier. Otherwise it is what precedes the copy in its partition. A partition
 //! that was added later never gets a copy, so such an event must not be newer than the truncation either.
 //!
-//! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time. If
-//! a later one has been applied already, the truncation would delete its row, and is refused.
+//! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time, or
+//! by the connector's clock if they have no LSN. If a later one has been applied already, the truncation
+//! would delete its row, and is refused. So is a record whose order cannot be told.
 
 use super::{Action, Event, Name, Object, Place};
-use crate::connect::record::Record;
+use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Keeps an event's place through a transform, as `GENERATION:COMMIT:CHANGE`, or Debezium's as `:LSN:TIME`.
+/// Keeps an event's [`Order`] through a transform.
 const PLACE_HEADER: &str = "purlin.place";
 
 const REMEDY: &str = "empty the table and load it again, from a topic with one partition";
 
 type Mark = (u64, i64);
 
+/// What places an event among those of other partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Order<'a> {
+    /// Of Purlin's source.
+    Own(Place<'a>),
+    /// `source.lsn` and `source.ts_ms`. A truncation locks its table, so LSNs order changes around it.
+    Lsn(Mark),
+    /// The connector's time in microseconds, and `source.ts_ms`. One task handles a table's changes in order.
+    Clock(Mark),
+}
+
+impl<'a> Order<'a> {
+    fn in_event(event: &Event<'a>) -> Option<Self> {
+        let lsn = || Some(Self::Lsn((event.source.positive("lsn")?, source_time(event))));
+        event.place.clone().map(Self::Own).or_else(lsn).or_else(|| clock(event).map(Self::Clock))
+    }
+
+    fn in_header(record: &'a Record) -> Option<Self> {
+        let header = record.headers.iter().find(|header| header.key == PLACE_HEADER)?;
+        let mut parts = str::from_utf8(header.value.as_deref()?).ok()?.rsplitn(3, ':');
+        let (second, first) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let sequence = (first, second);
+        Some(match parts.next().filter(|name| !name.contains('\0'))? {
+            "" => Self::Lsn(sequence),
+            "@" => Self::Clock(sequence),
+            generation => Self::Own(Place { generation: generation.into(), sequence }),
+        })
+    }
+
+    fn to_header(&self) -> Header {
+        let (kind, (first, second)) = match self {
+            Self::Own(place) => (&*place.generation, place.sequence),
+            Self::Lsn(mark) => ("", *mark),
+            Self::Clock(mark) => ("@", *mark),
+        };
+        Header { key: PLACE_HEADER.into(), value: Some(format!("{kind}:{first}:{second}").into()) }
+    }
+}
+
+fn source_time(event: &Event<'_>) -> i64 {
+    event.source.positive("ts_ms").and_then(|ms| ms.try_into().ok()).unwrap_or(0)
+}
+
+fn clock(event: &Event<'_>) -> Option<Mark> {
+    Some((event.handled_us?, source_time(event)))
+}
+
 /// A record of a table, with what orders it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Arrival<'a> {
     record: &'a Record,
-    /// Debezium's has no generation, and its LSN and time as the sequence.
-    place: Option<Place<'a>>,
+    order: Option<Order<'a>>,
+    /// A truncation with an LSN has this too, since the rows of an incremental snapshot have none.
+    clock: Option<Mark>,
     is_truncation: bool,
 }
 
 impl<'a> Arrival<'a> {
     /// `event` is the record's value, unless that is a plain row or a tombstone.
     pub fn new(record: &'a Record, event: Option<&Event<'a>>) -> Self {
-        let place = event.and_then(|event| event.place.clone()).or_else(|| in_header(record));
-        Self {
-            record,
-            place: place.or_else(|| of_debezium(event?)),
-            is_truncation: event.is_some_and(|event| event.action == Action::Truncate),
-        }
+        let own = event.and_then(|event| event.place.clone()).map(Order::Own);
+        let order = own.or_else(|| Order::in_header(record)).or_else(|| Order::in_event(event?));
+        let truncation = event.filter(|event| event.action == Action::Truncate);
+        let clock = match order {
+            Some(Order::Clock(mark)) => Some(mark),
+            Some(Order::Lsn(_)) => truncation.and_then(clock),
+            _ => None,
+        };
+        Self { record, order, clock, is_truncation: truncation.is_some() }
     }
 
     /// If not, [`Truncations::admit`] admits it whatever the state. A tombstone follows its key's rows.
@@ -47,37 +99,50 @@ impl<'a> Arrival<'a> {
         self.record.value.is_some()
             && (self.own().is_some()
                 || (self.record.has_siblings
-                    && (self.place.is_some() || self.is_truncation || is_captured())))
+                    && (self.order.is_some() || self.is_truncation || is_captured())))
     }
 
     fn own(&self) -> Option<&Place<'a>> {
-        self.place.as_ref().filter(|place| !place.generation.is_empty())
+        if let Some(Order::Own(place)) = &self.order { Some(place) } else { None }
     }
 
-    fn foreign(&self) -> Option<Mark> {
-        let place = self.place.as_ref().filter(|_| self.record.has_siblings)?;
-        place.generation.is_empty().then_some(place.sequence)
+    fn lsn(&self) -> Option<Mark> {
+        if let Some(Order::Lsn(mark)) = self.order { Some(mark) } else { None }
     }
-}
 
-fn in_header(record: &Record) -> Option<Place<'_>> {
-    let header = record.headers.iter().find(|header| header.key == PLACE_HEADER)?;
-    let mut parts = str::from_utf8(header.value.as_deref()?).ok()?.rsplitn(3, ':');
-    let (change, commit) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    let generation = parts.next().filter(|name| !name.contains('\0'))?;
-    Some(Place { generation: generation.into(), sequence: (commit, change) })
-}
+    /// Its partition and offset.
+    fn origin(&self) -> Mark {
+        match self.record.origin {
+            Origin::Topic { partition, offset, .. } => (partition.unsigned_abs().into(), offset),
+            _ => (0, 0),
+        }
+    }
 
-/// A truncation locks its table, so the LSNs of the changes order them around it.
-fn of_debezium(event: &Event<'_>) -> Option<Place<'static>> {
-    let lsn = event.source.get("lsn")?.get().parse().ok()?;
-    let time_ms = event.source.get("ts_ms").and_then(|json| json.get().parse().ok());
-    Some(Place { generation: "".into(), sequence: (lsn, time_ms.unwrap_or(0)) })
+    /// Whether it is of Debezium, and comes after that truncation.
+    fn follows(&self, truncation: &Self) -> bool {
+        match self.lsn().zip(truncation.lsn()) {
+            Some((own, other)) => own != other && is_up_to(other, own),
+            None if self.record.origin.partition() == truncation.record.origin.partition() => false,
+            None => self.clock.zip(truncation.clock).is_some_and(|(own, other)| own.0 > other.0),
+        }
+    }
 }
 
 /// LSNs start again in another database, and a clock can be wrong, so both must agree.
 fn is_up_to(event: Mark, other: Mark) -> bool {
     event.0 <= other.0 && event.1 <= other.1
+}
+
+/// By the connector's clock. That may have been set back, so the database's must not disagree.
+fn is_surely_before(event: Mark, other: Mark) -> bool {
+    event.0 < other.0 && event.1 <= other.1
+}
+
+fn would_delete(rows: &str) -> String {
+    format!(
+        "the truncation is in one partition, and would delete {rows} that other partitions have \
+         delivered already; {REMEDY}"
+    )
 }
 
 /// Whether it is a copy of a truncate event of Purlin's source.
@@ -93,11 +158,9 @@ pub(in crate::connect) fn keep_place(record: &mut Record) {
     let header = |value: &[u8]| {
         memchr::memmem::find(value, br#""source""#)?;
         let event = Event::of(&Object::parse(value).ok()?).ok()??;
-        let Place { generation, sequence } = event.place.clone().or_else(|| of_debezium(&event))?;
-        let text = format!("{generation}:{}:{}", sequence.0, sequence.1);
-        Some(Header { key: PLACE_HEADER.into(), value: Some(text.into()) })
+        Some(Order::in_event(&event)?.to_header())
     };
-    if in_header(record).is_none() {
+    if Order::in_header(record).is_none() {
         record.headers.extend(record.value.as_deref().and_then(header));
     }
 }
@@ -107,9 +170,11 @@ pub(in crate::connect) fn keep_place(record: &mut Record) {
 pub fn advance_truncations<'a, T>(items: &mut [T], key: impl Fn(&T) -> (usize, &Arrival<'a>)) {
     for index in 0..items.len() {
         let (table, arrival) = key(&items[index]);
-        let Some(own) = arrival.foreign().filter(|_| arrival.is_truncation) else { continue };
-        let is_later = |(other, arrival): (usize, &Arrival<'a>)| {
-            other == table && arrival.foreign().is_some_and(|it| it != own && is_up_to(own, it))
+        if !arrival.is_truncation || !arrival.record.has_siblings {
+            continue;
+        }
+        let is_later = |(other, event): (usize, &Arrival<'a>)| {
+            other == table && event.record.has_siblings && event.follows(arrival)
         };
         if let Some(first) = items[..index].iter().position(|item| is_later(key(item))) {
             items[first..=index].rotate_right(1);
@@ -129,8 +194,17 @@ impl Truncations {
         else {
             return Ok(true);
         };
-        if let Some(mark) = arrival.foreign() {
-            return self.admit_foreign(topic, index, mark, is_truncation);
+        match arrival.order {
+            Some(Order::Lsn(_) | Order::Clock(_)) => {
+                return self.admit_foreign(topic, index, arrival);
+            }
+            None if is_truncation => {
+                return Err(format!(
+                    "the truncation has no `source.lsn` or `ts_ms` to order it among the other \
+                     partitions; {REMEDY}"
+                ));
+            }
+            _ => {}
         }
         let (own, time) = (arrival.own(), (0, record.timestamp_ms.unwrap_or(0)));
         let before = own.and_then(|place| self.get(&place.generation));
@@ -161,11 +235,6 @@ impl Truncations {
                     self.0.insert(format!("{topic}/time"), time);
                 }
             }
-            None if is_truncation => purlin_base::warn!(
-                "the truncation in {} has no `source.lsn` to order it among the other partitions, so \
-                 earlier rows may stay and later ones be deleted; to be sure, {REMEDY}",
-                record.origin
-            ),
             None => {}
         }
         Ok(!is_obsolete)
@@ -175,27 +244,71 @@ impl Truncations {
         &mut self,
         topic: &str,
         index: i32,
-        mark: Mark,
-        is_truncation: bool,
+        arrival: &Arrival<'_>,
     ) -> Result<bool, String> {
-        let last = format!("{topic}/lsn");
-        if self.get(&last).is_some_and(|last| is_up_to(mark, last)) {
+        let (lsn, clock) = (arrival.lsn(), arrival.clock);
+        let (lsn_key, clock_key) = (format!("{topic}/lsn"), format!("{topic}/clock"));
+        let is_obsolete = match lsn {
+            Some(mark) => self.get(&lsn_key).is_some_and(|last| is_up_to(mark, last)),
+            None => self.is_obsolete_by_clock(topic, arrival)?,
+        };
+        if is_obsolete {
             return Ok(false);
         }
-        if !is_truncation {
-            let latest = self.0.entry(format!("{last}/{index}")).or_insert(mark);
-            *latest = std::cmp::max_by_key(*latest, mark, |(lsn, time_ms)| (*time_ms, *lsn));
+        let own_key = |key: &str| format!("{key}/{index}");
+        if !arrival.is_truncation {
+            if let Some(mark) = lsn {
+                let latest = self.0.entry(own_key(&lsn_key)).or_insert(mark);
+                *latest = std::cmp::max_by_key(*latest, mark, |(lsn, time_ms)| (*time_ms, *lsn));
+            } else if let Some(mark) = clock {
+                let latest = self.0.entry(own_key(&clock_key)).or_insert(mark);
+                *latest = (latest.0.max(mark.0), latest.1.max(mark.1));
+            }
             return Ok(true);
         }
-        let mut latest = self.0.range(format!("{last}/")..format!("{last}0"));
-        if latest.any(|(_, latest)| is_up_to(mark, *latest)) {
-            return Err(format!(
-                "the truncation is in one partition, and would delete later rows that other \
-                 partitions have delivered already; {REMEDY}"
-            ));
+        if self.latest(&lsn_key).any(|(_, it)| lsn.is_none_or(|mark| is_up_to(mark, *it))) {
+            return Err(would_delete("later rows"));
         }
-        self.0.insert(last, mark);
+        // After a crash, Debezium repeats a truncation with a new time, and then the later events.
+        let is_repeat = |mark: Mark| self.get(&clock_key).is_some_and(|last| last.1 == mark.1);
+        // What its own partition has delivered is earlier, whatever the clocks say.
+        for (_, latest) in self.latest(&clock_key).filter(|(key, _)| **key != own_key(&clock_key)) {
+            match clock {
+                Some(mark) if latest.0 > mark.0 => return Err(would_delete("later rows")),
+                Some(mark) if is_surely_before(*latest, mark) => {}
+                Some(mark) if latest.0 < mark.0 && is_repeat(mark) => {}
+                _ => return Err(would_delete("possibly later rows")),
+            }
+        }
+        self.0.extend(lsn.map(|mark| (lsn_key, mark)));
+        if let Some(mark) = clock {
+            self.0.extend([(clock_key, mark), (format!("{topic}/origin"), arrival.origin())]);
+        }
         Ok(true)
+    }
+
+    fn is_obsolete_by_clock(&self, topic: &str, arrival: &Arrival<'_>) -> Result<bool, String> {
+        let Some((mark, last)) = arrival.clock.zip(self.get(&format!("{topic}/clock"))) else {
+            return Ok(false);
+        };
+        let (partition, offset) = arrival.origin();
+        match self.get(&format!("{topic}/origin")) {
+            // The offsets start again if the topic is created again.
+            Some(origin) if origin.0 == partition => Ok(offset < origin.1 && mark.0 <= last.0),
+            _ if mark.0 > last.0 => Ok(false),
+            _ if is_surely_before(mark, last) || (arrival.is_truncation && mark == last) => {
+                Ok(true)
+            }
+            _ => Err(format!(
+                "its times do not tell whether it is from before or after the table's last \
+                 truncation; {REMEDY}"
+            )),
+        }
+    }
+
+    /// The marks that are stored as `key/N`.
+    fn latest(&self, key: &str) -> impl Iterator<Item = (&String, &Mark)> {
+        self.0.range(format!("{key}/")..format!("{key}0"))
     }
 
     fn get(&self, key: &str) -> Option<Mark> {
@@ -207,16 +320,19 @@ impl Truncations {
 mod tests {
     use super::*;
     use crate::connect::events::TABLE_HEADER;
-    use crate::connect::record::Origin;
 
-    /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium. The op `f` is a flattened
-    /// insert, and `r` one that release 0.1.2 has flattened.
+    /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium, `@` has the connector's time
+    /// in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a flattened insert, and `r` one
+    /// that release 0.1.2 has flattened.
     fn record(text: &str) -> Record {
         let [partition, op, generation, lsn, time] = text.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{text}")
         };
         let source = match generation {
             "-" => format!(r#"{{"lsn":{lsn},"ts_ms":{time}}}"#),
+            "+" => format!(r#"{{"lsn":"{lsn}","ts_ms":"{time}"}},"ts_us":"0","ts_ms":"{lsn}""#),
+            "@" => format!(r#"{{"lsn":null,"ts_ms":{time}}},"ts_ms":{lsn}"#),
+            "?" => format!(r#"{{"ts_ms":{time}}}"#),
             _ => format!(r#"{{"generation":"{generation}","sequence":"[\"{lsn}\",\"1\"]"}}"#),
         };
         let kind = if op == "t" { "t" } else { "c" };
@@ -258,6 +374,18 @@ mod tests {
             ),
             ("1 c - 6 6, 0 t - 5 5", "+!"),
             ("1 c - 4 4, 0 t - 5 5", "++"),
+            // Other databases. After a crash, the repeated events have new times.
+            ("1 c @ 3 5, 0 t @ 5 5, 1 c @ 4 5, 1 f @ 4 4, 1 t @ 5 5, 1 f @ 6 5", "++---+"),
+            ("0 t @ 5 5, 1 c @ 6 6, 1 c @ 7 4, 0 t @ 8 5, 1 c @ 9 6", "+++++"),
+            ("1 f @ 6 5, 0 t @ 5 5, 0 t @ 6 5, 0 t @ 7 5", "+!!+"),
+            // The same time, a clock that was set back, and no time at all.
+            ("0 t @ 5 5, 1 c @ 5 5, 1 c @ 4 6, 1 t @ 4 6, 0 t ? 9 9", "+!!!!"),
+            ("1 c @ 4 6, 1 c @ 5 5, 0 t @ 6 5", "++!"),
+            ("1 c - 4 4, 0 t @ 5 5", "+!"),
+            // The truncation's own partition needs no clock.
+            ("0 c @ 5 5, 0 c @ 6 6, 0 t @ 5 5, 0 c @ 5 5, 0 c @ 4 5", "+++++"),
+            // An incremental snapshot of PostgreSQL.
+            ("1 c @ 3 3, 0 t + 5 5, 1 c @ 4 4, 1 c @ 8 8, 0 t + 7 7, 0 t + 9 9", "++-+!+"),
         ] {
             let mut state = Truncations::default();
             let judge = |text| match state.admit(&arrival(&record(text))) {
@@ -271,14 +399,37 @@ mod tests {
 
     #[test]
     fn debeziums_truncation_overtakes_later_events_unless_it_has_the_only_partition() {
-        for (has_siblings, expected) in [(true, [4, 5, 6]), (false, [4, 6, 5])] {
+        let cases = [(true, [4, 5, 6]), (false, [4, 6, 5])];
+        for ((has_siblings, expected), kind) in
+            cases.into_iter().flat_map(|it| [(it, "-"), (it, "@")])
+        {
             let records = ["1 c - 4 4", "1 c - 6 6", "0 t - 5 5"];
-            let records = records.map(|text| Record { has_siblings, ..record(text) });
+            let records =
+                records.map(|text| Record { has_siblings, ..record(&text.replace('-', kind)) });
             let (mut arrivals, mut state) =
                 (records.each_ref().map(arrival), Truncations::default());
             advance_truncations(&mut arrivals, |arrival| (0, arrival));
             assert!(arrivals.iter().all(|arrival| state.admit(arrival) == Ok(true)));
             assert_eq!(arrivals.map(|it| it.record.timestamp_ms), expected.map(Some));
         }
+    }
+
+    #[test]
+    fn a_truncation_that_overtakes_its_own_partition_drops_only_what_precedes_it() {
+        let mut records = ["1 c @ 6 5", "0 c @ 5 5", "0 t @ 5 5", "0 c @ 5 5"].map(record);
+        for (record, offset) in records.iter_mut().zip(0..) {
+            let partition = record.origin.partition().expect("a partition").1;
+            record.origin = Origin::Topic { topic: "t".into(), partition, offset };
+        }
+        let (mut arrivals, mut state) = (records.each_ref().map(arrival), Truncations::default());
+        advance_truncations(&mut arrivals, |arrival| (0, arrival));
+        let applied = arrivals.iter().filter(|it| state.admit(it).expect("no bad record"));
+        assert!(applied.map(|it| it.origin().1).eq([2, 0, 3]));
+    }
+
+    #[test]
+    fn a_truncation_needs_no_order_in_the_only_partition() {
+        let record = Record { has_siblings: false, ..record("0 t ? 0 0") };
+        assert_eq!(Truncations::default().admit(&arrival(&record)), Ok(true));
     }
 }
