@@ -1,5 +1,5 @@
 //! Records which topic a restored one continues. Topic ids change with a restore, and connectors
-//! store their offsets by id.
+//! store their offsets by id. The retries of HTTP writes need its earlier partition counts.
 
 use super::format::Topic;
 use super::{Error, Session};
@@ -7,13 +7,14 @@ use crate::client;
 use crate::client::bulk::{Change, Resource};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::protocol::ErrorCode;
-use crate::types::restore::{Ancestor, LINEAGE_CONFIG};
+use crate::types::idempotency::GROWTH_CONFIG;
+use crate::types::restore::{Ancestor, HIDDEN_CONFIGS, LINEAGE_CONFIG};
 
 impl Session<'_> {
-    /// Adds the lineage of topics that were themselves restored to their saved configs.
+    /// Adds the topics' hidden configs to their saved ones.
     pub(super) async fn save_lineage(&self, topics: &mut [Topic]) -> Result<(), client::Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let keys = Some(&[LINEAGE_CONFIG][..]);
+        let keys = Some(&HIDDEN_CONFIGS[..]);
         let mut found = self.describe(Resource::Topic, &names, keys, |it| it.own).await?;
         for topic in topics {
             topic.configs.extend(found.remove(&topic.name).unwrap_or_default());
@@ -22,13 +23,19 @@ impl Session<'_> {
     }
 
     /// Marks the loaded topics as continuations of the saved ones.
-    pub(super) async fn restore_lineage(&self, topics: &[&Topic]) -> Result<(), Error> {
+    pub(super) async fn restore_lineage(
+        &self,
+        topics: &[&Topic],
+        keeps_keys: bool,
+    ) -> Result<(), Error> {
         let change = |topic: &&Topic| {
             let ends = topic.partitions.iter().map(|partition| partition.end).collect();
             let inherited = topic.configs.get(LINEAGE_CONFIG).map_or("", String::as_str);
             let value =
                 Ancestor { id: topic.source_id(), ends }.value(inherited, CONFIG_VALUE_BYTES_MAX);
-            let values = vec![(LINEAGE_CONFIG.to_owned(), Some(value))];
+            let mut values = vec![(LINEAGE_CONFIG.to_owned(), Some(value))];
+            let growths = topic.configs.get(GROWTH_CONFIG).filter(|_| keeps_keys);
+            values.extend(growths.map(|it| (GROWTH_CONFIG.to_owned(), Some(it.clone()))));
             Change { resource: Resource::Topic, name: topic.name.clone(), values }
         };
         let changes: Vec<Change> = topics.iter().map(change).collect();

@@ -12,7 +12,7 @@ use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::settings::topic::{self, REMOTE_STORAGE_ENABLE};
 use crate::settings::{Key, Only};
 use crate::types::TopicId;
-use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
+use crate::types::restore::{HIDDEN_CONFIGS, RESTORE_CONFIG};
 use crate::types::tier::ATTACH_MARKER;
 use std::collections::BTreeMap;
 
@@ -311,7 +311,7 @@ impl<'a> Job<'a> {
 
     fn final_configs(&self, topic: &Topic) -> Configs {
         let mut configs = topic.configs.clone();
-        configs.remove(LINEAGE_CONFIG);
+        configs.retain(|name, _| !HIDDEN_CONFIGS.contains(&name.as_str()));
         crate::settings::reconcile(&mut configs);
         configs.extend(self.options.topic_configs.iter().cloned());
         configs

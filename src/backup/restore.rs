@@ -284,7 +284,7 @@ impl<'a> Job<'a> {
 
         // A copy under another name continues no topic: the original may live on.
         if self.options.rename.is_none() {
-            session.restore_lineage(&topics).await?;
+            session.restore_lineage(&topics, keeps_keys).await?;
         }
         Ok((topics, loaded))
     }

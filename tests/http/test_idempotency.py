@@ -11,12 +11,15 @@ from pathlib import Path
 
 import httpx
 import pytest
+from confluent_kafka.admin import AdminClient, ConfigResource
 from purlin_cluster import ADMIN_PASSWORD, Cluster, Node, eventually
-from writing import places, post, refusal, register, values
+from writing import places, post, refusal, register, stored, values
 
 BUDGET = 128 << 20
 OUT_OF_ORDER_SEQUENCE = 45
+TOPIC_SOURCE = 1
 SPREAD = "".join(f'{{"key":"k{n}","value":"{n}"}}\n' for n in range(12))
+BACKFILL = '{"timestamp":1000,"value":"jam"}\n{"timestamp":2000,"value":"tea"}'
 
 
 @pytest.fixture(scope="module")
@@ -206,33 +209,68 @@ def test_a_mirror_learns_a_key_whose_record_is_compacted(single: Cluster, small:
     assert set(values(single, name).values()) == {b"first", b"new"}
 
 
+def write_an_hour_ago(cluster: Cluster, name: str) -> int:
+    """Returns the offset of a key that has expired, or would have if its replica had not just seen it."""
+    ((error, offset),) = produce_raw(cluster.node(1), name, [(1 << 40, 1, 1 << 30)], age_ms=3_600_000)
+    assert error == 0
+    return offset
+
+
 def test_a_restore_from_a_tier_learns_the_keys_that_are_not_expired(name: str, tmp_path: Path) -> None:
-    settings = {"purlin.remote.url": (tmp_path / "bucket").as_uri(), "purlin.remote.upload.interval.ms": 200}
-    ancient = '{"timestamp":1000,"value":"jam"}'
+    def site(number: int) -> Cluster:
+        bucket = (tmp_path / f"bucket-{number}").as_uri()
+        return Cluster(tmp_path / str(number), settings={"purlin.remote.url": bucket, "purlin.remote.upload.interval.ms": 200})
 
-    def upload(cluster: Cluster, end: int) -> None:
-        eventually(lambda: cluster.json("topic", "describe", name)[0]["partitions"][0]["remote_end_offset"] == end)
+    def upload(cluster: Cluster) -> None:
+        def is_uploaded() -> bool:
+            ends = [it["remote_end_offset"] or 0 for it in cluster.json("topic", "describe", name)[0]["partitions"]]
+            return all(ends[partition] > offset for partition, offset in values(cluster, name))
 
-    with Cluster(tmp_path / "lost", settings=settings) as lost:
+        eventually(is_uploaded)
+
+    def write(cluster: Cluster) -> list[tuple[int, int | None]]:
+        return [it for body in (BACKFILL, SPREAD) for it in places(post(cluster, name, body, body[:8], input="jsonl"))]
+
+    with site(0) as lost:
         lost.create_topic(name, 1, {"remote.storage.enable": "true", "retention.ms": -1})
-        places(post(lost, name, ancient, "expired", input="jsonl"))
-        upload(lost, 1)
+        assert write_an_hour_ago(lost, name) == 0
+        upload(lost)
         places(post(lost, name, "without a key"))
-        first = places(post(lost, name, "milk\nsugar", "k", input="lines"))
-        places(post(lost, name, "without a key"))
-        upload(lost, 5)
-        stored = values(lost, name)
-    with Cluster(tmp_path, settings=settings) as cluster:
-        cluster.run("cluster", "restore", settings["purlin.remote.url"])
-        for crashes in (False, True):
-            if crashes:
-                cluster.node(1).kill()
-                cluster.node(1).start()
-            assert eventually(lambda: places(post(cluster, name, "milk\nsugar", "k", input="lines"))) == first
-            refusal(post(cluster, name, "coffee", "k"), 422)
-        assert values(cluster, name) == stored
-        # Its block was not downloaded.
-        assert places(post(cluster, name, ancient, "expired", input="jsonl")) == [(0, 5)]
+        first = write(lost)
+        lost.run("topic", "alter", name, "--partitions", 3)
+        for partition in range(3):
+            places(post(lost, name, "without a key", partition=partition))
+        upload(lost)
+        before = values(lost, name)
+    # The restored cluster is lost in its turn.
+    for number in (1, 2):
+        with site(number) as cluster:
+            cluster.run("cluster", "restore", (tmp_path / f"bucket-{number - 1}").as_uri())
+            for crashes in (False, True):
+                if crashes:
+                    cluster.node(1).kill()
+                    cluster.node(1).start()
+                assert eventually(lambda cluster=cluster: write(cluster)) == first
+                refusal(post(cluster, name, "coffee", SPREAD[:8]), 422)
+            assert values(cluster, name) == before
+            if number == 1:
+                # Its block was not downloaded.
+                assert write_an_hour_ago(cluster, name) > 0
+                upload(cluster)
+                before = values(cluster, name)
+
+
+def test_a_crowded_replica_keeps_the_key_of_a_backfill(small: Cluster, name: str) -> None:
+    small.create_topic(name, 1, {"retention.ms": -1, "compression.type": "zstd"})
+    assert write_an_hour_ago(small, name) == 0
+    first = places(post(small, name, BACKFILL, "k", input="jsonl"))
+    assert [it.timestamp()[1] for it in stored(small, name).values()][1:] == [1000, 2000]
+    flood(small.node(1), name, 12_000)
+    small.node(1).kill()
+    small.node(1).start()
+    eventually(lambda: write_an_hour_ago(small, name) > 0)
+    assert places(post(small, name, BACKFILL, "k", input="jsonl")) == first
+    small.run("topic", "delete", name, "--yes")
 
 
 def test_a_retry_under_a_new_key_schema_is_refused(single: Cluster, name: str) -> None:
@@ -251,17 +289,75 @@ def test_a_retry_under_a_new_key_schema_is_refused(single: Cluster, name: str) -
     assert len(values(single, name)) == len(lines)
 
 
-def test_a_retry_keeps_its_partitions_when_new_keys_get_the_added_ones(small: Cluster, name: str) -> None:
+def replace_configs(cluster: Cluster, name: str) -> None:
+    """Writes back the configs that a client sees, as Terraform does."""
+    admin, topic = AdminClient({"bootstrap.servers": cluster.bootstrap}), ConfigResource("topic", name)
+    seen = admin.describe_configs([topic])[topic].result(90)
+    assert not [key for key in seen if "partitions" in key]
+    topic = ConfigResource("topic", name, {key: it.value for key, it in seen.items() if it.source == TOPIC_SOURCE})
+    with pytest.deprecated_call():
+        admin.alter_configs([topic])[topic].result(90)
+
+
+def test_a_retry_keeps_its_partitions_in_every_copy_of_a_grown_topic(
+    small: Cluster, single: Cluster, name: str, tmp_path: Path,
+) -> None:
+    def write(cluster: Cluster, keys: tuple[int, ...] = (2, 3, 5)) -> list[list[tuple[int, int | None]]]:
+        return [places(post(cluster, name, SPREAD, str(key), input="jsonl")) for key in keys]
+
     small.create_topic(name, 2)
-    set_lifetime(small, 8)
-    small.run("topic", "alter", name, "--partitions", 5)
-    first = places(post(small, name, SPREAD, "k", input="jsonl"))
-    assert {partition for partition, _ in first} == {0, 1}
-    # That keeps the key, and must not put the added partitions off.
-    set_lifetime(small, 600)
-    new_keys = map(str, itertools.count())
-    eventually(lambda: max(places(post(small, name, SPREAD, next(new_keys), input="jsonl")))[0] > 1)
-    assert places(post(small, name, SPREAD, "k", input="jsonl")) == first
+    first = write(small, (2,))
+    for count in (3, 5):
+        small.run("topic", "alter", name, "--partitions", count)
+        first += write(small, (count,))
+    assert [max(it)[0] for it in first] == [1, 2, 4]
+    replace_configs(small, name)
+    assert write(small) == first
+
+    single.run("mirror", "create", name, "--from", small.bootstrap, "-t", name, "--without-access", "--without-schemas")
+    eventually(lambda: single.run("mirror", "verify", name, "--waive", "setting:*"))
+    replace_configs(single, name)
+    small.run("topic", "alter", name, "--partitions", 6)
+    first += write(small, (6,))
+    # The copy must not have a key of the new count without that count.
+    eventually(lambda: any(place in values(single, name) for place in first[-1]))
+    assert len(single.json("topic", "describe", name)[0]["partitions"]) == 6
+    eventually(lambda: single.run("mirror", "verify", name, "--waive", "setting:*"))
+    single.run("mirror", "failover", name, "--keep-source", "--yes")
+    small.run("cluster", "backup", tmp_path / "backup", "--topic", name)
+    small.run("topic", "delete", name, "--yes")
+    small.run("cluster", "restore", tmp_path / "backup", "--topic", name)
+    for cluster in (small, single):
+        assert write(cluster, (2, 3, 5, 6)) == first
+        assert len(values(cluster, name)) == sum(map(len, first))
+
+
+def test_an_attempt_from_before_added_partitions_finds_its_retry(small: Cluster, name: str) -> None:
+    small.create_topic(name, 2)
+    head = f"POST /v1/topics/{name}/records?input=jsonl HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: k\r\n"
+    with socket.create_connection(tuple(small.node(1).http.split(":")), 90) as link, link.makefile("rb") as lines:
+        link.sendall(f"{head}Content-Length: {len(SPREAD)}\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n".encode())
+        assert b" 100 " in lines.readline()
+        small.run("topic", "alter", name, "--partitions", 5)
+        retry = post(small, name, SPREAD, "k", input="jsonl")
+        assert max(places(retry))[0] == 4
+        link.sendall(SPREAD.encode())
+        assert lines.read().endswith(retry.content)
+    assert sorted(values(small, name)) == sorted(places(retry))
+
+
+def test_attempts_at_all_nodes_agree_while_partitions_are_added(three: Cluster, name: str) -> None:
+    three.create_topic(name, 1)
+    with ThreadPoolExecutor(4) as pool:
+        growth = pool.submit(lambda: [three.run("topic", "alter", name, "--partitions", it) for it in range(2, 8)])
+        acknowledged = []
+        while not growth.done():
+            key = str(len(acknowledged))
+            attempts = pool.map(lambda node, key=key: post(node, name, SPREAD, key, input="jsonl"), three.nodes)
+            (agreed,) = {tuple(places(it)) for it in attempts}
+            acknowledged += agreed
+        growth.result()
+    assert sorted(values(three, name)) == sorted(acknowledged)
 
 
 @pytest.mark.parametrize(("before", "after"), [(500, 300), (500, 900), (500, 100_000), (100_000, 500)])
@@ -281,9 +377,9 @@ def crc_table() -> list[int]:
     return table
 
 
-def produce_raw(node: Node, topic: str, stamps: list[tuple[int, int, int]]) -> list[tuple[int, int]]:
+def produce_raw(node: Node, topic: str, stamps: list[tuple[int, int, int]], age_ms: int = 0) -> list[tuple[int, int]]:
     """Sends a batch for each id of the keys' range, epoch and sequence to the Kafka port. Returns errors and offsets."""
-    table, now = crc_table(), int(time.time() * 1000)
+    table, now = crc_table(), int(time.time() * 1000) - age_ms
 
     def row(number: int, epoch: int, sequence: int) -> bytes:
         rest = struct.pack(">hiqqqhii", 0, 0, now, now, 3 << 61 | number, epoch, sequence, 1) + b"\x0c\0\0\0\1\0\0"

@@ -14,8 +14,9 @@ use crate::client::requests::none_if;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlKind};
-use crate::remote::{self, Entry, Home, Objects, Unfinished};
+use crate::remote::{self, Home, Objects, Unfinished};
 use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
+use crate::types::idempotency::CLOCK_SLACK_MS;
 use crate::types::tier::Attachment;
 use crate::types::{Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeSet;
@@ -84,18 +85,22 @@ impl Attachments<'_> {
         rewriter: &mut Rewriter,
     ) -> Result<u64, Error> {
         let Some(tier) = self.contents.partitions.get(&key) else { return Ok(0) };
-        let offsets = offsets.start.max(rewriter.end())..offsets.end.min(tier.manifest.keys_end());
-        if offsets.is_empty() || !loader.keeps_keys {
+        let offsets = offsets.start.max(rewriter.end())..offsets.end;
+        let spans = |since| {
+            let spans = tier.manifest.keys_since(since);
+            let spans = spans.map(|it| it.start.max(offsets.start)..it.end.min(offsets.end));
+            Vec::from_iter(spans.filter(|it| !it.is_empty()))
+        };
+        if !loader.keeps_keys || spans(TimestampMs::NONE).is_empty() {
             return Ok(0);
         }
-        let since = SystemClock.now().0.saturating_sub(key_lifetime_ms(loader).await?);
-        let is_recent = |entry: &&Entry| entry.newest.0 >= since;
+        let age_max = key_lifetime_ms(loader).await?.saturating_add(CLOCK_SLACK_MS);
         let home = Home::new(tier.head.pointer.cluster, key.0);
         let objects = Objects { store: self.contents.store, home: &home, index: key.1 };
         let mut sent_bytes = 0;
-        for entry in tier.manifest.entries().iter().filter(is_recent) {
-            let found = objects.within(std::slice::from_ref(entry), offsets.clone()).await;
-            for block in self.unless_lost(found)?.blocks.iter().filter(is_recent) {
+        for span in spans(TimestampMs(SystemClock.now().0.saturating_sub(age_max))) {
+            let found = objects.within(tier.manifest.entries(), span).await;
+            for block in &self.unless_lost(found)?.blocks {
                 let batches = self.unless_lost(objects.batches(block).await)?;
                 // A manifest may use only a part of a block.
                 let end = block.end.min(offsets.end);

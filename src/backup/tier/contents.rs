@@ -18,6 +18,7 @@ use crate::remote::heads;
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store, Unfinished};
 use crate::settings::Only;
 use crate::settings::topic;
+use crate::types::idempotency::GROWTH_CONFIG;
 use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Head, TopicFacts};
@@ -62,6 +63,16 @@ fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
+/// With the partitions of `other`, if it has more.
+fn grown(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
+    if other.partitions > facts.partitions {
+        facts.partitions = other.partitions;
+        let growths = other.configs.get(GROWTH_CONFIG);
+        facts.configs.extend(growths.map(|it| (GROWTH_CONFIG.to_owned(), it.clone())));
+    }
+    facts
+}
+
 /// The latest description of the latest topic of each name. For an earlier time, a topic with
 /// snapshots has its configs of that time.
 fn topics<'a>(
@@ -77,11 +88,11 @@ fn topics<'a>(
     }
     for ((id, _), Head { written, topic, .. }) in heads {
         let (time, facts) = known.entry(*id).or_insert_with(|| (*written, topic.clone()));
-        let partitions = facts.partitions.max(topic.partitions);
         if *written > *time || !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) {
-            (*time, *facts) = (*written, topic.clone());
+            (*time, *facts) = (*written, grown(topic.clone(), facts));
+        } else {
+            *facts = grown(facts.clone(), topic);
         }
-        facts.partitions = partitions;
     }
     if let Some((at, past)) = earlier {
         for (id, _) in past.topics() {
@@ -90,9 +101,8 @@ fn topics<'a>(
                 continue;
             };
             let (_, facts) = known.entry(id).or_insert_with(|| (at, then.clone()));
-            let counts = stages.iter().filter_map(|it| Some(it.topic.facts.as_ref()?.partitions));
-            *facts =
-                TopicFacts { partitions: counts.fold(facts.partitions, i32::max), ..then.clone() };
+            let later = stages.iter().filter_map(|it| it.topic.facts.as_ref());
+            *facts = later.fold(grown(then.clone(), facts), grown);
         }
         known.retain(|_, (_, facts)| facts.created <= at);
     }

@@ -1,7 +1,6 @@
 //! Idempotency keys of HTTP writes, which logs see as producer ids.
 
 use super::{ProducerId, TimestampMs};
-use serde::{Deserialize, Serialize};
 
 /// Keys are hashed into the ids from here up. The ids between 2^62 and this one belong to restored
 /// transactions.
@@ -14,13 +13,58 @@ pub const KEY_SEQUENCE_MIN: i32 = 1 << 30;
 pub const TOO_MANY_KEYS: &str = "the partition has no memory for more idempotency keys; send more \
     records with each key, or lower purlin.http.idempotency.ms";
 
-/// Partitions were added to a topic. Part of a stored format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// Covers the nodes' clocks, and the time that a write takes.
+pub const CLOCK_SLACK_MS: i64 = 60_000;
+
+/// The topic config that lists its [`Growth`]s as `COUNT@TIME,COUNT@TIME`, oldest first. As a config,
+/// it reaches backups, buckets and mirrors.
+pub const GROWTH_CONFIG: &str = "purlin.former.partitions";
+
+/// The newest that a topic remembers.
+const GROWTHS_MAX: usize = 32;
+
+/// Partitions were added to a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Growth {
+    pub former_count: usize,
     /// By the controller's clock.
     pub at: TimestampMs,
-    pub former_count: usize,
-    /// The cluster's dynamic `purlin.http.idempotency.ms` then. A later change must not move the time
-    /// at which the partitions come into use.
-    pub lifetime_ms: Option<i64>,
+}
+
+impl Growth {
+    /// Reads a value of [`GROWTH_CONFIG`], and skips what is malformed.
+    pub fn parse_all(value: &str) -> Vec<Self> {
+        let parse = |text: &str| {
+            let (count, at) = text.split_once('@')?;
+            let former_count = count.parse().ok().filter(|count| *count > 0)?;
+            Some(Self { former_count, at: TimestampMs(at.parse().ok()?) })
+        };
+        let mut all: Vec<Self> = value.rsplit(',').filter_map(parse).take(GROWTHS_MAX).collect();
+        all.reverse();
+        all
+    }
+
+    /// The value of [`GROWTH_CONFIG`] after this growth.
+    pub fn value(self, earlier: &[Self]) -> String {
+        let kept = &earlier[earlier.len().saturating_sub(GROWTHS_MAX - 1)..];
+        let all = kept.iter().chain([&self]).map(|it| format!("{}@{}", it.former_count, it.at.0));
+        Vec::from_iter(all).join(",")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_keeps_its_latest_growths() {
+        let growth = |count: usize| Growth { former_count: count, at: TimestampMs(count as i64) };
+        let mut value = "0@1,x,2@,@3".to_owned();
+        assert_eq!(Growth::parse_all(&value), []);
+        for count in 1..=40 {
+            value = growth(count).value(&Growth::parse_all(&value));
+        }
+        assert!(value.starts_with("9@9,10@10,"));
+        assert_eq!(Growth::parse_all(&value), Vec::from_iter((9..=40).map(growth)));
+    }
 }

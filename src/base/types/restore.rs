@@ -13,6 +13,10 @@ pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 /// returns it only when asked for it, so a restored topic shows the configs of its original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
+/// The topic configs that Purlin keeps for itself, and that backups and mirrors copy. DescribeConfigs
+/// returns them only by name, and AlterConfigs leaves them as they are.
+pub const HIDDEN_CONFIGS: [&str; 2] = [LINEAGE_CONFIG, super::idempotency::GROWTH_CONFIG];
+
 /// Takes the place of a topic's id where Kafka has none, as with an inter-broker protocol before 2.8.
 /// It is stored, so the hash (128-bit FNV-1a) is a format.
 pub fn stand_in_id(topic: &str) -> TopicId {

@@ -38,6 +38,12 @@ impl From<KeyError> for ProduceFailure {
                 (ErrorCode::InvalidRecord, "idempotency keys need metadata version 10")
             }
             KeyError::TooMany => (ErrorCode::ThrottlingQuotaExceeded, TOO_MANY_KEYS),
+            KeyError::SenderLags => {
+                (ErrorCode::InvalidPartitions, "partitions were added to the topic")
+            }
+            KeyError::LeaderLags => {
+                (ErrorCode::LeaderNotAvailable, "the leader has not heard of the added partitions")
+            }
         };
         Self { message: Some(message.to_owned()), ..code.into() }
     }

@@ -9,10 +9,11 @@ use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
+use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TimestampMs};
 use purlin_client::Error as ClientError;
 use purlin_client::internal::cluster::{Backoff, Purpose};
-use purlin_messages::types::tags::KEY_RECORDS_TAG;
+use purlin_messages::types::tags::{KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -59,6 +60,13 @@ pub(super) struct Failure {
     pub(super) may_be_stored: bool,
 }
 
+impl Failure {
+    /// Whether the leader refused a new idempotency key because the topic has more partitions by now.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.cause.code() == Some(ErrorCode::InvalidPartitions)
+    }
+}
+
 impl From<ClientError> for Failure {
     fn from(cause: ClientError) -> Self {
         Self { cause, may_be_stored: false }
@@ -77,6 +85,7 @@ impl From<Failure> for Error {
             ),
             _ if may_be_stored => Self::outcome_unknown(message)
                 .next("The records may be stored. A retry is safe if this request had an Idempotency-Key."),
+            Some(ErrorCode::InvalidPartitions) => Self::unavailable(message),
             Some(ErrorCode::PolicyViolation) => Self::conflict(message),
             Some(ErrorCode::InvalidTopicException) => {
                 Self::forbidden("this topic is internal").next("Write to a topic of your own.")
@@ -211,6 +220,12 @@ impl Exchange<'_> {
                 records: Some(batch.bytes.clone()),
                 ..Default::default()
             });
+        }
+        let has_key =
+            |it: &Batch| BatchHeader::parse(&it.bytes).is_ok_and(|it| it.has_idempotency_key());
+        if self.batches.first().is_some_and(has_key) {
+            let count = (self.link.topic.leaders.len() as u32).to_be_bytes();
+            topic.unknown_tagged_fields.push(KNOWN_PARTITIONS_TAG, count.to_vec().into());
         }
         ProduceRequest {
             acks: -1,

@@ -1,4 +1,4 @@
-//! `Idempotency-Key` as a producer id, and the partition count that places its records.
+//! `Idempotency-Key` as a producer id, and the partition counts that may have placed its records.
 //!
 //! Every node and release must derive the same numbers: docs/contributing/FORMAT.md has them.
 
@@ -7,14 +7,11 @@ use super::plan::Stamp;
 use crate::{Call, Error};
 use aws_lc_rs::digest::{Context, SHA256};
 use crc_fast::CrcAlgorithm;
-use purlin_base::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
+use purlin_base::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use purlin_client::ProducerRecord;
 
 const KEY_BYTES_MAX: usize = 255;
-
-/// Covers the nodes' clocks, and the time that a write takes.
-const SLACK_MS: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Key {
@@ -77,43 +74,29 @@ impl Key {
     }
 }
 
-/// The partition count for a new key: that of one lifetime ago, which every node knows by now.
-pub(super) fn partition_count(topic: &TopicRules, now: TimestampMs) -> usize {
-    let former = topic.former_counts.iter().find(|(until, _)| *until > now);
-    former.map_or(topic.leaders.len(), |(_, count)| *count)
-}
-
-/// The other counts that an earlier attempt may have used, if [`partition_count`] changed lately.
-pub(super) fn other_counts(topic: &TopicRules, now: TimestampMs) -> Vec<usize> {
-    let count_at = |ms| partition_count(topic, TimestampMs(ms));
-    let oldest = now.0.saturating_sub(topic.key_lifetime_ms).saturating_sub(SLACK_MS);
-    let possible = count_at(oldest)..=count_at(now.0 + SLACK_MS);
-    let counts = topic.former_counts.iter().map(|(_, count)| *count).chain([topic.leaders.len()]);
-    counts.filter(|count| possible.contains(count) && *count != count_at(now.0)).collect()
+/// The earlier partition counts under which a key may still be stored.
+pub(super) fn former_counts(topic: &TopicRules, now: TimestampMs) -> Vec<usize> {
+    let oldest = now.0.saturating_sub(topic.key_lifetime_ms).saturating_sub(CLOCK_SLACK_MS);
+    let recent = topic.growths.iter().filter(|it| it.at.0 >= oldest).map(|it| it.former_count);
+    recent.filter(|count| *count < topic.leaders.len()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::plan::tests::topic;
     use super::*;
+    use purlin_base::types::idempotency::Growth;
 
     #[test]
     fn a_retry_within_the_lifetime_considers_the_count_of_its_first_attempt() {
         let minute = |number: i64| TimestampMs(number * 60_000);
-        let topic =
-            TopicRules { former_counts: vec![(minute(30), 2), (minute(34), 3)], ..topic(5) };
-        assert_eq!([29, 30, 34].map(|at| partition_count(&topic, minute(at))), [2, 3, 5]);
-        for first in 0..60 {
-            let used = partition_count(&topic, minute(first));
-            // The second node's clock may be off by a minute.
-            for retry in (first - 1..=first + 11).map(minute) {
-                assert!(
-                    partition_count(&topic, retry) == used
-                        || other_counts(&topic, retry).contains(&used)
-                );
-            }
+        let growth = |(former_count, at)| Growth { former_count, at: minute(at) };
+        // A restored topic may list a count that it never had.
+        let growths = [(2, 30), (3, 34), (5, 35)].map(growth).to_vec();
+        let topic = TopicRules { growths, ..topic(5) };
+        for (now, counts) in [(29, &[2, 3][..]), (41, &[2, 3]), (42, &[3]), (46, &[])] {
+            assert_eq!(former_counts(&topic, minute(now)), counts);
         }
-        assert!([28, 45].iter().all(|at| other_counts(&topic, minute(*at)).is_empty()));
     }
 
     #[test]

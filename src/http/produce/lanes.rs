@@ -46,6 +46,8 @@ struct Place {
     topic: TopicId,
     partition: i32,
     has_keys: bool,
+    /// A request tells the leader the partition count that all its writes have seen.
+    partition_count: usize,
 }
 
 #[derive(Default)]
@@ -64,7 +66,8 @@ struct Lane {
 impl Lanes {
     pub(super) fn push(self: Arc<Self>, link: &Link, write: Write) {
         let (partition, has_keys) = (write.part.partition, write.stamp.is_some());
-        let place = Place { topic: link.topic.id, partition, has_keys };
+        let partition_count = link.topic.leaders.len();
+        let place = Place { topic: link.topic.id, partition, has_keys, partition_count };
         let mut lanes = self.0.lock();
         let lane = lanes.entry(place).or_default();
         lane.capacity = plan::capacity(&link.topic);

@@ -45,6 +45,8 @@ impl Part {
         stamp: Option<Stamp>,
     ) -> Bytes {
         let mut batch = builder(self.bytes, stamp);
+        // The age of an idempotency key must not depend on the timestamps that a client chose.
+        batch.set_base_timestamp(now);
         self.append_to(&mut batch, records, now);
         batch.build()
     }
@@ -66,6 +68,7 @@ fn append(batch: &mut BatchBuilder, record: &ProducerRecord, now: TimestampMs) {
 /// A batch of only this record.
 pub(super) fn alone(record: &ProducerRecord, now: TimestampMs) -> Bytes {
     let mut batch = builder(record.bytes_max(), None);
+    batch.set_base_timestamp(now);
     append(&mut batch, record, now);
     batch.build()
 }
@@ -166,7 +169,7 @@ pub(super) mod tests {
             name: "t".into(),
             id: TopicId::ZERO,
             leaders: vec![None; partitions],
-            former_counts: Vec::new(),
+            growths: Vec::new(),
             key_lifetime_ms: 600_000,
             batch_bytes_max: 500,
             is_compacted: false,

@@ -6,7 +6,6 @@ use super::plan::{self, Part};
 use super::{Fault, Key, Records, TopicRules, Topics, key};
 use crate::{Caller, Error, Memory};
 use futures::future::join_all;
-use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::usage;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TimestampMs};
@@ -15,7 +14,7 @@ use purlin_schema::schema::{Allowance, Exceeded};
 use purlin_security::security::access::{Operation, Resource};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -67,6 +66,16 @@ struct Flight {
     key: Option<(Key, usize)>,
     now: TimestampMs,
     deadline: Instant,
+    /// A leader knows of more partitions than this attempt does.
+    is_outdated: AtomicBool,
+}
+
+impl Flight {
+    fn note(&self, result: &Result<Stored, Failure>) {
+        if result.as_ref().is_err_and(Failure::is_outdated) {
+            self.is_outdated.store(true, Relaxed);
+        }
+    }
 }
 
 impl Target {
@@ -142,7 +151,7 @@ impl Target {
 
     /// Checks one record as [`Self::write`] will, for a caller that goes on without it.
     pub(crate) async fn check(&self, record: &ProducerRecord) -> Result<(), Error> {
-        let (topic, now) = (self.rules(), SystemClock.now());
+        let (topic, now) = (self.rules(), self.topics().clock().now());
         plan::check(topic, record, now)?;
         if topic.validates_schemas {
             let batch = plan::alone(record, now);
@@ -158,45 +167,73 @@ impl Target {
     pub(crate) async fn write(
         mut self,
         records: Records,
-        key: Option<Key>,
+        mut key: Option<Key>,
     ) -> Result<Vec<Outcome>, Fault> {
-        let (now, deadline) = (SystemClock.now(), Instant::now() + WRITE_TIMEOUT);
-        let mut flight = Flight { records: Arc::new(records), key: None, now, deadline };
+        let (now, deadline) = (self.topics().clock().now(), Instant::now() + WRITE_TIMEOUT);
+        let (records, is_outdated) = (Arc::new(records), AtomicBool::new(false));
+        let mut flight = Flight { records, key: None, now, deadline, is_outdated };
         if let Err(fault) = self.check_all(&flight) {
             // The topic may have been altered a moment ago, through another node.
             let current = Box::pin(current_rules(&self.caller, &self.link.topic.name)).await;
             self.link.topic = current.map_err(|_| fault)?;
             self.check_all(&flight)?;
         }
+        if let Some(key) = &mut key {
+            key.cover_keys(flight.records.list());
+        }
+        let mut result = self.attempt(&mut flight, key).await;
+        // Only a write with a key becomes outdated, so repeating it is safe.
+        while flight.is_outdated.swap(false, Relaxed) && Box::pin(self.follow_growth()).await {
+            let next = Box::pin(self.attempt(&mut flight, key)).await;
+            // A fault would say that nothing was written.
+            if next.is_ok() || result.is_err() {
+                result = next;
+            }
+        }
+        result
+    }
+
+    /// Returns whether the topic has more partitions than this write knew.
+    async fn follow_growth(&mut self) -> bool {
+        let known = Arc::clone(&self.link.topic);
+        let has_grown =
+            |it: &Arc<TopicRules>| it.id == known.id && it.leaders.len() > known.leaders.len();
+        let current = match self.topics().rules(&known.name).filter(has_grown) {
+            None => current_rules(&self.caller, &known.name).await.ok().filter(has_grown),
+            current => current,
+        };
+        current.map(|current| self.link.topic = current).is_some()
+    }
+
+    /// Places and sends the records by the topic's rules as they are known.
+    async fn attempt(&self, flight: &mut Flight, key: Option<Key>) -> Result<Vec<Outcome>, Fault> {
         let topic = self.rules();
         let (count, keyless) = match key {
             None => (topic.leaders.len(), self.sticky_partition(flight.records.bytes())),
-            Some(mut key) => {
-                key.cover_keys(flight.records.list());
-                let others = key::other_counts(topic, now);
-                let earlier = match others.is_empty() {
+            Some(key) => {
+                let earlier = match topic.growths.is_empty() {
                     true => None,
-                    false => Box::pin(self.earlier_count(&flight, key, others)).await?,
+                    false => Box::pin(self.earlier_count(flight, key)).await?,
                 };
-                let count = earlier.unwrap_or_else(|| key::partition_count(topic, now));
+                let count = earlier.unwrap_or(topic.leaders.len());
                 flight.key = Some((key, count));
                 (count, key.partition(count))
             }
         };
         let parts = plan::divide(topic, flight.records.list(), count, keyless);
         if topic.validates_schemas {
-            Box::pin(self.validate(&flight, &parts)).await?;
+            Box::pin(self.validate(flight, &parts)).await?;
         }
         if let Some(key) = flight.key {
-            self.check_elsewhere(&flight, key, &parts).await?;
+            self.check_elsewhere(flight, key, &parts).await?;
         }
         if let [part] = &*parts {
-            let result = self.send(&flight, part, 0).await;
+            let result = self.send(flight, part, 0).await;
             if other_count(part, &result).is_none() {
                 return Ok(outcomes(part.partition, part.indexes.len(), &result).collect());
             }
         }
-        Ok(Box::pin(self.send_all(&flight, &parts)).await?)
+        Ok(Box::pin(self.send_all(flight, &parts)).await?)
     }
 
     fn check_all(&self, flight: &Flight) -> Result<(), Fault> {
@@ -227,17 +264,14 @@ impl Target {
         candidates.find(|it| leaders[*it].is_some()).unwrap_or(0) as i32
     }
 
-    /// The one of these partition counts under which an earlier attempt wrote something.
-    async fn earlier_count(
-        &self,
-        flight: &Flight,
-        key: Key,
-        counts: Vec<usize>,
-    ) -> Result<Option<usize>, Error> {
-        for count in counts {
+    /// The former partition count under which an earlier attempt wrote something. If there is none,
+    /// no attempt can begin under one any more: the leaders that were asked know the present count.
+    async fn earlier_count(&self, flight: &Flight, key: Key) -> Result<Option<usize>, Error> {
+        for count in key::former_counts(self.rules(), self.topics().clock().earliest()) {
             let parts =
                 plan::divide(self.rules(), flight.records.list(), count, key.partition(count));
-            let answers = self.probe((key, count), partitions(&parts), flight.deadline).await;
+            let answers =
+                self.probe(flight, (key, count), partitions(&parts), flight.deadline).await;
             if answers.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
                 return Ok(Some(count));
             }
@@ -266,12 +300,13 @@ impl Target {
         }
         // The other half is for the write, which does not need these leaders.
         let deadline = flight.deadline - WRITE_TIMEOUT / 2;
-        refuse_reuse(&Box::pin(self.probe((key, count), known, deadline)).await)
+        refuse_reuse(&Box::pin(self.probe(flight, (key, count), known, deadline)).await)
     }
 
     /// Asks each partition about the key, with a batch that has no records.
     async fn probe(
         &self,
+        flight: &Flight,
         (key, count): (Key, usize),
         partitions: Vec<i32>,
         deadline: Instant,
@@ -281,14 +316,16 @@ impl Target {
         for partition in partitions {
             probes.push(self.link.send(partition, empty.clone(), deadline));
         }
-        join_all(probes).await
+        let answers = join_all(probes).await;
+        answers.iter().for_each(|answer| flight.note(answer));
+        answers
     }
 
     async fn send_all(&self, flight: &Flight, parts: &[Part]) -> Result<Vec<Outcome>, Error> {
         let mut answers = Vec::new();
         if let Some(key) = flight.key {
             // Otherwise the partitions that know nothing of a reused key would take their records.
-            answers = self.probe(key, partitions(parts), Instant::now() + SHORT_WAIT).await;
+            answers = self.probe(flight, key, partitions(parts), Instant::now() + SHORT_WAIT).await;
             refuse_reuse(&answers)?;
         }
         let mut sends = Vec::new();
@@ -366,6 +403,7 @@ impl Target {
             let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
             Err(Failure { cause, may_be_stored: true })
         });
+        flight.note(&result);
         result.map_err(|failure| {
             let wait = self.link.throttle.until().map(|until| until - Instant::now());
             Arc::new(Error::from(failure).retry_after(wait.unwrap_or_default()))

@@ -2,7 +2,9 @@
 
 use crate::Error;
 use futures::future::BoxFuture;
-use purlin_base::types::{NodeId, ProducerId, TimestampMs, TopicId};
+use purlin_base::env::clock::Clock;
+use purlin_base::types::idempotency::Growth;
+use purlin_base::types::{NodeId, ProducerId, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -13,8 +15,7 @@ pub struct TopicRules {
     pub id: TopicId,
     /// One for each partition.
     pub leaders: Vec<Option<NodeId>>,
-    /// Earlier partition counts, oldest first, each with the time until which new keys use it.
-    pub former_counts: Vec<(TimestampMs, usize)>,
+    pub growths: Vec<Growth>,
     pub key_lifetime_ms: i64,
     pub batch_bytes_max: usize,
     pub is_compacted: bool,
@@ -43,6 +44,9 @@ impl From<Error> for Fault {
 pub trait Topics: Send + Sync {
     /// Cheap enough for each request.
     fn rules(&self, name: &str) -> Option<Arc<TopicRules>>;
+
+    /// The cluster's time, also if this node's own clock is wrong.
+    fn clock(&self) -> &dyn Clock;
 
     /// The partitions whose replica on this node probably knows an idempotency key, in ascending order.
     fn partitions_with_key(&self, id: ProducerId) -> Vec<i32>;

@@ -16,6 +16,9 @@ pub const NO_QUORUM_TAG: u32 = 10_004;
 pub const COPIER_TAG: u32 = 10_005;
 /// A partition of a Produce response: how many records the stored batch of an idempotency key has.
 pub const KEY_RECORDS_TAG: u32 = 10_006;
+/// A topic of a Produce request with idempotency keys: the partition count that its sender knows.
+/// A partition with records in the response to [`COPIER_TAG`]: the same.
+pub const KNOWN_PARTITIONS_TAG: u32 = 10_007;
 /// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
 pub const REBALANCE_TAG: u32 = 10_100;
 /// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.

@@ -2,21 +2,13 @@
 //!
 //! The retry of an HTTP write must go to the partitions of its first attempt, from any node.
 
-use super::configs::ConfigResource;
+use super::configs::{self, ConfigResource};
 use super::proposal::Extension;
 use super::validated::{self, AddedPartitions, unpinned};
 use super::{Delta, Refusal, State, Topic};
-use crate::settings::Only;
-use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
 use crate::types::TimestampMs;
-use crate::types::idempotency::Growth;
+use crate::types::idempotency::{GROWTH_CONFIG, Growth};
 use crate::types::version::Feature;
-
-/// The first byte of the records' keys.
-pub(super) const KEY: u8 = b'G';
-
-/// The newest that a topic remembers.
-const GROWTHS_MAX: usize = 16;
 
 /// Adds the time to an entry that adds partitions, if every node can read that.
 pub(crate) fn dated(entry: Extension, state: &State, now: TimestampMs) -> Extension {
@@ -35,23 +27,24 @@ pub(super) fn add_partitions(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let outcomes = validated::add_partitions(state, added, delta);
-    let lifetime_ms =
-        HTTP_IDEMPOTENCY_MS.given(&Only(state.configs(&ConfigResource::BrokerDefault)));
-    for ((_, item), outcome) in added.iter().zip(&outcomes) {
-        if outcome.is_ok()
-            && let Some(name) = state.topic_by_id(item.topic).map(|topic| topic.name.clone())
-            && let Some(topic) = state.topics.get_mut(&name)
+    for ((_, item), _) in added.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+        let Some(topic) = state.topic_by_id(item.topic) else { continue };
+        let (earlier, resource) = (of(state, topic), ConfigResource::Topic(topic.name.clone()));
+        // A mirror copies its source's list, and would see another as a difference.
+        if state.mirrors().is_mirrored(item.topic)
+            && earlier.iter().any(|growth| growth.former_count == item.first)
         {
-            if topic.growths.len() == GROWTHS_MAX {
-                topic.growths.remove(0);
-            }
-            topic.growths.push(Growth { at, former_count: item.first, lifetime_ms });
+            continue;
         }
+        let mut own = state.configs(&resource).cloned().unwrap_or_default();
+        own.insert(GROWTH_CONFIG.into(), Growth { former_count: item.first, at }.value(&earlier));
+        configs::store(state, &resource, own, delta);
     }
     outcomes
 }
 
-/// The latest additions to a topic, oldest first.
-pub fn of(topic: &Topic) -> &[Growth] {
-    &topic.growths
+/// The latest additions to a topic, oldest first. Those of a copy include its original's.
+pub fn of(state: &State, topic: &Topic) -> Vec<Growth> {
+    let configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
+    configs.and_then(|it| it.get(GROWTH_CONFIG)).map_or_else(Vec::new, |it| Growth::parse_all(it))
 }

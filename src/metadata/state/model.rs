@@ -138,8 +138,6 @@ pub struct Topic {
     pub created_at: TimestampMs,
     /// Zero before `Feature::RisingEpochs`.
     pub(super) first_epoch: LeaderEpoch,
-    /// Empty before `Feature::IdempotencyKeys`.
-    pub(super) growths: Vec<crate::types::idempotency::Growth>,
     pub(super) partitions: VectorSync<Arc<Partition>>,
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
     /// Only from `Feature::ForcedRecovery` on.

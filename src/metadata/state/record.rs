@@ -49,9 +49,8 @@ use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Healing, Pins, Rebalancing};
 use super::receipts::Receipts;
 use super::recovery::RiskyElection;
-use super::{access, deletions, first_epochs, growth, topics};
+use super::{access, deletions, first_epochs, topics};
 use crate::types::bounds::LogBounds;
-use crate::types::idempotency::Growth;
 use crate::types::{
     LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
 };
@@ -157,14 +156,6 @@ fn stored_first_epoch(topic: &Topic) -> Option<&LeaderEpoch> {
     Some(&topic.first_epoch).filter(|epoch| **epoch != LeaderEpoch::ZERO)
 }
 
-fn growths_key(topic: TopicId) -> Vec<u8> {
-    [&[growth::KEY][..], &topic.0].concat()
-}
-
-fn stored_growths(topic: &Topic) -> Option<&Vec<Growth>> {
-    Some(&topic.growths).filter(|growths| !growths.is_empty())
-}
-
 fn broker_key(id: NodeId) -> Vec<u8> {
     [&b"b"[..], &id.0.to_be_bytes()].concat()
 }
@@ -259,9 +250,6 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         }
         if let Some(epoch) = stored_first_epoch(topic) {
             each(first_epoch_key(topic.id), codec::encode(VERSION, epoch));
-        }
-        if let Some(growths) = stored_growths(topic) {
-            each(growths_key(topic.id), codec::encode(VERSION, growths));
         }
         if let Some(factor) = &topic.replenish_to {
             each(replenish_key(topic.id), codec::encode(VERSION, factor));
@@ -387,8 +375,6 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         push(replenish_key(*id), of(old), of(new));
         let of = |topic: Option<&Topic>| value(topic.and_then(stored_first_epoch));
         push(first_epoch_key(*id), of(old), of(new));
-        let of = |topic: Option<&Topic>| value(topic.and_then(stored_growths));
-        push(growths_key(*id), of(old), of(new));
         if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
             push(pins_key(*id), value(old.and_then(stored_pins)), value(new.and_then(stored_pins)));
         }
@@ -452,7 +438,6 @@ pub struct Loader {
     risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
     replenish_to: BTreeMap<TopicId, i16>,
     first_epochs: BTreeMap<TopicId, LeaderEpoch>,
-    growths: BTreeMap<TopicId, Vec<Growth>>,
     pins: BTreeMap<TopicId, Pins>,
     bounds: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, LogBounds>>,
 }
@@ -494,10 +479,6 @@ impl Loader {
             &first_epochs::KEY => {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
                 self.state.first_epochs.load(name, value).map_err(wrong)?;
-            }
-            &growth::KEY => {
-                let id = TopicId(rest.try_into().map_err(|_| unknown())?);
-                self.growths.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'f' => {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
@@ -615,7 +596,6 @@ impl Loader {
                 id,
                 created_at: record.created_at,
                 first_epoch: self.first_epochs.remove(&id).unwrap_or(LeaderEpoch::ZERO),
-                growths: self.growths.remove(&id).unwrap_or_default(),
                 partitions: partitions.into_values().map(Arc::new).collect::<VectorSync<_>>(),
                 risky_elections: self.risky_elections.remove(&id).unwrap_or_default(),
                 replenish_to: self.replenish_to.remove(&id),
@@ -633,7 +613,6 @@ impl Loader {
             .chain(self.risky_elections.keys())
             .chain(self.pins.keys())
             .chain(self.first_epochs.keys())
-            .chain(self.growths.keys())
             .chain(self.bounds.keys())
             .next()
         {

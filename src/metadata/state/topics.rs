@@ -107,7 +107,6 @@ fn create_one(
         id: new.id,
         created_at: defaults.now,
         first_epoch,
-        growths: Vec::new(),
         partitions: partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect(),
         risky_elections: Default::default(),
         replenish_to: None,

@@ -162,7 +162,6 @@ pub(super) fn add_topics(
                 id,
                 created_at,
                 first_epoch,
-                growths: Vec::new(),
                 partitions,
                 risky_elections,
                 replenish_to,

@@ -4,6 +4,7 @@ use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Valid::{Any, AtLeast, OneOf, ThrottledReplicas};
 use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
 use super::{Synonym, broker};
+use crate::types::idempotency::GROWTH_CONFIG;
 use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::version::Feature;
 
@@ -121,6 +122,9 @@ super::key::table! {
         .local();
     PREALLOCATE: Topic<bool> = inherit("preallocate", broker::LOG_PREALLOCATE.row,
         "Accepted, but has no effect.");
+    FORMER_PARTITIONS: Topic<String> = define(GROWTH_CONFIG, Text, Some(""), Any,
+        "The topic's earlier partition counts, under which an HTTP write may have been stored.")
+        .listed(Listed::Internal).local().since(Feature::IdempotencyKeys);
     REMOTE_DELETE_ATTACHED: Topic<bool> = define("purlin.remote.delete.attached", Boolean, Some("false"), Any,
         "Whether retention also deletes the objects that a restore attached from another cluster.")
         .listed(Listed::WhereSet).local().since(Feature::Tiering);

@@ -95,10 +95,11 @@ impl Partition {
         &self,
         batch: Incoming,
         acks: &mut Acks,
+        admit_new: impl FnOnce() -> Result<(), KeyError>,
     ) -> Result<Result<Appended, Error>, KeyError> {
         self.append_with(batch, Origin::Client, |inner, batch| {
             if let (Ok(log), Ok(header)) = (inner.led_log(LeaderEpoch::NONE), batch.header()) {
-                log.admit_key(header)?;
+                log.admit_key(header, admit_new)?;
             }
             *acks = inner.acks_granted(*acks).unwrap_or(*acks);
             Ok(inner.append(batch, *acks, Origin::Client))

@@ -11,7 +11,7 @@ use crate::settings::topic::names::{
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS, RETENTION_BYTES, RETENTION_MS,
 };
 use crate::settings::{self, Setting};
-use crate::types::restore::LINEAGE_CONFIG;
+use crate::types::restore::HIDDEN_CONFIGS;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -38,18 +38,17 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<String, Configs>> {
     let mut all = BTreeMap::new();
     for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(ROWS_MAX) {
-        let (listed, lineages) = futures::try_join!(
+        let (listed, mut hidden) = futures::try_join!(
             describe(source, names, None),
-            describe(source, names, Some(&[LINEAGE_CONFIG]))
+            describe(source, names, Some(&HIDDEN_CONFIGS))
         )?;
         for (name, found) in listed {
             let mut configs = sort(found, state);
             // Offsets are kept, so dead letters and sinks' positions from before a restore hold for the copy too.
-            let lineage = lineages.get(&name).and_then(|it| it.own.get(LINEAGE_CONFIG));
-            if let Some(value) = lineage.filter(|it| state.accepts_topic_config(LINEAGE_CONFIG, it))
-            {
-                configs.copied.insert(LINEAGE_CONFIG.to_owned(), value.clone());
-            }
+            let own = hidden.remove(&name).into_iter().flat_map(|it| it.own);
+            configs.copied.extend(own.filter(|(key, value)| {
+                HIDDEN_CONFIGS.contains(&key.as_str()) && state.accepts_topic_config(key, value)
+            }));
             all.insert(name, configs);
         }
     }

@@ -15,6 +15,8 @@ use crate::partition::Partition;
 use crate::partition::{Appended, Isolation};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{FetchRequest, PartitionData};
+use crate::protocol::records::BatchIter;
+use crate::types::tags::KNOWN_PARTITIONS_TAG;
 use crate::types::{NodeId, Offset, TimestampMs, TopicId};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -144,7 +146,10 @@ impl Fetcher<'_> {
                 continue;
             };
             let start = || starts.get(&(wanted.topic.to_string(), place.1.0)).copied();
-            let appended = slot.step(now, |follower| input(follower, row, &last?, start, now));
+            let appended = slot.step(now, |follower| {
+                row.iter().try_for_each(|row| check_partitions(task, place.0, row))?;
+                input(follower, row, &last?, start, now)
+            });
             self.uncommitted.extend(appended.map(|it| (Arc::clone(&slot.partition), it)));
         }
         let deadline = Instant::now() + COMMIT_WAIT;
@@ -257,6 +262,21 @@ impl Fetcher<'_> {
             _ => Ok(Bytes::new()),
         }
     }
+}
+
+/// Holds back idempotency keys until the copy has its source's partitions. After a failover, a retry
+/// would be divided among fewer, and miss its first attempt.
+fn check_partitions(task: &Task, topic: TopicId, row: &PartitionData) -> Result<()> {
+    let count = row.unknown_tagged_fields.get(KNOWN_PARTITIONS_TAG).and_then(|it| it.first_chunk());
+    let lags = count.map(|it| u32::from_be_bytes(*it) as usize).is_some_and(|count| {
+        task.node.image().topic_by_id(topic).is_some_and(|it| it.partition_count() < count)
+    });
+    let mut batches =
+        BatchIter::new(row.records.as_deref().unwrap_or_default()).map_while(|it| it.ok());
+    if lags && batches.any(|(header, _)| header.has_idempotency_key()) {
+        return fail("the copy is waiting for the partitions that were added at the source");
+    }
+    Ok(())
 }
 
 fn input(

@@ -1,5 +1,6 @@
 //! The topics' rules and the decoding turns, as writes over HTTP need them.
 
+use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
 use crate::handles::Handles;
 use crate::kafka::{Pools, Registry as _, Rejection};
@@ -8,10 +9,7 @@ use crate::metadata::Image;
 use crate::metadata::state::configs::validation::Validation;
 use crate::metadata::state::{Topic, growth};
 use crate::registry::Registry;
-use crate::settings::Only;
-use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
-use crate::types::idempotency::Growth;
-use crate::types::{PartitionIndex, ProducerId, TimestampMs, TopicPartition};
+use crate::types::{PartitionIndex, ProducerId, TopicPartition};
 use futures::future::BoxFuture;
 use purlin_http::{Error, Fault, TopicRules, Topics};
 use std::collections::HashMap;
@@ -45,16 +43,11 @@ impl LocalTopics {
 
 fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
     let config = image.topic_config(topic, node.node, &node.statics());
-    let switch = |growth: &Growth| {
-        let own = || HTTP_IDEMPOTENCY_MS.get(&Only(Some(&node.statics().0)));
-        let at = TimestampMs(growth.at.0.saturating_add(growth.lifetime_ms.unwrap_or_else(own)));
-        (at, growth.former_count)
-    };
     TopicRules {
         name: topic.name.as_str().into(),
         id: topic.id,
         leaders: topic.partitions().map(|(_, partition)| partition.leader).collect(),
-        former_counts: growth::of(topic).iter().map(switch).collect(),
+        growths: growth::of(image.state(), topic),
         key_lifetime_ms: super::idempotency::lifetime_ms(node),
         batch_bytes_max: config.message_bytes_max.min(config.segment_bytes).try_into().unwrap_or(0),
         is_compacted: config.compact,
@@ -100,6 +93,10 @@ impl Topics for LocalTopics {
         let rules = Arc::new(resolve(node, &image, image.topic_by_name(name)?));
         resolved.rules.insert(Arc::clone(&rules.name), Arc::clone(&rules));
         Some(rules)
+    }
+
+    fn clock(&self) -> &dyn Clock {
+        &*self.node.clock
     }
 
     fn partitions_with_key(&self, id: ProducerId) -> Vec<i32> {

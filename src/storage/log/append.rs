@@ -201,17 +201,23 @@ impl Log {
         self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
     }
 
-    /// A leader checks this before it appends a batch with an idempotency key.
+    /// A leader checks this before it appends a batch with an idempotency key. `admit_new` is the
+    /// caller's own condition for a key that the log does not know.
     #[doc(hidden)]
-    pub fn admit_key(&self, header: &BatchHeader) -> Result<(), KeyError> {
+    pub fn admit_key(
+        &self,
+        header: &BatchHeader,
+        admit_new: impl FnOnce() -> Result<(), KeyError>,
+    ) -> Result<(), KeyError> {
         if !self.dir.supports(Feature::IdempotencyKeys) {
             return Err(KeyError::Disabled);
         }
         let keys = &self.producers.keys;
-        if keys.is_full(self.dir.shared.keys_max())
-            && !Keys::is_probe(header)
-            && !keys.knows(header.producer_id)
-        {
+        if keys.knows(header.producer_id) {
+            return Ok(());
+        }
+        admit_new()?;
+        if keys.is_full(self.dir.shared.keys_max()) && !Keys::is_probe(header) {
             return Err(KeyError::TooMany);
         }
         Ok(())

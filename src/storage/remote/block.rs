@@ -2,6 +2,7 @@
 //! So one request serves any reader.
 
 use super::format::{self, Aborted, Entry, Unfinished};
+use super::key_spans::KeySpan;
 use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::tier::ObjectId;
@@ -18,7 +19,7 @@ pub struct BlockBuilder {
     /// The epoch of each producer whose last batch is transactional; `None` after a marker.
     transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
     transactions_end: Offset,
-    keys_end: Offset,
+    keys: Option<KeySpan>,
     records: i64,
 }
 
@@ -32,8 +33,8 @@ pub struct Summary {
     pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
     /// After the last transactional batch; zero without one.
     pub(super) transactions_end: Offset,
-    /// After the last batch with an idempotency key; zero without one.
-    pub(super) keys_end: Offset,
+    /// From its first batch with an idempotency key to its last.
+    pub(super) keys: Option<KeySpan>,
 }
 
 impl BlockBuilder {
@@ -59,7 +60,7 @@ impl BlockBuilder {
             epochs: Vec::new(),
             transactions: BTreeMap::new(),
             transactions_end: Offset::ZERO,
-            keys_end: Offset::ZERO,
+            keys: None,
             records: 0,
         }
     }
@@ -85,7 +86,9 @@ impl BlockBuilder {
                 self.transactions_end = header.next_offset();
             }
             if header.has_idempotency_key() {
-                self.keys_end = header.next_offset();
+                let newest = header.key_time().unwrap_or(TimestampMs(i64::MAX));
+                let key = KeySpan { start: header.base_offset, end: header.next_offset(), newest };
+                self.keys = Some(self.keys.map_or(key, |keys| keys.join(key)));
             }
             if !header.is_control() {
                 entry.max_timestamp = entry.max_timestamp.max(header.max_timestamp);
@@ -107,8 +110,9 @@ impl BlockBuilder {
     /// The block's bytes. Without timestamps, its age counts from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
         self.add(format::seal(&aborted));
-        let Self { mut entry, chunks, epochs, transactions, transactions_end, keys_end, records } =
+        let Self { mut entry, chunks, epochs, transactions, transactions_end, keys, records } =
             self;
+        let keys = keys.map(|keys| KeySpan { newest: keys.newest.min(now), ..keys });
         if entry.newest <= TimestampMs::NONE {
             entry.newest = now;
         }
@@ -122,7 +126,7 @@ impl BlockBuilder {
         });
         let (has_gaps, transactions) =
             (records < entry.end.since(entry.start), transactions.collect());
-        (Summary { entry, has_gaps, epochs, transactions, transactions_end, keys_end }, chunks)
+        (Summary { entry, has_gaps, epochs, transactions, transactions_end, keys }, chunks)
     }
 }
 
@@ -143,14 +147,14 @@ impl Block {
     }
 
     /// The block as a restored cluster serves it. That cluster counts leader epochs and producer
-    /// ids from zero again, and clients would take the old ones for its own.
+    /// ids from zero again, and clients would take the old ones for its own. Idempotency keys stay.
     pub(super) fn restored(mut self) -> Self {
         let moved = |id: ProducerId| ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
         let mut out = Vec::with_capacity(self.batches.len());
         for (mut header, batch) in BatchIter::new(&self.batches).map_while(Result::ok) {
             let records = &batch[BatchHeader::SIZE..];
             header.leader_epoch = LeaderEpoch(0);
-            if header.has_producer() {
+            if header.has_producer() && !header.has_idempotency_key() {
                 if header.is_transactional() {
                     header.producer_id = moved(header.producer_id);
                 } else {

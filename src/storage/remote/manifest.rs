@@ -7,12 +7,14 @@
 
 use super::block::Summary;
 use super::format::{self, Entry, Home, Unfinished};
+use super::key_spans::KeySpans;
 use crate::limits::remote::{EPOCHS_MAX, PAGE_ENTRIES};
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::tier::{ObjectId, Pointer};
 use crate::types::{ClusterId, LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A manifest, or an index page, which has only entries. The order of fields is the format.
@@ -27,10 +29,9 @@ pub struct Manifest {
     /// No transactional batch lies at or after it. Sealed separately, behind the rest.
     #[serde(skip)]
     plain_from: Option<Offset>,
-    /// No batch with an idempotency key lies at or after it. Sealed behind `plain_from` unless it is
-    /// zero, which it is below metadata version 10.
+    /// Sealed behind `plain_from` unless it is empty, which it is below metadata version 10.
     #[serde(skip)]
-    keys_end: Offset,
+    keys: KeySpans,
 }
 
 impl Manifest {
@@ -52,7 +53,7 @@ impl Manifest {
             (page.plain_from, at) = (Some(plain_from), at + length);
         }
         if at < bytes.len() {
-            page.keys_end = format::unseal(&bytes[at..])?;
+            page.keys = format::unseal(&bytes[at..])?;
         }
         Some(page)
     }
@@ -67,9 +68,9 @@ impl Manifest {
         self.plain_from.map_or(self.end, |it| it.min(self.end))
     }
 
-    /// No batch with an idempotency key lies at or after this offset.
-    pub fn keys_end(&self) -> Offset {
-        self.keys_end.min(self.end)
+    /// Ascending ranges that include every idempotency key which was written at `time` or later.
+    pub fn keys_since(&self, time: TimestampMs) -> impl Iterator<Item = Range<Offset>> {
+        self.keys.since(time)
     }
 
     pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
@@ -120,6 +121,7 @@ impl Manifest {
             self.end = self.start;
             self.unfinished.clear();
         }
+        self.keys.keep(self.start..self.end);
         let begun = self.epochs.partition_point(|epoch| epoch.1 <= self.start);
         self.epochs.drain(..begun.saturating_sub(1));
     }
@@ -129,7 +131,9 @@ impl Manifest {
         assert_eq!(block.entry.start, self.end, "uploads are contiguous");
         self.end = block.entry.end;
         self.plain_from = self.plain_from.map(|it| it.max(block.transactions_end));
-        self.keys_end = self.keys_end.max(block.keys_end);
+        if let Some(keys) = block.keys {
+            self.keys.push(keys);
+        }
         self.entries.push(block.entry);
         self.epochs.extend(block.epochs);
         self.epochs.dedup_by_key(|epoch| epoch.0);
@@ -170,6 +174,7 @@ impl Manifest {
         if end < self.end {
             (self.start, self.end) = (self.start.min(end), end);
             self.epochs.retain(|epoch| epoch.1 < end);
+            self.keys.keep(self.start..end);
             self.unfinished.clear();
         }
         self.entries.retain(|entry| entry.start < end);
@@ -186,18 +191,21 @@ impl Manifest {
         self.entries.iter_mut().for_each(|entry| entry.inherit(home));
     }
 
-    /// Forgets the leaders and producers of the cluster that wrote the blocks.
-    pub fn restore(&mut self) {
+    /// Forgets the leaders and producers of the cluster that wrote the blocks. `keeps_keys` needs
+    /// metadata version 10.
+    pub fn restore(&mut self, keeps_keys: bool) {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
-        self.keys_end = Offset::ZERO;
+        if !keeps_keys {
+            self.keys = KeySpans::default();
+        }
         // Until the markers that the restore appends are uploaded.
         self.unfinished.iter_mut().for_each(|one| one.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }
 
     /// The object's bytes, and what the metadata says of them.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
-        let keys_end = self.plain_from.and(Some(self.keys_end)).filter(|it| *it > Offset::ZERO);
-        let extensions = self.plain_from.iter().chain(&keys_end).map(format::seal);
+        let keys = self.plain_from.and(Some(&self.keys)).filter(|it| !it.is_empty());
+        let extensions = self.plain_from.iter().map(format::seal).chain(keys.map(format::seal));
         let bytes = Bytes::from(
             Vec::from_iter([format::seal(self)].into_iter().chain(extensions)).concat(),
         );

@@ -14,6 +14,7 @@ mod cache;
 mod error;
 pub mod format;
 pub mod heads;
+mod key_spans;
 mod manifest;
 mod objects;
 mod pace;

@@ -366,7 +366,8 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
         .map(|it| it.0);
     let config_names = listed
         .chain(words(
-            "purlin.restore purlin.restored.from purlin.drain purlin.share.dead.letters.author",
+            "purlin.restore purlin.restored.from purlin.former.partitions purlin.drain \
+             purlin.share.dead.letters.author",
         ))
         .collect();
     let mut eve = Tenant {

@@ -77,6 +77,13 @@ impl BatchBuilder {
         self.leader_epoch = leader_epoch;
     }
 
+    /// Sets the time that the records' timestamps are relative to, in place of the first record's.
+    /// Must be called before the first record.
+    #[doc(hidden)]
+    pub fn set_base_timestamp(&mut self, timestamp: TimestampMs) {
+        self.base_timestamp = timestamp;
+    }
+
     fn set_flag(&mut self, bit: i16, on: bool) {
         self.flags = if on { self.flags | bit } else { self.flags & !bit };
     }
@@ -111,7 +118,7 @@ impl BatchBuilder {
         headers: &[Header],
     ) {
         assert!(offset_delta > self.last_offset_delta, "offsets in a batch ascend");
-        if self.count == 0 {
+        if self.count == 0 && self.base_timestamp == TimestampMs::NONE {
             self.base_timestamp = timestamp;
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);

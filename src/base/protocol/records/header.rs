@@ -326,6 +326,19 @@ impl BatchHeader {
             && !self.is_control()
     }
 
+    /// When a node wrote this batch with an idempotency key, whatever its records' timestamps are.
+    /// `None` if compaction has put a delete horizon in its place.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn key_time(&self) -> Option<TimestampMs> {
+        let time = match self.timestamp_kind() {
+            TimestampKind::LogAppendTime => self.max_timestamp,
+            TimestampKind::CreateTime if self.has_delete_horizon() => return None,
+            TimestampKind::CreateTime => self.base_timestamp,
+        };
+        (self.has_idempotency_key() && time.0 >= 0).then_some(time)
+    }
+
     /// Takes a batch outside a transaction from its producer, for another cluster. The first batch
     /// of a raised epoch keeps a trace, by which a redrive finds its own.
     #[doc(hidden)]

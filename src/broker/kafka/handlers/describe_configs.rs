@@ -59,11 +59,11 @@ pub(in crate::kafka) async fn handle(
     DescribeConfigsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// No list of keys, or an empty one, means all but the lineage of a restored topic.
+/// No list of keys, or an empty one, means all but the hidden ones.
 fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
     match &resource.configuration_keys {
         Some(keys) if !keys.is_empty() => keys.contains(name),
-        _ => &**name != crate::types::restore::LINEAGE_CONFIG,
+        _ => !crate::types::restore::HIDDEN_CONFIGS.contains(&&**name),
     }
 }
 

@@ -32,7 +32,7 @@ use crate::protocol::messages::fetch::{
 };
 use crate::protocol::{Str, messages};
 use crate::security::access::QuotaKind;
-use crate::types::tags::COPIER_TAG;
+use crate::types::tags::{COPIER_TAG, KNOWN_PARTITIONS_TAG};
 use crate::types::{NodeId, Offset};
 
 mod pass;
@@ -68,13 +68,30 @@ pub(in crate::kafka) async fn handle(
     if call.version >= TOPIC_IDS_SINCE && plan.has_session() {
         note_names(broker, &request, &plan);
     }
-    let (rows, lease) = if is_replica(call.version, &request) {
+    let (mut rows, lease) = if is_replica(call.version, &request) {
         (refuse_replica(broker, &mut plan), None)
     } else {
         fetch(broker, call, &request, &mut plan).await
     };
+    if request.unknown_tagged_fields.get(COPIER_TAG).is_some() {
+        add_partition_counts(broker, &mut rows);
+    }
     let response = respond(broker, call, plan, rows);
     Outcome::Answer(call.paid_answer::<FetchRequest>(&response, lease))
+}
+
+/// After the read, so that no record was written under a higher count.
+fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
+    let image = broker.context.metadata.image();
+    for ((topic, _), row) in rows.iter_mut().filter(|(_, row)| row.record_bytes() > 0) {
+        let topic = match topic {
+            TopicRef::Id(id) => image.topic_by_id(*id),
+            TopicRef::Name(name) => image.topic_by_name(name),
+        };
+        if let Some(count) = topic.map(|it| (it.partition_count() as u32).to_be_bytes()) {
+            row.data.unknown_tagged_fields.push(KNOWN_PARTITIONS_TAG, count.to_vec().into());
+        }
+    }
 }
 
 /// Lets the session tell a deleted topic from one that it never knew, as Kafka's does.

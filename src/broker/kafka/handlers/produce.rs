@@ -31,6 +31,7 @@ use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
+use crate::log::KeyError;
 use crate::log::batch_flushes;
 use crate::metadata::Image;
 use crate::partition::rejected::{Sent, Topic};
@@ -42,10 +43,11 @@ use crate::protocol::messages::produce::{
 use crate::protocol::records::{BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
-use crate::types::tags::KEY_RECORDS_TAG;
+use crate::types::tags::{KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
 use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use parts::Parts;
 use redirect::Redirect;
+use std::cmp::Ordering;
 use targets::Target;
 use verify::Verified;
 
@@ -192,6 +194,8 @@ async fn append_topic(
         target => target.as_ref().ok().map(|target| Topic::Name(target.name.clone())),
     };
     let (mut traffic, mut has_keys) = (Traffic::default(), false);
+    let known_count = topic.unknown_tagged_fields.get(KNOWN_PARTITIONS_TAG);
+    let known_count = known_count.and_then(|it| it.first_chunk()).map(|it| u32::from_be_bytes(*it));
     for data in topic.partition_data {
         let (index, batch) = (data.index, parts.next(data.records));
         let header = requested.as_ref().zip(batch.header().ok());
@@ -201,7 +205,7 @@ async fn append_topic(
         let result = match (&target, acks) {
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
             (Ok(target), Ok(acks)) => {
-                let write = Write { target, index, batch, acks, sent: sent.as_ref() };
+                let write = Write { target, index, batch, acks, sent: sent.as_ref(), known_count };
                 append(broker, call, image, write, verified, parts).await
             }
         };
@@ -227,6 +231,8 @@ struct Write<'a> {
     batch: Incoming,
     acks: Acks,
     sent: Option<&'a Sent>,
+    /// The topic's partitions, as the sender of an idempotency key knows them.
+    known_count: Option<u32>,
 }
 
 async fn append(
@@ -237,7 +243,7 @@ async fn append(
     verified: &Verified,
     parts: &mut Parts,
 ) -> Result<(Arc<Partition>, Appended, Acks), ProduceFailure> {
-    let Write { target, index, mut batch, mut acks, sent } = write;
+    let Write { target, index, mut batch, mut acks, sent, known_count } = write;
     verified.check(&target.name, index)?;
     let partition = target.writable(broker, call, image, index)?;
     let name = partition.topic_partition();
@@ -267,7 +273,9 @@ async fn append(
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
     let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
     let appended = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
-        true => partition.append_keyed(batch, &mut acks)?,
+        true => {
+            partition.append_keyed(batch, &mut acks, || check_count(broker, name, known_count))?
+        }
         false => partition.append_produced(batch, &mut acks, guard.as_ref()),
     };
     if let (Some(sent), Ok(_)) = (sent, &appended) {
@@ -278,6 +286,20 @@ async fn append(
         parts.stored(&partition, bytes);
     }
     Ok((partition, appended, acks))
+}
+
+/// Once a leader has told a sender with the new partition count that a key is unknown, it must not take
+/// that key from a sender with the old one. So this reads the metadata under the partition's lock.
+fn check_count(broker: &Broker, name: &TopicPartition, known: Option<u32>) -> Result<(), KeyError> {
+    let image = broker.context.metadata.image();
+    match known.zip(image.topic_by_name(name.topic.as_str())) {
+        Some((known, topic)) => match (known as usize).cmp(&topic.partition_count()) {
+            Ordering::Less => Err(KeyError::SenderLags),
+            Ordering::Equal => Ok(()),
+            Ordering::Greater => Err(KeyError::LeaderLags),
+        },
+        None => Ok(()),
+    }
 }
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's

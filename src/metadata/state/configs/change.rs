@@ -10,6 +10,7 @@ use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::settings::broker::{ADVERTISED_LISTENERS, RETAINED_DEFAULTS};
 use crate::settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
 use crate::settings::{self, ConfigDef, ConfigKind, Dynamic, Listed, Only, Owner, Setting};
+use crate::types::restore::HIDDEN_CONFIGS;
 use crate::types::version::Feature;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -182,9 +183,11 @@ pub(super) fn merged(
     check_keys(change)?;
     let mut next = match change {
         ConfigChange::Incremental(_) => current.clone(),
-        // Clients do not see a node's publication, so they cannot repeat it.
+        // Clients do not see these, so they cannot repeat them.
         ConfigChange::Replace(_) => {
-            let hidden = current.iter().filter(|(name, _)| defaults::is_published(name));
+            let hidden = current.iter().filter(|(name, _)| {
+                defaults::is_published(name) || HIDDEN_CONFIGS.contains(&name.as_str())
+            });
             hidden.map(|(name, value)| (name.clone(), value.clone())).collect()
         }
     };

@@ -3,6 +3,7 @@
 use super::Phase;
 use crate::metadata::state::configs::ConfigResource;
 use crate::metadata::state::{ConfigChange, ConfigOpKind, State};
+use crate::types::restore::HIDDEN_CONFIGS;
 
 impl State {
     /// Why a mirror keeps clients from making this change. Setting a copied value again is allowed,
@@ -31,9 +32,9 @@ fn alters(change: &ConfigChange, key: &str, current: Option<&String>) -> bool {
         ConfigChange::Incremental(ops) => ops.iter().any(|op| {
             op.name == key && (op.kind != ConfigOpKind::Set || op.value.as_ref() != current)
         }),
-        ConfigChange::Replace(all) => {
-            all.iter().find(|(name, _)| name == key).and_then(|(_, value)| value.as_ref())
-                != current
-        }
+        ConfigChange::Replace(all) => match all.iter().find(|(name, _)| name == key) {
+            Some((_, value)) => value.as_ref() != current,
+            None => current.is_some() && !HIDDEN_CONFIGS.contains(&key),
+        },
     }
 }

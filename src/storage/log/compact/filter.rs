@@ -372,6 +372,8 @@ fn empty(header: &BatchHeader, keeping: Keeping) -> Judged {
         left.producer_id = ProducerId::NONE;
         left.producer_epoch = ProducerEpoch::NONE;
         left.base_sequence = Sequence::NONE;
+    } else if let Some(time) = header.key_time() {
+        left.base_timestamp = time;
     }
     let timestamp = match header.timestamp_kind() {
         TimestampKind::CreateTime => TimestampMs::NONE,

@@ -10,7 +10,7 @@ use super::key_index::{KeyIndex, Listing};
 use super::{Producer, Seen};
 use crate::log::error::AppendError;
 use crate::protocol::records::BatchHeader;
-use crate::types::idempotency::{KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
+use crate::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
 use crate::types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,6 +25,10 @@ pub enum KeyError {
     Disabled,
     /// The key is new, and the table is full.
     TooMany,
+    /// The key is new, and its sender has not heard of the topic's added partitions.
+    SenderLags,
+    /// The key is new, and this node has not heard of them.
+    LeaderLags,
 }
 
 /// The keys of one log.
@@ -51,7 +55,9 @@ struct Entry {
     sequence: Sequence,
     first_offset: Offset,
     last_offset_delta: i32,
+    /// When a node wrote it, if `is_dated`.
     timestamp: TimestampMs,
+    is_dated: bool,
     /// By our clock. Much later than the write, if it was replayed or copied late.
     heard: TimestampMs,
     /// This replica appended it as leader, so `heard` is exact.
@@ -122,6 +128,11 @@ impl Keys {
         if self.count() >= KEYS_PER_LOG_MAX {
             self.remove_oldest();
         }
+        // Compaction replaces the time by a delete horizon. Such a key is no younger than the next.
+        let is_dated = (0..=now.0.saturating_add(CLOCK_SLACK_MS)).contains(&batch.timestamp.0);
+        for earlier in self.entries.iter_mut().rev().take_while(|it| is_dated && !it.is_dated) {
+            (earlier.timestamp, earlier.is_dated) = (batch.timestamp, true);
+        }
         self.positions.insert(id, self.removed + self.count());
         self.listing.add(id);
         self.entries.push_back(Entry {
@@ -131,6 +142,7 @@ impl Keys {
             first_offset: batch.first_offset,
             last_offset_delta: batch.last_offset.since(batch.first_offset) as i32,
             timestamp: batch.timestamp,
+            is_dated,
             heard: now,
             is_own: false,
         });
@@ -164,13 +176,13 @@ impl Keys {
     /// Forgets the keys that were heard `lifetime_ms` ago.
     ///
     /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a table
-    /// that is half full judges those by their records' timestamps as well.
+    /// that is half full judges those by the time in their batches as well.
     pub(in crate::log) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
         let is_old = |time: TimestampMs| now.0.saturating_sub(time.0) >= lifetime_ms;
         let half = count_max.min(KEYS_PER_LOG_MAX) / 2;
         while self.entries.front().is_some_and(|oldest| {
-            is_old(oldest.heard)
-                || (self.count() > half && !oldest.is_own && is_old(oldest.timestamp))
+            let was_written_long_ago = oldest.is_dated && is_old(oldest.timestamp);
+            is_old(oldest.heard) || (self.count() > half && !oldest.is_own && was_written_long_ago)
         }) {
             self.remove_oldest();
         }

@@ -220,7 +220,7 @@ impl Producers {
             return None;
         }
         if header.has_idempotency_key() {
-            let batch = seen(header, header.max_timestamp);
+            let batch = seen(header, header.key_time().unwrap_or(TimestampMs::NONE));
             self.keys.insert(header.producer_id, header.producer_epoch, batch, now);
             return None;
         }

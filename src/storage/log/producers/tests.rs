@@ -304,8 +304,8 @@ fn a_follower_keeps_the_later_use_of_a_key_for_its_whole_lifetime() {
 }
 
 #[test]
-fn only_replayed_keys_of_old_records_make_way_and_only_in_a_crowded_table() {
-    // Whether the leader appended them, the age of their records, the allowance, and what is left.
+fn only_replayed_keys_of_old_writes_make_way_and_only_in_a_crowded_table() {
+    // Whether the leader appended them, their age, the allowance, and what is left.
     let cases =
         [(false, 100, 10, 5), (true, 100, 10, 10), (false, 99, 10, 10), (false, 100, 20, 10)];
     for (is_own, age_ms, count_max, left) in cases {
@@ -318,6 +318,37 @@ fn only_replayed_keys_of_old_records_make_way_and_only_in_a_crowded_table() {
         }
         producers.keys.expire(now, 100, count_max);
         assert_eq!(producers.keys.count(), left);
+    }
+}
+
+#[test]
+fn a_keys_age_is_that_of_its_write_in_any_copy_of_the_state() {
+    let (start, now) = (1_000_000, TimestampMs(1_000_100));
+    let key = |number, attributes, base_ms| BatchHeader {
+        attributes,
+        base_timestamp: TimestampMs(base_ms),
+        max_timestamp: TimestampMs(1),
+        ..header(KEY + number, 0, DIGEST, 1, number)
+    };
+    let horizon = BatchHeader::DELETE_HORIZON_BIT;
+    // Compaction has hidden the time of some keys, and a restore has removed one horizon's flag.
+    let batches = [
+        key(0, horizon, start + 99),
+        key(1, 0, 9 * start),
+        key(2, 0, start),
+        key(3, horizon, start),
+        key(4, 0, start + 1),
+        key(5, horizon, start),
+    ];
+    let mut written = Producers::default();
+    batches.iter().for_each(|batch| assert!(written.apply(batch, None, now).is_none()));
+    let read = Producers::restored(decode(&encode(&written)).expect("a snapshot"), now);
+    for mut producers in [read, Producers::from_stored(written.to_stored(), now), written] {
+        producers.keys.expire(now, 100, 0);
+        let known = batches.each_ref().map(|batch| producers.keys.knows(batch.producer_id));
+        assert_eq!(known, [false, false, false, true, true, true]);
+        producers.keys.expire(TimestampMs(now.0 + 99), 100, 0);
+        assert_eq!(producers.keys.count(), 1);
     }
 }
 

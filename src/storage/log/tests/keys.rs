@@ -14,12 +14,12 @@ fn keys_and_probes_need_their_metadata_version() {
     probe.set_producer(KEY_PRODUCER_MIN, ProducerEpoch(0), Sequence(i32::MAX));
     let probe = probe.build();
     let header = BatchHeader::parse(&probe).expect("a header");
-    assert_eq!(log.admit_key(&header), Err(KeyError::Disabled));
+    assert_eq!(log.admit_key(&header, || Ok(())), Err(KeyError::Disabled));
     let refused = log.append_as_leader(probe.clone(), LeaderEpoch(0), Origin::Client);
     assert!(matches!(refused, Err(AppendError::InvalidRecord { .. })));
 
     gate.raise(MetadataVersion::LATEST);
-    assert_eq!(log.admit_key(&header), Ok(()));
+    assert_eq!(log.admit_key(&header, || Ok(())), Ok(()));
     let response = log.append_as_leader(probe, LeaderEpoch(0), Origin::Client).expect("a probe");
     assert_eq!(response.base_offset, Offset::NONE);
 }

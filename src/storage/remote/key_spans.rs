@@ -1,0 +1,88 @@
+//! Where a partition's uploaded idempotency keys are, and how old. A restore downloads only the
+//! blocks with keys that have not expired.
+//!
+//! Invariant: each key is in a span whose time is not before its own.
+
+use crate::types::{Offset, TimestampMs};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+const SPANS_MAX: usize = 32;
+
+/// The order of fields is the format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeySpan {
+    pub(super) start: Offset,
+    pub(super) end: Offset,
+    /// When the last of its keys was written.
+    pub(super) newest: TimestampMs,
+}
+
+impl KeySpan {
+    pub(super) fn join(self, later: Self) -> Self {
+        Self { end: later.end, newest: self.newest.max(later.newest), ..self }
+    }
+}
+
+/// Ascending by offset. Older spans cover more time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeySpans(Vec<KeySpan>);
+
+impl KeySpans {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn push(&mut self, span: KeySpan) {
+        self.0.push(span);
+        if self.0.len() <= SPANS_MAX {
+            return;
+        }
+        // The two that cover the least time for their age.
+        let coarseness = |run: &[KeySpan]| {
+            let between = |one: KeySpan, other: KeySpan| one.newest.0.abs_diff(other.newest.0);
+            (between(run[0], run[2]) as f64 + 1.0) / (between(run[2], span) as f64 + 1.0)
+        };
+        let runs = self.0.windows(3).map(coarseness).zip(1..);
+        if let Some((_, place)) = runs.min_by(|one, other| one.0.total_cmp(&other.0)) {
+            let later = self.0.remove(place + 1);
+            self.0[place] = self.0[place].join(later);
+        }
+    }
+
+    /// Forgets what is outside `offsets`.
+    pub(super) fn keep(&mut self, offsets: Range<Offset>) {
+        self.0.retain_mut(|span| {
+            (span.start, span.end) = (span.start.max(offsets.start), span.end.min(offsets.end));
+            span.start < span.end
+        });
+    }
+
+    pub(super) fn since(&self, time: TimestampMs) -> impl Iterator<Item = Range<Offset>> {
+        self.0.iter().filter(move |span| span.newest >= time).map(|span| span.start..span.end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_recent_spans_have_every_recent_key_and_few_others() {
+        // One block a second, for a day.
+        let (mut spans, end) = (KeySpans::default(), 86_400);
+        for second in 0..end {
+            let newest = TimestampMs(second * 1000);
+            spans.push(KeySpan { start: Offset(second), end: Offset(second + 1), newest });
+        }
+        assert_eq!(spans.0.len(), SPANS_MAX);
+        for age in [1, 60, 600, 3600, end] {
+            let found: Vec<_> = spans.since(TimestampMs((end - age) * 1000)).collect();
+            assert!(found.is_sorted_by(|one, next| one.end == next.start));
+            let blocks = end - found[0].start.0;
+            assert!((age..=2 * age).contains(&blocks), "{blocks} blocks for {age} s");
+        }
+        spans.keep(Offset(end - 2)..Offset(end - 1));
+        assert!(spans.since(TimestampMs(0)).eq(std::iter::once(Offset(end - 2)..Offset(end - 1))));
+    }
+}
