@@ -224,8 +224,8 @@ impl Exchange<'_> {
         let has_key =
             |it: &Batch| BatchHeader::parse(&it.bytes).is_ok_and(|it| it.has_idempotency_key());
         if self.batches.first().is_some_and(has_key) {
-            let count = (self.link.topic.leaders.len() as u32).to_be_bytes();
-            topic.unknown_tagged_fields.push(KNOWN_PARTITIONS_TAG, count.to_vec().into());
+            let count = self.link.topic.leaders.len();
+            topic.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);
         }
         ProduceRequest {
             acks: -1,
@@ -273,8 +273,7 @@ impl Exchange<'_> {
 fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, ClientError> {
     if row.error_code == ErrorCode::None {
         let append_time = Some(TimestampMs(row.log_append_time_ms)).filter(|time| time.0 >= 0);
-        let count = row.unknown_tagged_fields.get(KEY_RECORDS_TAG).and_then(|it| it.first_chunk());
-        let earlier_count = count.map(|it| u32::from_be_bytes(*it) as usize);
+        let earlier_count = row.unknown_tagged_fields.count(KEY_RECORDS_TAG);
         return Ok(Stored { offset: row.base_offset, append_time, earlier_count });
     }
     let detail = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());

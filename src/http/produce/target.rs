@@ -211,9 +211,10 @@ impl Target {
         let (count, keyless) = match key {
             None => (topic.leaders.len(), self.sticky_partition(flight.records.bytes())),
             Some(key) => {
-                let earlier = match topic.growths.is_empty() {
+                let former = key::former_counts(topic, self.topics().clock().earliest());
+                let earlier = match former.is_empty() {
                     true => None,
-                    false => Box::pin(self.earlier_count(flight, key)).await?,
+                    false => Box::pin(self.earlier_count(flight, key, former)).await?,
                 };
                 let count = earlier.unwrap_or(topic.leaders.len());
                 flight.key = Some((key, count));
@@ -266,8 +267,13 @@ impl Target {
 
     /// The former partition count under which an earlier attempt wrote something. If there is none,
     /// no attempt can begin under one any more: the leaders that were asked know the present count.
-    async fn earlier_count(&self, flight: &Flight, key: Key) -> Result<Option<usize>, Error> {
-        for count in key::former_counts(self.rules(), self.topics().clock().earliest()) {
+    async fn earlier_count(
+        &self,
+        flight: &Flight,
+        key: Key,
+        counts: Vec<usize>,
+    ) -> Result<Option<usize>, Error> {
+        for count in counts {
             let parts =
                 plan::divide(self.rules(), flight.records.list(), count, key.partition(count));
             let answers =

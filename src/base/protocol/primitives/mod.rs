@@ -93,4 +93,16 @@ impl TaggedFields {
     pub fn push(&mut self, tag: u32, content: Bytes) {
         self.0.get_or_insert_default().push((tag, content));
     }
+
+    /// Adds a field that is a count, as a u32.
+    #[doc(hidden)]
+    pub fn push_count(&mut self, tag: u32, count: usize) {
+        self.push(tag, (count as u32).to_be_bytes().to_vec().into());
+    }
+
+    /// Reads a field of [`Self::push_count`].
+    #[doc(hidden)]
+    pub fn count(&self, tag: u32) -> Option<usize> {
+        Some(u32::from_be_bytes(*self.get(tag)?.first_chunk()?) as usize)
+    }
 }

@@ -88,8 +88,8 @@ fn add_partition_counts(broker: &Broker, rows: &mut [(PartitionKey, Row)]) {
             TopicRef::Id(id) => image.topic_by_id(*id),
             TopicRef::Name(name) => image.topic_by_name(name),
         };
-        if let Some(count) = topic.map(|it| (it.partition_count() as u32).to_be_bytes()) {
-            row.data.unknown_tagged_fields.push(KNOWN_PARTITIONS_TAG, count.to_vec().into());
+        if let Some(count) = topic.map(|it| it.partition_count()) {
+            row.data.unknown_tagged_fields.push_count(KNOWN_PARTITIONS_TAG, count);
         }
     }
 }

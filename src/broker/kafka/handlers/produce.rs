@@ -194,8 +194,7 @@ async fn append_topic(
         target => target.as_ref().ok().map(|target| Topic::Name(target.name.clone())),
     };
     let (mut traffic, mut has_keys) = (Traffic::default(), false);
-    let known_count = topic.unknown_tagged_fields.get(KNOWN_PARTITIONS_TAG);
-    let known_count = known_count.and_then(|it| it.first_chunk()).map(|it| u32::from_be_bytes(*it));
+    let known_count = topic.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG);
     for data in topic.partition_data {
         let (index, batch) = (data.index, parts.next(data.records));
         let header = requested.as_ref().zip(batch.header().ok());
@@ -232,7 +231,7 @@ struct Write<'a> {
     acks: Acks,
     sent: Option<&'a Sent>,
     /// The topic's partitions, as the sender of an idempotency key knows them.
-    known_count: Option<u32>,
+    known_count: Option<usize>,
 }
 
 async fn append(
@@ -290,10 +289,14 @@ async fn append(
 
 /// Once a leader has told a sender with the new partition count that a key is unknown, it must not take
 /// that key from a sender with the old one. So this reads the metadata under the partition's lock.
-fn check_count(broker: &Broker, name: &TopicPartition, known: Option<u32>) -> Result<(), KeyError> {
+fn check_count(
+    broker: &Broker,
+    name: &TopicPartition,
+    known: Option<usize>,
+) -> Result<(), KeyError> {
     let image = broker.context.metadata.image();
     match known.zip(image.topic_by_name(name.topic.as_str())) {
-        Some((known, topic)) => match (known as usize).cmp(&topic.partition_count()) {
+        Some((known, topic)) => match known.cmp(&topic.partition_count()) {
             Ordering::Less => Err(KeyError::SenderLags),
             Ordering::Equal => Ok(()),
             Ordering::Greater => Err(KeyError::LeaderLags),
@@ -381,15 +384,13 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
                 Row::Done(it)
                     if topic.has_keys && it.duplicate && it.base_offset != Offset::NONE =>
                 {
-                    Some(it.last_offset.next().since(it.base_offset) as u32)
+                    Some(it.last_offset.next().since(it.base_offset) as usize)
                 }
                 _ => None,
             };
             let mut response = row_response(index, row);
             if let Some(count) = stored_before {
-                response
-                    .unknown_tagged_fields
-                    .push(KEY_RECORDS_TAG, count.to_be_bytes().to_vec().into());
+                response.unknown_tagged_fields.push_count(KEY_RECORDS_TAG, count);
             }
             if call.version >= LEADER_HINTS_SINCE
                 && response.error_code == ErrorCode::NotLeaderOrFollower
