@@ -332,6 +332,22 @@ def test_a_retry_keeps_its_partitions_in_every_copy_of_a_grown_topic(
         assert len(values(cluster, name)) == sum(map(len, first))
 
 
+def test_a_failover_just_after_added_partitions_repeats_nothing(name: str, tmp_path: Path) -> None:
+    with Cluster(tmp_path / "source") as source, Cluster(tmp_path / "copy") as copy:
+        source.create_topic(name, 2)
+        copy.run("mirror", "create", name, "--from", source.bootstrap, "-t", name, "--without-access", "--without-schemas")
+        eventually(lambda: copy.run("mirror", "verify", name))
+        source.run("topic", "alter", name, "--partitions", 5)
+        places(post(source, name, SPREAD, "k", input="jsonl"))
+        # The copy grows in the mirror's next round, which is usually later.
+        eventually(lambda: values(copy, name) or "were added" in copy.run("mirror", "describe", name, status=None).stdout)
+        source.node(1).kill()
+        report = copy.run("mirror", "failover", name, "--keep-source", "--yes").stdout
+        assert values(copy, name) or "lag was 0 records" not in report
+        acknowledged = places(post(copy, name, SPREAD, "k", input="jsonl"))
+        assert sorted(values(copy, name)) == sorted(acknowledged)
+
+
 def test_an_attempt_from_before_added_partitions_finds_its_retry(small: Cluster, name: str) -> None:
     small.create_topic(name, 2)
     head = f"POST /v1/topics/{name}/records?input=jsonl HTTP/1.1\r\nHost: localhost\r\nIdempotency-Key: k\r\n"

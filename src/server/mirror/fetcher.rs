@@ -147,7 +147,12 @@ impl Fetcher<'_> {
             };
             let start = || starts.get(&(wanted.topic.to_string(), place.1.0)).copied();
             let appended = slot.step(now, |follower| {
-                row.iter().try_for_each(|row| check_partitions(task, place.0, row))?;
+                if let Some(row) = row.as_ref().filter(|row| has_early_keys(task, place.0, row)) {
+                    follower.hold_back(row.high_watermark);
+                    return fail(
+                        "the copy is waiting for the partitions that were added at the source",
+                    );
+                }
                 input(follower, row, &last?, start, now)
             });
             self.uncommitted.extend(appended.map(|it| (Arc::clone(&slot.partition), it)));
@@ -264,19 +269,15 @@ impl Fetcher<'_> {
     }
 }
 
-/// Holds back idempotency keys until the copy has its source's partitions. After a failover, a retry
-/// would be divided among fewer, and miss its first attempt.
-fn check_partitions(task: &Task, topic: TopicId, row: &PartitionData) -> Result<()> {
-    let count = row.unknown_tagged_fields.get(KNOWN_PARTITIONS_TAG).and_then(|it| it.first_chunk());
-    let lags = count.map(|it| u32::from_be_bytes(*it) as usize).is_some_and(|count| {
-        task.node.image().topic_by_id(topic).is_some_and(|it| it.partition_count() < count)
-    });
+/// Whether it has idempotency keys, and the copy lacks partitions of its source. After a failover, a
+/// retry would be divided among fewer, and miss its first attempt.
+fn has_early_keys(task: &Task, topic: TopicId, row: &PartitionData) -> bool {
+    let lacks =
+        |count| task.node.image().topic_by_id(topic).is_some_and(|it| it.partition_count() < count);
     let mut batches =
         BatchIter::new(row.records.as_deref().unwrap_or_default()).map_while(|it| it.ok());
-    if lags && batches.any(|(header, _)| header.has_idempotency_key()) {
-        return fail("the copy is waiting for the partitions that were added at the source");
-    }
-    Ok(())
+    row.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG).is_some_and(lacks)
+        && batches.any(|(header, _)| header.has_idempotency_key())
 }
 
 fn input(

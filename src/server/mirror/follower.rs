@@ -168,6 +168,11 @@ impl Follower {
         }
     }
 
+    /// Notes records that were fetched and are not copied yet, so that they count as lag.
+    pub(super) fn hold_back(&mut self, source_end: Offset) {
+        self.known.source_end = Some(source_end);
+    }
+
     fn observe(&mut self, source_end: Offset, now: TimestampMs) {
         let copied = self.known.copied;
         let reached = self.milestone.take_if(|it| it.0 <= copied).map(|it| it.1);
