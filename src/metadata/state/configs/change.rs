@@ -354,3 +354,19 @@ impl State {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replacing_a_topics_configs_keeps_its_lineage_and_former_counts() {
+        let configs = |names: &[&str]| -> ConfigMap {
+            names.iter().map(|name| ((*name).to_owned(), "1".to_owned())).collect()
+        };
+        let hidden = ["purlin.restored.from", "purlin.former.partitions"];
+        let current = configs(&[hidden[0], hidden[1], "retention.ms"]);
+        let next = merged(&current, &ConfigChange::Replace(Vec::new()), |_| unreachable!());
+        assert_eq!(next, Ok(configs(&hidden)));
+    }
+}
