@@ -200,8 +200,8 @@ impl Truncations {
             }
             None if is_truncation => {
                 return Err(format!(
-                    "the truncation has no `source.lsn` or `ts_ms` to order it among the other \
-                     partitions; {REMEDY}"
+                    "the truncation has neither `source.lsn` nor a top-level `ts_ms` to order it \
+                     among the other partitions; {REMEDY}"
                 ));
             }
             _ => {}
