@@ -114,6 +114,10 @@ pub enum Feature {
     MirrorNotes,
     /// Share groups store locks that belong to a receipt.
     Receipts,
+    /// A planned change of leader waits for its successor, or is given up.
+    HandoverRefusals,
+    /// A node at a new address looks for a running original before it votes.
+    CopyDetection,
 }
 
 impl Feature {
@@ -163,6 +167,7 @@ impl Feature {
             | Self::Tunnels
             | Self::MirrorSites
             | Self::DivergedNodes => 10,
+            Self::HandoverRefusals | Self::CopyDetection => 11,
         })
     }
 }
@@ -171,7 +176,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(10);
+    pub const LATEST: Self = Self(11);
 
     /// The KIP-584 feature level.
     #[must_use]
