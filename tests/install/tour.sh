@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the getting-started tutorial and the README's three-node tour outside the checkout, on their ports,
+# Runs the getting-started tutorial and the README's commands outside the checkout, on their ports,
 # with a real log file. Fails if a page has a `$ ` command that this script did not run.
 #
 #   tests/install/tour.sh BINARY [LOG FILE]      the default is /var/log/dpkg.log
@@ -19,13 +19,13 @@ PATH=$PWD/bin:$PATH
 
 documented() {
     grep -qxF -- "\$ $1" "$root/$page" || fail "$page does not say \`$1\`"
-    printf '$ %s\n' "$1" >>"$scratch/ran"
+    printf '$ %s\n' "$1" >>"$scratch/ran-${page##*/}"
 }
 
-# Runs a command line of the page, as it stands there.
+# Runs a command line of the page, as it stands there, but on the copy of the chosen log file.
 run() {
     documented "$1"
-    bash -o pipefail -c "$1"
+    bash -o pipefail -c "${1//\/var\/log\/dpkg.log/app.log}"
 }
 
 # prints PATTERN LINE runs a command line of the page, whose output must match the regular expression.
@@ -63,9 +63,8 @@ stop() {
 
 finish_page() {
     local missed
-    missed=$(grep '^\$ ' "$root/$page" | grep -vxFf "$scratch/ran" || true)
+    missed=$(grep '^\$ ' "$root/$page" | grep -vxFf "$scratch/ran-${page##*/}" || true)
     [[ -z $missed ]] || fail "commands of $page that were not run:"$'\n'"$missed"
-    rm "$scratch/ran"
 }
 
 # Whether the output matches a regular expression.
@@ -81,7 +80,7 @@ has_rebalanced() {
 }
 
 three_vote() {
-    (($(run 'purlin node list' | grep -c voter) == 3))
+    (($(page=$tutorial run 'purlin node list' | grep -c voter) == 3))
 }
 
 is_compacted() {
@@ -91,7 +90,8 @@ is_compacted() {
 
 log_is_intact='purlin consume logs --from-beginning --exit-at-end | cmp - app.log'
 
-page=docs/using/GETTING_STARTED.md
+tutorial=docs/using/GETTING_STARTED.md
+page=$tutorial
 serve 1 init --data-dir ./data
 run 'purlin topic create logs'
 run 'purlin produce logs < app.log'
@@ -118,7 +118,6 @@ eventually is_compacted
 prints '^item-0 300000$' "purlin consume stock -e -q -K ' ' | tail -1"
 run 'purlin bench --rate 1000 --linger 0 --warm-up 1 --time 3'
 stop $! data
-finish_page
 
 # The README's tour, with the first node as the latest background job, and the log file in the topic `logs`.
 # The arguments are a command to run after the joins.
@@ -130,17 +129,15 @@ three_nodes() {
     third=$!
     "$@"
     eventually health_says '^healthy: 3 nodes.*warning: .* single replica'
-    run 'purlin topic create orders -p 12 -r 3'
-    run 'purlin topic alter --all --replication-factor 3'
-    run 'seq 1000 | purlin produce orders -b 127.0.0.1:9092'
-    prints '^1000$' 'purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | wc -l'
-    purlin produce orders <app.log
-    purlin consume orders -b 127.0.0.1:9094 --from-beginning --exit-at-end -q | sort | cmp - <(seq 1000 | sort - app.log)
+    run 'purlin topic create events -p 12 -r 3'
+    page=$tutorial run 'purlin topic alter --all --replication-factor 3'
+    run 'purlin produce events < /var/log/dpkg.log'
     eventually three_vote
     eventually health_says '^healthy: 3 nodes'
     ! health_says 'single replica' >/dev/null || fail "single replicas remain"
 
     stop "$third" data3 -9
+    prints '^intact$' 'purlin consume events -b 127.0.0.1:9093 --exit-at-end -q | sort | cmp - <(sort /var/log/dpkg.log) && echo intact'
     eventually health_says '^degraded: 3 nodes.*node 3 is down'
     serve_inline 3 start --data-dir ./data3
     third=$!
@@ -151,20 +148,25 @@ three_nodes() {
     wait "$first" 2>/dev/null || true
     PURLIN_BOOTSTRAP=127.0.0.1:9093 eventually health_says '^degraded: 3 nodes.*node 1 is down'
     PURLIN_BOOTSTRAP=127.0.0.1:9093 bash -o pipefail -c "$log_is_intact"
-    finish_page
     kill -9 "$second" "$third"
     wait "$second" "$third" 2>/dev/null || true
     rm -r data data2 data3
 }
 
 # After the tutorial, and slowly enough that its single replicas have moved to the new nodes.
-page=README.md
 serve_inline 1 start --data-dir ./data
+page=README.md
 three_nodes eventually has_rebalanced
+page=$tutorial finish_page
 
 # On a new node, without a pause.
-start_node node-1 purlin node init --data-dir ./data
+serve 1 init --data-dir ./data
+# The first screen's commands need only the default port. `.ci/step first-node` runs them against `dev`.
+documented "export PATH=\"\$PWD/target/debug:\$PATH\""
+run 'echo hello | purlin produce demo --create -q'
+prints '^hello$' 'purlin consume demo --exit-at-end -q'
 purlin topic create logs
 purlin produce logs <app.log
 three_nodes true
+finish_page
 echo "the tour passed with $(wc -l <app.log) lines of $log"
