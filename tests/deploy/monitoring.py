@@ -97,7 +97,8 @@ def check_names(prometheus):
     """An alert on a misspelled metric or finding would never fire."""
     names = set(prometheus.api("label/__name__/values"))
     monitoring = (DEPLOY.parent / "docs/operating/MONITORING.md").read_text()
-    health = monitoring.split("\n### Findings\n")[1].split("\n## ")[0]
+    health = (DEPLOY.parent / "docs/reference/FINDINGS.md").read_text()
+    metrics = (DEPLOY.parent / "docs/reference/METRICS.md").read_text()
     for rule in prometheus.rules:
         assert set(re.findall(r"\b(?:purlin|process)_\w+", rule["expr"])) <= names, rule
         for codes in re.findall(r'code[=!~]+"([^"]+)"', rule["expr"]):
@@ -107,7 +108,7 @@ def check_names(prometheus):
     assert all(rule["health"] == "ok" for rule in prometheus.api("rules")["groups"][0]["rules"])
     for name in names:
         name = re.sub("_(bucket|sum|count)$", "", name)
-        assert not name.startswith(("purlin_", "process_")) or f"`{name}`" in monitoring, f"{name} is not in docs/operating/MONITORING.md"
+        assert not name.startswith(("purlin_", "process_")) or f"`{name}`" in metrics, f"{name} is not in docs/reference/METRICS.md"
 
 
 def main(work):

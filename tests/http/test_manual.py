@@ -8,7 +8,8 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from purlin_cluster import BINARY, ROOT, Cluster, eventually
+from pages import section
+from purlin_cluster import BINARY, Cluster, eventually
 
 Step = tuple[str, str]
 
@@ -24,17 +25,20 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def cluster(own: Cluster) -> Iterator[Cluster]:
-    own.create_topic("orders")
+    topics = [own.create_topic(name) for name in ("orders", "sales")]
     yield own
-    own.run("topic", "delete", "orders", "--yes")
+    for topic in topics:
+        own.run("topic", "delete", topic, "--yes")
 
 
 def text_of(cluster: Cluster, page: str) -> str:
-    return re.sub(r"(localhost|0\.0\.0\.0):8082", cluster.node(1).http, (ROOT / f"docs/{page}.md").read_text())
+    return re.sub(r"(localhost|0\.0\.0\.0):8082", cluster.node(1).http, section(page))
 
 
 def steps_of(cluster: Cluster, page: str) -> list[Step]:
-    return re.findall(r"^\$ (.*)\n((?:(?!\$ |```).*\n)*)", text_of(cluster, page), re.MULTILINE)
+    # test_queues.py runs the last section of the page on HTTP.
+    text = text_of(cluster, page).partition("\n## Queues\n")[0]
+    return re.findall(r"^\$ (.*)\n((?:(?!\$ |```).*\n)*)", text, re.MULTILINE)
 
 
 def steady(text: str) -> str:
@@ -50,27 +54,27 @@ def follow(cluster: Cluster, steps: list[Step]) -> None:
         assert steady(printed) == steady(shown), f"{command}\n{printed}"
 
 
-@pytest.mark.parametrize("page", ["HTTP", "HTTP_READING", "HTTP_CONFLUENT"])
+@pytest.mark.parametrize("page", ["docs/using/HTTP.md", "docs/reference/HTTP_CONFLUENT.md"])
 def test_a_page_shows_what_its_commands_print(cluster: Cluster, page: str) -> None:
-    steps = steps_of(cluster, f"using/{page}")
+    steps = steps_of(cluster, page)
     assert len(steps) > 6
     follow(cluster, steps)
 
 
 def test_the_loop_follows_a_topic(cluster: Cluster) -> None:
-    [loop] = re.findall(r"```sh\n(.*?)```", text_of(cluster, "using/HTTP_READING"), re.DOTALL)
+    [loop] = re.findall(r"```sh\n(.*?)```", text_of(cluster, "docs/using/HTTP.md#reading"), re.DOTALL)
     words = ["timeout", "90", "bash", "-c", loop]
     with subprocess.Popen(words, env=cluster.environment, stdout=subprocess.PIPE, start_new_session=True) as shell:
         try:
             for value in ("tea", "cups"):
-                cluster.produce("orders", [{"value": value}])
+                cluster.produce("sales", [{"value": value}])
                 assert json.loads(shell.stdout.readline())["value"] == value
         finally:
             os.killpg(shell.pid, signal.SIGKILL)
 
 
 def test_the_page_of_the_port_opens_it(cluster: Cluster) -> None:
-    node, [(start, _), *steps] = cluster.node(1), steps_of(cluster, "operating/HTTP_PORT")
+    node, [(start, _), *steps] = cluster.node(1), steps_of(cluster, "docs/operating/HTTP_PORT.md")
     node.stop()
     saved = node.data.rename(cluster.folder / "d1") / "node.toml"
     saved.write_text("".join(line for line in saved.read_text().splitlines(keepends=True) if node.http not in line))

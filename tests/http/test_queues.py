@@ -16,7 +16,8 @@ from typing import Any
 import httpx
 import pytest
 from confluent_kafka import Producer
-from purlin_cluster import BINARY, ROOT, Cluster, Node, eventually
+from pages import section
+from purlin_cluster import BINARY, Cluster, Node, eventually
 
 Job = dict[str, Any]
 CLIENT = httpx.Client(timeout=90, trust_env=False)
@@ -384,7 +385,7 @@ def test_bad_input_is_named_and_changes_nothing(single: Cluster, name: str) -> N
 
 
 def test_the_manual_prints_what_it_shows(single: Cluster, tmp_path: Path) -> None:
-    lines = (ROOT / "docs/using/HTTP_QUEUES.md").read_text().split("```console\n")[1].split("```")[0].splitlines()
+    lines = section("docs/using/HTTP.md#queues").split("```console\n")[1].split("```")[0].splitlines()
     script = "\n".join(line[2:] for line in lines if line.startswith("$ ")).replace("localhost:8082", single.url)
     script = f'purlin() {{ "{BINARY}" "$@" >&2; }}\n{script}'
     output = subprocess.check_output(["bash", "-ec", script], cwd=tmp_path, env=single.environment, text=True)

@@ -17,7 +17,8 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
-from purlin_cluster import BINARY, ROOT, Cluster, Process, eventually, free_port
+from pages import section
+from purlin_cluster import BINARY, Cluster, Process, eventually, free_port
 from standardwebhooks import Webhook, WebhookVerificationError
 
 SECRET, OTHER_SECRET = ("whsec_" + base64.b64encode(seed * 32).decode() for seed in (b"a", b"b"))
@@ -227,7 +228,7 @@ def test_one_slot_keeps_records_without_a_key_in_order(hook: Hook) -> None:
 
 
 def test_the_manual_prints_what_it_shows(hook: Hook, tmp_path: Path) -> None:
-    page = (ROOT / "docs/using/WEBHOOKS.md").read_text().replace("https://shop.example", hook.url.removesuffix("/hunter2"))
+    page = section("docs/using/PIPELINES.md#webhooks").replace("https://shop.example", hook.url.removesuffix("/hunter2"))
     page = re.sub(r"\borders\b", hook.name, page)
     setup, check, run, verify, describe = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     (tmp_path / "purlin").symlink_to(Path(BINARY).resolve())

@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from purlin_cluster import BINARY, ROOT, Cluster, Process, eventually
+from pages import section
+from purlin_cluster import BINARY, Cluster, Process, eventually
 from pyiceberg.catalog.noop import NoopCatalog
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.table import CommitTableResponse, StaticTable, Table
@@ -148,7 +149,7 @@ class OtherEngine(NoopCatalog):
 def follow_page(page: str, sink: Sink, **variables: str) -> str:
     """Runs the page's script in the working directory, and returns its output. Checks the result below the page's query."""
     blocks = ".*?".join(f"```{kind}\n(.*?)```" for kind in ("sh", "sql", "text"))
-    commands, query, result = re.search(blocks, (ROOT / page).read_text(), re.DOTALL).groups()
+    commands, query, result = re.search(blocks, section(page), re.DOTALL).groups()
     script = f'purlin() {{ "{BINARY}" "$@"; }}\n{commands}'
     printed = subprocess.check_output(["bash", "-ec", script], env=sink.cluster.environment | variables, text=True, timeout=300)
     assert [",".join(map(str, row.values())) for row in sink.readers.sql(query)] == result.splitlines()

@@ -13,7 +13,7 @@ from sinks import Sink, follow_page
 
 def test_the_example_of_the_manual(sink: Sink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    follow_page("docs/using/TABLE_UPKEEP.md", sink)
+    follow_page("docs/using/TABLES.md#plain-parquet-files", sink)
 
 
 @pytest.mark.parametrize("successor", ["run", "delete"])

@@ -29,7 +29,7 @@ def test_from_a_csv_file_to_sql(sink: Sink, tmp_path: Path, monkeypatch: pytest.
         output = re.sub(r"\d{4}-\S+Z|(?<=_purlin_connect) .*", "", output)
         return [line.split() for line in output.splitlines()]
 
-    check, _, description = re.findall(r"```text\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+    check, _, description, *_ = re.findall(r"```text\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
     assert words(printed.partition("ready pipeline=")[0]) == words(check)
     assert words(sink.cluster.run("connect", "describe", "sales-lake").stdout) == words(description)
 

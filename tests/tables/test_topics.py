@@ -250,7 +250,7 @@ def test_a_user_with_few_rights_reads_a_tiered_topic(sink: Sink, tmp_path: Path)
         def allow(operations: str, *resources: str) -> None:
             cluster.run("acl", "add", "--user", "lake", "--operation", operations, *resources)
 
-        # The permissions that docs/using/CONNECTORS.md lists.
+        # The permissions that docs/reference/RIGHTS.md lists.
         cluster.run("user", "create", "lake", "--client-file", login)
         allow("read,write,describe-configs,create", "--topic", "_purlin_connect")
         allow("read", "--group", own)

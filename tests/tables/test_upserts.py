@@ -34,7 +34,7 @@ def compact(sink: Sink) -> None:
 
 def test_the_example_of_the_manual(sink: Sink, postgres: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    follow_page("docs/using/TABLE_UPSERTS.md", sink, SHOP_URL=postgres.url)
+    follow_page("docs/using/TABLES.md#keep-one-row-for-each-key", sink, SHOP_URL=postgres.url)
 
 
 def test_the_table_equals_the_database(sink: Sink, postgres: Postgres, tmp_path: Path) -> None:

@@ -19,10 +19,13 @@ fn codes() -> BTreeSet<&'static str> {
 
 #[test]
 fn the_manual_lists_exactly_the_findings() {
-    let page = read("docs/operating/MONITORING.md");
-    let (_, rest) = page.split_once("### Findings").expect("the section");
-    let rows = rest.lines().take_while(|it| !it.starts_with("## "));
-    let cells = rows.filter_map(|it| it.strip_prefix("| `")?.split('|').next());
+    let page = read("docs/reference/FINDINGS.md");
+    let rows: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")).collect();
+    for row in &rows {
+        let cure = row.split('|').nth(2).unwrap_or_default();
+        assert!(!cure.trim().is_empty(), "say what to do about `{row}");
+    }
+    let cells = rows.iter().filter_map(|row| row.split('|').next());
     assert_eq!(cells.flat_map(words).collect::<BTreeSet<_>>(), codes());
 }
 

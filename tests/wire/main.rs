@@ -2,7 +2,7 @@
 //! anything, also what no real client would.
 //!
 //! Tests named `trap_<section>_<area>_<slug>` each stand for one of the compatibility traps that
-//! other brokers fell into (docs/using/COMPATIBILITY.md lists the deliberate differences).
+//! other brokers fell into (docs/reference/COMPATIBILITY.md lists the deliberate differences).
 
 mod access;
 mod cluster;

@@ -274,7 +274,7 @@ fn mirror_with_a_truncation(broker: &Broker) {
 
 #[test]
 fn the_documented_example_runs_as_written() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/using/CONNECTORS.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/using/PIPELINES.md");
     let page = std::fs::read_to_string(page).unwrap();
     let blocks = page.split("```sh\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let script: String = blocks.filter(|block| block.contains("SHOP_URL")).collect();

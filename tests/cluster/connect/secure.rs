@@ -1,4 +1,4 @@
-//! Pipelines over TLS with a login, and with only the permissions that docs/using/CONNECTORS.md lists.
+//! Pipelines over TLS with a login, and with only the permissions that docs/reference/RIGHTS.md lists.
 
 use super::harness::{Site, file_sink, topic};
 use crate::common::Node;

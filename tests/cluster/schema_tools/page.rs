@@ -36,6 +36,6 @@ fn the_schemas_page_runs_as_written() {
 #[test]
 fn the_pages_on_csv_and_numbers_run_as_written() {
     let site = Site::start(&[]);
-    assert_eq!(follow(include_str!("../../../docs/using/CSV.md"), &site.shell()), 4);
-    assert_eq!(follow(include_str!("../../../docs/using/NUMBERS.md"), &site.shell()), 1);
+    assert_eq!(follow(include_str!("../../../docs/reference/CSV.md"), &site.shell()), 4);
+    assert_eq!(follow(include_str!("../../../docs/reference/JQ.md"), &site.shell()), 1);
 }

@@ -1,4 +1,4 @@
-//! The authorisation rule of each API, as in Kafka. docs/securing/ACCESS.md has them as a table.
+//! The authorisation rule of each API, as in Kafka. docs/reference/RIGHTS.md has them as a table.
 //!
 //! A rule runs before the handler, for principals that ACLs apply to. It refuses the request, or
 //! removes the denied items and reports them in the response. A handler thus sees only what its

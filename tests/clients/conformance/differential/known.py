@@ -1,4 +1,4 @@
-"""Differences by design. Each is named by the first cell of its row in docs/using/COMPATIBILITY.md."""
+"""Differences by design. Each is named by the first cell of its row in docs/reference/COMPATIBILITY.md."""
 
 import re
 from collections.abc import Callable

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Sends seeded request sequences to Purlin and to Apache Kafka, one node each, and fails on any
-difference that docs/using/COMPATIBILITY.md does not list."""
+difference that docs/reference/COMPATIBILITY.md does not list."""
 
 import argparse
 import contextlib
@@ -133,9 +133,9 @@ def main() -> None:
     parser.add_argument("--count", type=int, default=3, help="sequences of each kind")
     parser.add_argument("--kind", action="append", choices=[kind.__name__ for kind in KINDS])
     options = parser.parse_args()
-    page = (machine.ROOT / "docs/using/COMPATIBILITY.md").read_text()
+    page = (machine.ROOT / "docs/reference/COMPATIBILITY.md").read_text()
     if missing := [name for name in known.KNOWN if f"| {name} |" not in page]:
-        sys.exit(f"docs/using/COMPATIBILITY.md has no row for: {missing}")
+        sys.exit(f"docs/reference/COMPATIBILITY.md has no row for: {missing}")
     machine.end_well()
     Purlin.binary = options.binary
     with machine.scratch() as folder, contextlib.ExitStack() as stack:
