@@ -118,6 +118,8 @@ pub enum Feature {
     HandoverRefusals,
     /// A node at a new address looks for a running original before it votes.
     CopyDetection,
+    /// Every group coordinator keeps late offset commits out of the transaction after an abort.
+    OffsetsAfterAborts,
 }
 
 impl Feature {
@@ -168,6 +170,7 @@ impl Feature {
             | Self::MirrorSites
             | Self::DivergedNodes => 10,
             Self::HandoverRefusals | Self::CopyDetection => 11,
+            Self::OffsetsAfterAborts => 11,
         })
     }
 }

@@ -43,6 +43,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
+/// The first flexible version of TxnOffsetCommit. Its clients can be asked to repeat the request.
+const COMMIT_REPEATED_SINCE: i16 = 3;
+
 /// The transaction coordinator of this node.
 #[derive(Debug)]
 pub struct Transactions {
@@ -279,6 +282,11 @@ impl Transactions {
                 }
                 Err(error) => return Err(error),
             }
+        }
+        // Whichever node took this transaction's first offsets has made sure that they were not late.
+        let cluster = self.runtime.local.metadata.image().state().metadata_version();
+        if version >= COMMIT_REPEATED_SINCE && cluster.supports(Feature::OffsetsAfterAborts) {
+            guard.trust_opening();
         }
         writer.screen(shard.partition(), &mut guard, &|stored| repeats(&request, stored)).map_err(
             |why| match why {

@@ -46,6 +46,7 @@ pub struct TxnGuard {
     leader_epoch: LeaderEpoch,
     log_end: Offset,
     is_open: bool,
+    trusts_opening: bool,
     /// Set once the write has passed [`Partition::screen`].
     sender: Option<Sender>,
 }
@@ -54,6 +55,11 @@ impl TxnGuard {
     /// Whether the transaction was open in the partition, so that the coordinator need not be asked.
     pub fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    /// States that no late write can have opened the transaction, so this one contradicts none.
+    pub fn trust_opening(&mut self) {
+        self.trusts_opening = true;
     }
 
     pub fn producer(&self) -> (ProducerId, ProducerEpoch) {
@@ -81,7 +87,17 @@ impl Partition {
         let (log_end, is_open) =
             (log.log_end_offset(), log.producer_state().is_in_transaction(id, epoch));
         let sender = None;
-        Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open, sender })
+        Ok(TxnGuard {
+            id,
+            epoch,
+            sequence,
+            starts_at_zero,
+            leader_epoch,
+            log_end,
+            is_open,
+            trusts_opening: false,
+            sender,
+        })
     }
 
     /// Fails if a verified write of transaction version 1 may belong to an earlier transaction.
@@ -98,7 +114,8 @@ impl Partition {
         let is_unended = inner.check_unended(guard).is_ok();
         let Some(log) = inner.log.as_ref().filter(|_| is_unended) else { return Ok(()) };
         let (id, epoch) = guard.producer();
-        let opening = log.producer_state().opening_after_abort(id, epoch);
+        let opening =
+            log.producer_state().opening_after_abort(id, epoch).filter(|_| !guard.trusts_opening);
         let past = match log.producer_state().has_aborted(id, epoch) {
             None => Past::Nothing,
             Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
@@ -153,9 +170,13 @@ impl Partition {
             {
                 log.producer_state_mut()
                     .note_unbumped_marker(marker.producer_id, appended.base_offset);
-                if !marker.commit && !was_open {
+                if !marker.commit {
                     let producer = (marker.producer_id, marker.producer_epoch);
-                    inner.writers.note_missing_write(producer, Moment::now(), self.monotonic_ms());
+                    let moment = Moment::now();
+                    inner.writers.note_abort(producer, moment, self.monotonic_ms());
+                    if !was_open {
+                        inner.writers.note_missing_write(producer, moment, self.monotonic_ms());
+                    }
                 }
             }
             result

@@ -133,6 +133,7 @@ fn late_offsets_of_an_aborted_transaction_are_not_committed_by_the_next() {
     }
 }
 
+/// A client of version 1 cannot be asked to show that its first offsets are not late.
 #[test]
 fn late_offsets_are_noticed_after_a_change_of_coordinator_unless_replaced() {
     for (is_same_topic, expected) in [(true, OK), (false, E::IllegalGeneration)] {
@@ -149,14 +150,14 @@ fn late_offsets_are_noticed_after_a_change_of_coordinator_unless_replaced() {
         group.add(&mut session);
         session.finish(END_V1, false);
         group.add(&mut session);
-        assert_eq!(group.send(&mut session, 3, 5), OK);
+        assert_eq!(group.send(&mut session, 1, 5), OK);
         cluster.stop(first);
         let next = || coordinator(&mut cluster.client(first % 3 + 1), 0, &group.id).node_id.0;
         session.client = cluster.client(eventually(|| Some(next()).filter(|id| *id != first)));
         if !is_same_topic {
             group.topic = other;
         }
-        assert_eq!(group.send(&mut session, 3, 6), expected);
+        assert_eq!(group.send(&mut session, 1, 6), expected);
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! - Once the producer has used a newer connection, an older one is [`Late::Superseded`].
 //! - Where this node may have missed the newer connection, a request must be repeated. Until then it
-//!   is [`Late::Unproven`].
+//!   is [`Late::Unproven`]. So is the first offset commit after an abort.
 //! - If the first write after an abort was late all the same, the producer's own write contradicts it.
 //!   That one is [`Late::Contradicted`], so the transaction cannot commit.
 //!

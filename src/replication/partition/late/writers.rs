@@ -47,6 +47,8 @@ struct Writer {
     /// The connection that opened the transaction, until a newer one has gone on from there. One of
     /// an earlier leader counts as older than all.
     opener: Option<Moment>,
+    /// When its last transaction here was aborted, until the next write.
+    aborted: Option<Moment>,
     used_ms: i64,
 }
 
@@ -72,6 +74,10 @@ impl Writers {
         let before = if may_have_missed { self.since } else { Moment::default() };
         let writer = self.writer(producer, Doubt::before(before), now_ms);
         writer.newest.check(opened)?;
+        // A late offset commit cannot be told from the first of two afterwards, so it is kept out.
+        if let (Some(aborted), None) = (writer.aborted.take(), sequence) {
+            writer.doubt = Doubt::before(aborted);
+        }
         let is_newer = writer.opener.is_some_and(|opener| opener < opened);
         // A client reuses the sequence of a batch that it has given up. Offsets have none, and follow
         // on a newer connection.
@@ -93,6 +99,16 @@ impl Writers {
             writer.opener = None;
         }
         Ok(())
+    }
+
+    /// Notes the abort of a transaction, whose last write may still be on its way.
+    pub(in crate::partition) fn note_abort(
+        &mut self,
+        producer: (ProducerId, ProducerEpoch),
+        moment: Moment,
+        now_ms: i64,
+    ) {
+        self.writer(producer, Doubt::before(self.since), now_ms).aborted = Some(moment);
     }
 
     /// Notes the abort of a transaction that had added this partition, and whose write never arrived.
@@ -126,7 +142,14 @@ impl Writers {
             self.sweep(now_ms);
         }
         let opener = Some(Moment::default());
-        let fresh = || Writer { epoch, newest: Newest::default(), doubt, opener, used_ms: now_ms };
+        let fresh = || Writer {
+            epoch,
+            newest: Newest::default(),
+            doubt,
+            opener,
+            aborted: None,
+            used_ms: now_ms,
+        };
         let writer = self.by_id.entry(id).or_insert_with(fresh);
         if writer.epoch != epoch {
             *writer = fresh();
