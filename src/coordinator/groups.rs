@@ -12,7 +12,7 @@ use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
 use super::share::Refusal;
 use crate::metadata::state::{State, configs::defaults};
-use crate::protocol::messages::offset_commit::OffsetCommitRequest;
+use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitTopicResult};
 use crate::protocol::{ErrorCode, Str};
 use crate::settings::broker::OFFSETS_RETENTION_MINUTES;
 use crate::types::positions::CommittedOffset;
@@ -30,6 +30,8 @@ pub(super) enum GroupRequest {
         producer_id: ProducerId,
         request: OffsetCommitRequest,
     },
+    /// Follows a group's TxnOffsetCommit that had these results.
+    StartRefused(Str, Vec<OffsetCommitTopicResult>),
     Share(ShareRequest),
     Streams(Str, StreamsRequest),
     Mirror {
@@ -47,13 +49,14 @@ pub(super) enum GroupResponse {
     Share(ShareResponse),
     Streams(Result<StreamsResponse, Refusal>),
     Mirror(ErrorCode),
+    Started,
 }
 
 impl GroupResponse {
     pub(super) fn into_plain(self) -> Option<Response> {
         match self {
             Self::Plain(response) => Some(response),
-            Self::Share(_) | Self::Streams(_) | Self::Mirror(_) => None,
+            Self::Share(_) | Self::Streams(_) | Self::Mirror(_) | Self::Started => None,
         }
     }
 }
@@ -108,6 +111,12 @@ impl Machine for Groups {
             }
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
+            }
+            GroupRequest::StartRefused(group, results) => {
+                let mut output =
+                    Output::<Self>::from(self.start_refused(now, topics, &group, &results));
+                output.responses.push((ticket, GroupResponse::Started));
+                output
             }
             GroupRequest::Mirror { group, offsets, mode, group_type } => {
                 let (effects, code) =

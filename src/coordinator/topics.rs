@@ -2,11 +2,13 @@
 
 use super::group::{Topic, Topics, TopicsChange};
 use crate::metadata::Image;
+use crate::metadata::state::configs::ConfigResource;
 use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::mirror::Phase;
 use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
+use crate::types::restore::{Ancestor, LINEAGE_CONFIG};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
@@ -74,6 +76,13 @@ impl Topics for ImageTopics<'_> {
         let is_copy = self.0.state().mirrors().link(topic).is_some_and(|it| it.source_id.is_some());
         let own = self.0.topic_by_id(topic).filter(|_| !is_copy);
         own.map_or(LeaderEpoch::ZERO, state::Topic::first_epoch)
+    }
+
+    fn restored_end(&self, topic: TopicId, index: PartitionIndex) -> Option<Offset> {
+        let resource = ConfigResource::Topic(self.0.topic_by_id(topic)?.name.clone());
+        let ancestors =
+            Ancestor::parse_all(self.0.state().configs(&resource)?.get(LINEAGE_CONFIG)?);
+        ancestors.first()?.ends.get(usize::try_from(index.0).ok()?).copied()
     }
 
     fn is_single_node(&self) -> bool {

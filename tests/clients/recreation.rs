@@ -3,6 +3,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::wait::{LIMIT, eventually};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer as _};
+use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::Message as _;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -47,9 +48,12 @@ fn read(consumer: &BaseConsumer, count: usize) -> Vec<String> {
     read
 }
 
-/// Commits a position that has a leader epoch.
-fn commit(consumer: &BaseConsumer, position: &TopicPartitionList) {
-    eventually("the commit", || consumer.commit(position, CommitMode::Sync).ok());
+/// Commits a position that has a leader epoch of the deleted topic.
+fn expect_refusal(consumer: &BaseConsumer, position: &TopicPartitionList) {
+    eventually("the refusal", || {
+        let error = consumer.commit(position, CommitMode::Sync).expect_err("it is not stored");
+        (error.rdkafka_error_code() == Some(RDKafkaErrorCode::IllegalGeneration)).then_some(())
+    });
 }
 
 #[test]
@@ -71,7 +75,7 @@ fn librdkafka_goes_on_in_a_recreated_topic_and_a_restarted_group_skips_nothing()
 
     cluster.output("topic delete t --yes");
     cluster.fill_with("t", &[1, 2], "");
-    commit(&restarted, &position);
+    expect_refusal(&restarted, &position);
     // The consumer cannot end while a list refers to its partitions.
     drop((position, restarted));
     write(&producer, &new);

@@ -43,6 +43,7 @@ mod timers;
 pub use api::{Call, Caller, FetchOffsets, Request, Response, Ticket};
 pub use config::GroupConfig;
 #[doc(hidden)]
+pub(super) use offsets::OF_DELETED_TOPIC;
 pub use offsets::{CopyMode, GroupType};
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};

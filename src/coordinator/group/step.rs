@@ -80,6 +80,11 @@ pub trait Topics {
     fn first_epoch(&self, _: TopicId) -> crate::types::LeaderEpoch {
         crate::types::LeaderEpoch::ZERO
     }
+    /// Where a partition ended when it was restored. Up to there it has the offsets of its original.
+    #[doc(hidden)]
+    fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<crate::types::Offset> {
+        None
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

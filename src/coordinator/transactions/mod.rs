@@ -9,11 +9,11 @@ mod pause;
 pub use network::Network;
 pub(in crate::coordinator) use network::PeerRequest;
 
-use super::group::Groups;
 use super::group::record::Record;
+use super::group::{Groups, OF_DELETED_TOPIC};
 use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
-use super::shard::{TxnWriteError, meaning};
+use super::shard::{Shard, TxnWriteError, meaning};
 use super::share::Shares;
 use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
@@ -296,9 +296,12 @@ impl Transactions {
             },
         )?;
         let producer_id = writer.producer.id;
+        let group = request.group_id.clone();
         let request = GroupRequest::TxnOffsetCommit { version, producer_id, request };
         match shard.call_in_transaction(request, &guard).await {
-            Ok(GroupResponse::Plain(super::Response::OffsetCommit(response))) => Ok(response),
+            Ok(GroupResponse::Plain(super::Response::OffsetCommit(response))) => {
+                start_refused_partitions(&shard, group, response).await.map_err(Error::code)
+            }
             Ok(_) => Err(ErrorCode::NotCoordinator),
             Err(TxnWriteError::Shard(error)) => Err(error.code()),
             Err(TxnWriteError::Rejected(AppendError::InvalidProducerEpoch(_))) => {
@@ -381,6 +384,25 @@ impl Writer {
         let connection = self.connection.as_ref().filter(|_| !self.adds_partitions);
         connection.map_or(Ok(()), |connection| partition.screen(guard, connection, repeats))
     }
+}
+
+/// Gives the group a start wherever a position in a deleted topic was refused. That needs a write of
+/// its own, because the transaction will abort.
+async fn start_refused_partitions(
+    shard: &Arc<Shard<Groups>>,
+    group: Str,
+    mut response: OffsetCommitResponse,
+) -> Result<OffsetCommitResponse, Error> {
+    let mut rows = response.topics.iter().flat_map(|topic| &topic.partitions);
+    if rows.any(|row| row.error_code == OF_DELETED_TOPIC) {
+        shard.call(GroupRequest::StartRefused(group, response.topics.clone())).await?;
+        let rows = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for row in rows.filter(|row| row.error_code == OF_DELETED_TOPIC) {
+            // Clients abort after this code, and go back to the committed offsets.
+            row.error_code = ErrorCode::IllegalGeneration;
+        }
+    }
+    Ok(response)
 }
 
 /// Whether a commit replaces every offset of a stored batch, so that a late one does no harm.

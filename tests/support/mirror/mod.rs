@@ -249,9 +249,9 @@ pub fn s17_groups_follow_until_they_move(pair: &Pair) {
         let commit = |address: &str| {
             Client::connect(address.parse().unwrap()).call(&late, 8).topics[0].partitions[0]
                 .error_code
-                .is_ok()
         };
-        assert!(pair.addresses[1].split(',').any(commit));
+        let codes = Vec::from_iter(pair.addresses[1].split(',').map(commit));
+        assert!(codes.contains(&ErrorCode::UnknownMemberId), "99 is beyond the fork: {codes:?}");
         pair.run(&format!("is 11 position b ${{T}}{group}"));
     }
 }

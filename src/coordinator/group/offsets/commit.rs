@@ -1,6 +1,7 @@
 //! OffsetCommit and TxnOffsetCommit.
 
 use super::mirrored::{Author, arriving_offset};
+use super::recreated::Committer;
 use super::store::OFFSET_BYTES;
 use super::{Claim, OffsetKey, OffsetValue, no_topic};
 use crate::coordinator::group::api::Response;
@@ -13,7 +14,7 @@ use crate::protocol::messages::offset_commit::{
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::{ProducerId, TimestampMs};
+use crate::types::{LeaderEpoch, ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
 const BY_ID_FROM: i16 = 10;
@@ -61,8 +62,15 @@ impl Groups {
             && transaction.is_none()
             && request.generation_id_or_member_epoch > 0
             && self.is_handed_over(step, &request.group_id);
-        let commit =
-            Commit { group: request.group_id.detach(), expire_time, transaction, is_arrival };
+        let committer =
+            match (request.generation_id_or_member_epoch, self.groups.get(&request.group_id)) {
+                _ if transaction.is_some() => Committer::Transaction,
+                (..0, _) => Committer::Outsider,
+                (_, Some(Group::Consumer(_) | Group::Streams(_))) => Committer::Member,
+                (generation, _) => Committer::ClassicMember { generation },
+            };
+        let group = request.group_id.detach();
+        let commit = Commit { group, expire_time, transaction, committer, is_arrival };
         let result = |(asked, topic): (&OffsetCommitTopic, &Option<Topic>)| {
             let mut row = |row: &OffsetCommitPartition| {
                 let error_code = match (topic, group_error) {
@@ -213,9 +221,18 @@ impl Groups {
             Author::Arrival.sign(&mut value);
             value.offset = arriving_offset(step.topics, topic, row);
         }
-        if !self.offsets.fit_to_topic(step, &key, &mut value) {
-            return ErrorCode::None;
+        if value.leader_epoch.is_known() && value.leader_epoch < step.topics.first_epoch(topic.id) {
+            if self.offsets.is_of_deleted_topic(step, commit.committer, &key, &value) {
+                if commit.transaction.is_none() {
+                    self.start_at_zero(step, key, topic.id);
+                }
+                return commit.committer.refusal();
+            }
+            // A consumer that fetched this epoch would take the whole log for rewritten.
+            value.leader_epoch = LeaderEpoch::NONE;
         }
+        // The group resumes at the fork, and a member that has read beyond it must join again.
+        let is_beyond_fork = value.offset != row.committed_offset;
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {
             Some(producer_id) => {
@@ -224,13 +241,14 @@ impl Groups {
             }
             None => self.write(step, &record),
         }
-        ErrorCode::None
+        if is_beyond_fork { ErrorCode::UnknownMemberId } else { ErrorCode::None }
     }
 }
 
 /// What all offsets of a request have in common.
 struct Commit {
     group: Str,
+    committer: Committer,
     expire_time: TimestampMs,
     transaction: Option<ProducerId>,
     /// From a member of a mirror's source.

@@ -38,6 +38,7 @@ pub(super) mod tests;
 
 pub(super) use claim::Claim;
 pub use mirrored::{CopyMode, GroupType};
+pub(in crate::coordinator) use recreated::OF_DELETED_TOPIC;
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};

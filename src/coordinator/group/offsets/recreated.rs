@@ -1,8 +1,7 @@
 //! Commits that name a topic, but hold a position in a deleted topic of that name.
 //!
-//! Such a position lies before every record of the new topic. It counts as offset 0, because without
-//! any offset a restarted group could begin at the end. It is not refused: that would fail a
-//! transaction, or be retried until a timeout.
+//! Such a commit is refused, since the group would skip records of the new topic. A group without an
+//! offset there also gets offset 0, because after a restart it could otherwise begin at the end.
 //!
 //! The commit's leader epoch gives it away, unless that is 0: some clients send 0 when they know no
 //! epoch, and records that were restored from a tier have it too. So epoch 0 counts as old only while
@@ -10,10 +9,16 @@
 
 use super::store::Committed;
 use super::{OffsetKey, OffsetValue, Offsets, may_be_same};
+use crate::coordinator::group::record::Record;
 use crate::coordinator::group::step::{Now, Step};
-use crate::protocol::Str;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex};
+use crate::coordinator::group::{Effects, Groups, Topics};
+use crate::protocol::messages::offset_commit::OffsetCommitTopicResult;
+use crate::protocol::{ErrorCode, Str};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
+
+/// The refusal of a position in a deleted topic, unless the client needs another to recover.
+pub(in crate::coordinator) const OF_DELETED_TOPIC: ErrorCode = ErrorCode::FencedLeaderEpoch;
 
 /// How long a member may go on with records of a deleted topic: the default `max.poll.interval.ms`.
 const KEPT_MS: i64 = 300_000;
@@ -21,10 +26,42 @@ const KEPT_MS: i64 = 300_000;
 /// Positions that a shard remembers.
 const KEPT_MAX: usize = 1_024;
 
-/// The last positions with epoch 0 in deleted topics, by group, topic and partition, each with when
-/// it is forgotten. They are not stored.
+/// Who sends a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Committer {
+    /// A tool, or a consumer that assigns its own partitions.
+    Outsider,
+    ClassicMember {
+        generation: i32,
+    },
+    /// A member of a consumer group (KIP-848) or a streams group.
+    Member,
+    Transaction,
+}
+
+impl Committer {
+    /// Members get the code of a commit that a rebalance has overtaken, which applications expect.
+    pub(super) fn refusal(self) -> ErrorCode {
+        match self {
+            Self::ClassicMember { .. } => ErrorCode::IllegalGeneration,
+            Self::Member => ErrorCode::UnknownMemberId,
+            Self::Outsider | Self::Transaction => OF_DELETED_TOPIC,
+        }
+    }
+}
+
+/// The last positions with epoch 0 in deleted topics, by group, topic and partition. They are not
+/// stored.
 #[derive(Debug, Default)]
-pub(super) struct Recreated(BTreeMap<(Str, Str, PartitionIndex), (Offset, i64)>);
+pub(super) struct Recreated(BTreeMap<(Str, Str, PartitionIndex), LastPosition>);
+
+#[derive(Debug)]
+struct LastPosition {
+    offset: Offset,
+    until_ms: i64,
+    /// The last commit that was refused for continuing it.
+    refused: Option<(Committer, Offset)>,
+}
 
 impl Recreated {
     /// Notes an offset whose topic was deleted while the group read it.
@@ -38,19 +75,32 @@ impl Recreated {
     ) {
         if last.leader_epoch == LeaderEpoch::ZERO && self.0.len() < KEPT_MAX {
             let until_ms = now.monotonic_ms.saturating_add(KEPT_MS);
-            self.0.insert((group.clone(), topic.clone(), partition), (last.offset, until_ms));
+            let position = LastPosition { offset: last.offset, until_ms, refused: None };
+            self.0.insert((group.clone(), topic.clone(), partition), position);
         }
     }
 
     pub(super) fn expire(&mut self, now: Now) {
-        self.0.retain(|_, (_, until_ms)| now.monotonic_ms < *until_ms);
+        self.0.retain(|_, last| now.monotonic_ms < last.until_ms);
     }
 
-    /// A lower offset shows that the group has moved on to the new topic.
-    fn is_continued_by(&mut self, now: Now, key: &OffsetKey, offset: Offset) -> bool {
+    /// A lower offset shows that the group has moved on to the new topic. So does a client that has
+    /// acted on a refusal, which sends it back to the committed offset.
+    fn is_continued_by(
+        &mut self,
+        now: Now,
+        committer: Committer,
+        key: &OffsetKey,
+        offset: Offset,
+    ) -> bool {
         let place = (key.group.clone(), key.topic.clone(), key.partition);
-        let Some(&(last, until_ms)) = self.0.get(&place) else { return false };
-        let continues = offset >= last && now.monotonic_ms < until_ms;
+        let Some(last) = self.0.get_mut(&place) else { return false };
+        let has_gone_back = match last.refused.replace((committer, offset)) {
+            Some((refused @ Committer::ClassicMember { .. }, _)) => committer != refused,
+            Some((Committer::Transaction, refused)) => offset != refused,
+            _ => false,
+        };
+        let continues = offset >= last.offset && now.monotonic_ms < last.until_ms && !has_gone_back;
         if !continues {
             self.0.remove(&place);
         }
@@ -59,28 +109,59 @@ impl Recreated {
 }
 
 impl Offsets {
-    /// Makes a commit a position in the present topic. Returns false if it has nothing to add.
-    pub(super) fn fit_to_topic(
+    /// Whether a commit, whose leader epoch is below the topic's first, must be refused.
+    pub(super) fn is_of_deleted_topic(
         &mut self,
         step: &Step<'_>,
+        committer: Committer,
         key: &OffsetKey,
-        value: &mut OffsetValue,
+        value: &OffsetValue,
     ) -> bool {
-        let epoch = value.leader_epoch;
-        if !epoch.is_known() || epoch >= step.topics.first_epoch(value.topic_id) {
-            return true;
-        }
-        // A consumer that fetched this epoch would take the whole log for rewritten.
-        value.leader_epoch = LeaderEpoch::NONE;
-        if epoch == LeaderEpoch::ZERO
-            && !self.recreated.is_continued_by(step.now, key, value.offset)
+        // Saved offsets hold in a restored topic. A running member may have read another one of
+        // this name, which a client created between the deletion and the restore.
+        let restored_end = || step.topics.restored_end(value.topic_id, key.partition);
+        if committer == Committer::Outsider && restored_end().is_some_and(|end| value.offset <= end)
         {
-            return true;
+            return false;
         }
-        value.offset = Offset::ZERO;
-        let stored = self.store.get(&key.group, &key.topic, key.partition);
-        !stored.is_some_and(|it| may_be_same(it.topic_id(), value.topic_id))
-            && !self.pending.has(&key.group, &key.topic, key.partition)
+        value.leader_epoch != LeaderEpoch::ZERO
+            || self.recreated.is_continued_by(step.now, committer, key, value.offset)
+    }
+}
+
+impl Groups {
+    /// Stores offset 0, unless the group has an offset in this topic, or one is pending.
+    pub(super) fn start_at_zero(&mut self, step: &mut Step<'_>, key: OffsetKey, topic_id: TopicId) {
+        let stored = self.offsets.store.get(&key.group, &key.topic, key.partition);
+        let pending = self.offsets.pending.values(&key).map(|value| value.topic_id);
+        if pending.chain(stored.map(Committed::topic_id)).any(|id| may_be_same(id, topic_id)) {
+            return;
+        }
+        let commit_time = step.now.time;
+        let value =
+            OffsetValue { offset: Offset::ZERO, commit_time, topic_id, ..Default::default() };
+        self.write(step, &Record::Offset { key, value: Some(value) });
+    }
+
+    /// Does [`Self::start_at_zero`] for the rows of a transaction that got [`OF_DELETED_TOPIC`].
+    pub(in crate::coordinator) fn start_refused(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        group: &Str,
+        results: &[OffsetCommitTopicResult],
+    ) -> Effects {
+        let mut step = Step::new(now, topics);
+        for result in results {
+            let topic = topics.by_id(result.topic_id).or_else(|| topics.by_name(&result.name));
+            let Some(topic) = topic else { continue };
+            for row in result.partitions.iter().filter(|row| row.error_code == OF_DELETED_TOPIC) {
+                let partition = row.partition_index;
+                let key = OffsetKey { group: group.detach(), topic: topic.name.clone(), partition };
+                self.start_at_zero(&mut step, key, topic.id);
+            }
+        }
+        step.into_effects()
     }
 }
 
@@ -90,7 +171,6 @@ mod tests {
     use super::*;
     use crate::coordinator::group::testing::Script;
     use crate::coordinator::group::{Request, Response};
-    use crate::protocol::ErrorCode;
     use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 
     /// Commits, as the member with that epoch if there is one. Returns the group's offset.
@@ -100,8 +180,11 @@ mod tests {
         if let Some(epoch) = member {
             (request.member_id, request.generation_id_or_member_epoch) = ("m".into(), epoch);
         }
-        assert_eq!(send(script, 9, request), [ErrorCode::None]);
-        all(script, "g")[0].2
+        let codes = send(script, 9, request);
+        let stored = all(script, "g")[0].2;
+        let refusal = member.map_or(ErrorCode::FencedLeaderEpoch, |_| ErrorCode::UnknownMemberId);
+        assert_eq!(codes, [if stored == offset { ErrorCode::None } else { refusal }]);
+        stored
     }
 
     fn recreate(script: &mut Script, first_epoch: i32) {
@@ -126,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_in_the_deleted_topic_is_the_start_and_undoes_no_progress() {
+    fn a_position_in_the_deleted_topic_is_refused_and_undoes_no_progress() {
         let mut script = Script::default();
         script.create_topic("t", 1);
         assert_eq!(committed(&mut script, None, 40, 2), 40);
@@ -134,6 +217,22 @@ mod tests {
         let found = [(50, 2), (7, 3), (50, 2), (9, -1)]
             .map(|(offset, epoch)| committed(&mut script, None, offset, epoch));
         assert_eq!(found, [0, 7, 7, 9]);
+    }
+
+    /// Otherwise a client that always sends epoch 0 would read the new topic again and again.
+    #[test]
+    fn epoch_0_is_new_once_the_client_has_acted_on_a_refusal() {
+        let member = |generation| Committer::ClassicMember { generation };
+        let rejoins = [(member(1), 50), (member(1), 55), (member(2), 60)];
+        let aborts = [50, 50, 60].map(|offset| (Committer::Transaction, offset));
+        let key = OffsetKey { group: "g".into(), topic: "t".into(), partition: PartitionIndex(0) };
+        let now = Now { monotonic_ms: 0, time: crate::types::TimestampMs(0) };
+        for commits in [rejoins, aborts] {
+            let last = LastPosition { offset: Offset(40), until_ms: KEPT_MS, refused: None };
+            let mut recreated = Recreated([(("g".into(), "t".into(), key.partition), last)].into());
+            let is_old = |(who, offset)| recreated.is_continued_by(now, who, &key, Offset(offset));
+            assert_eq!(commits.map(is_old), [true, true, false]);
+        }
     }
 
     #[test]
