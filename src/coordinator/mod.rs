@@ -31,6 +31,7 @@ mod groups;
 mod loader;
 mod machine;
 mod oversight;
+pub mod roles;
 mod runtime;
 pub mod schemas;
 mod settings;

@@ -33,6 +33,6 @@ impl<M: Machine> Runtime<M> {
             // Without a quorum this would wait for long, and everything here with it.
             let _ = timeout(interval, self.raise_replication_factor()).await;
         }
-        self.retain(&[]);
+        self.retain(|_, _| false);
     }
 }

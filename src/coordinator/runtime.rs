@@ -3,6 +3,7 @@
 use super::Error;
 use super::group::record::Encoded;
 use super::machine::Machine;
+use super::roles::{Role, Roles};
 use super::shard::Shard;
 use super::source::Source;
 use super::topic::{self, TopicSpec};
@@ -24,6 +25,14 @@ pub(super) struct Local {
     pub(super) metadata: Source,
     pub(super) partitions: Arc<Table>,
     pub(super) clock: Arc<dyn Clock>,
+}
+
+impl Local {
+    /// As [`Roles::hold`]. The simulation takes its roles together with the metadata.
+    pub(super) async fn hold(&self, roles: &[Role<'_>]) -> bool {
+        let Source::Quorum(metadata) = &self.metadata else { return true };
+        Roles::new(self.node_id, metadata, &self.partitions).hold(roles.iter().copied()).await
+    }
 }
 
 /// Creates state machines and performs their effects.
@@ -73,8 +82,11 @@ impl<M: Machine> Runtime<M> {
         self.loaded_shard(self.partition_of(key).ok_or(Error::Unavailable)?).await
     }
 
-    /// The shard of a partition, after a bounded wait for it to load.
+    /// The shard of a partition, after a bounded wait for its leadership and for it to load.
     pub(super) async fn loaded_shard(&self, index: PartitionIndex) -> Result<Arc<Shard<M>>, Error> {
+        if !self.local.hold(&[Role::by_name(M::TOPIC, index)]).await {
+            return Err(Error::Loading);
+        }
         let shard = self.shard(index).ok_or(Error::NotCoordinator)?;
         let wait = Duration::from_millis(GROUP_LOAD_WAIT_MS);
         tokio::time::timeout(wait, shard.settled()).await.map_err(|_| Error::Loading)?;
@@ -87,6 +99,17 @@ impl<M: Machine> Runtime<M> {
         &self,
         request: impl Fn() -> M::Request,
     ) -> Result<Vec<M::Response>, Error> {
+        let image = self.local.metadata.image();
+        let roles = Vec::from_iter(
+            image
+                .topic_by_name(M::TOPIC)
+                .into_iter()
+                .flat_map(|topic| topic.partitions())
+                .map(|(index, _)| Role::by_name(M::TOPIC, index)),
+        );
+        if !self.local.hold(&roles).await {
+            return Err(Error::Loading);
+        }
         let mut responses = Vec::new();
         for index in self.led() {
             let response = async { self.loaded_shard(index).await?.call(request()).await };
@@ -107,17 +130,21 @@ impl<M: Machine> Runtime<M> {
 
     /// Starts a shard for each new leadership, and ends those whose leadership is over.
     pub(super) fn follow_leaderships(&self) {
+        // A request may start a shard meanwhile, for a leadership that `led` does not show yet.
+        let known = self.all();
         let led = self.led();
         for index in &led {
             let _ = self.shard(*index);
         }
-        self.retain(&led);
+        self.retain(|index, shard| {
+            led.contains(&index) || !known.iter().any(|old| Arc::ptr_eq(old, shard))
+        });
     }
 
-    /// Ends all shards except those of `kept`.
-    pub(super) fn retain(&self, kept: &[PartitionIndex]) {
+    /// Ends all shards except those that are kept.
+    pub(super) fn retain(&self, is_kept: impl Fn(PartitionIndex, &Arc<Shard<M>>) -> bool) {
         self.shards.lock().retain(|index, shard| {
-            let stays = kept.contains(index);
+            let stays = is_kept(*index, shard);
             if !stays {
                 shard.end();
             }

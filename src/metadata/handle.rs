@@ -207,6 +207,18 @@ impl Handle {
         self.0.proposer.publisher.set_taken_up(applied_count);
     }
 
+    /// If this node's partitions are behind its image, when their current step towards it began.
+    #[doc(hidden)]
+    pub fn partitions_behind_since(&self) -> Option<Instant> {
+        self.0.proposer.publisher.behind_since()
+    }
+
+    /// Waits until this node's partitions follow its present image; for ever, if they never do.
+    #[doc(hidden)]
+    pub async fn partitions_caught_up(&self) {
+        self.0.proposer.publisher.wait_taken_up(0).await;
+    }
+
     /// Waits until the partitions of another node follow so many entries, as far as that node can
     /// be asked; whether they do.
     pub async fn wait_taken_up(&self, node: NodeId, applied_count: u64, within: Duration) -> bool {

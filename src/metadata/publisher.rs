@@ -10,6 +10,7 @@ use crate::types::{ClusterId, NodeId};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// The current image, and who wants to hear of the next.
 #[derive(Debug)]
@@ -23,6 +24,8 @@ pub(super) struct Publisher {
     changed: AtomicU64,
     /// How many entries the node's partitions follow.
     taken_up: watch::Sender<u64>,
+    /// When the partitions last fell behind the image, or finished a step towards it.
+    step_began: Mutex<Instant>,
     /// The entry count that includes the last change of ACLs or users in the log at startup.
     access_logged: AtomicU64,
 }
@@ -48,6 +51,7 @@ impl Publisher {
             applied: watch::Sender::new(0),
             changed: AtomicU64::new(0),
             taken_up: watch::Sender::new(0),
+            step_began: Mutex::new(Instant::now()),
             access_logged: AtomicU64::new(0),
         })
     }
@@ -68,6 +72,9 @@ impl Publisher {
     /// A new state was applied.
     pub(super) fn publish(&self, state: State, applied_count: u64, delta: Delta) {
         if !delta.is_empty() {
+            if self.behind_since().is_none() {
+                *self.step_began.lock() = Instant::now();
+            }
             self.changed.store(applied_count, Ordering::Release);
         }
         let brokers = delta.brokers.clone();
@@ -83,11 +90,18 @@ impl Publisher {
 
     /// The node's partitions are what an image says that so many entries went into.
     pub(super) fn set_taken_up(&self, applied_count: u64) {
+        *self.step_began.lock() = Instant::now();
         self.taken_up.send_if_modified(|taken_up| {
             let grows = *taken_up < applied_count;
             *taken_up = applied_count.max(*taken_up);
             grows
         });
+    }
+
+    /// If the node's partitions are behind the image, when their current step towards it began.
+    pub(super) fn behind_since(&self) -> Option<Instant> {
+        let is_behind = *self.taken_up.borrow() < self.changed.load(Ordering::Acquire);
+        is_behind.then(|| *self.step_began.lock())
     }
 
     /// Waits until the node's partitions follow so many entries; for ever, if they never do.

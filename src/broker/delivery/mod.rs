@@ -47,6 +47,7 @@ pub(crate) use read::{Limits, Taken};
 pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, SessionRequest};
 pub(crate) use waiters::Waiting;
 
+use crate::coordinator::roles::{Role, Roles};
 use crate::coordinator::share::Key;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -142,6 +143,8 @@ impl Delivery {
         if let Some(queue) = known.filter(|queue| queue.check_leader().is_ok()) {
             return Ok(queue);
         }
+        let roles = Roles::new(self.host.node, &self.host.metadata, &self.host.table);
+        roles.hold([Role::by_id(key.topic, key.partition)]).await;
         let mut slot = self.slot(key, self.led(key)?, user)?;
         let result = slot.wait_for(Option::is_some).await.map(|result| result.clone());
         result.ok().flatten().unwrap_or(Err(Error::Unavailable))

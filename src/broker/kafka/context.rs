@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::metrics::Metrics;
 use crate::config::BrokerConfig;
 use crate::coordinator::Coordinators;
+use crate::coordinator::roles::Roles;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::metadata::state::configs::StaticConfigs;
@@ -43,6 +44,10 @@ pub struct Context {
 }
 
 impl Context {
+    pub(crate) fn roles(&self) -> Roles<'_> {
+        Roles::new(self.node_id, &self.metadata, &self.partitions)
+    }
+
     /// [`Self::static_configs`], with the changes of all reloads applied.
     pub(crate) fn statics(&self) -> Cow<'_, StaticConfigs> {
         let reloaded = self.config.with_reloads(&self.static_configs.0).map(StaticConfigs);

@@ -4,6 +4,7 @@ use super::attempts::{Attempt, Attempts};
 use super::network::{Network, PeerRequest};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::group::Groups;
+use crate::coordinator::roles::Role;
 use crate::coordinator::runtime::{Driver, Runtime};
 use crate::coordinator::txn::{Completion, Config, Request, TxnShard};
 use crate::limits::txn::{MARKER_BACKOFF_MS_MAX, MARKER_BACKOFF_MS_MIN, MARKER_COMMIT_MS};
@@ -152,6 +153,7 @@ impl Markers {
     ) -> ErrorCode {
         use partition::Error as E;
         let local = &self.groups.local;
+        local.hold(&[Role::by_name(name.topic.as_str(), name.partition)]).await;
         let image = local.metadata.image();
         let topic = image.topic_by_name(name.topic.as_str());
         let Some(topic) = topic.filter(|topic| topic.partition(name.partition).is_some()) else {

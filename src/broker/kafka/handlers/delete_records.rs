@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::common;
 use super::saving::Shortfall;
+use crate::coordinator::roles::Role;
 use crate::env::spawn;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
@@ -33,6 +34,10 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
+    let roles = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|row| Role::by_name(&topic.name, row.partition_index))
+    });
+    broker.context.roles().hold(roles).await;
     let image = broker.context.metadata.image();
     let deadline = common::admin_deadline(request.timeout_ms);
     let mut checks = Vec::new();

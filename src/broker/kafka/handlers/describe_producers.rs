@@ -1,6 +1,7 @@
 //! DescribeProducers: the producers that a partition's leader remembers (KIP-664).
 
 use super::common;
+use crate::coordinator::roles::Role;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::log::ActiveProducer;
@@ -18,6 +19,10 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let roles = request.topics.iter().flat_map(|topic| {
+        topic.partition_indexes.iter().map(|index| Role::by_name(&topic.name, *index))
+    });
+    broker.context.roles().hold(roles).await;
     let image = broker.context.metadata.image();
     let topics = request.topics.into_iter().map(|topic| {
         let rows =

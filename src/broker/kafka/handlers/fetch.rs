@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
+use crate::coordinator::roles::Role;
 use crate::kafka::budget::Lease;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
@@ -54,6 +55,13 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: FetchRequest,
 ) -> Outcome {
+    let roles = request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|row| Role::by_either(&topic.topic, topic.topic_id, row.partition))
+    });
+    broker.context.roles().hold(roles).await;
     let session = session_request(call, &request);
     let begun = broker.sessions.begin(session);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);

@@ -1,8 +1,10 @@
 //! FindCoordinator: who coordinates a group or a transactional id.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use futures::future::join_all;
+use tokio::time::{Instant, timeout};
 
 use super::{common, transactions};
 use crate::coordinator::OFFSETS_TOPIC;
@@ -10,7 +12,7 @@ use crate::coordinator::txn::TRANSACTIONS_TOPIC;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::{self, Mode};
 use crate::kafka::view::{NodeAddress, View};
-use crate::limits::GROUP_TOPIC_WAIT_MS;
+use crate::limits::{GROUP_TOPIC_WAIT_MS, METADATA_DOUBT_MS};
 use crate::protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
@@ -37,6 +39,9 @@ pub(in crate::kafka) async fn handle(
         make_topic(broker).await;
     } else if key_type == TRANSACTION && turn.is_none() {
         transactions::make_topic(broker).await;
+    }
+    if turn.is_none() {
+        until_coordinators_know(broker, call, &request).await;
     }
     if call.version < BATCHED_SINCE {
         let found = row(broker, call, key_type, request.key, turn);
@@ -68,6 +73,24 @@ async fn make_topic(broker: &Broker) {
         }
         Err(error) => purlin_base::info!(%error, "the offsets topic could not be made yet"),
     }
+}
+
+/// Another node holds a request only once its own metadata names it, and this node's may be ahead.
+async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoordinatorRequest) {
+    let keys = match call.version {
+        BATCHED_SINCE.. => &request.coordinator_keys[..],
+        _ => std::slice::from_ref(&request.key),
+    };
+    let mut others = BTreeSet::new();
+    for key in keys {
+        others.extend(find(broker, call, request.key_type, key, None).map(|found| found.node_id));
+    }
+    others.remove(&broker.context.node_id);
+    let metadata = &broker.context.metadata;
+    let applied_count = metadata.image().applied_count();
+    let all =
+        join_all(others.into_iter().map(|node| metadata.wait_for_successor(node, applied_count)));
+    let _ = timeout(Duration::from_millis(METADATA_DOUBT_MS.unsigned_abs()), all).await;
 }
 
 fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {

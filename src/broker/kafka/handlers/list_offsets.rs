@@ -7,6 +7,7 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
+use crate::coordinator::roles::Role;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::{self, Mode};
@@ -31,6 +32,10 @@ pub(in crate::kafka) async fn handle(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     read_only::settle_session(broker).await;
+    let roles = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|row| Role::by_name(&topic.name, row.partition_index))
+    });
+    broker.context.roles().hold(roles).await;
     let image = broker.context.metadata.image();
     let isolation = (request.replica_id != DEBUGGING_REPLICA)
         .then(|| Isolation::from_wire(request.isolation_level));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::common;
+use crate::coordinator::roles::Role;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::kafka::read_only::Mode;
@@ -23,6 +24,10 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
+    let roles = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|row| Role::by_name(&topic.topic, row.partition))
+    });
+    broker.context.roles().hold(roles).await;
     let image = broker.context.metadata.image();
     let deadline = Instant::now() + Duration::from_millis(FETCH_WAIT_MS);
     let mut topics = Vec::with_capacity(request.topics.len());

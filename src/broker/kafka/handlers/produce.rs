@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use super::common::Traffic;
 use super::restore;
+use crate::coordinator::roles::Role;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
@@ -82,6 +83,13 @@ pub(in crate::kafka) async fn handle(
     body: Bytes,
 ) -> Outcome {
     call.quotas.charge(QuotaKind::Produce, call.frame_bytes);
+    let roles = request.topic_data.iter().flat_map(|topic| {
+        topic
+            .partition_data
+            .iter()
+            .map(|row| Role::by_either(&topic.name, topic.topic_id, row.index))
+    });
+    broker.context.roles().hold(roles).await;
     if restore::is_restore(&request) {
         return restore::handle(broker, call, request);
     }

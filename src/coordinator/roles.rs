@@ -1,0 +1,100 @@
+//! Holds a request until this node has taken a role for which its metadata names it.
+//!
+//! Clients see a new image at once, but the node still has to open and assign its partitions. Every
+//! role is the leadership of a partition: that of a coordinator and of the schema registry too.
+//!
+//! Invariants:
+//! - Nothing waits for a role that the metadata gives to another node, or that this node has tried
+//!   and failed to take.
+//! - The time runs from when the node began that work. So the holds of one request do not add up, and
+//!   a node whose disk hangs soon refuses at once.
+
+use crate::metadata::{Handle, Image};
+use crate::partition::Table;
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use futures::future::{BoxFuture, Either, Ready, ready};
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// The longest hold. Later requests of the connection wait too, so it is far below clients' timeouts.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+
+/// A role may be taken or lost before the node has caught up, so a hold also checks this often.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The leadership of one partition, as a request names it.
+#[derive(Debug, Clone, Copy)]
+pub struct Role<'a> {
+    name: &'a str,
+    id: TopicId,
+    index: PartitionIndex,
+}
+
+impl<'a> Role<'a> {
+    pub fn by_name(name: &'a str, index: PartitionIndex) -> Self {
+        Self::by_either(name, TopicId::ZERO, index)
+    }
+
+    pub fn by_id(id: TopicId, index: PartitionIndex) -> Self {
+        Self::by_either("", id, index)
+    }
+
+    /// The name counts only if the id is zero, as in the older versions of a request.
+    pub fn by_either(name: &'a str, id: TopicId, index: PartitionIndex) -> Self {
+        Self { name, id, index }
+    }
+}
+
+/// Compares the roles that a node was given with those that it has taken.
+#[derive(Debug, Clone, Copy)]
+pub struct Roles<'a> {
+    node: NodeId,
+    metadata: &'a Handle,
+    partitions: &'a Table,
+}
+
+impl<'a> Roles<'a> {
+    pub fn new(node: NodeId, metadata: &'a Handle, partitions: &'a Table) -> Self {
+        Self { node, metadata, partitions }
+    }
+
+    /// Waits while the node is about to take any of `roles`. Gives false if the time ran out.
+    /// A node that is up to date neither reads them nor allocates.
+    pub fn hold<'r: 'a>(
+        self,
+        roles: impl IntoIterator<Item = Role<'r>>,
+    ) -> Either<Ready<bool>, BoxFuture<'a, bool>> {
+        let Some(since) = self.metadata.partitions_behind_since() else {
+            return Either::Left(ready(true));
+        };
+        let image = self.metadata.image();
+        let pending: Vec<Role<'r>> =
+            roles.into_iter().filter(|role| self.is_pending(&image, *role)).collect();
+        Either::Right(Box::pin(self.wait(pending, since + HOLD_MAX)))
+    }
+
+    async fn wait(self, mut pending: Vec<Role<'a>>, deadline: Instant) -> bool {
+        while !pending.is_empty() {
+            let now = Instant::now();
+            if now >= deadline {
+                return false;
+            }
+            let next_check = deadline.min(now + CHECK_INTERVAL);
+            if timeout_at(next_check, self.metadata.partitions_caught_up()).await.is_ok() {
+                break;
+            }
+            let image = self.metadata.image();
+            pending.retain(|role| self.is_pending(&image, *role));
+        }
+        true
+    }
+
+    fn is_pending(self, image: &Image, Role { name, id, index }: Role<'_>) -> bool {
+        let topic = if id.is_zero() { image.topic_by_name(name) } else { image.topic_by_id(id) };
+        let Some(topic) = topic else { return false };
+        let Some(decided) = topic.partition(index) else { return false };
+        let taken = || self.partitions.by_id(topic.id, index)?.leadership();
+        decided.leader == Some(self.node)
+            && taken().is_none_or(|(epoch, _)| epoch < decided.leader_epoch)
+    }
+}
