@@ -6,6 +6,7 @@ mod backup;
 mod cli;
 mod connect;
 mod console;
+mod coordinators;
 mod dev;
 mod development;
 mod examples;
