@@ -120,6 +120,8 @@ pub enum Feature {
     CopyDetection,
     /// Every group coordinator keeps late offset commits out of the transaction after an abort.
     OffsetsAfterAborts,
+    /// Restore points go on without a topic that uploads a backlog.
+    SlowUploads,
 }
 
 impl Feature {
@@ -170,7 +172,7 @@ impl Feature {
             | Self::MirrorSites
             | Self::DivergedNodes => 10,
             Self::HandoverRefusals | Self::CopyDetection => 11,
-            Self::OffsetsAfterAborts => 11,
+            Self::OffsetsAfterAborts | Self::SlowUploads => 11,
         })
     }
 }

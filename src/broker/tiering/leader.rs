@@ -179,7 +179,7 @@ impl Leader {
             return self.turn_off(tiering, partition, bounds).await;
         };
         let (local, upload) = self.survey(tiering, partition, config, bounds).await?;
-        let _round = tiering.rounds.acquire().await;
+        let _round = tiering.begin_round(partition.topic_id()).await;
         let target = Target::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
             && !self.publish(&target, pointer).await?
@@ -281,7 +281,7 @@ impl Leader {
             let mut report = self.shared.report.lock();
             (report.pending_bytes, report.due_since_ms) = (0, None);
         }
-        let _round = tiering.rounds.acquire().await;
+        let _round = tiering.begin_round(partition.topic_id()).await;
         if bounds.pointer().is_some() || std::mem::take(&mut self.owes_commit) {
             if held_from(tiering, partition).max(bounds.start()) < bounds.log_start {
                 // Tried again soon, without a finding of its own.

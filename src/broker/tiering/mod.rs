@@ -18,6 +18,7 @@ mod commit;
 mod dispute;
 mod fence;
 mod handle;
+mod jobs;
 mod leader;
 mod point;
 mod policy;
@@ -27,10 +28,12 @@ mod snapshot;
 mod supervise;
 mod sweep;
 mod truncate;
+mod turns;
 mod upload;
 mod verify;
 
 pub use fence::resolve;
+pub use jobs::Outcome;
 pub use point::{Copied, Led, Order, Points, Surveyed};
 pub use quorum::{Proposal, Quorum};
 pub use removal::{Removal, Saver, Saving};
@@ -48,7 +51,7 @@ use crate::remote::{self, Store};
 use crate::types::{ClusterId, PartitionIndex, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Why a partition's tier did not change.
 #[derive(Debug, thiserror::Error)]
@@ -156,6 +159,9 @@ pub struct Tiering {
     rivals: dispute::Rivals,
     points: Points,
     rounds: Semaphore,
+    round_turns: turns::Turns,
+    /// For the upload quota and the memory.
+    object_turns: turns::Turns,
     /// One permit for each byte.
     upload_memory: Semaphore,
     upload_bytes_max: usize,
@@ -175,6 +181,8 @@ impl Tiering {
             rivals: dispute::Rivals::default(),
             points: Points::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
+            round_turns: turns::Turns::default(),
+            object_turns: turns::Turns::default(),
             upload_memory: Semaphore::new(upload_bytes_max),
             upload_bytes_max,
         })
@@ -227,6 +235,11 @@ impl Tiering {
 
     pub fn points(&self) -> &Points {
         &self.points
+    }
+
+    /// Waits until one more partition may change its tier.
+    async fn begin_round(&self, topic: TopicId) -> Option<SemaphorePermit<'_>> {
+        self.round_turns.wait(topic, self.rounds.acquire()).await.ok()
     }
 
     fn random(&self) -> u64 {

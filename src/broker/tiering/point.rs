@@ -2,8 +2,9 @@
 //! (decision 082). The messages travel between nodes, so the order of their fields is a format.
 
 use super::change::Target;
+use super::jobs::{Begun, Jobs, Outcome};
+use super::turns::Turns;
 use super::{Error, Tiering, snapshot};
-use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::remote::{
     FLUSH_MS_MAX, LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS,
@@ -14,12 +15,12 @@ use crate::partition::{Hold, Partition};
 use crate::remote;
 use crate::types::point::{Cut, Saved, Snapshot};
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 /// One leadership of a partition.
@@ -60,13 +61,11 @@ impl From<Saved> for Copied {
     }
 }
 
-/// `None` until it ends.
-type Progress = Option<Result<Vec<Copied>, String>>;
-
 /// The restore point that is being taken, and this node's latest snapshots.
 #[derive(Debug, Default)]
 pub struct Points {
     current: Mutex<Option<Current>>,
+    jobs: Jobs,
     snapshots: Mutex<BTreeMap<Led, Known>>,
     /// How many points were requested on this node.
     requested: watch::Sender<u64>,
@@ -78,9 +77,8 @@ pub struct Points {
 struct Current {
     id: u64,
     asked: Instant,
-    holds: BTreeMap<Led, Hold>,
-    /// The uploads stop when the last receiver is dropped.
-    progress: Option<watch::Receiver<Progress>>,
+    /// `None` once the uploads have begun.
+    holds: Option<BTreeMap<Led, Hold>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -145,9 +143,7 @@ impl Points {
 
     /// Forgets an abandoned point, and former leaderships.
     pub(super) fn maintain(&self, image: &Image, node: NodeId) {
-        self.current
-            .lock()
-            .take_if(|it| it.asked.elapsed() > Duration::from_millis(POINT_ABANDONED_MS));
+        self.end_if(|current| current.asked.elapsed() > Duration::from_millis(POINT_ABANDONED_MS));
         self.snapshots.lock().retain(|led, _| {
             let topic = image.topic_by_id(led.topic).filter(|it| image.has_snapshots(it));
             topic
@@ -204,14 +200,21 @@ impl Points {
             .map(|led| one(*led).map_err(|it| explain(tiering, *led, &it)))
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
-            *self.current.lock() =
-                Some(Current { id, asked: Instant::now(), holds, progress: None });
+            let mut current = self.current.lock();
+            *current = Some(Current { id, asked: Instant::now(), holds: Some(holds) });
+            self.jobs.retain(Some(id));
         }
         Ok(found)
     }
 
     pub fn abandon(&self, point: u64) {
-        self.current.lock().take_if(|it| it.id == point);
+        self.end_if(|current| current.id == point);
+    }
+
+    fn end_if(&self, is_over: impl FnOnce(&mut Current) -> bool) {
+        let mut current = self.current.lock();
+        current.take_if(is_over);
+        self.jobs.retain(current.as_ref().map(|current| current.id));
     }
 
     /// Starts the uploads unless they run, and waits a little. `None` while they go on.
@@ -221,68 +224,91 @@ impl Points {
         point: u64,
         orders: Vec<Order>,
     ) -> Result<Option<Vec<Copied>>, String> {
-        let mut progress = {
+        let by_topic = || orders.chunk_by(|one, other| one.led.topic == other.led.topic);
+        let topics = Vec::from_iter(by_topic().map(|orders| orders[0].led.topic));
+        {
             let (_, runtime) = tiering.host.table.remote().link().map_err(|it| it.to_string())?;
             let mut current = self.current.lock();
             let current =
                 current.as_mut().filter(|it| it.id == point).ok_or("a leader has given it up")?;
             current.asked = Instant::now();
-            let _inside = runtime.enter();
-            let holds = std::mem::take(&mut current.holds);
-            current
-                .progress
-                .get_or_insert_with(|| start(Arc::clone(tiering), orders, holds))
-                .clone()
-        };
-        match timeout(Duration::from_millis(POINT_POLL_MS), progress.wait_for(Option::is_some))
-            .await
-        {
-            Ok(ended) => ended.map_err(|_| "a leader is stopping")?.clone().transpose(),
+            if let Some(mut holds) = current.holds.take() {
+                let _inside = runtime.enter();
+                let saver = Arc::new(PointSaver::new(Arc::clone(tiering)));
+                for (topic, orders) in topics.iter().zip(by_topic()) {
+                    let held = orders.iter().map(|order| (*order, holds.remove(&order.led)));
+                    let begun = Begun::default();
+                    let work = Arc::clone(&saver).save_topic(held.collect(), begun.clone());
+                    self.jobs.start(point, *topic, begun, work);
+                }
+            }
+        }
+        let outcomes = topics.into_iter().map(|topic| self.jobs.outcome(point, topic));
+        match timeout(Duration::from_millis(POINT_POLL_MS), try_join_all(outcomes)).await {
+            Ok(copied) => Ok(Some(copied?.concat())),
             Err(_) => Ok(None),
         }
     }
-}
 
-fn start(
-    tiering: Arc<Tiering>,
-    orders: Vec<Order>,
-    holds: BTreeMap<Led, Hold>,
-) -> watch::Receiver<Progress> {
-    let (sender, progress) = watch::channel(None);
-    spawn::spawn("restore point", async move {
-        tokio::select! {
-            () = sender.closed() => {}
-            saved = save_all(&tiering, orders, holds) => drop(sender.send(Some(saved))),
-        }
-    });
-    progress
-}
-
-async fn save_all(
-    tiering: &Tiering,
-    orders: Vec<Order>,
-    mut holds: BTreeMap<Led, Hold>,
-) -> Result<Vec<Copied>, String> {
-    let sweep_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
-    let settled = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
-    let jobs = stream::iter(orders).map(|order| {
-        let hold = holds.remove(&order.led);
-        async move {
-            let copied = copy(tiering, order, hold, settled, sweep_ms).await;
-            copied.map(|it| (order.led, it)).map_err(|it| explain(tiering, order.led, &it))
-        }
-    });
-    let copied: Vec<_> = jobs.buffered(SNAPSHOTS_MAX).try_collect().await?;
-    let mut all = Vec::new();
-    for (led, (Copied { mut saved, has_gaps }, upto)) in copied {
-        if let Some(end) = upto {
-            let start =
-                uploaded(tiering, led, end).await.map_err(|it| explain(tiering, led, &it))?;
-            saved.cut.start = saved.cut.start.max(start);
-        }
-        all.push(Copied { saved, has_gaps });
+    /// The topics whose uploads for this point have begun, and not ended.
+    pub fn uploading(&self, point: u64) -> Vec<TopicId> {
+        self.jobs.running(point)
     }
-    Ok(all)
+
+    /// Lets the uploads of a topic outlast their point. `None` while they go on.
+    pub fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
+        self.jobs.follow(point, topic)
+    }
+}
+
+/// What the uploads of one point share.
+struct PointSaver {
+    tiering: Arc<Tiering>,
+    snapshots: Semaphore,
+    turns: Turns,
+    /// Until when open transactions are waited for.
+    settled: Instant,
+    sweep_ms: u64,
+}
+
+impl PointSaver {
+    fn new(tiering: Arc<Tiering>) -> Self {
+        let sweep_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
+        let settled = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
+        let snapshots = Semaphore::new(SNAPSHOTS_MAX);
+        Self { tiering, snapshots, turns: Turns::default(), settled, sweep_ms }
+    }
+
+    async fn save_topic(
+        self: Arc<Self>,
+        orders: Vec<(Order, Option<Hold>)>,
+        begun: Begun,
+    ) -> Outcome {
+        let tiering = &*self.tiering;
+        let mut copies = Vec::new();
+        for (order, hold) in orders {
+            let (this, begun) = (&self, &begun);
+            copies.push(async move {
+                let _permit = this.turns.wait(order.led.topic, this.snapshots.acquire()).await;
+                begun.set();
+                // Boxed, so that a partition that waits takes little memory.
+                match Box::pin(copy(tiering, order, hold, this.settled, this.sweep_ms)).await {
+                    Ok(copied) => Ok((order.led, copied)),
+                    Err(error) => Err(explain(tiering, order.led, &error)),
+                }
+            });
+        }
+        let mut all = Vec::new();
+        for (led, (Copied { mut saved, has_gaps }, upto)) in try_join_all(copies).await? {
+            if let Some(end) = upto {
+                let start =
+                    uploaded(tiering, led, end).await.map_err(|it| explain(tiering, led, &it))?;
+                saved.cut.start = saved.cut.start.max(start);
+            }
+            all.push(Copied { saved, has_gaps });
+        }
+        Ok(all)
+    }
 }
 
 /// Takes the partition's snapshot if it needs one. Also returns the offset that its tier must reach.

@@ -98,8 +98,11 @@ impl<'a> Target<'a> {
             return Ok(None);
         }
         let bytes = plan.bytes.min(OBJECT_BYTES).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);
-        self.store.admit_upload(bytes).await;
-        let memory = self.tiering.upload_memory.acquire_many(bytes as u32).await;
+        let admitted = async {
+            self.store.admit_upload(bytes).await;
+            self.tiering.upload_memory.acquire_many(bytes as u32).await
+        };
+        let memory = self.tiering.object_turns.wait(self.home.topic, admitted).await;
         let memory = memory.map_err(|_| Error::Superseded)?;
         let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
         let mut packer =
@@ -130,7 +133,14 @@ impl Change<'_> {
             )));
         }
         let (target, generation) = (self.target, self.generation);
-        let packed = stream::try_unfold(plan, |plan| target.pack(target.new_id(generation), plan));
+        let start = plan.offsets.start;
+        let packed = stream::try_unfold(plan, move |plan| async move {
+            // A round ends early if other partitions may be waiting for its place.
+            if plan.offsets.start > start && target.tiering.rounds.available_permits() == 0 {
+                return Ok(None);
+            }
+            target.pack(target.new_id(generation), plan).await
+        });
         let puts = packed.take(ROUND_OBJECTS_MAX).map(|packed| async move {
             let (object, _memory) = packed?;
             target.put(&object.blocks[0].entry, object.chunks).await?;

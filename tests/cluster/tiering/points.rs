@@ -6,7 +6,7 @@ use crate::audit::{self, Transactional};
 use crate::common::cluster::block_on;
 use crate::common::commands::{finish, purlin_at};
 use crate::common::load::native;
-use crate::common::wait::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, Wait, eventually};
 use crate::common::{now_ms, scratch};
 use purlin::client::{
     Admin, GroupOffsets, ProducerRecord, TransactionOptions, TransactionalProducer,
@@ -568,6 +568,56 @@ fn points_go_on_without_a_topic_whose_uploads_keep_failing() {
     assert_eq!(table(&site.restored("").0, "t"), "key=old");
     site.heal();
     wait_for_point(&site, "t", end);
+}
+
+/// Each large topic has more partitions than may upload at once, and needs over two minutes.
+#[test]
+#[ignore = "tests/tier long"]
+fn points_go_on_while_large_topics_upload_over_a_slow_link() {
+    const QUOTA: &str = "remote.log.manager.copy.max.bytes.per.second";
+    const LINES: usize = 2_000;
+    let site = Site::start(1, "offsets.topic.num.partitions=1");
+    let large = [
+        ("history", 70, "remote.storage.enable=true"),
+        ("table", 20, "purlin.remote.snapshot.enable=true"),
+    ];
+    for (topic, partitions, _) in large {
+        site.cluster.create_topic(topic, partitions, 1, &[]);
+        let input = tempfile::NamedTempFile::new().unwrap();
+        let lines = (0..LINES).map(|number| format!("{number},<<{number:08}>>{:990}\n", ""));
+        std::fs::write(&input, lines.collect::<String>()).unwrap();
+        site.cluster.output(&format!("produce {topic} -K , {}", input.path().display()));
+    }
+    site.cluster.create_topic("small", 1, 1, &TIERED);
+    site.cluster.produce("small", "first\n");
+    wait_for_point(&site, "small", 1);
+    site.cluster.output(&format!("cluster config set {QUOTA}=30000"));
+    for (topic, _, config) in large {
+        site.cluster.output(&format!("topic alter {topic} -c {config}"));
+    }
+    // A point may have begun between the two changes, so each topic can take one wait.
+    let lagging = || site.point()["lag"]["topics"].as_object().map_or(0, |topics| topics.len());
+    Wait::up_to(2 * LIMIT).eventually("a point without both", || (lagging() == 2).then_some(()));
+    site.cluster.produce("small", "second\n");
+    site.cluster.output("group seek readers --topic small --to 1");
+    eventually("the group", || site.point()["groups"][0].as_object().map(drop));
+    wait_for_point(&site, "small", 2);
+    let (restored, report) = site.restored("");
+    assert_eq!(restored.cluster.output("consume small -g readers -e -q"), "second\n");
+    assert!(report["warnings"].to_string().contains("still uploading a backlog"), "{report}");
+
+    let begun = site.objects("/points/");
+    site.cluster.output(&format!("cluster config set {QUOTA}=1000000000"));
+    eventually("a point with all", || {
+        let point = site.point();
+        (point.is_object() && point["lag"].is_null()).then_some(())
+    });
+    let (restored, _) = site.restored("");
+    assert_eq!(large.map(|(topic, ..)| values(&restored, topic).len()), [LINES; 2]);
+    // The topic snapshot was neither begun again, nor swept as an orphan.
+    assert_eq!(site.stored().len(), 2 * LINES);
+    let kept = site.s3.objects();
+    assert!(!begun.is_empty() && begun.iter().all(|(name, _)| kept.contains_key(name)));
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod laggards;
 mod peers;
 mod point;
 mod reach;
+mod slow;
 mod sweep;
 mod ties;
 mod writer;

@@ -8,9 +8,9 @@ use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
 use crate::limits::remote::FLUSH_MS_MAX;
 use crate::rpc::{self, Declined, Message, Payload, Request, Service};
-use crate::tiering::{Copied, Led, Order, Removal, Saving, Surveyed};
+use crate::tiering::{Copied, Led, Order, Outcome, Removal, Saving, Surveyed};
 use crate::types::point::Saved;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -41,6 +41,10 @@ pub(super) enum Call {
     Ties(Led, Range<Offset>, Reply<ties::Page>),
     /// As `Save`, and also reports gaps.
     Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
+    /// The topics whose uploads for a point run. It needs `Feature::SlowUploads`, as does the next call.
+    Uploading(u64, Reply<Vec<TopicId>>),
+    /// Lets the uploads of these topics outlast their points, and returns the outcome of those that ended.
+    Follow(Vec<(u64, TopicId)>, Reply<Vec<Option<Outcome>>>),
 }
 
 impl Message for Call {
@@ -122,6 +126,11 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             reply.with(&copied.map(|all| Some(all?.iter().map(|it| it.saved).collect())))
         }
         Call::Copy(point, orders, reply) => reply.with(&copy(point, orders).await),
+        Call::Uploading(point, reply) => reply.with(&Ok(tiering.points().uploading(point))),
+        Call::Follow(jobs, reply) => {
+            let follow = |(point, topic)| tiering.points().follow(point, topic);
+            reply.with(&Ok(jobs.into_iter().map(follow).collect()))
+        }
         Call::PrepareRemovals(removals, closed_ms, reply) => {
             let prepare = move || {
                 removals.into_iter().map(|it| tiering.prepare_removal(it, closed_ms)).collect()

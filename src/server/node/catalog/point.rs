@@ -1,10 +1,11 @@
 //! Takes restore points: decides when, cuts, and waits until the leaders have uploaded the cut.
 
 use super::super::running::Services;
-use super::cut::{Leaders, Reading, Survey};
+use super::cut::{Leaders, Reading, Survey, saved_topics};
 use super::failure::Failure;
 use super::laggards::Laggards;
 use super::peers::{Call, call};
+use super::slow::{Orders, SlowTopics};
 use crate::backup::tier::catalog::Catalog;
 use crate::backup::tier::lag::{Lag, Tie};
 use crate::backup::tier::point::Point;
@@ -14,10 +15,11 @@ use crate::limits::backup::{
 };
 use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
-use crate::tiering::{Copied, Order};
+use crate::tiering::{Copied, Led, Order};
+use crate::types::version::Feature;
 use crate::types::{ClusterId, NodeId};
-use futures::future::try_join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use futures::future::{join_all, try_join_all};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,8 +36,6 @@ pub(super) struct Look<'a> {
     pub(super) is_asked: bool,
 }
 
-type Orders = BTreeMap<NodeId, Vec<Order>>;
-
 /// A cut whose records are on their way.
 struct Pending {
     point: Point,
@@ -44,6 +44,8 @@ struct Pending {
     begun: Instant,
     /// Whether the last point is known to be of this history.
     continues: bool,
+    /// Whether the next point could leave topics out.
+    allows_lag: bool,
 }
 
 #[derive(Default)]
@@ -61,6 +63,7 @@ pub(super) struct Taker {
     /// When a point was last taken before its time, because it needed no upload.
     early: Option<Instant>,
     laggards: Laggards,
+    slow: SlowTopics,
     /// The id of the last point that is known to be in the bucket.
     stored: u64,
     /// What the next point has to leave out.
@@ -77,6 +80,11 @@ fn new_id(last: Option<&Point>, stored: u64) -> u64 {
 
 fn is_of_history(point: &Point, committed: u64) -> bool {
     point.id == committed || point.id as u32 == (committed >> 32) as u32
+}
+
+fn upload_interval(services: &Services, image: &Image) -> Duration {
+    let settings = image.tier_settings(services.broker.node_id(), &services.reconciler.statics());
+    Duration::from_millis(settings.upload_interval_ms)
 }
 
 /// Has a leader upload its part of the point. `None` while that goes on.
@@ -101,6 +109,7 @@ struct Basis<'a> {
     /// Unless it may be of another history, whose snapshots have other records at the same offsets.
     last: Option<Point>,
     lag: Option<Lag>,
+    slow: &'a SlowTopics,
 }
 
 impl Basis<'_> {
@@ -109,7 +118,10 @@ impl Basis<'_> {
         let mut point = Point::new(id, catalog, cuts, |id| {
             self.image.topic_by_id(id).is_some_and(|it| self.image.has_snapshots(it))
         });
-        if let Some((lag, last)) = self.lag.clone().zip(self.last.as_ref()) {
+        if let Some(lag) = self.lag.clone() {
+            // Before the first point, no topic was saved.
+            let nothing = Point::new(0, catalog, std::iter::empty(), |_| false);
+            let last = self.last.as_ref().unwrap_or(&nothing);
             let shard_of = |group: &str| self.services.coordinators.partition_of(group);
             point.hold_back(lag, last, catalog, ties, &shard_of);
         }
@@ -147,7 +159,9 @@ impl Basis<'_> {
         for (led, (node, row)) in &survey {
             // A node without orders is called too, so that it compacts again.
             let orders = orders.entry(*node).or_default();
-            let previous = last.as_ref().and_then(|it| it.saved(led.topic, led.index)?.snapshot);
+            let uploaded = self.slow.uploaded(*led).map(|copied| copied.saved);
+            let previous = uploaded.or_else(|| last.as_ref()?.saved(led.topic, led.index));
+            let previous = previous.and_then(|saved| saved.snapshot);
             if point.lag.as_ref().is_none_or(|it| !it.has_topic(led.topic)) {
                 orders.push(Order { led: *led, cut: row.cut, previous });
             }
@@ -180,6 +194,11 @@ impl Taker {
         self.lag.as_ref().map(Lag::describe)
     }
 
+    /// Whether the bucket may have snapshots that only a later point will name.
+    pub(super) fn has_unnamed_uploads(&self) -> bool {
+        self.slow.has_uploads()
+    }
+
     /// Begins or continues a point, and puts a complete one into the catalog.
     pub(super) async fn step(
         &mut self,
@@ -188,6 +207,7 @@ impl Taker {
         catalog: &mut Catalog,
         busy: &mut Duration,
     ) {
+        self.follow_slow_topics(services).await;
         if self.pending.is_none()
             && (look.is_asked || self.rests_until.is_none_or(|it| it <= Instant::now()))
         {
@@ -204,8 +224,16 @@ impl Taker {
         }
         let Some(pending) = self.pending.take() else { return };
         match self.complete(services, &pending).await.map_err(Failure::Other) {
-            Ok(None) => self.pending = Some(pending),
+            Ok(None) => {
+                if self.set_slow_topics_aside(services, look.image, &pending).await {
+                    pending.leaders.abandon(services, pending.point.id).await;
+                    self.failure = Some("some topics upload too slowly".to_owned().into());
+                } else {
+                    self.pending = Some(pending);
+                }
+            }
             Ok(Some(point)) => {
+                self.slow.note_point(&pending.orders);
                 self.laggards.note_success(&point);
                 self.lag.clone_from(&point.lag);
                 if let Some(last) = catalog.point.as_ref().filter(|_| point.cut_ms.is_some()) {
@@ -223,6 +251,53 @@ impl Taker {
                 self.rest(pending.begun.elapsed());
                 self.laggards.note_failure(&cause);
                 self.failure = Some(cause);
+            }
+        }
+    }
+
+    /// Returns whether the point is to be given up, for one without the topics that still upload.
+    async fn set_slow_topics_aside(
+        &mut self,
+        services: &Arc<Services>,
+        image: &Image,
+        pending: &Pending,
+    ) -> bool {
+        let Pending { point, orders, begun, allows_lag, .. } = pending;
+        let (age, interval) = (begun.elapsed(), upload_interval(services, image));
+        if !(*allows_lag && SlowTopics::may_be_overdue(age, interval)) {
+            return false;
+        }
+        let ask = |node: &NodeId| call(services, *node, |reply| Call::Uploading(point.id, reply));
+        // The next step notices a leader that fails.
+        let Ok(running) = try_join_all(orders.keys().map(ask)).await else { return false };
+        let running = running.into_iter().flatten().collect();
+        if !self.slow.set_aside(point.id, orders, &running, age, interval) {
+            return false;
+        }
+        // The leaders must hear of it before the point is abandoned.
+        self.follow_slow_topics(services).await;
+        true
+    }
+
+    /// Keeps the uploads of slow topics running, and collects those that have ended.
+    async fn follow_slow_topics(&mut self, services: &Arc<Services>) {
+        let image = services.metadata.image();
+        let is_led = |led: Led| {
+            let decided = image.topic_by_id(led.topic).and_then(|topic| topic.partition(led.index));
+            decided.is_some_and(|decided| decided.leader_epoch == led.epoch)
+        };
+        let is_saved = |id| image.topic_by_id(id).is_some_and(|topic| image.uses_bucket(topic));
+        self.slow.retain(is_led, is_saved);
+        let jobs = self.slow.jobs();
+        let calls = jobs
+            .iter()
+            .map(|(node, jobs)| call(services, *node, |reply| Call::Follow(jobs.clone(), reply)));
+        // A leader that does not respond is asked again, until its leadership ends.
+        for ((node, jobs), outcomes) in jobs.iter().zip(join_all(calls).await) {
+            for ((_, topic), outcome) in jobs.iter().zip(outcomes.unwrap_or_default()) {
+                if let Some(outcome) = outcome {
+                    self.slow.note_outcome(*node, *topic, outcome);
+                }
             }
         }
     }
@@ -248,20 +323,26 @@ impl Taker {
         catalog: &mut Catalog,
     ) -> Result<(), Failure> {
         let Look { image, has_all_groups, is_asked } = look;
-        let settings =
-            image.tier_settings(services.broker.node_id(), &services.reconciler.statics());
-        let interval = Duration::from_millis(settings.upload_interval_ms);
+        let interval = upload_interval(services, image);
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
         self.laggards.retry_after(if is_asked { Duration::ZERO } else { longest_pause });
         let committed = image.state().bucket().point();
         let last = catalog.point.clone().filter(|it| is_of_history(it, committed));
-        let lag = last
+        // A point of another history has no cut that a lagging topic could keep.
+        let allows_lag = last.is_some() == catalog.point.is_some()
+            && image.state().metadata_version().supports(Feature::SlowUploads);
+        let mut lag = last
             .as_ref()
             .filter(|_| super::keeps_history(image))
             .and_then(|_| self.laggards.lag(image));
+        let slow = BTreeSet::from_iter(self.slow.topics().filter(|_| allows_lag));
+        for topic in saved_topics(image).filter(|topic| slow.contains(&topic.id)) {
+            let cause = format!("{} is still uploading a backlog", topic.name);
+            lag.get_or_insert_default().add(topic.id, topic.name.as_str(), &cause);
+        }
 
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default())?;
-        let basis = Basis { services, image, leaders, last, lag };
+        let basis = Basis { services, image, leaders, last, lag, slow: &self.slow };
         let (leaders, survey) = (&basis.leaders, basis.leaders.survey(services, None).await?);
         if let Some(last) = basis.last.as_ref().filter(|it| !self.is_owed && it.id == committed) {
             let now = basis.draft(0, catalog, &survey, &BTreeSet::new());
@@ -272,7 +353,7 @@ impl Taker {
             );
             let wants_check = rows.iter().any(|it| it.wants_check);
             let is_late =
-                catalog.taken_ms.0.abs_diff(last.taken_ms.0) >= settings.upload_interval_ms;
+                Duration::from_millis(catalog.taken_ms.0.abs_diff(last.taken_ms.0)) >= interval;
             let is_free = rows.iter().all(|it| it.is_saved);
             let is_due = is_asked
                 || is_late
@@ -292,13 +373,15 @@ impl Taker {
         let (id, begun) = (new_id(basis.last.as_ref(), self.stored), Instant::now());
         self.is_owed = true;
         let cut = leaders.cut(services, id).await;
-        self.rest_after_pause(begun.elapsed());
+        let pause = begun.elapsed();
         let drafted = basis.point(id, catalog, cut).await;
         if drafted.is_err() {
             leaders.abandon(services, id).await;
         }
-        let ((point, orders), continues) = (drafted?, basis.last.is_some());
-        self.pending = Some(Pending { point, leaders: basis.leaders, orders, begun, continues });
+        let (leaders, continues) = (basis.leaders, basis.last.is_some());
+        self.rest_after_pause(pause);
+        let (point, orders) = drafted?;
+        self.pending = Some(Pending { point, leaders, orders, begun, continues, allows_lag });
         Ok(())
     }
 
@@ -316,11 +399,12 @@ impl Taker {
             return Ok(None);
         };
         let now = services.reconciler.clock.now();
-        for (order, Copied { saved, has_gaps }) in
+        for (order, mut copied) in
             pending.orders.values().flatten().zip(saved.into_iter().flatten())
         {
-            point.set_saved(order.led.topic, order.led.index, saved, now);
-            if has_gaps {
+            self.slow.carry_over(order.led, &mut copied);
+            point.set_saved(order.led.topic, order.led.index, copied.saved, now);
+            if copied.has_gaps {
                 point.note_gaps(order.led.topic);
             }
         }

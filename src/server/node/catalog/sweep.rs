@@ -28,6 +28,8 @@ pub(super) struct Sweeper {
     unused: BTreeMap<ClusterId, (Instant, u64)>,
     /// A failed point or a predecessor may have left others.
     may_have_orphans: bool,
+    /// Uploads for a later point would look like those.
+    spares_orphans: bool,
     failed: Option<Instant>,
 }
 
@@ -42,12 +44,17 @@ impl Sweeper {
             named: BTreeSet::new(),
             unused: BTreeMap::new(),
             may_have_orphans: true,
+            spares_orphans: false,
             failed: None,
         }
     }
 
     pub(super) fn expect_orphans(&mut self) {
         self.may_have_orphans = true;
+    }
+
+    pub(super) fn spare_orphans(&mut self, spares: bool) {
+        self.spares_orphans = spares;
     }
 
     /// `stored` is in the bucket, and no point is being taken. Sends no request unless something is due.
@@ -111,7 +118,7 @@ impl Sweeper {
         point: u64,
         grace_ms: u64,
     ) -> Result<(), String> {
-        if self.may_have_orphans {
+        if self.may_have_orphans && !self.spares_orphans {
             let listed =
                 self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
             self.note(listed.iter().filter_map(|it| ClusterId::parse(it)), u64::MAX);

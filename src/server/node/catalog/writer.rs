@@ -193,6 +193,7 @@ impl Writer {
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
         services.catalog.last_copies.end(self.known.last_copies(&url));
         if self.taker.delay().is_none() {
+            self.sweeper.spare_orphans(self.taker.has_unnamed_uploads());
             self.sweeper.sweep(services, &self.known, &self.parts, grace_ms).await;
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))

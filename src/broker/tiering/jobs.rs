@@ -1,0 +1,102 @@
+//! The uploads that restore points have ordered from this node, as one job for each topic.
+//!
+//! A job ends with its point, unless the keeper has set it aside. It then goes on while later points
+//! leave its topic out, for as long as the keeper asks about it.
+
+use super::point::Copied;
+use crate::env::spawn;
+use crate::env::sync::Mutex;
+use crate::limits::remote::POINT_ABANDONED_MS;
+use crate::types::TopicId;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// What a job has uploaded, in the order of its partitions.
+pub type Outcome = Result<Vec<Copied>, String>;
+
+const GIVEN_UP: &str = "a leader has given it up";
+
+#[derive(Debug, Default)]
+pub(super) struct Jobs(Mutex<BTreeMap<TopicId, Job>>);
+
+#[derive(Debug)]
+struct Job {
+    point: u64,
+    /// When the keeper last asked about it, once it is set aside.
+    followed: Option<Instant>,
+    begun: Begun,
+    /// The job stops when the last receiver is dropped.
+    outcome: watch::Receiver<Option<Outcome>>,
+}
+
+/// Tells a job that is slow from one that only waits for others.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Begun(Arc<AtomicBool>);
+
+impl Begun {
+    pub(super) fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Jobs {
+    /// Runs `work` in place of the topic's earlier job.
+    pub(super) fn start(
+        &self,
+        point: u64,
+        topic: TopicId,
+        begun: Begun,
+        work: impl Future<Output = Outcome> + Send + 'static,
+    ) {
+        let (sender, outcome) = watch::channel(None);
+        spawn::spawn("restore point", async move {
+            tokio::select! {
+                () = sender.closed() => {}
+                outcome = work => drop(sender.send(Some(outcome))),
+            }
+        });
+        self.0.lock().insert(topic, Job { point, followed: None, begun, outcome });
+    }
+
+    /// Waits for the end of a job.
+    pub(super) async fn outcome(&self, point: u64, topic: TopicId) -> Outcome {
+        let mut outcome = {
+            let jobs = self.0.lock();
+            jobs.get(&topic).filter(|job| job.point == point).ok_or(GIVEN_UP)?.outcome.clone()
+        };
+        let ended = outcome.wait_for(Option::is_some).await.ok();
+        ended.and_then(|ended| ended.clone()).ok_or("a leader is stopping")?
+    }
+
+    /// The topics whose jobs for this point have begun, and not ended.
+    pub(super) fn running(&self, point: u64) -> Vec<TopicId> {
+        let is_running = |job: &Job| {
+            job.point == point
+                && job.begun.0.load(Ordering::Relaxed)
+                && job.outcome.borrow().is_none()
+        };
+        self.0.lock().iter().filter(|(_, job)| is_running(job)).map(|(topic, _)| *topic).collect()
+    }
+
+    /// Lets a job outlast its point. Returns its outcome, once it has one.
+    pub(super) fn follow(&self, point: u64, topic: TopicId) -> Option<Outcome> {
+        let mut jobs = self.0.lock();
+        let Some(job) = jobs.get_mut(&topic).filter(|job| job.point == point) else {
+            return Some(Err(GIVEN_UP.to_owned()));
+        };
+        job.followed = Some(Instant::now());
+        job.outcome.borrow().clone()
+    }
+
+    /// Stops the jobs that are neither of the `current` point, nor followed.
+    pub(super) fn retain(&self, current: Option<u64>) {
+        let limit = Duration::from_millis(POINT_ABANDONED_MS);
+        self.0.lock().retain(|_, job| {
+            Some(job.point) == current || job.followed.is_some_and(|at| at.elapsed() <= limit)
+        });
+    }
+}

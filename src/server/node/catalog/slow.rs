@@ -1,0 +1,209 @@
+//! Decides which topics upload for too long to be waited for, and keeps what they upload until a later
+//! point includes them. Pure.
+//!
+//! Invariant: no upload is wasted. A topic that is set aside finishes its uploads, and the next point
+//! that has the topic continues from them.
+
+use crate::tiering::{Copied, Led, Order, Outcome};
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long a point waits for a topic, beyond the upload interval.
+const WAIT: Duration = Duration::from_secs(20);
+
+/// That wait doubles so often for a topic that is set aside again. One that is always slow therefore
+/// still gets into points.
+const DOUBLINGS_MAX: u32 = 4;
+
+pub(super) type Orders = BTreeMap<NodeId, Vec<Order>>;
+
+/// One leader's uploads of a topic, for a point that has been given up.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Job {
+    pub(super) point: u64,
+    pub(super) partitions: Vec<Led>,
+}
+
+#[derive(Default)]
+pub(super) struct SlowTopics {
+    /// What still runs.
+    jobs: BTreeMap<(NodeId, TopicId), Job>,
+    /// What has ended, but is in no point yet.
+    uploaded: BTreeMap<(TopicId, PartitionIndex), Copied>,
+    /// How often each topic was set aside since a point last had it.
+    attempts: BTreeMap<TopicId, u32>,
+}
+
+impl SlowTopics {
+    /// Whether a point of this age may have waited too long for some topic.
+    pub(super) fn may_be_overdue(age: Duration, interval: Duration) -> bool {
+        age >= interval.saturating_add(WAIT)
+    }
+
+    /// Sets the `running` topics of a point aside, and returns whether it did. It does not while one of
+    /// them has time left, or if no other topic would gain.
+    pub(super) fn set_aside(
+        &mut self,
+        point: u64,
+        orders: &Orders,
+        running: &BTreeSet<TopicId>,
+        age: Duration,
+        interval: Duration,
+    ) -> bool {
+        let is_overdue = |topic| {
+            let doublings = self.attempts.get(topic).map_or(0, |count| DOUBLINGS_MAX.min(*count));
+            Self::may_be_overdue(age / (1 << doublings), interval)
+        };
+        let is_slow = |order: &Order| running.contains(&order.led.topic);
+        if running.is_empty()
+            || !running.iter().all(is_overdue)
+            || orders.values().flatten().all(is_slow)
+        {
+            return false;
+        }
+        for (node, orders) in orders {
+            for Order { led, .. } in orders.iter().filter(|order| is_slow(order)) {
+                let new = Job { point, partitions: Vec::new() };
+                self.jobs.entry((*node, led.topic)).or_insert(new).partitions.push(*led);
+            }
+        }
+        for topic in running {
+            *self.attempts.entry(*topic).or_default() += 1;
+        }
+        true
+    }
+
+    /// The jobs that still run, by leader, each as its point and topic.
+    pub(super) fn jobs(&self) -> BTreeMap<NodeId, Vec<(u64, TopicId)>> {
+        let mut jobs = BTreeMap::<_, Vec<_>>::new();
+        for ((node, topic), job) in &self.jobs {
+            jobs.entry(*node).or_default().push((job.point, *topic));
+        }
+        jobs
+    }
+
+    /// The topics that a point has to leave out.
+    pub(super) fn topics(&self) -> impl Iterator<Item = TopicId> {
+        self.jobs.keys().map(|(_, topic)| *topic)
+    }
+
+    /// After a failure, the next point orders the uploads again, and reports it if it recurs.
+    pub(super) fn note_outcome(&mut self, node: NodeId, topic: TopicId, outcome: Outcome) {
+        let Some(job) = self.jobs.remove(&(node, topic)) else { return };
+        for (led, mut copied) in job.partitions.iter().zip(outcome.unwrap_or_default()) {
+            self.carry_over(*led, &mut copied);
+            self.uploaded.insert((topic, led.index), copied);
+        }
+    }
+
+    /// Forgets the jobs whose leadership has ended, and all about topics that are no longer saved.
+    pub(super) fn retain(
+        &mut self,
+        is_led: impl Fn(Led) -> bool,
+        is_saved: impl Fn(TopicId) -> bool,
+    ) {
+        self.jobs.retain(|(_, topic), job| {
+            is_saved(*topic) && job.partitions.iter().all(|led| is_led(*led))
+        });
+        self.uploaded.retain(|(topic, _), _| is_saved(*topic));
+        self.attempts.retain(|topic, _| is_saved(*topic));
+    }
+
+    /// What has been uploaded of a partition since a point last had it.
+    pub(super) fn uploaded(&self, led: Led) -> Option<&Copied> {
+        self.uploaded.get(&(led.topic, led.index))
+    }
+
+    /// Adds what the earlier uploads have found to the result of the next.
+    pub(super) fn carry_over(&self, led: Led, copied: &mut Copied) {
+        if let Some(earlier) = self.uploaded(led) {
+            copied.has_gaps |= earlier.has_gaps;
+            copied.saved.follows_loss |= earlier.saved.follows_loss;
+        }
+    }
+
+    /// A point with these orders is complete.
+    pub(super) fn note_point(&mut self, orders: &Orders) {
+        for Order { led, .. } in orders.values().flatten() {
+            self.uploaded.remove(&(led.topic, led.index));
+            self.attempts.remove(&led.topic);
+        }
+    }
+
+    /// Whether the bucket may have snapshots that no point names yet.
+    pub(super) fn has_uploads(&self) -> bool {
+        !(self.jobs.is_empty() && self.uploaded.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LeaderEpoch;
+    use crate::types::point::{Cut, Saved};
+
+    const NODE: NodeId = NodeId(1);
+    const LARGE: TopicId = TopicId([1; 16]);
+    const SMALL: TopicId = TopicId([2; 16]);
+
+    fn led(topic: TopicId) -> Led {
+        Led { topic, index: PartitionIndex(0), epoch: LeaderEpoch::ZERO }
+    }
+
+    fn orders() -> Orders {
+        let order = |topic| Order { led: led(topic), cut: Cut::default(), previous: None };
+        Orders::from([(NODE, vec![order(LARGE), order(SMALL)])])
+    }
+
+    fn set_aside(slow: &mut SlowTopics, running: &[TopicId], seconds: u64) -> bool {
+        let running = running.iter().copied().collect();
+        let interval = Duration::from_secs(60);
+        slow.set_aside(7, &orders(), &running, Duration::from_secs(seconds), interval)
+    }
+
+    #[test]
+    fn a_point_waits_for_usual_uploads_and_for_a_link_that_is_slow_for_all() {
+        let mut slow = SlowTopics::default();
+        assert!(!set_aside(&mut slow, &[LARGE], 79));
+        assert!(!set_aside(&mut slow, &[], 1_000));
+        assert!(!set_aside(&mut slow, &[LARGE, SMALL], 1_000));
+        assert!(!slow.has_uploads());
+    }
+
+    #[test]
+    fn a_topic_that_is_always_slow_gets_more_time_until_a_point_has_it() {
+        let mut slow = SlowTopics::default();
+        for seconds in [80, 160, 320, 640, 1_280, 1_280] {
+            assert!(!set_aside(&mut slow, &[LARGE], seconds - 1));
+            assert!(set_aside(&mut slow, &[LARGE], seconds));
+            assert_eq!(Vec::from_iter(slow.topics()), [LARGE]);
+            slow.note_outcome(NODE, LARGE, Ok(vec![Saved::default().into()]));
+            assert_eq!(slow.topics().count(), 0);
+        }
+        slow.note_point(&orders());
+        assert!(!slow.has_uploads());
+        assert!(set_aside(&mut slow, &[LARGE], 80));
+    }
+
+    #[test]
+    fn gaps_and_losses_reach_the_point_that_has_the_topic() {
+        let mut slow = SlowTopics::default();
+        assert!(set_aside(&mut slow, &[LARGE], 80));
+        let saved = Saved { follows_loss: true, ..Saved::default() };
+        slow.note_outcome(NODE, LARGE, Ok(vec![Copied { saved, has_gaps: true }]));
+        let mut next = Copied::from(Saved::default());
+        slow.carry_over(led(LARGE), &mut next);
+        assert!(next.has_gaps && next.saved.follows_loss && slow.has_uploads());
+    }
+
+    #[test]
+    fn a_topic_returns_when_its_leader_changes() {
+        let mut slow = SlowTopics::default();
+        assert!(set_aside(&mut slow, &[LARGE], 80));
+        slow.retain(|_| true, |_| true);
+        assert_eq!(slow.jobs(), BTreeMap::from([(NODE, vec![(7, LARGE)])]));
+        slow.retain(|_| false, |_| true);
+        assert!(slow.jobs().is_empty());
+    }
+}
