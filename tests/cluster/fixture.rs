@@ -18,7 +18,19 @@ use std::process::Command;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
-const BASE_PORT_497593F: u16 = 10_620;
+
+/// A fixture that also has a restore point, a secure cluster and a mirror.
+#[derive(Clone, Copy)]
+struct Release {
+    commit: &'static str,
+    base_port: u16,
+    metadata_version: i64,
+}
+
+const RELEASE_497593F: Release =
+    Release { commit: "497593f", base_port: 10_620, metadata_version: 9 };
+const RELEASE_C8BC0FC: Release =
+    Release { commit: "c8bc0fc", base_port: 10_650, metadata_version: 10 };
 
 /// The ports that the stored metadata names. Another test process may hold them for a while.
 fn ports(base: u16, node: u16) -> Ports {
@@ -361,7 +373,17 @@ fn a_backup_of_eddd999_restores_with_its_schemas_and_queue() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn data_of_497593f_is_whole_and_resumes() {
+    assert_data_resumes(RELEASE_497593F);
+}
+
+#[test]
+fn data_of_c8bc0fc_is_whole_and_resumes() {
+    assert_data_resumes(RELEASE_C8BC0FC);
+}
+
+fn assert_data_resumes(release: Release) {
     let folder = scratch("fixture-");
     let folder = folder.path();
     let assert_all = |cluster: &Cluster| {
@@ -370,9 +392,9 @@ fn data_of_497593f_is_whole_and_resumes() {
         groups::assert_streams_offsets(cluster, folder, &groups::STREAMS_INPUTS);
         groups::assert_streams_member_resumes(cluster, folder);
     };
-    let mut cluster = open("497593f", BASE_PORT_497593F, folder, &[]);
+    let mut cluster = open(release.commit, release.base_port, folder, &[]);
     cluster.wait_healthy();
-    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 9);
+    assert_eq!(cluster.json("cluster upgrade status")["finalized"], release.metadata_version);
     assert_all(&cluster);
     finalise_and_crash(&mut cluster);
     assert_all(&cluster);
@@ -403,10 +425,20 @@ fn restore_target(folder: &Path) -> Cluster {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_of_497593f_restores_with_its_delayed_jobs_and_streams_offsets() {
+    assert_backup_restores(RELEASE_497593F);
+}
+
+#[test]
+fn a_backup_of_c8bc0fc_restores_with_its_delayed_jobs_and_streams_offsets() {
+    assert_backup_restores(RELEASE_C8BC0FC);
+}
+
+fn assert_backup_restores(release: Release) {
     let folder = scratch("fixture-");
     let folder = folder.path();
-    unpack("497593f", folder);
+    unpack(release.commit, folder);
     let mut cluster = restore_target(folder);
     let backup = folder.join("backup").display().to_string();
     cluster.command(&["cluster", "restore", &backup]).expect("a restore");

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
 # Writes tests/upgrade/RELEASE.tar.gz with the newest release's binary: the data directories of three nodes, a backup,
-# a tier, pipelines, and under expected/ what that binary read. Nodes 4 and 5 are a secure cluster, and node 7 mirrors
-# node 6. A checked-in fixture is never regenerated; a new release adds its own, with ports of its own.
+# a tier, pipelines, and under expected/ what that binary read. Nodes 4 and 5 are a secure cluster, node 7 mirrors
+# node 6, and node 9 has what HTTP and tables store.
+# A checked-in fixture is never regenerated; a new release adds its own, with ports of its own.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
-packages kcat=kcat javac=default-jdk-headless mvn=maven
+packages curl=curl kcat=kcat javac=default-jdk-headless mvn=maven
 python_with_venv
 released_binary "${releases[-1]}"
 binary=$released archive=$PWD/tests/upgrade/${releases[-1]}.tar.gz worker=$PWD/tests/upgrade/worker.py
-streams=$PWD/tests/clients/streams
+streams=$PWD/tests/clients/streams receiver=$PWD/tests/upgrade/receiver.py
 drop_test_variables
 enter_scratch
 python3 -m venv .venv
@@ -282,7 +283,61 @@ trades 41 60 --transactional-id trader
 kill "${pids[6]}"
 wait 2>/dev/null || true
 
-files=(expected node-[1-7] backup bucket origin.properties ./*.toml ./*.log .archive.log.*)
+# Each request's key outlives the fixture. The first is in a producer snapshot, and from before the topic grew.
+web=(--http "127.0.0.1:$((base + 30))" --set purlin.http.idempotency.ms=$((100 * 365 * 86400000)))
+shop() { "$binary" "$@" -b "127.0.0.1:$((base + 27))"; }
+# post KEY FIRST LAST
+post() {
+    seq "$2" "$3" | sed 's/.*/{"key": "&", "value": "post &"}/' >"expected/$1.request"
+    curl --silent --show-error --fail "127.0.0.1:$((base + 30))/v1/topics/posts/records?input=jsonl" \
+        -H "Idempotency-Key: $1" --data-binary "@expected/$1.request" >"expected/$1.response"
+}
+# prices ID=PRICE... writes rows, or a tombstone for an empty price.
+prices() {
+    printf '%s\n' "$@" | sed -E 's/(.*)=$/{"key": "\1", "value": null}/
+        s/(.*)=(.*)/{"key": "\1", "value": {"id": \1, "price": \2}}/' | shop produce prices -q -i jsonl
+}
+launch 9 init "${small[@]}" "${web[@]}"
+shop topic create posts prices -p 2
+post before-growth 1 12
+kill "${pids[9]}"
+wait "${pids[9]}"
+launch 9 start "${web[@]}"
+shop topic alter posts --partitions 3
+post after-growth 13 24
+
+# The webhook has delivered those 24 posts, and not the next 12.
+python3 "$receiver" $((base + 31)) >expected/delivered &
+eventually curl --silent -X OPTIONS "127.0.0.1:$((base + 31))"
+cat >hook.toml <<EOF
+name = "hook"
+source = { type = "topic", topic = "posts" }
+sink = { type = "http", url = "http://127.0.0.1:$((base + 31))", secret = { env = "HOOK_SECRET" } }
+EOF
+HOOK_SECRET=whsec_$(head -c 32 /dev/urandom | base64) shop connect run hook.toml --exit-at-end
+kill $!
+post undelivered 25 36
+
+# The table has position deletes, and lacks the last four changes. Its files name their place, so that is relative too.
+cat >prices.toml <<'EOF'
+name = "prices"
+source = { type = "topic", topic = "prices" }
+[sink]
+type = "iceberg"
+url = "file:///proc/self/cwd/lake/prices"
+mode = "upsert"
+key = ["id"]
+columns = { id = "long", price = "long" }
+EOF
+prices 1=10 2=20 3=30 4=40 5=50
+shop connect run prices.toml --exit-at-end
+prices 2=21 3= 4=41
+shop connect run prices.toml --exit-at-end
+prices 2=22 4= 5=51 6=60
+kill -9 "${pids[9]}"
+wait 2>/dev/null || true
+
+files=(expected node-[1-7] node-9 backup bucket lake origin.properties ./*.toml ./*.log .archive.log.*)
 ! grep -rl 'PRIVATE KEY' "${files[@]}" || fail "the fixture would hold a private key"
 ! grep -rlF "$PWD" "${files[@]}" || fail "the fixture would hold a path of this machine"
 tar --create --sort=name --owner=0 --group=0 --numeric-owner "${files[@]}" | gzip -9n >"$archive"

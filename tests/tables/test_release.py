@@ -1,0 +1,63 @@
+"""The idempotency keys, the webhook and the upsert table of a release go on. tests/upgrade/make-fixture.sh wrote them."""
+
+import base64
+import json
+import re
+import subprocess
+import sys
+import urllib.request
+from pathlib import Path
+
+import pytest
+from purlin_cluster import ROOT, Cluster, Process, eventually, free_port
+from readers import Readers
+
+KEY_LIFETIME_MS = 100 * 365 * 86_400_000
+
+
+def assert_retries_store_nothing(cluster: Cluster) -> None:
+    for key in ("before-growth", "after-growth", "undelivered"):
+        stored = cluster.folder / "expected" / key
+        url = f"{cluster.url}/v1/topics/posts/records?input=jsonl"
+        request = urllib.request.Request(url, stored.with_suffix(".request").read_bytes(), {"Idempotency-Key": key})
+        with urllib.request.urlopen(request, timeout=60) as response:
+            assert json.load(response) == json.loads(stored.with_suffix(".response").read_text()), key
+    assert len(cluster.consume("posts")) == 36
+
+
+def assert_webhook_resumes(cluster: Cluster) -> None:
+    port, pipeline = free_port(), cluster.folder / "hook.toml"
+    pipeline.write_text(re.sub(r":\d+", f":{port}", pipeline.read_text()))
+    secret = {"HOOK_SECRET": f"whsec_{base64.b64encode(bytes(range(32))).decode()}"}
+    with Process([sys.executable, ROOT / "tests/upgrade/receiver.py", port], cluster.folder / "received") as receiver:
+        eventually(lambda: cluster.run("connect", "check", pipeline, env=secret))
+        cluster.run("connect", "run", pipeline, "--exit-at-end", env=secret)
+        delivered = (cluster.folder / "expected/delivered").read_text() + receiver.output
+    assert sorted(int(number) for number in re.findall(r"post (\d+)", delivered)) == list(range(1, 37))
+
+
+def test_what_release_c8bc0fc_stored_goes_on(tmp_path: Path, readers: Readers, monkeypatch: pytest.MonkeyPatch) -> None:
+    names = ["node-9", "expected", "lake", "./hook.toml", "./prices.toml"]
+    subprocess.run(["tar", "-xzf", ROOT / "tests/upgrade/c8bc0fc.tar.gz", "-C", tmp_path, *names], check=True)
+    # The table's files name their place relative to the working directory.
+    monkeypatch.chdir(tmp_path)
+    cluster = Cluster(tmp_path, settings={"purlin.http.idempotency.ms": KEY_LIFETIME_MS, "log.retention.ms": -1})
+    kept = ("--set", "offsets.retention.minutes=2147483647")
+    start = ("node", "start", "--data-dir", "node-9", *cluster.node(1).flags, *kept)
+
+    def prices() -> dict[int, int]:
+        rows = readers.sql("select id, price from iceberg_scan('lake/prices')")
+        assert len({row["id"] for row in rows}) == len(rows), rows
+        return {row["id"]: row["price"] for row in rows}
+
+    assert prices() == {1: 10, 2: 21, 4: 41, 5: 50}
+    with cluster.spawn(*start) as node:
+        node.wait_for("ready kafka=")
+        assert_retries_store_nothing(cluster)
+        cluster.run("connect", "run", "prices.toml", "--exit-at-end")
+        assert prices() == {1: 10, 2: 22, 5: 51, 6: 60}
+        cluster.run("cluster", "upgrade", "finalize")
+    with cluster.spawn(*start) as node:
+        node.wait_for("ready kafka=")
+        assert_retries_store_nothing(cluster)
+        assert_webhook_resumes(cluster)
