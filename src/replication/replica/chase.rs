@@ -6,6 +6,7 @@
 //! Invariant: a wait lasts one tick at most, and is only for a follower that should need a tenth of it.
 
 use crate::types::Offset;
+use crate::types::mutant::Planted;
 
 /// A follower keeps up if a tick committed this many times the records that it lacks.
 const PACE: i64 = 10;
@@ -41,7 +42,7 @@ impl Chase {
         *self = Self {
             before: trailing.map(|_| high_watermark),
             ticks_kept_up: count,
-            is_awaited: keeps_up && is_due,
+            is_awaited: keeps_up && is_due && !Planted::DistantFollowerIgnored.is_active(),
         };
     }
 }

@@ -1,7 +1,7 @@
 //! Copying from a leader: what its answers mean for the local log.
 
 use super::{Answer, Effect, FlushReport, LogView, Role, State, lose_leadership, watermark};
-use crate::types::mutant::Mutant;
+use crate::types::mutant::{Mutant, Planted};
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// The state of one followership.
@@ -89,7 +89,7 @@ pub(super) fn answered(
         Answer::Diverging { .. } => true,
         Answer::OutOfRange { end, .. } => log.end > end,
     };
-    if parts && follower.matched {
+    if parts && follower.matched && !Planted::MatchedLogTruncated.is_active() {
         return;
     }
     match answer {

@@ -136,7 +136,7 @@ impl Progress {
 
     /// Whether a flush report would count. Otherwise the follower must repeat it in a fetch.
     pub(crate) fn accepts_reports(&self) -> bool {
-        self.end.is_some() && !self.fell_back
+        self.end.is_some() && (!self.fell_back || Planted::ReportAfterLossCounted.is_active())
     }
 
     /// A follower that fetches but does not flush holds the high watermark back, so it lags too.

@@ -36,6 +36,7 @@ pub use leader::{Leader, Progress};
 pub(crate) use seal::{Drain, Handover, Intake};
 
 use crate::types::invariant::{Invariant, ensure};
+use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use markers::{Counting, Markers};
 use watermark::Barrier;
@@ -181,7 +182,9 @@ impl State {
     /// client could see it go back, so positions are "not available" (KAFKA-8071's rule).
     #[must_use]
     pub fn knows_high_watermark(&self) -> bool {
-        self.leader().is_some_and(|leader| self.high_watermark >= leader.epoch_start())
+        self.leader().is_some_and(|leader| {
+            self.high_watermark >= leader.epoch_start() || Planted::EarlyOffsetsShown.is_active()
+        })
     }
 
     /// Applies from the next input on.
@@ -302,7 +305,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
             let epoch = state.leader_epoch();
             let led = state.leader().is_some();
             lose_leadership(state, Role::Failed { epoch }, effects);
-            if led {
+            if led && !Planted::FailedLeaderStays.is_active() {
                 effects.push(Effect::GiveUpLeadership);
             }
         }

@@ -356,6 +356,52 @@ fn a_follower_that_keeps_up_with_the_last_fetch_stays_in() {
     assert_eq!(proposed(&script.step(Input::Tick { now_ms: 300_000 })), Some(vec![ME]));
 }
 
+/// Three records are committed, and then follower two fetches from offset 1.
+fn with_a_loss() -> (Script, Vec<Effect>) {
+    let mut script = Script::new(3);
+    script.lead(1, 0, &[ME, TWO], &[ME, TWO]);
+    script.fetch(TWO, 1, 3, 3);
+    assert_eq!(script.watermark(), 3);
+    let effects = script.fetch(TWO, 1, 1, 1);
+    (script, effects)
+}
+
+#[test]
+fn a_member_that_has_lost_committed_records_leaves_the_isr_and_the_elr() {
+    let (_, effects) = with_a_loss();
+    let [Effect::ProposeIsr(proposal)] = &effects[..] else { panic!("{effects:?}") };
+    assert_eq!((proposed(&effects), &proposal.lost), (Some(vec![ME]), &vec![TWO]));
+}
+
+#[test]
+fn a_report_from_before_a_loss_does_not_bring_a_follower_back() {
+    let (mut script, _) = with_a_loss();
+    script.lead(1, 1, &[ME, TWO], &[ME]);
+    let late = Input::Reported {
+        follower: TWO,
+        leader_epoch: LeaderEpoch(1),
+        broker_epoch: BrokerEpoch(20),
+        end: Offset(3),
+        flushed: Offset(3),
+        now_ms: 0,
+    };
+    assert_eq!(proposed(&script.step(late)), None);
+    assert_eq!(proposed(&script.fetch(TWO, 1, 3, 3)), Some(vec![ME, TWO]));
+}
+
+#[test]
+fn a_log_that_has_matched_is_not_truncated_in_that_epoch() {
+    let mut script = Script::new(3);
+    script.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(5) });
+    let mut respond = |answer| {
+        script.step(Input::Answered { leader_epoch: LeaderEpoch(5), asked: Offset(3), answer })
+    };
+    let shorter = Answer::OutOfRange { start: Offset(0), end: Offset(1) };
+    assert_eq!(respond(shorter), [Effect::Truncate { to: Offset(1), unclean: false }]);
+    respond(Answer::Records { high_watermark: Offset(0), log_start: Offset(0) });
+    assert_eq!(respond(shorter), []);
+}
+
 #[test]
 fn losing_the_leadership_is_told_once_and_old_news_is_ignored() {
     let mut script = Script::new(0);

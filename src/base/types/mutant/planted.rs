@@ -43,6 +43,27 @@ planted! {
     BudgetByAnnouncedLength,
     /// ISR lag ignores whether a follower flushes.
     LagByLogEnd,
+    /// A follower that stays behind remains in the ISR.
+    #[doc(hidden)]
+    LaggardKept,
+    /// A member of the ISR or ELR remains one although it has lost committed records.
+    #[doc(hidden)]
+    LostMemberKept,
+    /// A follower whose log was found to match still truncates on a response of that epoch.
+    #[doc(hidden)]
+    MatchedLogTruncated,
+    /// A new leader shows its high watermark before that has reached the start of its epoch.
+    #[doc(hidden)]
+    EarlyOffsetsShown,
+    /// Commits never wait for a distant follower that could join the ISR.
+    #[doc(hidden)]
+    DistantFollowerIgnored,
+    /// A leader whose storage has failed does not tell the controller.
+    #[doc(hidden)]
+    FailedLeaderStays,
+    /// A report counts although it may be from before the follower lost records.
+    #[doc(hidden)]
+    ReportAfterLossCounted,
     /// A node with a hung or full disk keeps its leaderships.
     BadDiskKeepsLeading,
     /// A node that stops applying metadata stays unfenced.
