@@ -114,6 +114,8 @@ pub enum Feature {
     MirrorNotes,
     /// Share groups store locks that belong to a receipt.
     Receipts,
+    /// A replica whose planned stop leaves no majority in sync stays eligible until it is left behind.
+    RetainedReplicas,
     /// A planned change of leader waits for its successor, or is given up.
     HandoverRefusals,
     /// A node at a new address looks for a running original before it votes.
@@ -171,6 +173,7 @@ impl Feature {
             | Self::Tunnels
             | Self::MirrorSites
             | Self::DivergedNodes => 10,
+            Self::RetainedReplicas => 11,
             Self::HandoverRefusals | Self::CopyDetection => 11,
             Self::OffsetsAfterAborts | Self::SlowUploads => 11,
         })

@@ -16,11 +16,16 @@
 //! ones; the leader is in the ISR; nobody fenced is in the ISR; the ELR is empty while the ISR has
 //! `min.insync.replicas` members, and below that takes in everybody who leaves it, so that what was
 //! committed stays with someone who may lead.
+//!
+//! From `Feature::RetainedReplicas` on, there is one exception. An ISR that has its minimum but no
+//! majority of the replicas *retains* in the ELR those that stop by plan. Its leader commits nothing
+//! without them until it has released them, so they can lead after a stop of the whole cluster.
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
 use super::model::{Partition, State};
-use crate::types::mutant::Mutant;
+use crate::types::mutant::{Mutant, Planted};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeMap;
 
@@ -50,6 +55,8 @@ pub(super) struct Standings {
     brokers: BTreeMap<NodeId, Standing>,
     /// Whether a replica outside the ISR must report its log before it may lead.
     pub(super) need_reports: bool,
+    /// Whether leaders know to wait for retained replicas.
+    retains_stopped: bool,
 }
 
 impl Standings {
@@ -61,7 +68,9 @@ impl Standings {
             slow: Condition::of(state, broker.id) == Some(Condition::Slow),
         };
         let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect();
-        Self { brokers, need_reports: state.holds_recovery_elections() }
+        let retains_stopped = state.metadata_version().supports(Feature::RetainedReplicas)
+            && !Planted::StoppedReplicaDropped.is_active();
+        Self { brokers, need_reports: state.holds_recovery_elections(), retains_stopped }
     }
 
     pub(super) fn get(&self, id: NodeId) -> Standing {
@@ -132,9 +141,10 @@ impl Election<'_> {
         self.complete_reassignment(partition);
         self.drop_slow(partition);
         self.settle_elr(partition, before, excluded);
+        let had_isr = !partition.isr.is_empty();
         self.settle_leader(partition, before);
         let enough = partition.isr.len() >= self.insync_min(partition);
-        if enough && !Mutant::ElrNotCleared.is_active() {
+        if enough && !had_isr && !Mutant::ElrNotCleared.is_active() {
             // One elected from the ELR may be enough.
             partition.elr.clear();
         }
@@ -212,8 +222,9 @@ impl Election<'_> {
     }
 
     fn settle_elr(&self, partition: &mut Partition, before: &Partition, excluded: &[NodeId]) {
-        let enough = partition.isr.len() >= self.insync_min(partition);
-        if (enough && !Mutant::ElrNotCleared.is_active()) || Mutant::ElrNotKept.is_active() {
+        let enough =
+            partition.isr.len() >= self.insync_min(partition) && !Mutant::ElrNotCleared.is_active();
+        if (enough && !self.retains(partition, before)) || Mutant::ElrNotKept.is_active() {
             // Enough replicas hold everything: those that fell behind are no longer needed.
             partition.elr.clear();
             return;
@@ -222,10 +233,22 @@ impl Election<'_> {
         let only = matches!(partition.replicas[..], [_]);
         let eligible = |id: &NodeId| {
             (before.isr.contains(id) || before.elr.contains(id))
+                && (!enough || before.elr.contains(id) || self.standings.get(*id).stopping)
                 && !partition.isr.contains(id)
                 && (only || !(excluded.contains(id) || partition.offline.contains(id)))
         };
         partition.elr = partition.replicas.iter().copied().filter(eligible).collect();
+    }
+
+    /// Whether an ISR that has its minimum keeps stopped replicas eligible. One with a majority need
+    /// not, because any majority that starts again includes one of its members.
+    fn retains(&self, partition: &Partition, before: &Partition) -> bool {
+        self.standings.retains_stopped
+            && 2 * partition.isr.len() <= partition.replicas.len()
+            // The ELR of an ISR that was too small ends as usual.
+            && before.isr.len() >= self.insync_min(partition)
+            && before.replicas.len() == partition.replicas.len()
+            && !partition.is_reassigning()
     }
 
     fn settle_leader(&self, partition: &mut Partition, before: &Partition) {

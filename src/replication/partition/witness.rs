@@ -2,7 +2,7 @@
 
 use super::{Inner, Partition};
 use crate::log::Log;
-use crate::replica::FetchClaim;
+use crate::replica::{self, FetchClaim};
 use crate::types::bounds::Commit;
 use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, Offset};
@@ -51,24 +51,18 @@ impl Witness {
         self.missed_election
     }
 
-    /// The records that the leader of `epoch` commits only through the metadata. A rolled-back
-    /// replica could outrank them with an epoch that lies in between.
+    /// The records that the leader of `epoch` commits only through the metadata.
     pub(super) fn barrier(
         &self,
         log: &Log,
         epoch: LeaderEpoch,
         recorded: Option<Commit>,
     ) -> Range<Offset> {
-        let epoch_before = |end: Offset| log.epoch_for_offset(end.plus(-1));
-        let end = log.first_epoch_after(LeaderEpoch(epoch.0 - 2)).unwrap_or(log.log_end_offset());
-        if !self.records_commits
-            || epoch_before(end).is_none()
-            || Planted::OldEpochCommitted.is_active()
-        {
+        if !self.records_commits {
             return Range::default();
         }
-        let recorded = recorded.filter(|it| epoch_before(it.end) == Some(it.last_epoch));
-        recorded.map_or(Offset::ZERO, |it| it.end)..end
+        let end_of = |last| log.first_epoch_after(last).unwrap_or(log.log_end_offset());
+        replica::unrecorded(epoch, recorded, end_of, |end| log.epoch_for_offset(end.plus(-1)))
     }
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer

@@ -1,7 +1,7 @@
 //! Who counts: the ISR, proposals to change it, and when a follower joins or leaves.
 
 use super::chase::Chase;
-use super::{Counting, Effect, Leader, Role, State, watermark};
+use super::{Counting, Effect, Leader, Role, State, retained, watermark};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::BTreeSet;
@@ -17,6 +17,8 @@ pub(super) struct Isr {
     /// Whether a proposal was refused since the last tick or change of a follower's registration:
     /// the same one would be refused again.
     pub(super) refused: bool,
+    /// The first tick at which a commit waited for a retained replica.
+    pub(super) retained_since_ms: Option<i64>,
 }
 
 /// A wish for another ISR (AlterPartition).
@@ -29,8 +31,8 @@ pub struct IsrProposal {
     /// The wanted ISR, with each follower's registration, so that one that lost its log since is
     /// refused (KIP-903). The leader itself goes without.
     pub isr: Vec<(NodeId, Option<BrokerEpoch>)>,
-    /// Members of the old ISR and of the ELR that have lost what was committed, and so may not be
-    /// elected.
+    /// Members of the old ISR and of the ELR that have lost what was committed, or will lack the
+    /// next commit, and so may not be elected.
     pub lost: Vec<NodeId>,
 }
 
@@ -40,7 +42,14 @@ impl Isr {
         elr: BTreeSet<NodeId>,
         partition_epoch: PartitionEpoch,
     ) -> Self {
-        Self { decided, elr, proposed: None, partition_epoch, refused: false }
+        Self {
+            decided,
+            elr,
+            proposed: None,
+            partition_epoch,
+            refused: false,
+            retained_since_ms: None,
+        }
     }
 
     /// Takes the controller's word. A newer version closes whatever was proposed against an
@@ -56,6 +65,7 @@ impl Isr {
             self.proposed = None;
             self.refused = false;
         }
+        self.retained_since_ms.take_if(|_| self.elr != elr);
         self.decided = decided;
         self.elr = elr;
         self.partition_epoch = partition_epoch;
@@ -182,9 +192,13 @@ pub(super) fn refused(
 ) {
     let Role::Leader(leader) = &mut state.role else { return };
     if leader.isr.partition_epoch == partition_epoch && leader.isr.proposed.is_some() {
-        leader.isr.proposed = None;
+        let was_release = leader.isr.proposed.take().as_ref() == Some(&leader.isr.decided);
         leader.isr.refused = true;
         watermark::advance(state, effects);
+        if !was_release {
+            // A stopping follower keeps asking to join, which must not delay its release.
+            retained::review(state, None, effects);
+        }
     }
 }
 
@@ -249,6 +263,22 @@ fn propose(
 ) {
     let others = leader.followers.keys().copied().filter(|node| !wanted.contains(node));
     let lost = others.filter(|node| leader.has_lost(*node, high_watermark)).collect();
+    send(leader, wanted, lost, effects);
+}
+
+/// Proposes the same ISR without an ELR.
+pub(super) fn propose_release(leader: &mut Leader, effects: &mut Vec<Effect>) {
+    let wanted = leader.isr.decided.clone();
+    let released = leader.isr.elr.iter().copied().collect();
+    send(leader, wanted, released, effects);
+}
+
+fn send(
+    leader: &mut Leader,
+    wanted: BTreeSet<NodeId>,
+    lost: Vec<NodeId>,
+    effects: &mut Vec<Effect>,
+) {
     let registration = |node: &NodeId| leader.followers.get(node).and_then(|p| p.broker_epoch);
     let isr = wanted.iter().map(|node| (*node, registration(node))).collect();
     effects.push(Effect::ProposeIsr(IsrProposal {

@@ -9,6 +9,7 @@
 //!   together) has reported in this leader epoch as flushed; with `write.caching`, as appended,
 //!   unless it is that of a transaction marker.
 //! - It stands still while the ISR is smaller than `min.insync.replicas` (KIP-966).
+//!   Otherwise it waits for the members of the ELR too.
 //! - An input of an older leader epoch changes nothing, nor does an answer to a fetch that was
 //!   made before the log was cut.
 //! - A follower cuts its log by epochs alone, as its leader says, never by its high watermark; and
@@ -24,6 +25,7 @@ mod isr;
 mod judge;
 mod leader;
 mod markers;
+mod retained;
 mod seal;
 mod watermark;
 
@@ -34,6 +36,8 @@ pub use isr::IsrProposal;
 pub use judge::{FetchClaim, Verdict};
 pub use leader::{Leader, Progress};
 pub(crate) use seal::{Drain, Handover, Intake};
+#[doc(hidden)]
+pub use watermark::unrecorded;
 
 use crate::types::invariant::{Invariant, ensure};
 use crate::types::mutant::Planted;
@@ -188,7 +192,8 @@ impl State {
     }
 
     /// Applies from the next input on.
-    pub(crate) fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
+    #[doc(hidden)]
+    pub fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
         self.barrier = Barrier::over(unrecorded);
     }
 
@@ -210,7 +215,8 @@ impl State {
     }
 
     /// The high watermark that this leader will show once the metadata has recorded it.
-    pub(crate) fn withheld(&self) -> Option<Offset> {
+    #[doc(hidden)]
+    pub fn withheld(&self) -> Option<Offset> {
         self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
     }
 
@@ -256,6 +262,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms } => {
             let isr = isr::Isr::decided(isr, elr, partition_epoch);
             leader::lead(state, epoch, &replicas, isr, now_ms, effects);
+            retained::review(state, None, effects);
         }
         Input::Follow { leader, epoch } => follower::follow(state, leader, epoch, effects),
         Input::Stand { epoch } => {
@@ -270,6 +277,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
             }
             watermark::advance(state, effects);
             watermark::follow(state, effects);
+            retained::review(state, None, effects);
         }
         Input::Flushed { upto } => {
             let before = state.log.flushed;
@@ -293,7 +301,10 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         }
         Input::Cut(log) => follower::cut(state, log, effects),
         Input::IsrRefused { partition_epoch } => isr::refused(state, partition_epoch, effects),
-        Input::Tick { now_ms } => isr::tick(state, now_ms, effects),
+        Input::Tick { now_ms } => {
+            retained::review(state, Some(now_ms), effects);
+            isr::tick(state, now_ms, effects);
+        }
         Input::Configured(settings) => {
             state.settings = settings;
             if state.needs_flush() {

@@ -1,8 +1,9 @@
 //! The high watermark: how far the partition is committed.
 
 use super::{Effect, Role, State};
-use crate::types::mutant::Mutant;
-use crate::types::{NodeId, Offset};
+use crate::types::bounds::Commit;
+use crate::types::mutant::{Mutant, Planted};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use std::ops::Range;
 
 /// Records of old epochs. The high watermark may pass them together with a newer record, but stops
@@ -27,6 +28,25 @@ impl Barrier {
         self.withheld = is_inside.then_some(committed);
         if is_inside { self.unrecorded.start } else { committed }
     }
+}
+
+/// The records that the leader of `epoch` commits only through the metadata. A rolled-back replica
+/// could outrank them with an epoch that lies in between.
+///
+/// `end_of` gives the offset below which the log has no later epoch than its argument, and
+/// `epoch_before` the epoch of the record before an offset.
+pub fn unrecorded(
+    epoch: LeaderEpoch,
+    recorded: Option<Commit>,
+    end_of: impl Fn(LeaderEpoch) -> Offset,
+    epoch_before: impl Fn(Offset) -> Option<LeaderEpoch>,
+) -> Range<Offset> {
+    let end = end_of(LeaderEpoch(epoch.0 - 2));
+    if epoch_before(end).is_none() || Planted::OldEpochCommitted.is_active() {
+        return Range::default();
+    }
+    let recorded = recorded.filter(|commit| epoch_before(commit.end) == Some(commit.last_epoch));
+    recorded.map_or(Offset::ZERO, |commit| commit.end)..end
 }
 
 /// Moves the leader's high watermark to the least counted offset over the maximal ISR.
@@ -66,7 +86,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         Some(least.min(counted?)).filter(|least| !is_stuck(*least))
     };
     let joining = joining.map(|(node, _)| node);
-    let Some(least) = leader.isr.maximal().chain(joining).try_fold(least, lower) else { return };
+    let least = leader.isr.maximal().chain(joining).chain(state.retained()).try_fold(least, lower);
+    let Some(least) = least else { return };
     // Unflushed records may be lost, whatever the metadata says.
     let least = if counting.is_cached { least } else { state.barrier.limit(least) };
     set(state, least, effects);

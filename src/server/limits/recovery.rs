@@ -4,9 +4,6 @@ pub(crate) use purlin_metadata::limits::recovery::{
     BATCH_PARTITIONS_MAX, FORCED_CALL_MS_MAX, REPEAT_MS,
 };
 
-/// Newest leader epochs of a log that a report carries.
-pub(crate) const REPORTED_EPOCHS_MAX: usize = 16;
-
 /// Interval at which a node without a controller asks its seeds who they are.
 pub(crate) const DISCOVERY_MS: u64 = 300;
 

@@ -5,11 +5,10 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::CONTROL_RETRY_MS;
-use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS, REPORTED_EPOCHS_MAX};
+use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS};
 use crate::log::{Damage, DamageKind};
-use crate::metadata::state::recovery::{LogReport, LogReports, Trust};
+use crate::metadata::state::recovery::{Inspection, LogReport, LogReports, Provenance, Trust};
 use crate::partition::{Partition, Table};
-use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,45 +27,48 @@ pub(super) struct Evidence {
 /// Bounded by the partitions of this node.
 #[derive(Debug, Default)]
 struct Replicas {
-    trust: BTreeMap<Place, Trust>,
+    provenance: BTreeMap<Place, Provenance>,
     electing: BTreeSet<Place>,
-    /// Their tails were discarded at the start, and they have not been in sync since.
+    /// An index of `provenance`, because every change of the metadata asks for it.
     suspect: BTreeSet<Place>,
     /// A replica that the checkpoint may list as incomplete is in sync again.
     caught_up: bool,
 }
 
 impl Replicas {
-    fn trust_in(&self, place: Place) -> Trust {
-        let restarted =
-            if self.suspect.contains(&place) { Trust::Suspect } else { Trust::Restarted };
-        self.trust.get(&place).copied().unwrap_or(restarted)
+    fn of(&self, place: Place) -> Provenance {
+        self.provenance.get(&place).copied().unwrap_or_default()
+    }
+
+    fn note(&mut self, place: Place, event: fn(&mut Provenance)) {
+        let provenance = self.provenance.entry(place).or_default();
+        event(provenance);
+        if provenance.is_suspect() {
+            self.suspect.insert(place);
+        } else {
+            self.suspect.remove(&place);
+        }
     }
 }
 
 impl Evidence {
     /// A replica lacks records that were durable.
     pub(super) fn lost(&self, place: Place) {
-        self.replicas.lock().trust.insert(place, Trust::Incomplete);
+        self.replicas.lock().note(place, Provenance::note_loss);
     }
 
     pub(super) fn suspect(&self, place: Place) {
-        self.replicas.lock().suspect.insert(place);
+        self.replicas.lock().note(place, Provenance::note_discard);
     }
 
-    /// A replica is as a clean stop left it. What speaks against it still counts.
+    /// A replica is as a clean stop left it.
     pub(super) fn stopped(&self, place: Place) {
-        let mut replicas = self.replicas.lock();
-        if replicas.trust_in(place) == Trust::Restarted {
-            replicas.trust.insert(place, Trust::Stopped);
-        }
+        self.replicas.lock().note(place, Provenance::note_clean_stop);
     }
 
-    /// Whether a clean stop vouches for a replica. Were that so for all, a restart would turn any
-    /// old copy into a trusted one.
+    /// Whether a clean stop vouches for a replica.
     pub(super) fn can_vouch_for(&self, place: Place) -> bool {
-        matches!(self.replicas.lock().trust_in(place), Trust::Continuous | Trust::Stopped)
-            || Planted::AnyStopTrusted.is_active()
+        self.replicas.lock().of(place).can_vouch()
     }
 
     pub(super) fn has_suspects(&self) -> bool {
@@ -74,18 +76,16 @@ impl Evidence {
     }
 
     pub(super) fn is_incomplete(&self, place: Place) -> bool {
-        self.replicas.lock().trust.get(&place) == Some(&Trust::Incomplete)
+        self.replicas.lock().of(place).trust() == Trust::Incomplete
     }
 
-    /// Records an assignment. A registration removes a node from every ISR, so `in_sync` was
-    /// earned by this process.
+    /// Records an assignment.
     pub(super) fn assigned(&self, place: Place, in_sync: bool, electing: bool) {
         let mut replicas = self.replicas.lock();
-        if in_sync && replicas.trust.insert(place, Trust::Continuous) == Some(Trust::Incomplete) {
-            replicas.caught_up = true;
-        }
         if in_sync {
-            replicas.suspect.remove(&place);
+            let was_incomplete = replicas.of(place).trust() == Trust::Incomplete;
+            replicas.caught_up |= was_incomplete;
+            replicas.note(place, Provenance::note_in_sync);
         }
         if electing {
             replicas.electing.insert(place);
@@ -96,7 +96,7 @@ impl Evidence {
 
     pub(super) fn forget(&self, place: Place) {
         let mut replicas = self.replicas.lock();
-        replicas.trust.remove(&place);
+        replicas.provenance.remove(&place);
         replicas.suspect.remove(&place);
         replicas.electing.remove(&place);
     }
@@ -125,7 +125,7 @@ impl Evidence {
     ) -> Vec<LogReports> {
         let electing = self.replicas.lock().electing.clone();
         let describe = |place: Place| {
-            let trust = self.replicas.lock().trust_in(place);
+            let trust = self.replicas.lock().of(place).trust();
             Some((place, describe(&*table.by_id(place.0, place.1)?, trust)?))
         };
         let logs: Vec<_> = electing.into_iter().filter_map(describe).collect();
@@ -140,29 +140,22 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     let offsets = partition.offsets().ok()?;
     let summary = partition.log_summary()?;
     if offsets.flushed < summary.end {
-        // A replica must not win with records that a power loss could take back.
         partition.request_flush();
-        return None;
     }
     let (inside, beyond): (Vec<&Damage>, Vec<&Damage>) =
         summary.damage.iter().partition(|range| range.from < summary.end);
-    let lost_tail = beyond.iter().any(|range| range.kind == DamageKind::Corrupt);
-    let mut epochs = summary.epochs.clone();
-    // No checksum covers a batch's epoch, and none was written in the leaderless one.
-    epochs.retain(|(epoch, _)| *epoch < offsets.leader_epoch);
-    let incomplete =
-        lost_tail || epochs.len() < summary.epochs.len() || partition.lacks_committed();
-    let holes: u64 = inside.iter().map(|range| range.upto.since(range.from).unsigned_abs()).sum();
-    Some(LogReport {
+    let inspection = Inspection {
         leader_epoch: offsets.leader_epoch,
         start: summary.start,
         end: summary.end,
+        flushed: offsets.flushed,
         high_watermark: offsets.high_watermark,
-        epochs: epochs.split_off(epochs.len().saturating_sub(REPORTED_EPOCHS_MAX)),
-        // As a leader it would report its lost tail, even if that was never committed.
-        corrupt: holes + u64::from(lost_tail && !Planted::LostTailOutranks.is_active()),
-        trust: if incomplete && trust != Trust::Continuous { Trust::Incomplete } else { trust },
-    })
+        epochs: summary.epochs,
+        holes: inside.iter().map(|range| range.upto.since(range.from).unsigned_abs()).sum(),
+        lost_tail: beyond.iter().any(|range| range.kind == DamageKind::Corrupt),
+        lacks_committed: partition.lacks_committed(),
+    };
+    inspection.report(trust)
 }
 
 /// Sends reports until the shutdown. They are repeated because the controller keeps them in memory.

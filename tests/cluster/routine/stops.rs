@@ -144,6 +144,20 @@ fn the_first_and_the_last_node_to_stop_resume_without_the_third() {
 
 #[test]
 #[ignore = "tests/tier long"]
+fn with_a_minimum_of_one_an_idle_cluster_resumes_without_the_last_node_to_stop() {
+    let mut cluster = Cluster::start(3);
+    cluster.create_topic("t", PARTITIONS, 3, &[("min.insync.replicas", "1")]);
+    cluster.create_topic("pairs", 3, 2, &[]);
+    ["t", "pairs"].iter().for_each(|topic| _ = cluster.produce(topic, "first\n"));
+    stop(&mut cluster, &[&[3], &[2], &[1]]);
+    resume(&mut cluster, &[2, 3]);
+    cluster.wait_until("all leaders", LIMIT, |view| view.values().all(|one| one.leader.is_some()));
+    complete(&mut cluster, &[1], &[]);
+    assert_eq!(cluster.output("consume pairs --offset earliest -e -q"), "first\n");
+}
+
+#[test]
+#[ignore = "tests/tier long"]
 fn a_stop_while_logs_are_opened_for_reading_is_clean() {
     let mut cluster = cluster(3, 3, &[]);
     cluster.create_topic("wide", 300, 3, &[]);

@@ -251,7 +251,8 @@ pub fn valid_controller_state(
         "a member of ISR or ELR is no replica"
     } else if elr.iter().any(|id| isr.contains(id)) {
         "ISR and ELR overlap"
-    } else if isr.len() >= insync_min && !elr.is_empty() {
+    } else if isr.len() >= insync_min && 2 * isr.len() > replicas.len() && !elr.is_empty() {
+        // An ISR without a majority retains the replicas that have stopped by plan.
         "the ELR is kept although the ISR is large enough"
     } else if leader.is_some_and(|leader| !isr.contains(&leader)) {
         "the leader is not in the ISR"

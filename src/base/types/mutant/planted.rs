@@ -150,6 +150,60 @@ planted! {
     StagedWithoutSpace,
     /// A produce with `acks=1` gets its response while its batch is only in memory.
     StagedAcknowledged,
+    /// A replica that stops by plan is not eligible, although its leader has no majority in sync.
+    #[doc(hidden)]
+    StoppedReplicaDropped,
+    /// A leader commits records that a retained replica lacks.
+    #[doc(hidden)]
+    RetainedNotAwaited,
+    /// A leader waits for a retained replica for ever.
+    #[doc(hidden)]
+    RetainedNeverReleased,
+    /// A leader in the minority releases a retained replica that is still stopping.
+    #[doc(hidden)]
+    RetainedReleasedEarly,
+    /// A last leader that has crashed waits for a retained replica as for a witness.
+    #[doc(hidden)]
+    RetainedWitnessAwaited,
+    /// A leader that planned stops have left in the minority acknowledges uncommitted records.
+    #[doc(hidden)]
+    MinorityAcknowledges,
+    /// A leader takes a stop that no controller has confirmed for a crash.
+    #[doc(hidden)]
+    AnnouncedStopIgnored,
+    /// A clean stop lets a replica lead although its leader may have gone on without it.
+    #[doc(hidden)]
+    StopVouchesAlone,
+    /// A recovery election does not wait for a replica that its running node is reopening.
+    #[doc(hidden)]
+    ReopeningNotAwaited,
+    /// A log report of an earlier leader epoch counts.
+    #[doc(hidden)]
+    OutdatedReportCounts,
+    /// A recovery election applies although the partition or its winner has changed since.
+    #[doc(hidden)]
+    OutdatedElectionApplied,
+    /// A replica reports records that are not on its disk.
+    #[doc(hidden)]
+    UnflushedLogReported,
+    /// A recovery election trusts the logs outside the ELR too.
+    #[doc(hidden)]
+    IneligibleLogTrusted,
+    /// A recovery election ignores a longer log that extends the eligible one.
+    #[doc(hidden)]
+    LongerLogIgnored,
+    /// One witness and any other replica confirm a log, although the ELR has two members.
+    #[doc(hidden)]
+    OneWitnessConfirms,
+    /// A recovery election trusts a replica that knows it has lost records.
+    #[doc(hidden)]
+    KnownLossIgnored,
+    /// A recovery election trusts a log that ends below another replica's high watermark.
+    #[doc(hidden)]
+    OtherWatermarksIgnored,
+    /// A node does not compare its checkpoint's registration with the metadata.
+    #[doc(hidden)]
+    RollbackUnnoticed,
     /// A sole witness leads after 20 s, even if it is damaged.
     #[doc(hidden)]
     SoleWitnessLeads,

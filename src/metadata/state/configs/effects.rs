@@ -114,9 +114,12 @@ fn topic_changed(before: &State, state: &mut State, topic: &Topic, delta: &mut D
             let before = partition.clone();
             let synced_less = old.write_caching && !new.write_caching && partition.leader.is_some();
             let down = |id: &NodeId| synced_less && !standings.get(*id).unfenced;
-            let excluded: Vec<NodeId> = partition.elr.iter().copied().filter(down).collect();
-            let raised = insync_min(new.insync_replicas_min, partition)
-                > insync_min(old.insync_replicas_min, partition);
+            let old_min = insync_min(old.insync_replicas_min, partition);
+            let new_min = insync_min(new.insync_replicas_min, partition);
+            let now_suffices = (new_min..old_min).contains(&partition.isr.len());
+            let excluded: Vec<NodeId> =
+                partition.elr.iter().copied().filter(|id| now_suffices || down(id)).collect();
+            let raised = new_min > old_min;
             let settled = election.settle(partition, &before, &excluded);
             if raised && !settled {
                 partition.partition_epoch = partition.partition_epoch.next();

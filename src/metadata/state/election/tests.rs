@@ -29,7 +29,7 @@ impl World {
             slow: false,
         };
         let brokers = (1..=9).map(|id| (NodeId(id), standing(id))).collect();
-        Standings { brokers, need_reports: false }
+        Standings { brokers, ..Standings::default() }
     }
 
     fn partition(&self, replicas: &[i32]) -> Partition {

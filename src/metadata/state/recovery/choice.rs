@@ -8,6 +8,7 @@
 //! an ineligible replica may hold a newer epoch that was never committed. So may a rolled-back
 //! one, which the recorded [`Commit`] exposes.
 
+use super::super::election::Standings;
 use super::super::model::Partition;
 use super::report::{LogReport, Trust};
 use super::status::Risk;
@@ -26,8 +27,8 @@ pub(super) struct Candidate<'a> {
     pub(super) draining: bool,
 }
 
-/// How long to wait for absent replicas before acting on a [`Choice`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// How long to wait for absent replicas before acting on a [`Choice`], shortest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Wait {
     None,
     ForAll,
@@ -60,9 +61,10 @@ pub(super) fn choose(
     partition: &Partition,
     commit: Option<Commit>,
     policy: Policy,
+    standings: &Standings,
     reported: &[Candidate<'_>],
 ) -> Option<Choice> {
-    let ballot = Ballot { partition, commit, policy, reported };
+    let ballot = Ballot { partition, commit, policy, standings, reported };
     let continuous = ballot
         .active()
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
@@ -85,6 +87,7 @@ struct Ballot<'a> {
     partition: &'a Partition,
     commit: Option<Commit>,
     policy: Policy,
+    standings: &'a Standings,
     reported: &'a [Candidate<'a>],
 }
 
@@ -98,6 +101,27 @@ impl<'a> Ballot<'a> {
         self.partition.replicas.iter().copied().filter(|id| {
             !self.partition.offline.contains(id) && !self.active().any(|one| one.node == *id)
         })
+    }
+
+    /// Replicas whose node runs, but has yet to report them. That includes offline ones: a node
+    /// reopens a replica that has stepped aside, and the metadata does not tell that from a failure.
+    fn expected(&self) -> impl Iterator<Item = NodeId> {
+        self.partition.replicas.iter().copied().filter(|id| {
+            self.standings.is_active(*id)
+                && !self.active().any(|one| one.node == *id)
+                && !Planted::ReopeningNotAwaited.is_active()
+        })
+    }
+
+    /// The ELR members whose reports confirm a log. With a minimum of one, an absent replica that
+    /// the last leader had only retained is none: it must not delay that leader's return.
+    fn witnesses(&self) -> Vec<NodeId> {
+        let last = self.partition.leader_last_known;
+        let spares_retained = self.policy.insync_min == 1
+            && self.active().any(|one| Some(one.node) == last && self.is_trusted(&one))
+            && !Planted::RetainedWitnessAwaited.is_active();
+        let is_spared = |id: &NodeId| spares_retained && self.standings.get(*id).stopping;
+        self.partition.elr.iter().copied().filter(|id| !is_spared(id)).collect()
     }
 
     /// The ELR or, once that is empty, the last leader.
@@ -114,7 +138,8 @@ impl<'a> Ballot<'a> {
     }
 
     fn claims_completeness(&self, one: &Candidate<'_>) -> bool {
-        self.eligible().contains(&one.node) && one.log.trust != Trust::Incomplete
+        (self.eligible().contains(&one.node) || Planted::IneligibleLogTrusted.is_active())
+            && (one.log.trust != Trust::Incomplete || Planted::KnownLossIgnored.is_active())
     }
 
     /// Whether the metadata or another replica knows of committed records that `one` lacks.
@@ -132,7 +157,7 @@ impl<'a> Ballot<'a> {
                 0 => !one.log.contains(other.log, committed),
                 _ => one.log.end < committed,
             };
-            current && lacks
+            current && lacks && !Planted::OtherWatermarksIgnored.is_active()
         })
     }
 
@@ -167,12 +192,15 @@ impl<'a> Ballot<'a> {
         // A leader imposes its log start on the followers.
         let fits =
             |one: &Candidate<'_>| is_sound(one) || (is_alone && one.log.start <= base.log.start);
-        let leader = most_complete(covering().filter(fits)).unwrap_or(base);
-        let elr = &self.partition.elr;
+        let longest = most_complete(covering().filter(fits));
+        let leader = longest.filter(|_| !Planted::LongerLogIgnored.is_active()).unwrap_or(base);
+        let elr = self.witnesses();
         let compared =
             || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));
         let from_elr = compared().filter(|one| elr.contains(&one.node)).count();
-        let confirmed = from_elr >= elr.len().clamp(1, 2) && compared().count() >= 2;
+        let needed =
+            if Planted::OneWitnessConfirms.is_active() { 1 } else { elr.len().clamp(1, 2) };
+        let confirmed = from_elr >= needed && compared().count() >= 2;
         let is_sole = self.active().filter(|one| elr.contains(&one.node)).count() < 2
             && self.absent().any(|id| elr.contains(&id))
             && !Planted::SoleWitnessLeads.is_active();
@@ -188,18 +216,24 @@ impl<'a> Ballot<'a> {
             Some(_) if is_sole => (Wait::ForWitness, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
+        let is_certain = (confirmed || is_vouched) && !is_damaged;
+        let wait = match self.expected().next() {
+            None => wait,
+            Some(_) => wait.max(if is_certain { Wait::ForAll } else { Wait::ForSecond }),
+        };
         self.choice(leader, wait, if elr.is_empty() { Some(Risk::NoEligibleLog) } else { risk })
     }
 
     /// Whether a clean stop shows that `leader` has every acknowledged record.
     ///
     /// Nothing is committed without an ELR member, but a leader can acknowledge `acks=1` after one
-    /// has left. It does not if that stop leaves it with a minority of the replicas, and with a
-    /// minimum of one, the ELR left together with it.
+    /// has left. It does not if that stop leaves it with a minority of the replicas. With a minimum
+    /// of one, the ELR left together with it, or was retained.
     fn is_vouched_for(&self, leader: Candidate<'_>) -> bool {
         let Partition { replicas, elr, leader_last_known, .. } = self.partition;
-        let none_went_on =
-            self.policy.insync_min == 1 || 2 * self.active().count() > replicas.len();
+        let none_went_on = self.policy.insync_min == 1
+            || 2 * self.active().count() > replicas.len()
+            || Planted::StopVouchesAlone.is_active();
         self.active().any(|one| {
             one.log.trust == Trust::Stopped
                 && one.log.corrupt == 0
@@ -224,13 +258,19 @@ impl<'a> Ballot<'a> {
         } else {
             Wait::ForSecond
         };
+        let wait = if self.expected().next().is_some() { wait.max(Wait::ForSecond) } else { wait };
         // A crash during topic creation leaves every replica without a directory.
         let never_written = wait == Wait::None && leader.log.end == Offset::ZERO;
         Some(self.choice(leader, wait, (!never_written).then_some(Risk::NoEligibleLog)))
     }
 
     fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
-        Choice { leader: leader.node, wait, risk, absent: self.absent().collect() }
+        let mut absent: Vec<NodeId> = self.absent().collect();
+        if risk == Some(Risk::NoEligibleLog) {
+            // When they return, they must save what they truncate.
+            absent.extend(self.expected().filter(|id| self.partition.offline.contains(id)));
+        }
+        Choice { leader: leader.node, wait, risk, absent }
     }
 }
 

@@ -8,17 +8,18 @@ use super::super::model::State;
 use super::super::response::ElectionResult;
 use super::super::sweep;
 use super::status::{Risk, RiskyElection};
+use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
 /// The leaders that the controller chose by comparing logs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ElectRecovered {
     pub(super) elections: Vec<Recovered>,
     pub(super) at: TimestampMs,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Recovered {
     pub(super) topic_id: TopicId,
     pub(super) partition: PartitionIndex,
@@ -57,8 +58,10 @@ fn elect_one(
 ) -> Option<ElectionResult> {
     let Recovered { leader, partition: index, absent, .. } = chosen;
     let (topic, mut before) = sweep::by_id(state, chosen.topic_id, index).ok()?;
-    registered(state, leader, chosen.broker_epoch).ok()?;
-    if before.partition_epoch != chosen.partition_epoch || !standings.is_active(leader) {
+    let is_current = registered(state, leader, chosen.broker_epoch).is_ok()
+        && before.partition_epoch == chosen.partition_epoch;
+    if !(is_current || Planted::OutdatedElectionApplied.is_active()) || !standings.is_active(leader)
+    {
         return None;
     }
     let mut next = before.clone();

@@ -9,11 +9,16 @@
 
 mod choice;
 mod command;
+mod departures;
+mod provenance;
 mod report;
 mod status;
 mod tracker;
 
 pub use command::{ElectRecovered, elect};
+pub use departures::Departures;
+pub use provenance::Provenance;
+pub use report::Inspection;
 pub use report::LogReport;
 pub use report::LogReports;
 pub use report::Trust;
@@ -26,8 +31,9 @@ use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
-    /// Whether a planned stop has left an ISR that can commit nothing, and that a majority of the
-    /// replicas could later do without. Its leader must not acknowledge what only it holds.
+    /// Whether a planned stop has left an ISR that the stopped replicas could later do without:
+    /// they are retained, or it can commit nothing and is a minority. Its leader must not
+    /// acknowledge what only it holds.
     #[doc(hidden)]
     pub fn is_left_in_minority(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
         let has_left = |id| self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown);
@@ -42,11 +48,15 @@ impl State {
         index: PartitionIndex,
         has_left: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let partition = self.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
-        // The ELR is empty while the ISR has its minimum.
-        partition.is_some_and(|it| {
-            2 * it.isr.len() < it.replicas.len() && it.elr.iter().copied().any(has_left)
-        }) && self.metadata_version().supports(Feature::CleanStops)
+        let Some(topic) = self.topic_by_id(topic_id) else { return false };
+        let partition = topic.partition(index).filter(|partition| !partition.elr.is_empty());
+        let Some(partition) = partition else { return false };
+        let retains = partition.isr.len() >= self.insync_replicas_min(&topic.name, partition);
+        let is_outnumbered = 2 * partition.isr.len() < partition.replicas.len()
+            && partition.elr.iter().copied().any(has_left);
+        (retains || is_outnumbered)
+            && self.metadata_version().supports(Feature::CleanStops)
+            && !Planted::MinorityAcknowledges.is_active()
     }
 
     /// Whether `Feature::Witnesses` is enabled.

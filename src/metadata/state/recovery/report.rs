@@ -3,11 +3,15 @@
 //! Reports travel between nodes, so the order of fields and variants is a format.
 
 use crate::types::bounds::Commit;
+use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
+/// Newest leader epochs of a log that a report carries.
+const REPORTED_EPOCHS_MAX: usize = 16;
+
 /// One node's reports on leaderless partitions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogReports {
     #[doc(hidden)]
     pub node_id: NodeId,
@@ -18,7 +22,7 @@ pub struct LogReports {
 }
 
 /// What a node knows about the history of its own replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Trust {
     /// This process has been in the ISR, so the log was not replaced since.
     Continuous,
@@ -34,7 +38,7 @@ pub enum Trust {
 }
 
 /// One replica's log. All of it is flushed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogReport {
     /// The leaderless epoch in which the log was inspected.
     pub leader_epoch: LeaderEpoch,
@@ -47,6 +51,50 @@ pub struct LogReport {
     /// Total length, in offsets, of the corrupt ranges below `end`, plus one for a lost tail.
     pub corrupt: u64,
     pub trust: Trust,
+}
+
+/// What a node finds in the log of a leaderless partition.
+#[derive(Debug, Clone)]
+pub struct Inspection {
+    /// The leaderless epoch.
+    pub leader_epoch: LeaderEpoch,
+    pub start: Offset,
+    pub end: Offset,
+    pub flushed: Offset,
+    pub high_watermark: Offset,
+    /// The epochs that have records, oldest first, each with its first offset.
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// Total length, in offsets, of the corrupt ranges below `end`.
+    pub holes: u64,
+    /// Whether durable records above `end` were corrupt.
+    pub lost_tail: bool,
+    /// Whether the metadata knows of committed records above `end`.
+    pub lacks_committed: bool,
+}
+
+impl Inspection {
+    /// `None` until the log is flushed: a replica must not win with records that a power loss
+    /// could take back.
+    pub fn report(self, trust: Trust) -> Option<LogReport> {
+        let Self { leader_epoch, start, end, high_watermark, mut epochs, lost_tail, .. } = self;
+        if self.flushed < end && !Planted::UnflushedLogReported.is_active() {
+            return None;
+        }
+        let count = epochs.len();
+        // No checksum covers a batch's epoch, and none was written in the leaderless one.
+        epochs.retain(|(epoch, _)| *epoch < leader_epoch);
+        let incomplete = lost_tail || epochs.len() < count || self.lacks_committed;
+        Some(LogReport {
+            leader_epoch,
+            start,
+            end,
+            high_watermark,
+            epochs: epochs.split_off(epochs.len().saturating_sub(REPORTED_EPOCHS_MAX)),
+            // As a leader it would report its lost tail, even if that was never committed.
+            corrupt: self.holes + u64::from(lost_tail && !Planted::LostTailOutranks.is_active()),
+            trust: if incomplete && trust != Trust::Continuous { Trust::Incomplete } else { trust },
+        })
+    }
 }
 
 impl LogReport {

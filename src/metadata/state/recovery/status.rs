@@ -3,6 +3,7 @@
 use super::super::model::{Partition, State, Topic};
 use crate::limits::recovery::RISK_REPORTED_MS;
 use crate::types::bounds::Commit;
+use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -115,6 +116,15 @@ impl State {
     #[doc(hidden)]
     pub fn last_served(&self, node: NodeId) -> Option<BrokerEpoch> {
         self.served.get(&node).copied()
+    }
+
+    /// Whether a node's logs are from before its last run, going by the registration that their
+    /// checkpoint has `stored`.
+    #[doc(hidden)]
+    pub fn is_rolled_back(&self, node: NodeId, stored: Option<BrokerEpoch>) -> bool {
+        stored.is_some()
+            && stored < self.last_served(node)
+            && !Planted::RollbackUnnoticed.is_active()
     }
 
     /// The leaderless partitions, each with the replicas that its election is waiting for.

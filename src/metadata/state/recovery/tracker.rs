@@ -14,6 +14,7 @@ use crate::limits::recovery::{
 };
 use crate::settings::Only;
 use crate::settings::broker::ELECTION_WAIT_MS;
+use crate::types::mutant::Planted;
 use crate::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
@@ -22,7 +23,7 @@ use std::collections::BTreeMap;
 type Place = (TopicId, PartitionIndex);
 
 /// The recovery elections in progress. Holds at most one report per replica.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Recovery {
     rounds: BTreeMap<Place, Round>,
     /// When each node was last seen starting.
@@ -30,7 +31,7 @@ pub struct Recovery {
 }
 
 /// The reports on one partition in one leaderless epoch.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Round {
     leader_epoch: LeaderEpoch,
     since_ms: u64,
@@ -46,7 +47,9 @@ impl Recovery {
             return;
         }
         for (place, log) in logs {
-            let leader_epoch = log.leader_epoch;
+            let planted = Planted::OutdatedReportCounts.is_active().then_some(place);
+            let current = planted.and_then(|place| state.topic_by_id(place.0)?.partition(place.1));
+            let leader_epoch = current.map_or(log.leader_epoch, |partition| partition.leader_epoch);
             let found = leaderless(state, place, leader_epoch);
             if !found.is_some_and(|(_, partition)| partition.replicas.contains(&node_id)) {
                 continue;
@@ -131,7 +134,8 @@ impl Recovery {
             let candidates = round.candidates(state, &standings, partition);
             let insync_min = state.insync_replicas_min(&topic.name, partition);
             let policy = Policy { insync_min, insists_on_witness };
-            let choice = choose(partition, topic.binding_commit(place.1), policy, &candidates)?;
+            let commit = topic.binding_commit(place.1);
+            let choice = choose(partition, commit, policy, &standings, &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;
             is_due(topic, place.1, round, &choice).then_some(Recovered {
                 topic_id: place.0,

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::types::TopicName;
+use crate::types::version::Feature;
 use std::collections::BTreeSet;
 
 pub(crate) fn check(state: &State) {
@@ -58,7 +59,9 @@ fn check_partition(state: &State, topic: &TopicName, p: &Partition, what: &dyn F
     assert_eq!(p.leader.is_none(), p.isr.is_empty(), "who is in sync leads: {}", what());
 
     // The ELR is there for a small ISR only, and has nobody without storage.
-    assert!(p.isr.len() < insync_min || p.elr.is_empty(), "{}", what());
+    let may_retain = state.metadata_version().supports(Feature::RetainedReplicas)
+        && 2 * p.isr.len() <= p.replicas.len();
+    assert!(p.isr.len() < insync_min || may_retain || p.elr.is_empty(), "{}", what());
     let only = p.replicas.len() == 1;
     assert!(only || p.elr.iter().all(online), "{}", what());
     if p.leader.is_none() && (only || !state.holds_recovery_elections()) {

@@ -1,9 +1,11 @@
 //! Recovery elections: who wins, and after which wait.
 
 use super::super::bounds::{self, Advance, Bound};
-use super::super::recovery::{LogReport, LogReports, Recovery, Risk, Trust};
+use super::super::recovery::{Inspection, LogReport, LogReports, Recovery, Risk, Trust};
 use super::*;
-use crate::limits::recovery::{WAIT_FOR_ALL_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS};
+use crate::limits::recovery::{
+    WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
+};
 use crate::types::mutant::Planted;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset};
@@ -50,6 +52,27 @@ impl Outage {
         script.state.features.insert_mut(FEATURE_NAME.to_owned(), LEVEL);
         replicas.iter().for_each(|id| script.fence(*id));
         Self { script, recovery: Recovery::default(), now_ms: 0, starts: 1 }
+    }
+
+    /// With a minimum of one, the `followers` stop by plan in this order. Node 1 still leads.
+    fn after_stops(replicas: &[i32], followers: &[i32]) -> Self {
+        let mut script = Script::with_brokers(3);
+        script.by_hand("t", &[replicas], &[("min.insync.replicas", "1")]);
+        script.state.features.insert_mut(FEATURE_NAME.to_owned(), LEVEL);
+        for id in followers {
+            script.change(*id, false, true).expect("grants the stop");
+            script.change(*id, true, true).expect("fences");
+        }
+        Self { script, recovery: Recovery::default(), now_ms: 0, starts: 1 }
+    }
+
+    /// The node reports that its replica has stopped, or that it works again.
+    fn set_usable(&mut self, id: i32, usable: bool) {
+        let topic = self.script.state.topic_by_name("t").expect("there").id;
+        let broker_epoch = self.script.epoch(id);
+        let partitions = vec![(topic, PartitionIndex(0))];
+        let command = ReplicasFailed { node_id: NodeId(id), broker_epoch, partitions, usable };
+        self.script.apply(Command::ReplicasFailed(command));
     }
 
     fn restart(&mut self, id: i32) {
@@ -380,7 +403,8 @@ fn only_a_planned_stop_of_most_replicas_leaves_a_leader_in_the_minority() {
     for (replicas, insync_min, is_planned, expected) in [
         (&[1, 2, 3][..], "2", true, true),
         (&[1, 2, 3], "2", false, false),
-        (&[1, 2, 3], "1", true, false),
+        (&[1, 2, 3], "1", true, true),
+        (&[1, 2, 3], "1", false, false),
         (&[1, 2], "2", true, false),
     ] {
         let mut script = Script::with_brokers(3);
@@ -392,4 +416,118 @@ fn only_a_planned_stop_of_most_replicas_leaves_a_leader_in_the_minority() {
             assert_eq!(script.state.is_left_in_minority(topic, PartitionIndex(0)), expected);
         }
     }
+}
+
+#[test]
+fn with_a_minimum_of_one_the_last_follower_to_stop_resumes_without_its_leader() {
+    for (replicas, followers) in [(&[1, 2, 3][..], &[3, 2][..]), (&[1, 2], &[2])] {
+        let mut outage = Outage::after_stops(replicas, followers);
+        // They register before the controller has missed node 1.
+        followers.iter().for_each(|id| outage.restart(*id));
+        outage.script.fence(1);
+        followers.iter().for_each(|id| outage.report(*id, &stopped(10)));
+        assert_eq!((outage.after(WAIT_FOR_ALL_MS), outage.risk()), (Some(2), None));
+        assert_eq!(outage.script.partition("t", 0).elr, []);
+    }
+}
+
+#[test]
+fn a_released_replica_waits_for_the_leader_that_went_on_without_it() {
+    let mut outage = Outage::after_stops(&[1, 2, 3], &[3, 2]);
+    let release = IsrChange { lost: vec![NodeId(2)], ..outage.script.isr_change("t", 0, &[1]) };
+    assert_eq!(outage.script.ask(1, release).map(|partition| partition.elr), Ok(Vec::new()));
+    outage.script.fence(1);
+    outage.returns(2, &stopped(10));
+    outage.returns(3, &stopped(10));
+    assert_eq!(outage.after(100 * WAIT_FOR_WITNESS_MS), None);
+    assert_eq!((outage.returns(1, &stopped(11)), outage.risk()), (Some(1), None));
+}
+
+#[test]
+fn a_retained_replica_does_not_delay_a_leader_that_has_crashed() {
+    let mut outage = Outage::after_stops(&[1, 2], &[2]);
+    outage.returns(1, &LogReport { trust: Trust::Suspect, ..upto(10) });
+    assert_eq!(outage.after(WAIT_FOR_SECOND_MS), Some(1));
+}
+
+#[test]
+fn before_version_11_no_replica_is_retained() {
+    let mut outage = Outage::after_stops(&[1, 2], &[]);
+    outage.script.state.features.insert_mut(FEATURE_NAME.to_owned(), 10);
+    outage.script.change(2, false, true).expect("grants the stop");
+    assert_eq!(outage.script.partition("t", 0).elr, []);
+}
+
+/// Node 3 has led last, and both eligible replicas have stepped aside. Node 1 has a shorter log.
+fn reopening() -> Outage {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    for id in [2, 3] {
+        outage.restart(id);
+        outage.set_usable(id, false);
+    }
+    assert_eq!(outage.returns(1, &upto(9)), None);
+    outage
+}
+
+#[test]
+fn an_election_waits_for_a_replica_that_is_being_reopened() {
+    let mut outage = reopening();
+    assert_eq!(outage.after(WAIT_FOR_SECOND_MS - 1), None);
+    outage.set_usable(3, true);
+    assert_eq!(outage.after(0), None, "its report is yet to come");
+    outage.report(3, &upto(10));
+    assert_eq!(outage.after(WAIT_FOR_SECOND_MS), Some(3));
+}
+
+#[test]
+fn a_replica_that_stays_offline_delays_an_election_only_for_a_while() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    outage.restart(1);
+    outage.set_usable(1, false);
+    outage.returns(2, &upto(10));
+    outage.returns(3, &upto(10));
+    assert_eq!((outage.after(WAIT_FOR_ALL_MS), outage.risk()), (Some(2), None));
+
+    let mut outage = Outage::new(&[1, 2]);
+    outage.restart(2);
+    outage.set_usable(2, false);
+    outage.report(2, &upto(10));
+    assert_eq!(outage.returns(1, &upto(0)), None);
+    assert_eq!(
+        (outage.after(WAIT_FOR_SECOND_MS), outage.risk()),
+        (Some(1), Some(Risk::NoEligibleLog))
+    );
+}
+
+#[test]
+fn a_report_counts_only_in_its_leader_epoch() {
+    let mut outage = Outage::new(&[1, 2]);
+    outage.returns(1, &upto(10));
+    outage.restart(2);
+    let topic = outage.script.state.topic_by_name("t").expect("there").id;
+    let earlier = LeaderEpoch(outage.script.partition("t", 0).leader_epoch.0 - 1);
+    let logs = vec![((topic, PartitionIndex(0)), LogReport { leader_epoch: earlier, ..upto(10) })];
+    let reports = LogReports { node_id: NodeId(2), broker_epoch: outage.script.epoch(2), logs };
+    outage.recovery.report(0, &outage.script.state, reports);
+    assert_eq!(outage.after(WAIT_FOR_WITNESS_MS), None);
+}
+
+#[test]
+fn a_log_is_reported_only_once_it_is_flushed() {
+    let report = |flushed| {
+        let inspection = Inspection {
+            leader_epoch: LeaderEpoch(1),
+            start: Offset::ZERO,
+            end: Offset(10),
+            flushed: Offset(flushed),
+            high_watermark: Offset::ZERO,
+            epochs: vec![(LeaderEpoch(0), Offset::ZERO)],
+            holes: 0,
+            lost_tail: false,
+            lacks_committed: false,
+        };
+        inspection.report(Trust::Restarted)
+    };
+    assert_eq!(report(9), None);
+    assert_eq!(report(10), Some(LogReport { leader_epoch: LeaderEpoch(1), ..upto(10) }));
 }

@@ -110,7 +110,7 @@ impl<F: Fetchers> Reconciler<F> {
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
         partition.set_witness(is_witness, is_witness && was_absent);
-        partition.set_in_minority(self.departures.review(image.state(), self.node, topic, index));
+        self.review_departures(image, topic, partition);
         partition.assign(
             self.node,
             Assignment {
@@ -150,19 +150,19 @@ impl<F: Fetchers> Reconciler<F> {
         epoch: BrokerEpoch,
         image: &dyn Fn() -> Arc<Image>,
     ) {
-        self.departures.note_stop(node, epoch);
+        self.departures.lock().note_stop(node, epoch);
         let _turn = self.turn.lock();
         let image = image();
         for partition in self.table.all() {
             let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };
-            let index = partition.topic_partition().partition;
-            partition.set_in_minority(self.departures.review(
-                image.state(),
-                self.node,
-                topic,
-                index,
-            ));
+            self.review_departures(&image, topic, &partition);
         }
+    }
+
+    fn review_departures(&self, image: &Image, topic: &Topic, partition: &Partition) {
+        let index = partition.topic_partition().partition;
+        let is_in_minority = self.departures.lock().review(image.state(), self.node, topic, index);
+        partition.set_in_minority(is_in_minority);
     }
 
     /// The minimum of in-sync replicas is the group's, never this node's own: what may lead is

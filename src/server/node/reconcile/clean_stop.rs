@@ -34,7 +34,7 @@ impl<F: Fetchers> Reconciler<F> {
             let place = (row.topic_id?, name.partition);
             self.petitions.evidence.can_vouch_for(place).then_some((place, row.flushed?))
         });
-        let peers = self.departures.not_failed();
+        let peers = self.departures.lock().not_failed();
         let bytes = checked::encode(&CleanStop { run, ends: ends.collect(), peers });
         if let Err(error) = replace_small(&*self.disk, &self.logs_dir.join(FILE), &bytes) {
             purlin_base::warn!(%error, "after the next start, elections may wait for a second replica");
@@ -47,7 +47,7 @@ impl<F: Fetchers> Reconciler<F> {
         let stop = bytes.and_then(|bytes| checked::decode::<CleanStop>(&bytes));
         let stop = stop.filter(|stop| stop.run == run && !Planted::CleanStopIgnored.is_active());
         let Some(CleanStop { ends, peers, .. }) = stop else { return };
-        self.departures.resume(peers);
+        self.departures.lock().resume(peers);
         for (place, end) in ends {
             let log = self.table.by_id(place.0, place.1).and_then(|one| one.log_summary());
             if log.is_some_and(|log| log.end == end) {

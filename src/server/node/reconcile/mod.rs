@@ -16,7 +16,6 @@ mod assign;
 mod checked;
 mod checkpoints;
 mod clean_stop;
-mod departures;
 mod directories;
 mod fetchers;
 mod open;
@@ -34,6 +33,7 @@ use crate::env::sync::Mutex;
 use crate::handles::Core;
 use crate::log::Shared;
 use crate::log::flush::Flusher;
+use crate::metadata::state::recovery::Departures;
 use crate::metadata::state::{Topic, TopicChange};
 use crate::metadata::{Delta, Image};
 use crate::partition::fetcher::Manager;
@@ -67,7 +67,7 @@ pub(super) struct Reconciler<F = Manager> {
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
     pub(super) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
     pub(super) checkpoints: Checkpoints,
-    pub(super) departures: departures::Departures,
+    pub(super) departures: Mutex<Departures>,
     /// Held by whoever opens or deletes, so that no directory is opened twice.
     pub(super) turn: Mutex<Deferred>,
 }

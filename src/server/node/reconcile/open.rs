@@ -45,7 +45,7 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn open_stored(&self, image: &Image, clean_shutdown: bool) {
         let remembered = Remembered::read(&self.disk, &self.logs_dir);
         let (stored, served) = (remembered.broker_epoch(), image.state().last_served(self.node));
-        let rolled_back = stored.is_some() && stored < served;
+        let rolled_back = image.state().is_rolled_back(self.node, stored);
         if rolled_back {
             purlin_base::error!(
                 ?stored,

@@ -7,12 +7,12 @@
 //! Invariant: a peer counts as failed only if this node knew it to be running, and was running itself
 //! when that peer was fenced without a word.
 
-use crate::env::sync::Mutex;
-use crate::metadata::state::{Broker, State, Topic};
+use super::super::model::{Broker, State, Topic};
+use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Peer {
     Running,
     Failed,
@@ -37,34 +37,39 @@ impl Peer {
 }
 
 /// One entry for each node that has shared a partition with this one, or has announced its stop.
-#[derive(Debug, Default)]
-pub(in crate::node) struct Departures(Mutex<BTreeMap<NodeId, Peer>>);
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Departures(BTreeMap<NodeId, Peer>);
 
 impl Departures {
-    pub(super) fn note_stop(&self, node: NodeId, epoch: BrokerEpoch) {
-        self.0.lock().insert(node, Peer::Stopping(epoch));
+    /// Takes a peer's word that its registration ends by plan.
+    pub fn note_stop(&mut self, node: NodeId, epoch: BrokerEpoch) {
+        if !Planted::AnnouncedStopIgnored.is_active() {
+            self.0.insert(node, Peer::Stopping(epoch));
+        }
     }
 
     /// What a clean stop passes on to [`Self::resume`].
-    pub(super) fn not_failed(&self) -> Vec<NodeId> {
-        self.0.lock().iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
+    pub fn not_failed(&self) -> Vec<NodeId> {
+        self.0.iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn resume(&self, not_failed: Vec<NodeId>) {
-        self.0.lock().extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
+    /// Follows a clean stop, during which any of these peers may have stopped too.
+    pub fn resume(&mut self, not_failed: Vec<NodeId>) {
+        self.0.extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
     }
 
     /// Takes note of a partition's other replicas. Returns whether `own`, if it leads, may
     /// acknowledge only committed records.
-    pub(super) fn review(
-        &self,
+    pub fn review(
+        &mut self,
         state: &State,
         own: NodeId,
         topic: &Topic,
         index: PartitionIndex,
     ) -> bool {
         let Some(partition) = topic.partition(index) else { return false };
-        let (mut peers, isr) = (self.0.lock(), &partition.isr);
+        let peers = &mut self.0;
+        let isr = &partition.isr;
         let others = partition.replicas.iter().filter(|id| **id != own);
         for broker in others.filter_map(|id| state.broker(*id)) {
             let peer = peers.entry(broker.id).or_insert(Peer::Running);
