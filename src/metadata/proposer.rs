@@ -9,6 +9,7 @@ use super::controller::Handovers;
 use super::peers::Peers;
 use super::publisher::Publisher;
 use super::raft::{self, LogView};
+use super::state::handover::Clearance;
 use super::state::proposal::Proposal;
 use super::state::{Response, codec};
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS};
@@ -31,10 +32,11 @@ pub(super) struct Written {
 }
 
 /// Whether a proposal waits for the leaders that it replaces.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) enum Urgency {
     Planned,
-    Immediate,
+    /// It replaces only the running leaders that are drained already.
+    Immediate(Clearance),
 }
 
 /// This node's engine, as proposals need it.
@@ -197,10 +199,13 @@ impl Proposer {
         }
         check_size(&command)?;
         let _permit = self.permits.try_acquire().map_err(|_| Error::Overloaded)?;
-        let _turn = match urgency {
-            Urgency::Planned => Box::pin(self.handovers.prepare(self, &command)).await,
-            Urgency::Immediate => None,
+        let (clearance, _turn) = match urgency {
+            Urgency::Planned => Box::pin(self.handovers.prepare(self, &command)).await.unzip(),
+            Urgency::Immediate(clearance) => (Some(clearance), None),
         };
+        let command =
+            command.cleared(self.publisher.image().state(), clearance.unwrap_or_default());
+        check_size(&command)?;
         let truncations = self.log.truncations();
         let is_replaced = || self.log.is_stalled() && !self.leads();
         if is_replaced() {

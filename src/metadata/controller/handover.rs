@@ -1,22 +1,25 @@
-//! Has leaders drain their logs before a planned change takes their partitions away.
+//! Has leaders drain their logs before a planned change: makes the calls of [`Preparation`].
 //!
-//! Nothing of a handover is stored. If its controller fails or its proposal is dropped, the leaders'
-//! seals expire.
+//! Nothing of a handover is stored before its entry. If its controller fails or its proposal is
+//! dropped, the leaders' seals expire.
 //!
-//! Invariant: unless the time runs out, a proposal is written only once every transfer that it makes is
-//! drained, and no other planned change is written between that check and its commit.
+//! Invariant: no other planned change is written between a proposal's last rehearsal and its commit.
 
 use super::super::peers::Peers;
-use super::super::proposer::Proposer;
+use super::super::proposer::{Proposer, Urgency, Written};
 use super::super::publisher::Publisher;
-use super::super::state::handover::{self, Transfer};
+use super::super::state::handover::preparation::{
+    APPROACH_MS, FORCED_MS, Inquiry, Next, Preparation, Question, Readiness,
+};
+use super::super::state::handover::stop::Collection;
+use super::super::state::handover::{Clearance, Due, PlannedChange, Transfer};
 use super::super::state::proposal::Proposal;
-use super::super::{Handle, wire};
+use super::super::state::{Command, ElectLeaders, ElectionKind, Response};
+use super::super::{Error, Handle, wire};
 use super::LocalNode;
 use super::messages::{ControlAnswer, ControlCall};
 use super::validator::while_leading;
-use crate::env::spawn;
-use crate::limits::recovery::BATCH_PARTITIONS_MAX;
+use crate::env::{pulse, spawn};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::rpc::Alive;
 use crate::types::{BrokerEpoch, NodeId};
@@ -25,10 +28,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-/// For leaders that do not respond. One that does gives up on its successor a little sooner.
-const HANDOVER_MAX: Duration = Duration::from_secs(6);
+/// Bounds a preparation together with its waits for its turn.
+const HANDOVER_MAX: Duration = Duration::from_millis(APPROACH_MS + FORCED_MS + CONTROL_CALL_MS_MAX);
+/// For this long, a preferred election is tried again for the leaders that stayed.
+const ELECTION_MAX: Duration = Duration::from_secs(5);
+/// The pause before another attempt to move the leaders that stayed.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
+/// Leaders that keep staying are logged once in so many attempts.
+const ATTEMPTS_PER_WARNING: usize = 60;
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 /// How long a leader waits within one call, first for its metadata and then for its successors.
 const CALL_WAIT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX / 4);
@@ -67,89 +76,117 @@ impl Handovers {
         &self,
         proposer: &Proposer,
         proposal: &Proposal,
-    ) -> Option<MutexGuard<'_, ()>> {
+    ) -> Option<(Clearance, MutexGuard<'_, ()>)> {
         (proposal.may_transfer() && self.publisher.image().state().hands_over()).then_some(())?;
-        let (mut drained, mut due) = (BTreeSet::new(), Vec::new());
+        let began = Instant::now();
+        let mut preparation = Preparation::default();
         let prepare = async {
             loop {
                 let turn = self.turn.lock().await;
                 let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
                 self.publisher.wait_applied(log_end).await;
-                let (image, proposal) = (self.publisher.image(), proposal.clone());
-                let rehearse = move || proposal.transfers(image.state(), image.applied_count());
-                due = spawn::blocking("leader transfers", rehearse).await?;
-                due.retain(|transfer| drained.insert(*transfer));
-                if due.is_empty() {
-                    return Some(turn);
+                let image = self.publisher.image();
+                let change = PlannedChange(proposal.clone());
+                let rehearsed = Arc::clone(&image);
+                let rehearse =
+                    move || change.rehearse(rehearsed.state(), rehearsed.applied_count());
+                let due = spawn::blocking("leader transfers", rehearse).await?;
+                match preparation.next(elapsed_ms(began), image.state(), &due) {
+                    Next::Ask(inquiries) => {
+                        // The state may change meanwhile, and with it the successors.
+                        drop(turn);
+                        self.inquire_all(&mut preparation, began, &inquiries).await;
+                    }
+                    Next::Write(clearance) => {
+                        warn_of_undrained(&preparation, &due);
+                        return Some((clearance, turn));
+                    }
                 }
-                // The state may change meanwhile, and with it the successors.
-                drop(turn);
-                self.drain(&mut due).await;
-                due.clear();
             }
         };
-        let prepared = timeout(HANDOVER_MAX, while_leading(proposer, prepare)).await;
-        if prepared.is_err() && !due.is_empty() {
-            purlin_base::warn!(
-                partitions = due.len(),
-                "leaders did not hand over in time; the last records written with acks=1 may be lost"
-            );
-        }
-        prepared.ok()?.ok()?
+        timeout(HANDOVER_MAX, while_leading(proposer, prepare)).await.ok()?.ok()?
     }
 
-    async fn drain(&self, transfers: &mut [Transfer]) {
-        transfers.sort_unstable();
+    async fn inquire_all(
+        &self,
+        preparation: &mut Preparation,
+        began: Instant,
+        inquiries: &[Inquiry],
+    ) {
         let mut calls = Vec::new();
-        for of_leader in transfers.chunk_by(|one, other| one.leader == other.leader) {
-            for batch in of_leader.chunks(BATCH_PARTITIONS_MAX) {
-                calls.push(self.drain_leader(batch.to_vec()));
+        for inquiry in inquiries {
+            calls.push(self.inquire(inquiry));
+        }
+        for (inquiry, responses) in inquiries.iter().zip(join_all(calls).await) {
+            for (transfer, response) in inquiry.transfers.iter().zip(responses) {
+                preparation.heard(elapsed_ms(began), inquiry.question, *transfer, response);
             }
         }
-        join_all(calls).await;
     }
 
-    /// Asks the one leader of `pending` until it has drained them all, or is gone.
-    async fn drain_leader(&self, mut pending: Vec<Transfer>) {
-        while let Some(leader) = pending.first().map(|transfer| transfer.leader) {
-            let image = self.publisher.image();
-            let applied_count = image.applied_count();
-            let Some(broker) = image.broker(leader).filter(|broker| !broker.fenced) else { return };
-            // A fenced successor fetches no more, and another will be chosen.
-            pending.retain(|transfer| image.is_alive(transfer.successor));
-            if leader == self.node_id {
-                pending = self.serve(applied_count, pending).await;
-                continue;
+    /// Returns one response for each transfer, or none if the leader did not respond.
+    async fn inquire(&self, inquiry: &Inquiry) -> Vec<Readiness> {
+        let Inquiry { leader, question, transfers } = inquiry;
+        let image = self.publisher.image();
+        let applied_count = image.applied_count();
+        let Some(broker) = image.broker(*leader) else { return Vec::new() };
+        if *leader == self.node_id {
+            return self.serve(applied_count, *question, transfers).await;
+        }
+        let call = match (question, transfers.clone()) {
+            (Question::Approach, transfers) => ControlCall::Approach { applied_count, transfers },
+            (Question::Drain, transfers) => ControlCall::HandOver { applied_count, transfers },
+        };
+        let calling = self.peers.control(*leader, &broker.rpc, wire::pack(&call), CALL_TIMEOUT);
+        match calling.await.and_then(|payload| wire::unpack(&payload)) {
+            Ok(ControlAnswer::Approaching(responses)) => responses,
+            Ok(ControlAnswer::HandingOver(pending)) => {
+                let mut rest = BTreeSet::new();
+                rest.extend(pending);
+                let response = |transfer| {
+                    if rest.contains(transfer) { Readiness::Pending } else { Readiness::Ready }
+                };
+                transfers.iter().map(response).collect()
             }
-            let call = ControlCall::HandOver { applied_count, transfers: pending.clone() };
-            let calling = self.peers.control(leader, &broker.rpc, wire::pack(&call), CALL_TIMEOUT);
-            let response = calling.await.and_then(|payload| wire::unpack(&payload));
-            if let Ok(ControlAnswer::HandingOver(rest)) = response {
-                pending = rest;
-            } else if matches!(self.peers.probe(&broker.rpc).await, Alive::Refused) {
-                return;
-            } else {
+            _ if matches!(self.peers.probe(&broker.rpc).await, Alive::Refused) => {
+                vec![Readiness::Unready; transfers.len()]
+            }
+            _ => {
                 sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+                Vec::new()
             }
         }
     }
 
-    /// Seals partitions that this node leads after so many entries. Returns those not yet drained.
-    pub(super) async fn serve(&self, applied_count: u64, mut rest: Vec<Transfer>) -> Vec<Transfer> {
-        let Some(local) = self.local.get() else { return Vec::new() };
-        // A partition that is not open yet could not be sealed.
-        let _ = timeout(CALL_WAIT, self.publisher.wait_taken_up(applied_count)).await;
-        let drain = async {
+    /// Responds for partitions that this node leads after so many entries. It waits a moment for those
+    /// that are pending.
+    pub(super) async fn serve(
+        &self,
+        applied_count: u64,
+        question: Question,
+        transfers: &[Transfer],
+    ) -> Vec<Readiness> {
+        let Some(local) = self.local.get() else { return vec![Readiness::Ready; transfers.len()] };
+        // A partition that is not open yet cannot be sealed, and may be led a moment later.
+        let is_current =
+            timeout(CALL_WAIT, self.publisher.wait_taken_up(applied_count)).await.is_ok();
+        let if_absent = if is_current { Readiness::Ready } else { Readiness::Pending };
+        let mut responses = vec![Readiness::Pending; transfers.len()];
+        let poll = async {
             loop {
-                rest.retain(|transfer| !local.hand_over(transfer));
-                if rest.is_empty() {
+                for (transfer, response) in transfers.iter().zip(&mut responses) {
+                    if *response == Readiness::Pending {
+                        *response = local.hand_over(question, transfer).unwrap_or(if_absent);
+                    }
+                }
+                if !responses.contains(&Readiness::Pending) {
                     break;
                 }
                 sleep(POLL).await;
             }
         };
-        let _ = timeout(CALL_WAIT, drain).await;
-        rest
+        let _ = timeout(CALL_WAIT, poll).await;
+        responses
     }
 
     /// Tells the running nodes that this one stops, which the metadata will show as a failure.
@@ -178,37 +215,143 @@ impl Handovers {
     }
 }
 
+fn elapsed_ms(began: Instant) -> u64 {
+    u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+fn warn_of_undrained(preparation: &Preparation, due: &Due) {
+    let partitions = preparation.undrained(&due.forced);
+    if partitions > 0 {
+        purlin_base::warn!(
+            partitions,
+            "leaders did not hand over in time; the last records written with acks=1 may be lost"
+        );
+    }
+}
+
+/// Holds a preferred election. The partitions that are ready get their leaders at once, and the others
+/// are tried again for a while.
+pub(super) async fn elect_preferred(
+    proposer: &Proposer,
+    elect: ElectLeaders,
+    within: Duration,
+) -> Result<Written, Error> {
+    let began = Instant::now();
+    let mut written = proposer.write(Command::ElectLeaders(elect), within).await?;
+    while let Response::ElectLeaders(results) = &mut written.response {
+        let refused = results.iter().filter(|result| result.outcome.is_err());
+        let mut stayed: Vec<_> =
+            refused.map(|result| (result.topic.clone(), result.partition)).collect();
+        proposer.publisher.image().state().retain_electable(&mut stayed);
+        if stayed.is_empty() {
+            break;
+        }
+        if began.elapsed() >= ELECTION_MAX {
+            let partitions = stayed.len();
+            purlin_base::warn!(
+                partitions,
+                "leaders stay, because their preferred replicas are behind"
+            );
+            break;
+        }
+        sleep(ATTEMPT_PAUSE).await;
+        let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(stayed) };
+        // Whatever happens to this attempt, the caller must learn the results of the earlier ones.
+        let Ok(Written { response: Response::ElectLeaders(newer), applied_count }) =
+            proposer.write(Command::ElectLeaders(elect), within).await
+        else {
+            break;
+        };
+        let mut elected = BTreeSet::new();
+        let newer = newer.iter().filter(|result| result.outcome.is_ok());
+        elected.extend(newer.map(|result| (result.topic.as_str(), result.partition)));
+        for result in results {
+            if elected.contains(&(result.topic.as_str(), result.partition)) {
+                result.outcome = Ok(());
+            }
+        }
+        written.applied_count = applied_count;
+    }
+    Ok(written)
+}
+
+/// Moves the leaders that a drain or a reassignment had to leave in place, once their successors are
+/// ready. Runs for one term of this controller, until it is aborted.
+pub(super) async fn retry_postponed(proposer: Arc<Proposer>) {
+    let mut attempt = 0;
+    let mut settled_at = None;
+    loop {
+        pulse::sleep(ATTEMPT_PAUSE).await;
+        let image = proposer.publisher.image();
+        let applied_count = Some(image.applied_count());
+        if settled_at == applied_count {
+            continue;
+        }
+        let find = move || PlannedChange::postponed(image.state(), attempt);
+        let Some(PlannedChange(proposal)) =
+            spawn::blocking("postponed moves", find).await.flatten()
+        else {
+            settled_at = applied_count;
+            attempt = 0;
+            continue;
+        };
+        attempt += 1;
+        match proposer.handovers.prepare(&proposer, &proposal).await {
+            Some((clearance, _turn)) if !clearance.is_empty() => {
+                let commit = proposer.commit(proposal, Urgency::Immediate(clearance), CALL_TIMEOUT);
+                if let Err(error) = commit.await {
+                    purlin_base::info!(%error, "leaders were not moved; trying again");
+                }
+            }
+            _ if attempt % ATTEMPTS_PER_WARNING == 1 => {
+                purlin_base::warn!("a drain or a reassignment waits for followers that are behind");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Makes the transfers that a stopping leader asks for.
+pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Result<Written, Error> {
+    let (change, clearance) =
+        PlannedChange::passing_on(proposer.publisher.image().state(), transfers);
+    proposer.commit(change.0, Urgency::Immediate(clearance), CALL_TIMEOUT).await
+}
+
 impl Handle {
-    /// If the quorum ends with this node's stop, has the remaining leaders drain to it. They can no
-    /// longer hand over, and this node may be elected in their absence when the cluster starts again.
-    /// The same goes for a leader that this stop leaves in the minority, and for all leaders unless the
-    /// controller has confirmed the stop.
+    /// Has the controller move partitions that this stopping node leads. The metadata shows the result.
     #[doc(hidden)]
-    pub fn collect_last_records(&self, is_confirmed: bool) -> BoxFuture<'_, ()> {
+    pub fn pass_on(&self, transfers: Vec<Transfer>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Err(error) = self.commit(ControlCall::PassOn(transfers), CALL_TIMEOUT).await {
+                purlin_base::debug!(%error, "leaderships were not passed on");
+                sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+            }
+        })
+    }
+
+    /// The last step of a stop's handover.
+    #[doc(hidden)]
+    pub fn collect_last_records(&self, collection: Collection) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let handovers = self.control_service().handovers();
-            let (own, mut changes) = (handovers.node_id, self.subscribe());
-            // The controller's permission to stop runs ahead of the ISRs that result from it.
-            let left = async {
-                while changes.next().await.is_some_and(|(image, _)| image.state().is_active(own)) {}
-            };
-            let has_left = is_confirmed && timeout(CALL_TIMEOUT, left).await.is_ok();
-            let (image, voters) = (self.image(), self.status().voters);
-            let state = image.state();
-            let staying = voters.iter().filter(|id| **id != own && state.is_active(**id)).count();
-            if state.hands_over() {
-                let mut transfers = handover::towards(state, own);
-                if has_left && 2 * staying > voters.len() {
-                    transfers.retain(|it| state.is_left_in_minority(it.topic_id, it.partition));
+            let Collection { transfers, within_ms, must_announce } = collection;
+            let announce = async {
+                if must_announce {
+                    handovers.announce_stop().await;
                 }
-                let announce = async {
-                    if !has_left {
-                        handovers.announce_stop().await;
-                    }
-                };
-                let _ =
-                    timeout(HANDOVER_MAX, join(announce, handovers.drain(&mut transfers))).await;
-            }
+            };
+            let drain = async {
+                let began = Instant::now();
+                let due = Due { optional: Vec::new(), forced: transfers };
+                let mut preparation = Preparation::within(within_ms);
+                loop {
+                    let next = preparation.next(elapsed_ms(began), self.image().state(), &due);
+                    let Next::Ask(inquiries) = next else { break };
+                    handovers.inquire_all(&mut preparation, began, &inquiries).await;
+                }
+            };
+            let _ = timeout(Duration::from_millis(within_ms), join(announce, drain)).await;
         })
     }
 

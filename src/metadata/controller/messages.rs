@@ -9,6 +9,7 @@ use super::super::state::bounds::AdvanceBounds;
 use super::super::state::bucket;
 use super::super::state::configs::named::NamedUpdate;
 use super::super::state::handover::Transfer;
+use super::super::state::handover::preparation::Readiness;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
@@ -144,6 +145,13 @@ pub(crate) enum ControlCall {
     Stopping(NodeId, BrokerEpoch),
     /// Needs `Feature::DivergedNodes`. Any node responds for itself. Has the caller's applied entry.
     History(Option<LogId>),
+    /// Needs `Feature::HandoverRefusals`. As `HandOver`, but it seals nothing.
+    Approach {
+        applied_count: u64,
+        transfers: Vec<Transfer>,
+    },
+    /// Needs `Feature::HandoverRefusals`. A proposal of a stopping leader, with the response of one.
+    PassOn(Vec<Transfer>),
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -177,6 +185,8 @@ pub(crate) enum ControlAnswer {
     HandingOver(Vec<Transfer>),
     StopNoted,
     History(History),
+    /// In the order of the call.
+    Approaching(Vec<Readiness>),
 }
 
 impl ControlAnswer {

@@ -6,6 +6,7 @@ use super::super::peers::Peers;
 use super::super::proposer::{self, Proposer, Written};
 use super::super::raft::Contacts;
 use super::super::state::handover::Transfer;
+use super::super::state::handover::preparation::{Question, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{Action, Change, Driver, LinkPause, Plan, Sizes};
 use super::super::state::{AlterReassignments, Command, Response, State};
@@ -37,8 +38,8 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
     /// Of the replica on this node, if there is one. May wait for the disk.
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
 
-    /// Seals a partition that this node leads. Returns whether its leader may change now.
-    fn hand_over(&self, transfer: &Transfer) -> bool;
+    /// Responds for a partition that this node leads, if it has that replica. Never blocks.
+    fn hand_over(&self, question: Question, transfer: &Transfer) -> Option<Readiness>;
 
     /// Another node ends this registration by plan. May wait for the disk.
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>);

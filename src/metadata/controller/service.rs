@@ -5,10 +5,11 @@ use super::super::contact::confirmation_age_ms_max;
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
 use super::super::raft::{Contacts, History, Voter};
+use super::super::state::handover::preparation::{Question, Readiness};
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
-use super::handover::Handovers;
+use super::handover::{self, Handovers};
 use super::messages::{
     Admission, Admitted, ControlAnswer, ControlCall, Failure, Heartbeat, HeartbeatAnswer,
 };
@@ -19,7 +20,10 @@ use super::shell::{Message, Reply, Shell};
 use super::validator::Validator;
 use crate::env::clock::Clock;
 use crate::env::spawn;
-use crate::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX};
+use crate::limits::{
+    CLOCK_DIFFERENCE_MS_MAX, CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX,
+    METADATA_PROPOSAL_TIMEOUT_MS,
+};
 use crate::types::{IncarnationId, NodeId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,6 +113,10 @@ impl Service {
                     Command::ElectLeaders(elect) if elect.kind == ElectionKind::Unclean => {
                         self.elector.force(elect).await?
                     }
+                    Command::ElectLeaders(elect) => {
+                        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+                        handover::elect_preferred(&self.proposer, elect, within).await?
+                    }
                     command => {
                         self.validator.propose(&self.proposer, command, self.clock.now()).await?
                     }
@@ -124,6 +132,7 @@ impl Service {
             | ControlCall::Bucket(_)
             | ControlCall::Mirror(_)
             | ControlCall::Diverged(_)
+            | ControlCall::PassOn(_)
                 if !self.proposer.leads() =>
             {
                 Err(self.proposer.not_controller())
@@ -159,9 +168,20 @@ impl Service {
             ControlCall::HighWatermarks(partitions) => {
                 Ok(ControlAnswer::HighWatermarks(self.rebalancer.local_ends(partitions).await))
             }
-            ControlCall::HandOver { applied_count, transfers } => {
-                let pending = self.handovers().serve(applied_count, transfers).await;
-                Ok(ControlAnswer::HandingOver(pending))
+            ControlCall::Approach { applied_count, transfers } => {
+                let serving = self.handovers().serve(applied_count, Question::Approach, &transfers);
+                Ok(ControlAnswer::Approaching(serving.await))
+            }
+            ControlCall::HandOver { applied_count, mut transfers } => {
+                let serving = self.handovers().serve(applied_count, Question::Drain, &transfers);
+                let mut responses = serving.await.into_iter();
+                transfers.retain(|_| responses.next() != Some(Readiness::Ready));
+                Ok(ControlAnswer::HandingOver(transfers))
+            }
+            ControlCall::PassOn(transfers) => {
+                let written = handover::pass_on(&self.proposer, &transfers).await?;
+                let applied_count = written.applied_count;
+                Ok(ControlAnswer::Proposed { response: written.response, applied_count })
             }
             ControlCall::Stopping(node, epoch) => {
                 self.handovers().note_stop(node, epoch).await;

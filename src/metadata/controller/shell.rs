@@ -24,10 +24,10 @@ use super::super::state::{
 };
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::links::LinkWatch;
-use super::membership;
 use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
+use super::{handover, membership};
 use crate::env::running::RunningInstant;
 use crate::env::{pulse, spawn};
 use crate::limits::{
@@ -143,6 +143,8 @@ impl Shell {
         }));
         let rebalancer =
             AbortOnDrop(spawn::spawn("rebalance", Arc::clone(&self.rebalancer).drive()));
+        let postponed = handover::retry_postponed(Arc::clone(&self.proposer));
+        let postponed = AbortOnDrop(spawn::spawn("postponed moves", postponed));
         let mut changes = self.proposer.publisher.subscribe();
         let Some((image, _)) = changes.next().await else { return End::Engine };
         let mut work = Work::new(self, &image);
@@ -183,7 +185,7 @@ impl Shell {
                 },
             }
         };
-        drop((members, rebalancer));
+        drop((members, rebalancer, postponed));
         purlin_base::info!(term, node = %self.proposer.node_id, "this node is not the controller any more");
         end
     }
@@ -374,13 +376,15 @@ impl Work {
         let proposer = Arc::clone(&self.proposer);
         self.beside.push(Box::pin(async move {
             let command = Proposal::from(Command::ChangeFencing(ChangeFencing { changes }));
-            let _turn = tokio::select! {
+            let prepared = tokio::select! {
                 biased;
                 _ = interrupted => None,
-                turn = proposer.handovers.prepare(&proposer, &command) => turn,
+                prepared = proposer.handovers.prepare(&proposer, &command) => prepared,
             };
+            let (clearance, _turn) = prepared.unzip();
+            let urgency = Urgency::Immediate(clearance.unwrap_or_default());
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-            match proposer.commit(command, Urgency::Immediate, within).await {
+            match proposer.commit(command, urgency, within).await {
                 Ok(written) => {
                     if let Response::ChangeFencing(results) = written.response {
                         // A broker that registered anew in the meantime, most likely.
@@ -601,7 +605,7 @@ impl Work {
             let elect =
                 ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(partitions) };
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-            if let Err(error) = proposer.write(Command::ElectLeaders(elect), within).await {
+            if let Err(error) = handover::elect_preferred(&proposer, elect, within).await {
                 purlin_base::info!(%error, "preferred leaders were not elected; trying again later");
             }
             Done::Other

@@ -28,8 +28,8 @@ struct Member {
 
 impl Progress {
     pub(super) fn note_entry(&self, entry: &Entry) {
-        if let EntryPayload::Normal(Proposal::Command(Command::ChangeFencing(command))) =
-            &entry.payload
+        if let EntryPayload::Normal(proposal) = &entry.payload
+            && let Proposal::Command(Command::ChangeFencing(command)) = proposal.inner()
         {
             for change in &command.changes {
                 if !change.fenced && !change.in_controlled_shutdown {

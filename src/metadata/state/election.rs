@@ -23,11 +23,13 @@
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
+use super::handover::Clearance;
 use super::model::{Partition, State};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
+use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What a broker may do now. One that is not registered may do nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -57,6 +59,8 @@ pub(super) struct Standings {
     pub(super) need_reports: bool,
     /// Whether leaders know to wait for retained replicas.
     retains_stopped: bool,
+    /// With one, an active leader is replaced only by a successor that it names.
+    pub(super) clearance: Option<Arc<Clearance>>,
 }
 
 impl Standings {
@@ -68,9 +72,13 @@ impl Standings {
             slow: Condition::of(state, broker.id) == Some(Condition::Slow),
         };
         let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect();
-        let retains_stopped = state.metadata_version().supports(Feature::RetainedReplicas)
-            && !Planted::StoppedReplicaDropped.is_active();
-        Self { brokers, need_reports: state.holds_recovery_elections(), retains_stopped }
+        Self {
+            brokers,
+            need_reports: state.holds_recovery_elections(),
+            retains_stopped: state.metadata_version().supports(Feature::RetainedReplicas)
+                && !Planted::StoppedReplicaDropped.is_active(),
+            clearance: state.clearance.clone(),
+        }
     }
 
     pub(super) fn get(&self, id: NodeId) -> Standing {
@@ -118,6 +126,8 @@ pub(super) struct Election<'a> {
     pub(super) insync_min: Option<i32>,
     /// Whether anybody may lead before nobody does.
     pub(super) unclean: bool,
+    /// The partition, for a look-up in the clearance.
+    pub(super) place: Option<(TopicId, PartitionIndex)>,
 }
 
 impl Election<'_> {
@@ -135,14 +145,32 @@ impl Election<'_> {
         before: &Partition,
         excluded: &[NodeId],
     ) -> bool {
+        let required = self.required_leader(partition, before, excluded);
+        self.settle_under(required, partition, before, excluded)
+    }
+
+    /// As [`Self::settle`]. A `required` leader also stays where it is drained, slow or being removed.
+    pub(super) fn settle_under(
+        &self,
+        required: Option<NodeId>,
+        partition: &mut Partition,
+        before: &Partition,
+        excluded: &[NodeId],
+    ) -> bool {
         let replicas = &partition.replicas;
         partition.offline.retain(|id| replicas.contains(id));
         self.settle_isr(partition, before);
-        self.complete_reassignment(partition);
-        self.drop_slow(partition);
+        let required = required.filter(|id| partition.isr.contains(id));
+        if !required.is_some_and(|id| partition.removing.contains(&id)) {
+            self.complete_reassignment(partition);
+        }
+        self.drop_slow(partition, required);
         self.settle_elr(partition, before, excluded);
         let had_isr = !partition.isr.is_empty();
-        self.settle_leader(partition, before);
+        match required {
+            Some(_) => partition.leader = required,
+            None => self.settle_leader(partition, before),
+        }
         let enough = partition.isr.len() >= self.insync_min(partition);
         if enough && !had_isr && !Mutant::ElrNotCleared.is_active() {
             // One elected from the ELR may be enough.
@@ -185,10 +213,11 @@ impl Election<'_> {
             .collect();
     }
 
-    fn drop_slow(&self, partition: &mut Partition) {
+    fn drop_slow(&self, partition: &mut Partition, required: Option<NodeId>) {
         // A reassignment waits for the replicas that it keeps.
         let may_go = |partition: &Partition, id: &NodeId| {
             self.standings.get(*id).slow
+                && required != Some(*id)
                 && (!partition.is_reassigning() || partition.removing.contains(id))
         };
         while partition.isr.len() > self.insync_min(partition)

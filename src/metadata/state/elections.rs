@@ -55,7 +55,7 @@ fn elect_one(
     let (topic, before) = sweep::by_name(state, topic, index)?;
     let mut next = before.clone();
     let config = sweep::shared_config(state, &topic.name);
-    let election = sweep::election(&config, standings);
+    let election = sweep::election(&config, standings).of(topic.id, index);
     match kind {
         ElectionKind::Preferred => prefer(&election, &mut next)?,
         ElectionKind::Unclean if next.leader.is_some() => {
@@ -65,7 +65,11 @@ fn elect_one(
     }
     let anyhow = kind == ElectionKind::Unclean;
     let election = Election { unclean: election.unclean || anyhow, ..election };
+    let wanted = next.leader;
     let changed = election.settle(&mut next, &before, &[]);
+    if next.leader == before.leader {
+        election.check_successor(&before, wanted, RefusalKind::PreferredLeaderNotAvailable)?;
+    }
     if next.leader.is_none() {
         return Err(Refusal::new(
             RefusalKind::EligibleLeadersNotAvailable,
@@ -89,6 +93,19 @@ fn elect_one(
         state.record_risk(&topic.name, index, election);
     }
     Ok(())
+}
+
+impl State {
+    /// Keeps the partitions whose preferred election lacks nothing but a clearance.
+    pub(crate) fn retain_electable(&self, partitions: &mut Vec<(String, PartitionIndex)>) {
+        let standings = Standings::of(self);
+        partitions.retain(|(topic, index)| {
+            sweep::by_name(self, topic, *index).is_ok_and(|(topic, mut partition)| {
+                let config = sweep::shared_config(self, &topic.name);
+                prefer(&sweep::election(&config, &standings), &mut partition).is_ok()
+            })
+        });
+    }
 }
 
 fn not_needed(message: &str) -> Refusal {

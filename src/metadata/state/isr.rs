@@ -46,7 +46,7 @@ fn alter_one(
     next.isr = election::in_order_of(&next.replicas, &isr);
     next.recovery = change.recovery;
     let config = sweep::shared_config(state, &topic.name);
-    let election = sweep::election(&config, standings);
+    let election = sweep::election(&config, standings).of(topic.id, change.partition);
     if election.settle(&mut next, &before, &change.lost) {
         sweep::put(state, delta, &topic, vec![(change.partition, next.clone())]);
     } else if let Some(id) =

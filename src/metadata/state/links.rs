@@ -31,6 +31,17 @@ pub(crate) struct LeaderMove {
     leader: NodeId,
 }
 
+impl LeaderMove {
+    pub(super) fn new(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        now: &Partition,
+        leader: NodeId,
+    ) -> Self {
+        Self { topic_id, partition, partition_epoch: now.partition_epoch, leader }
+    }
+}
+
 impl Links {
     pub fn cut(&mut self, one: NodeId, other: NodeId) {
         let pair = (one.min(other), one.max(other));
@@ -96,12 +107,8 @@ impl Links {
         for topic in state.topics().take_while(|_| has_faults) {
             for (index, partition) in topic.partitions() {
                 let better = |leader| self.better_leader(state, topic, partition, leader);
-                moves.extend(partition.leader.and_then(better).map(|leader| LeaderMove {
-                    topic_id: topic.id,
-                    partition: index,
-                    partition_epoch: partition.partition_epoch,
-                    leader,
-                }));
+                let leader = partition.leader.and_then(better);
+                moves.extend(leader.map(|id| LeaderMove::new(topic.id, index, partition, id)));
             }
         }
         moves.truncate(BATCH_PARTITIONS_MAX);
@@ -126,7 +133,11 @@ pub(super) fn move_leaders(state: &mut State, moves: &[LeaderMove], delta: &mut 
         }
         let mut next = Partition { leader: Some(one.leader), ..before.clone() };
         let config = sweep::shared_config(state, &topic.name);
-        if sweep::election(&config, &standings).settle(&mut next, &before, &[]) {
+        if sweep::election(&config, &standings).of(topic.id, one.partition).settle(
+            &mut next,
+            &before,
+            &[],
+        ) {
             sweep::put(state, delta, &topic, vec![(one.partition, next)]);
         }
     }

@@ -56,6 +56,8 @@ pub struct State {
     pub(super) mirrors: super::mirror::Mirrors,
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
+    /// Set only while an entry with a clearance is being applied, and never stored.
+    pub(super) clearance: Option<Arc<super::handover::Clearance>>,
 }
 
 impl Default for State {
@@ -82,6 +84,7 @@ impl Default for State {
             access: Arc::default(),
             mirrors: Default::default(),
             partition_count: 0,
+            clearance: None,
         }
     }
 }

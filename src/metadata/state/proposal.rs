@@ -6,6 +6,7 @@
 use super::bounds::{self, AdvanceBounds};
 use super::bucket;
 use super::configs::named::{self, NamedUpdate};
+use super::handover::Clearance;
 use super::links::{self, LeaderMove};
 use super::rebalance;
 use super::recovery::{self, ElectRecovered};
@@ -47,6 +48,7 @@ pub(crate) enum Extension {
     Mirror(super::mirror::Change),
     Diverged(NodeId),
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
+    Cleared(Clearance, Box<Proposal>),
 }
 
 impl Proposal {
@@ -70,6 +72,7 @@ impl Proposal {
             Extension::Mirror(change) => change.feature(),
             Extension::Diverged(_) => Feature::DivergedNodes,
             Extension::AddPartitionsAt(..) => Feature::IdempotencyKeys,
+            Extension::Cleared(..) => Feature::HandoverRefusals,
         })
     }
 
@@ -116,6 +119,9 @@ impl Proposal {
             Extension::MoveLeaders(moves) => {
                 links::move_leaders(state, &moves, delta);
                 Vec::new()
+            }
+            Extension::Cleared(clearance, proposal) => {
+                return clearance.apply(*proposal, state, index, delta);
             }
             Extension::ElectRecovered(command) => {
                 return Response::ElectLeaders(recovery::elect(state, command, delta));
@@ -172,7 +178,9 @@ impl<'de> Visitor<'de> for ProposalVisitor {
             // Configs and disk reports stay readable, because a node gets those before it is ready.
             let is_early = matches!(
                 extension,
-                Extension::SetConfigs(_) | Extension::Rebalance(rebalance::Change::Heal(_))
+                Extension::SetConfigs(_)
+                    | Extension::Rebalance(rebalance::Change::Heal(_))
+                    | Extension::Cleared(..)
             );
             if Planted::ExtensionsUndecodable.is_active() && !is_early {
                 return Err(serde::de::Error::custom("unknown command"));

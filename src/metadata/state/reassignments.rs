@@ -31,7 +31,7 @@ pub(super) fn alter(
     let mut alter = |wanted: Reassignment| {
         let (topic, before) = sweep::by_name(state, &wanted.topic, wanted.partition)?;
         let config = sweep::shared_config(state, &topic.name);
-        let election = sweep::election(&config, &standings);
+        let election = sweep::election(&config, &standings).of(topic.id, wanted.partition);
         let mut next = match &wanted.replicas {
             None => cancelled(&before)?,
             Some(replicas) => {
@@ -45,6 +45,8 @@ pub(super) fn alter(
             load.check_move(state, &wanted.topic, &before, &next)?;
         }
         let changed = election.settle(&mut next, &before, &[]);
+        // A cancellation drops the added replicas at once, and one of them may lead by now.
+        election.check_successor(&before, next.leader, RefusalKind::ReassignmentInProgress)?;
         let moves = i8::from(next.is_reassigning()) - i8::from(before.is_reassigning());
         if moves > 0 && under_way >= REASSIGNMENTS_MAX {
             return Err(Refusal::new(

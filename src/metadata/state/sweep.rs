@@ -40,6 +40,7 @@ pub(super) fn election<'a>(config: &SharedConfig, standings: &'a Standings) -> E
         standings,
         insync_min: config.insync_replicas_min,
         unclean: config.unclean_leader_election,
+        place: None,
     }
 }
 
@@ -72,7 +73,7 @@ pub(super) fn sweep_topic(
     let mut changed = Vec::new();
     for (index, partition) in topic.partitions().filter(|(_, partition)| concerned(partition)) {
         let mut next = partition.clone();
-        if change(&election, &config, &mut next) {
+        if change(&election.of(topic.id, index), &config, &mut next) {
             changed.push((index, next));
         }
     }

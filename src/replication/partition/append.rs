@@ -233,6 +233,9 @@ impl Inner {
         match log.append_incoming(batch, leader_epoch, origin) {
             Ok(done) => {
                 let end = log.log_end_offset();
+                if acks == Acks::Leader {
+                    self.handover.note_acknowledged(leader_epoch, done.last_offset.next());
+                }
                 if !done.duplicate {
                     self.step(Input::Appended { end });
                     self.aftermath.flush_can_wait = self.replica.awaits_followers();

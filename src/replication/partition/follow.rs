@@ -238,6 +238,7 @@ impl Inner {
         records: &Bytes,
     ) -> Result<Took, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
+        let promised = self.handover.promised(&self.replica);
         // What the order removes, if that may have been acknowledged.
         let at_risk = match order {
             Order::Truncate { to, unclean: true } | Order::Restart { at: to, unclean: true } => {
@@ -246,6 +247,12 @@ impl Inner {
             Order::Truncate { to, .. } | Order::Restart { at: to, .. }
                 if self.witness.missed_election() =>
             {
+                Some((to, Reason::Unconfirmed))
+            }
+            Order::Truncate { to, .. } | Order::Restart { at: to, .. }
+                if super::handover::breaks_promise(log, promised, to) =>
+            {
+                super::handover::warn_of_loss(log, to);
                 Some((to, Reason::Unconfirmed))
             }
             Order::Truncate { to, .. } | Order::Restart { at: to, .. }

@@ -2,24 +2,70 @@
 
 use super::{Acks, Error, Inner, Partition};
 use crate::env::spawn;
+use crate::log::{Log, Reason};
+use crate::replica::seal::Acknowledged;
 use crate::replica::{Drain, Handover, Intake, State};
+use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, NodeId, Offset};
+use std::task::Poll;
 use std::time::Duration;
 
+/// A sealed leader epoch, and how many offsets each in-sync follower lacks below the seal.
+type Missing = (LeaderEpoch, Vec<(NodeId, i64)>);
+
 impl Partition {
-    /// Seals the leadership of `epoch`. Call it until it returns true: `successor` then has every
-    /// acknowledged record, or that leadership is over, or the time has run out. Never blocks.
+    /// Whether `successor` is close enough to take over the leadership of `epoch`. Never blocks.
     #[doc(hidden)]
-    pub fn hand_over(&self, epoch: LeaderEpoch, successor: NodeId) -> bool {
+    pub fn approach(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
+        self.poll_drain(|handover, state, now_ms| {
+            handover.approach(state, epoch, successor, now_ms)
+        })
+    }
+
+    /// Seals the leadership of `epoch`. Call it until it is done: `successor` then has every
+    /// acknowledged record, or that leadership is over. Never blocks.
+    #[doc(hidden)]
+    pub fn hand_over(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
             handover.drain_to(state, epoch, successor, now_ms)
         })
     }
 
-    /// As [`Self::hand_over`], to every in-sync replica, and until the process ends.
+    /// Seals until the process ends. It is pending while the replica is busy, and `None` if that
+    /// leads no others.
     #[doc(hidden)]
-    pub fn prepare_stop(&self) -> bool {
-        self.poll_drain(Handover::stop)
+    pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
+        let stop = |handover: &mut Handover, state: &State, now_ms| {
+            Some((state.leader_epoch(), handover.stop(state, now_ms)?))
+        };
+        self.poll_handover(stop).map(Option::flatten)
+    }
+
+    /// The records that were acknowledged before a planned change, unless they are committed.
+    #[doc(hidden)]
+    pub fn promised(&self) -> Option<Acknowledged> {
+        let inner = self.lock();
+        inner.handover.promised(&inner.replica)
+    }
+
+    /// Takes what [`Self::promised`] returned before a restart.
+    #[doc(hidden)]
+    pub fn restore_promised(&self, promised: Acknowledged) {
+        self.lock().handover.restore(promised);
+    }
+
+    /// Saves what a stop could not hand over, before the replica is removed from this node.
+    pub(super) fn quarantine_stranded(&self, log: &Log) {
+        let inner = self.lock();
+        let promised = inner.handover.promised(&inner.replica);
+        let from = inner.handover.handed_over();
+        drop(inner);
+        if let Some(from) = from.filter(|from| breaks_promise(log, promised, *from)) {
+            warn_of_loss(log, from);
+            if let Err(error) = log.quarantine_from(from, Reason::Unconfirmed) {
+                purlin_base::error!(partition = %self.name, %error, "the records could not be saved");
+            }
+        }
     }
 
     /// Refuses clients' writes for `span_ms`, because the topic is about to be deleted. Every
@@ -46,24 +92,42 @@ impl Partition {
         Some((epoch, Duration::from_millis(left_ms)))
     }
 
-    fn poll_drain(&self, poll: impl FnOnce(&mut Handover, &State, i64) -> Drain) -> bool {
-        let drain = match spawn::lock_briefly(&self.inner) {
-            None => Drain::Pending,
+    fn poll_drain(&self, poll: impl FnOnce(&mut Handover, &State, i64) -> Drain) -> Drain {
+        match self.poll_handover(poll) {
+            Poll::Pending => Drain::Pending,
+            // A stopped replica supplies no records.
+            Poll::Ready(drain) => drain.unwrap_or(Drain::Done),
+        }
+    }
+
+    /// It is pending while the lock is held, and `None` for a replica that has stopped.
+    fn poll_handover<T>(
+        &self,
+        poll: impl FnOnce(&mut Handover, &State, i64) -> T,
+    ) -> Poll<Option<T>> {
+        match spawn::lock_briefly(&self.inner) {
+            None => Poll::Pending,
             Some(Ok(mut inner)) if inner.condition.failure().is_none() => {
                 let Inner { handover, replica, .. } = &mut *inner;
-                poll(handover, replica, self.monotonic_ms())
+                Poll::Ready(Some(poll(handover, replica, self.monotonic_ms())))
             }
-            // A stopped replica supplies no records.
-            Some(_) => Drain::Done,
-        };
-        if let Drain::Overdue(follower) = drain {
-            purlin_base::warn!(
-                partition = %self.name, %follower,
-                "a follower did not catch up before a change of leader; if it leads, the last records written with acks=1 are lost"
-            );
+            Some(_) => Poll::Ready(None),
         }
-        drain != Drain::Pending
     }
+}
+
+/// Whether the log has `promised` records from `offset` on. Those of later epochs have replaced them.
+pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: Offset) -> bool {
+    let Some((epoch, end)) = promised else { return false };
+    offset < end.min(log.first_epoch_after(epoch).unwrap_or_else(|| log.log_end_offset()))
+        && !Planted::StrandedRecordsDropped.is_active()
+}
+
+pub(super) fn warn_of_loss(log: &Log, from: Offset) {
+    purlin_base::error!(
+        dir = %log.dir().display(), %from, end = %log.log_end_offset(),
+        "quarantining records that were acknowledged with acks=1: the next leader took over without them"
+    );
 }
 
 impl Inner {

@@ -363,7 +363,9 @@ impl Partition {
     /// Takes the log away, because the topic is deleted or moved elsewhere. Everyone who waits is
     /// told that this node does not lead. What to do with the directory is the node's affair.
     pub fn retire(&self) {
-        drop(self.take_log());
+        if let Some(log) = self.take_log() {
+            self.quarantine_stranded(&log);
+        }
     }
 
     /// Takes the log, once no flush of it is under way. An unfinished one could report an error

@@ -26,7 +26,8 @@ mod judge;
 mod leader;
 mod markers;
 mod retained;
-mod seal;
+#[doc(hidden)]
+pub mod seal;
 mod watermark;
 
 pub use effect::{Effect, FlushReport};

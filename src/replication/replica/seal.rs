@@ -1,28 +1,31 @@
 //! A leader's part in a planned change of leader.
 //!
-//! The leader seals its log, and the change waits until the successor has everything below the seal.
-//! For a moment writes are refused, so that none is left behind and then repeated. If the change takes
-//! longer or never comes, writes resume, but each is acknowledged only once it is committed.
+//! Once the successor is close, the leader seals its log, and the change waits until the successor has
+//! everything below the seal. For a moment writes are refused, so that none is left behind and then
+//! repeated. If the change takes longer or never comes, writes resume, but each is acknowledged only
+//! once it is committed.
 //!
 //! Invariant: while a seal lasts, every record that was acknowledged before its commit lies below it.
 
 use super::{Leader, State};
+use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
+/// A successor is close if it fetches in this time what the log held at its beginning.
+pub const CLOSE_MS: i64 = 1_000;
 /// How long a sealed leader refuses writes.
-pub(super) const PAUSE_MS: i64 = 1_000;
-/// How long a successor may take to reach the seal. The change is then a failover.
-pub(super) const DRAIN_MS: i64 = 5_000;
-/// For this long, another request to seal is taken for a retry, and gets no new time.
-const RETRY_MS: i64 = 2 * DRAIN_MS;
+pub const PAUSE_MS: i64 = 1_000;
+/// For this long, another request to seal is taken for a retry, and pauses no writes.
+pub const RETRY_MS: i64 = 10_000;
 /// How long a seal lasts if the leader epoch does not change.
-pub(super) const SEAL_MS: i64 = 30_000;
+pub const SEAL_MS: i64 = 30_000;
 
-const _: () = assert!(PAUSE_MS < DRAIN_MS && RETRY_MS + DRAIN_MS < SEAL_MS);
+const _: () = assert!(PAUSE_MS < RETRY_MS && 3 * RETRY_MS <= SEAL_MS);
 
 /// How a leader treats a client's write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Intake {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Intake {
+    /// It is acknowledged as the producer asked.
     Open,
     /// It is refused, and belongs to the next leader.
     Paused,
@@ -30,35 +33,48 @@ pub(crate) enum Intake {
     CommitFirst,
 }
 
-/// Whether the leader may change without losing a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Drain {
+/// Whether a successor has come as far as was asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Drain {
+    /// It has, or that leadership is over.
     Done,
+    /// It may still get there.
     Pending,
-    /// The time ran out while this follower lacked records.
-    Overdue(NodeId),
+    /// It is not close.
+    Behind,
 }
 
+/// A leader epoch, and the end of its records that were acknowledged before their commit.
+pub type Acknowledged = (LeaderEpoch, Offset);
+
 /// The planned changes of leader that one replica knows of.
-#[derive(Debug, Default)]
-pub(crate) struct Handover {
-    seal: Option<Seal>,
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Handover {
+    /// The log end that a successor must reach to count as close.
+    target: Option<Position>,
+    seal: Option<Position>,
     closure: Option<Closure>,
+    acknowledged: Option<Acknowledged>,
+    /// What was acknowledged when a planned change began. To truncate below it is a loss.
+    promised: Option<Acknowledged>,
+    /// How far the furthest follower had come when a stopping leader last looked.
+    handed_over: Option<Offset>,
     /// The node is stopping, which also covers leaderships that it gains meanwhile.
     is_stopping: bool,
     /// Most replicas have stopped, and may elect one of themselves when they return.
     is_in_minority: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Seal {
+/// The log end of a leadership at some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Position {
     epoch: LeaderEpoch,
     end: Offset,
     at_ms: i64,
 }
 
 /// Refuses writes while the log is uploaded ahead of its topic's deletion.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Closure {
     epoch: LeaderEpoch,
     end: Offset,
@@ -75,44 +91,100 @@ impl Handover {
         closure.end
     }
 
-    /// Seals the leadership of `epoch`, and checks whether `successor` has reached the seal.
-    pub(crate) fn drain_to(
+    /// Checks whether `successor` is close enough for a seal. Writes go on.
+    pub fn approach(
         &mut self,
         state: &State,
         epoch: LeaderEpoch,
         successor: NodeId,
         now_ms: i64,
     ) -> Drain {
-        match state.leader() {
-            _ if state.leader_epoch() < epoch => Drain::Pending,
-            Some(leader) if leader.epoch == epoch => self.drain(state, leader, [successor], now_ms),
-            _ => Drain::Done,
-        }
-    }
-
-    /// Seals until the process ends. Any in-sync replica may lead next, so all must reach the seal.
-    pub(crate) fn stop(&mut self, state: &State, now_ms: i64) -> Drain {
-        self.is_stopping = true;
-        let leader = state.leader().filter(|leader| leader.replica_count() > 1);
-        leader.map_or(Drain::Done, |leader| {
-            let followers = leader.isr.maximal().filter(|node| *node != state.node);
-            self.drain(state, leader, followers, now_ms)
+        ask_leader(state, epoch, |leader| {
+            let lacks = |end| missing(state, leader, successor, end) > 0;
+            if !lacks(state.log.end) {
+                return Drain::Done;
+            }
+            let is_old = |target: &Position| now_ms - target.at_ms > CLOSE_MS;
+            // A target that was reached late says nothing about the records since.
+            self.target
+                .take_if(|target| target.epoch != epoch || (is_old(target) && !lacks(target.end)));
+            let target =
+                self.target.get_or_insert(Position { epoch, end: state.log.end, at_ms: now_ms });
+            match (lacks(target.end), is_old(target)) {
+                (false, _) => Drain::Done,
+                (true, false) => Drain::Pending,
+                (true, true) => Drain::Behind,
+            }
         })
     }
 
-    pub(crate) fn set_in_minority(&mut self, is_in_minority: bool) {
+    /// Seals the leadership of `epoch`, and checks whether `successor` has reached the seal.
+    pub fn drain_to(
+        &mut self,
+        state: &State,
+        epoch: LeaderEpoch,
+        successor: NodeId,
+        now_ms: i64,
+    ) -> Drain {
+        ask_leader(state, epoch, |leader| {
+            let end = self.seal(state, now_ms);
+            if missing(state, leader, successor, end) > 0 { Drain::Pending } else { Drain::Done }
+        })
+    }
+
+    /// Seals until the process ends. Returns how many offsets each in-sync follower lacks below the
+    /// seal, unless this replica leads no others.
+    pub fn stop(&mut self, state: &State, now_ms: i64) -> Option<Vec<(NodeId, i64)>> {
+        let lacking = state.leader().filter(|leader| leader.replica_count() > 1).map(|leader| {
+            let end = self.seal(state, now_ms);
+            let followers = leader.followers().map(|(node, _)| node);
+            let in_sync = followers.filter(|node| leader.waits_for(*node));
+            let lacking: Vec<_> =
+                in_sync.map(|node| (node, missing(state, leader, node, end))).collect();
+            self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
+            lacking
+        });
+        self.is_stopping = true;
+        lacking
+    }
+
+    /// Notes that the records below `end` are acknowledged without waiting for their commit.
+    pub fn note_acknowledged(&mut self, epoch: LeaderEpoch, end: Offset) {
+        self.acknowledged = self.acknowledged.max(Some((epoch, end)));
+    }
+
+    /// The records that were acknowledged before a planned change, and are not known to be committed.
+    #[must_use]
+    pub fn promised(&self, state: &State) -> Option<Acknowledged> {
+        self.promised.filter(|(_, end)| *end > state.high_watermark)
+    }
+
+    /// Where the records begin that a stop could hand to no follower.
+    pub(crate) fn handed_over(&self) -> Option<Offset> {
+        self.handed_over
+    }
+
+    /// Takes what [`Self::promised`] returned before a restart.
+    pub(crate) fn restore(&mut self, promised: Acknowledged) {
+        self.promised = self.promised.max(Some(promised));
+    }
+
+    /// A leader that planned stops have left in the minority acknowledges only what is committed.
+    pub fn set_in_minority(&mut self, is_in_minority: bool) {
         self.is_in_minority = is_in_minority;
     }
 
     /// Reads the clock only under a seal or closure, because every write asks.
-    pub(crate) fn intake(&self, state: &State, now_ms: impl Fn() -> i64) -> Intake {
+    pub fn intake(&self, state: &State, now_ms: impl Fn() -> i64) -> Intake {
         if self.closure.is_some_and(|it| now_ms() < it.until_ms) {
             return Intake::Paused;
         }
         let seal = self.seal.filter(|seal| seal.epoch == state.leader_epoch());
         match seal.map(|seal| now_ms() - seal.at_ms) {
             Some(..PAUSE_MS) => Intake::Paused,
-            Some(PAUSE_MS..SEAL_MS) => Intake::CommitFirst,
+            Some(PAUSE_MS..SEAL_MS) if !Planted::SealEndsWithPause.is_active() => {
+                Intake::CommitFirst
+            }
             _ if self.is_stopping || self.is_in_minority => Intake::CommitFirst,
             _ => Intake::Open,
         }
@@ -124,25 +196,29 @@ impl Handover {
         Some((seal.epoch, u64::try_from(seal.at_ms + PAUSE_MS - now_ms).ok()?))
     }
 
-    fn drain(
-        &mut self,
-        state: &State,
-        leader: &Leader,
-        successors: impl IntoIterator<Item = NodeId>,
-        now_ms: i64,
-    ) -> Drain {
-        self.seal.take_if(|seal| seal.epoch != leader.epoch || now_ms - seal.at_ms >= RETRY_MS);
-        let new = Seal { epoch: leader.epoch, end: state.log.end, at_ms: now_ms };
-        let seal = *self.seal.get_or_insert(new);
-        let has_all = |node: NodeId| {
-            leader.progress(node).is_some_and(|progress| progress.end >= Some(seal.end))
-                // An idle follower may not have fetched in this epoch yet.
-                || (leader.waits_for(node) && state.high_watermark >= seal.end)
-        };
-        match successors.into_iter().find(|node| !has_all(*node)) {
-            None => Drain::Done,
-            Some(_) if now_ms - seal.at_ms < DRAIN_MS => Drain::Pending,
-            Some(node) => Drain::Overdue(node),
-        }
+    /// Returns the offset below which the successor needs every record.
+    fn seal(&mut self, state: &State, now_ms: i64) -> Offset {
+        let epoch = state.leader_epoch();
+        // A stopping leader has acknowledged only committed records since its seal.
+        let is_old = |seal: &Position| !self.is_stopping && now_ms - seal.at_ms >= RETRY_MS;
+        self.seal.take_if(|seal| seal.epoch != epoch || is_old(seal));
+        self.promised = self.promised.max(self.acknowledged);
+        self.seal.get_or_insert(Position { epoch, end: state.log.end, at_ms: now_ms }).end
     }
+}
+
+fn ask_leader(state: &State, epoch: LeaderEpoch, ask: impl FnOnce(&Leader) -> Drain) -> Drain {
+    match state.leader() {
+        _ if state.leader_epoch() < epoch => Drain::Pending,
+        Some(leader) if leader.epoch == epoch => ask(leader),
+        _ => Drain::Done,
+    }
+}
+
+/// How many offsets below `end` a follower may lack.
+fn missing(state: &State, leader: &Leader, node: NodeId, end: Offset) -> i64 {
+    let fetched = leader.progress(node).and_then(|progress| progress.end);
+    // An idle follower may not have fetched in this epoch yet.
+    let committed = leader.waits_for(node).then_some(state.high_watermark);
+    (end.0 - fetched.max(committed).map_or(-1, |reached| reached.0)).max(0)
 }

@@ -505,20 +505,40 @@ fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(1), TWO, 0), Drain::Pending);
     script.fetch(TWO, 1, 9, 5);
     assert_eq!(handover.drain_to(&script.state, LeaderEpoch(1), TWO, 1), Drain::Done);
-    assert_eq!(handover.stop(&script.state, 1), Drain::Pending);
+    assert_eq!(handover.stop(&script.state, 1), Some(vec![(TWO, 0), (THREE, 4)]));
     script.fetch(THREE, 1, 9, 5);
-    assert_eq!(handover.stop(&script.state, 2), Drain::Done);
+    script.append(12);
+    let later = handover.stop(&script.state, seal::SEAL_MS);
+    assert_eq!(later, Some(vec![(TWO, 0), (THREE, 0)]), "a stop seals only once");
     script.lead(3, 3, &[ME, TWO, THREE], &[ME, TWO]);
     assert_eq!(handover.intake(&script.state, || 3), Intake::CommitFirst, "it still stops");
 }
 
 #[test]
-fn a_handover_that_does_not_finish_stalls_neither_writes_nor_the_change() {
-    use seal::{DRAIN_MS, PAUSE_MS, SEAL_MS};
+fn a_successor_is_close_once_it_fetches_a_backlog_in_time() {
+    use seal::CLOSE_MS;
+    let mut script = ahead_of_its_followers();
+    let mut handover = Handover::default();
+    let mut approach =
+        |script: &Script, now_ms| handover.approach(&script.state, LeaderEpoch(1), TWO, now_ms);
+    assert_eq!(approach(&script, 0), Drain::Pending);
+    assert_eq!(approach(&script, CLOSE_MS + 1), Drain::Behind);
+    script.append(20);
+    script.fetch(TWO, 1, 9, 9);
+    assert_eq!(approach(&script, 5 * CLOSE_MS), Drain::Pending, "it came too late");
+    script.append(30);
+    script.fetch(TWO, 1, 20, 20);
+    assert_eq!(approach(&script, 6 * CLOSE_MS), Drain::Done, "although writes go on");
+    assert_eq!(handover.intake(&script.state, || 6 * CLOSE_MS), Intake::Open);
+}
+
+#[test]
+fn a_handover_that_does_not_finish_stalls_no_writes() {
+    use seal::{PAUSE_MS, RETRY_MS, SEAL_MS};
     let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
-    let drains = [0, DRAIN_MS - 1, DRAIN_MS]
+    let drains = [0, RETRY_MS - 1]
         .map(|now_ms| handover.drain_to(&script.state, LeaderEpoch(1), TWO, now_ms));
-    assert_eq!(drains, [Drain::Pending, Drain::Pending, Drain::Overdue(TWO)]);
+    assert_eq!(drains, [Drain::Pending, Drain::Pending]);
     let intakes = [0, PAUSE_MS, SEAL_MS].map(|now_ms| handover.intake(&script.state, || now_ms));
     assert_eq!(intakes, [Intake::Paused, Intake::CommitFirst, Intake::Open]);
 

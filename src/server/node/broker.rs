@@ -9,7 +9,6 @@ use super::seeds::SeedCheck;
 use crate::env::clock::Clock;
 use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
-use crate::limits::LEAVE_MS_MAX;
 use crate::metadata::state::{RefusalKind, RegisterBroker};
 use crate::metadata::{self, Heartbeat, HeartbeatAnswer};
 use crate::types::{BrokerEpoch, NodeId};
@@ -303,17 +302,9 @@ impl Broker {
         }
     }
 
-    /// Asks the controller to move away what this node leads, and waits for it, for a while.
-    pub(super) async fn leave(&self) {
+    /// Asks the controller from now on to move away what this node leads.
+    pub(super) fn ask_to_stop(&self) {
         self.leaving.store(true, Ordering::Release);
         self.soon.notify_one();
-        let mut standing = self.standing();
-        let limit = Duration::from_millis(LEAVE_MS_MAX);
-        let waiting = standing.wait_for(|now| now.may_stop || now.gone.is_some());
-        if tokio::time::timeout(limit, waiting).await.is_err() {
-            purlin_base::warn!(
-                "the controller did not take over what this node leads in {LEAVE_MS_MAX} ms"
-            );
-        }
     }
 }

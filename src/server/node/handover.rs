@@ -1,36 +1,166 @@
-//! A stopping node's part in planned changes of leader.
+//! A node's part in planned changes of leader: responds to the controller, and carries out the steps
+//! of its own [`StopSequence`].
 
 use super::running::Services;
+use crate::env::spawn;
 use crate::kafka::ClientSockets;
-use crate::partition::Table;
+use crate::limits::{LEAVE_MS_MAX, STOP_MS_MAX};
+use crate::metadata::state::handover::Transfer;
+use crate::metadata::state::handover::preparation::{Question, Readiness};
+use crate::metadata::state::handover::stop::{Backlog, StopFacts, StopSequence, StopStep};
+use crate::partition::{Partition, Table};
+use crate::replica::seal::Drain;
+use crate::types::NodeId;
+use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
-/// For a partition whose disk hangs. The others give up on their followers a little sooner.
-const DRAIN_MAX: Duration = Duration::from_secs(6);
-/// Without a quorum, the ISRs may list followers that have stopped.
-const DRAIN_WITHOUT_QUORUM: Duration = Duration::from_secs(1);
 const REDIRECT_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(1);
+/// A handover that takes longer is polled less often, and may well be ended by a kill.
+const SLOW: Duration = Duration::from_secs(1);
 
-/// Leaves every acknowledged record with the replicas that may lead next, and lets them take over.
-pub(super) async fn leave(services: &Services) {
-    let given_up = async {
-        services.quorum_lost().await;
-        sleep(DRAIN_WITHOUT_QUORUM).await;
+/// How far the last upload to the bucket is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Upload {
+    /// It waits for the leaderships to move.
+    Held,
+    Running,
+    /// It has ended, or is not needed.
+    Over,
+}
+
+/// A leader's response for one transfer, if it has that replica.
+pub fn readiness(table: &Table, question: Question, transfer: &Transfer) -> Option<Readiness> {
+    let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
+    let replica = table.by_id(topic_id, partition)?;
+    let drain = match question {
+        Question::Approach => replica.approach(leader_epoch, successor),
+        Question::Drain => replica.hand_over(leader_epoch, successor),
     };
-    // The controller drains leaders too, but when all nodes stop at once it may be gone first.
-    tokio::select! {
-        _ = timeout(DRAIN_MAX, drain(&services.reconciler.table)) => {}
-        () = given_up => {}
+    Some(match drain {
+        Drain::Done => Readiness::Ready,
+        Drain::Pending => Readiness::Pending,
+        Drain::Behind => Readiness::Unready,
+    })
+}
+
+/// The sequence of a stop that begins at `now_ms`.
+#[must_use]
+pub fn stop_sequence(node: NodeId, now_ms: u64) -> StopSequence {
+    StopSequence::new(node, now_ms, STOP_MS_MAX, LEAVE_MS_MAX)
+}
+
+/// Seals the partitions of a stopping node, and watches their followers.
+#[derive(Debug)]
+pub struct Backlogs {
+    /// Followers are watched too, because they may still be elected.
+    replicas: Vec<(Arc<Partition>, Option<Backlog>)>,
+}
+
+impl Backlogs {
+    /// Nothing is sealed before the first poll.
+    #[must_use]
+    pub fn of(table: &Table) -> Self {
+        Self { replicas: table.all().into_iter().map(|replica| (replica, None)).collect() }
     }
-    tokio::select! {
-        () = services.broker.leave() => {}
-        // Nobody is left to take over.
-        () = services.quorum_lost() => {}
+
+    /// Never blocks.
+    pub fn poll(&mut self) -> Vec<Backlog> {
+        for (replica, known) in &mut self.replicas {
+            let partition = replica.topic_partition().partition;
+            let backlog = |missing| Backlog { topic_id: replica.topic_id(), partition, missing };
+            match replica.prepare_stop() {
+                Poll::Ready(missing) => *known = missing.map(Some).map(backlog),
+                // Among many busy replicas, one is always locked.
+                Poll::Pending => *known = known.take().or_else(|| Some(backlog(None))),
+            }
+        }
+        self.replicas.iter().filter_map(|(_, known)| known.clone()).collect()
     }
-    let is_confirmed = services.broker.standing().borrow().may_stop;
-    services.metadata.collect_last_records(is_confirmed).await;
+}
+
+/// Leaves every acknowledged record with the replicas that lead next, and lets them take over.
+pub(super) async fn leave(services: &Services, upload: &watch::Sender<Upload>) {
+    let began = Instant::now();
+    let mut sequence = stop_sequence(services.broker.node_id(), 0);
+    let mut backlogs = Backlogs::of(&services.reconciler.table);
+    let mut is_slow = false;
+    loop {
+        let image = services.metadata.image();
+        let voters = services.metadata.status().voters;
+        let standing = services.broker.standing().borrow().clone();
+        let facts = StopFacts {
+            state: image.state(),
+            voters: &voters,
+            backlogs: &backlogs.poll(),
+            has_quorum: !services.is_without_quorum() && standing.gone.is_none(),
+            may_stop: standing.may_stop,
+            has_saved: *upload.borrow() == Upload::Over,
+        };
+        match sequence.next(began.elapsed().as_millis() as u64, &facts) {
+            StopStep::Wait => {}
+            StopStep::PassOn(transfers) => {
+                warn_of_losses(&facts, began);
+                services.metadata.pass_on(transfers).await;
+            }
+            StopStep::Save => release(upload),
+            StopStep::Ask => {
+                warn_of_losses(&facts, began);
+                services.broker.ask_to_stop();
+            }
+            StopStep::Collect(collection) => {
+                if !standing.may_stop && facts.has_quorum {
+                    purlin_base::warn!(
+                        "the controller did not take over what this node leads in {LEAVE_MS_MAX} ms"
+                    );
+                }
+                return services.metadata.collect_last_records(collection).await;
+            }
+        }
+        if !is_slow && began.elapsed() >= SLOW {
+            is_slow = true;
+            record_promised(services, facts.backlogs).await;
+        }
+        sleep(if is_slow { 20 * POLL } else { POLL }).await;
+    }
+}
+
+/// Lets the upload begin, unless it has.
+pub(super) fn release(upload: &watch::Sender<Upload>) {
+    upload.send_modify(|stage| {
+        if *stage == Upload::Held {
+            *stage = Upload::Running;
+        }
+    });
+}
+
+/// Runs early, because a supervisor may kill the process before the followers have caught up.
+async fn record_promised(services: &Services, backlogs: &[Backlog]) {
+    let partitions = backlogs.iter().filter(|backlog| !backlog.is_drained()).count();
+    if partitions > 0 {
+        purlin_base::info!(partitions, "waiting up to {STOP_MS_MAX} ms for followers to catch up");
+        let reconciler = Arc::clone(&services.reconciler);
+        let record = spawn::blocking("promised offsets", move || reconciler.record_promised());
+        let _ = timeout(SLOW, record).await;
+    }
+}
+
+fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
+    let is_given_up = !facts.has_quorum || began.elapsed() >= Duration::from_millis(STOP_MS_MAX);
+    for backlog in facts.backlogs.iter().filter(|_| is_given_up) {
+        let followers = backlog.missing.iter().flat_map(|(_, followers)| followers);
+        let offsets = followers.map(|(_, count)| *count).min().filter(|count| *count > 0);
+        if let Some((offsets, topic)) = offsets.zip(facts.state.topic_by_id(backlog.topic_id)) {
+            purlin_base::warn!(
+                topic = %topic.name, partition = %backlog.partition, offsets,
+                "no follower caught up before the stop; if one of them leads, this node quarantines \
+                 the acknowledged records that it lacks"
+            );
+        }
+    }
 }
 
 /// Stays a moment for connected producers, whose next write is then told the new leader. One that
@@ -53,16 +183,5 @@ pub(super) async fn redirect_producers(services: &Services, sockets: &ClientSock
     tokio::select! {
         _ = timeout(REDIRECT_MAX, useless) => {}
         () = services.quorum_lost() => {}
-    }
-}
-
-async fn drain(table: &Table) {
-    let mut pending = table.all();
-    loop {
-        pending.retain(|partition| !partition.prepare_stop());
-        if pending.is_empty() {
-            return;
-        }
-        sleep(POLL).await;
     }
 }

@@ -4,6 +4,7 @@ use super::Error;
 use super::admin::Phase;
 use super::broker::Broker;
 use super::data_dir::DataDir;
+use super::handover::{self, Upload};
 use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use super::running::Services;
@@ -15,6 +16,7 @@ use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use crate::log::checkpoint;
 use crate::metadata;
+use crate::types::mutant::Planted;
 use crate::types::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -239,29 +242,22 @@ impl RunningNode {
         let has_served = parts.services.vitals.is_serving();
         let can_hand_over = has_served && !parts.services.is_without_quorum();
         parts.services.vitals.enter(Phase::Stopping);
-        // First, because its requests in progress need everything else.
-        control.block_on(parts.services.http.stop());
-        let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
         // A removed node leads nothing, and would go on serving stale metadata.
         let is_member = parts.broker.standing().borrow().gone.is_none();
-        let has_bucket = can_hand_over
-            && is_member
-            && control.block_on(await_bucket(&parts.services, flush_deadline));
-        if has_bucket {
-            control.block_on(flush_to_bucket(&parts.services, flush_deadline));
-        }
-        // Others lead before the clients are sent away, so that they have somewhere to go.
-        if has_served && is_member {
-            control.block_on(super::handover::leave(&parts.services));
-            control.block_on(super::handover::redirect_producers(&parts.services, &parts.sockets));
-        }
+        let is_saving = can_hand_over && is_member;
+        let leaving = leave(&parts, has_served && is_member, is_saving);
+        // The HTTP port's requests in progress need everything that is stopped below.
+        let (flush_deadline, ()) =
+            control.block_on(async { tokio::join!(leaving, parts.services.http.stop()) });
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {
             if !serving.is_finished() && tokio::time::timeout(patience, serving).await.is_err() {
                 purlin_base::warn!("clients were still connected after {STOP_MS_MAX} ms");
             }
-            if has_bucket && parts.metadata.image().state().broker_count() == 1 {
+            if let Some(flush_deadline) = flush_deadline
+                && parts.metadata.image().state().broker_count() == 1
+            {
                 // No other leader uploads what has arrived since.
                 let _ =
                     tokio::time::timeout_at(flush_deadline, super::catalog::flush(&parts.services))
@@ -277,6 +273,7 @@ impl RunningNode {
         });
         parts.reconciler.fetchers.stop();
         let can_stop_cleanly = control.block_on(await_open_logs(&parts.reconciler));
+        parts.reconciler.record_promised();
         let mut trouble = close_logs(&parts.reconciler);
         if let Err(error) = control.block_on(parts.metadata.shutdown()) {
             trouble.push(format!("metadata: {error}"));
@@ -299,6 +296,39 @@ impl RunningNode {
             Err(Error::Unclean(trouble.join("; ")))
         }
     }
+}
+
+/// Moves the leaderships away, and then uploads. Others lead before the clients are sent away, so that
+/// those have somewhere to go. Returns the deadline for uploads, if this node has a bucket.
+async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant> {
+    let services = &parts.services;
+    let image = services.metadata.image();
+    let uses_bucket =
+        services.tiering.bucket().is_some() || image.topics().any(|topic| image.uses_bucket(topic));
+    let upload =
+        watch::Sender::new(if is_saving && uses_bucket { Upload::Held } else { Upload::Over });
+    let hand_over = async {
+        if Planted::UploadBeforeHandover.is_active() {
+            handover::release(&upload);
+            let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Over).await;
+        }
+        if may_lead {
+            handover::leave(services, &upload).await;
+            handover::redirect_producers(services, &parts.sockets).await;
+        }
+        handover::release(&upload);
+    };
+    let save = async {
+        let stage = *upload.subscribe().wait_for(|stage| *stage != Upload::Held).await.ok()?;
+        let deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
+        let has_bucket = stage == Upload::Running && await_bucket(services, deadline).await;
+        if has_bucket {
+            flush_to_bucket(services, deadline).await;
+        }
+        upload.send_replace(Upload::Over);
+        has_bucket.then_some(deadline)
+    };
+    tokio::join!(hand_over, save).1
 }
 
 /// Waits for logs that a start is still opening, and returns whether the stop can be clean. Otherwise
@@ -336,7 +366,7 @@ async fn await_bucket(services: &Services, deadline: Instant) -> bool {
     services.tiering.bucket().is_some()
 }
 
-/// Uploads what a restore would lack, while this node still leads and votes.
+/// Uploads what a restore would lack, while this node still votes and is in sync.
 async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
     let image = services.metadata.image();
     let is_needed =

@@ -5,12 +5,14 @@ mod report;
 
 pub(super) use report::{findings, metrics};
 
+use super::handover::readiness;
 use super::reconcile::Reconciler;
 use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::handover::Transfer;
+use crate::metadata::state::handover::preparation::{Question, Readiness};
 use crate::metadata::{self, Image, LocalNode};
 use crate::partition::Partition;
 use crate::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
@@ -35,10 +37,8 @@ impl LocalNode for Local {
         Some(self.0.upgrade()?.table.get(partition)?.offsets().ok()?.high_watermark)
     }
 
-    fn hand_over(&self, transfer: &Transfer) -> bool {
-        let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
-        let replica = self.0.upgrade().and_then(|node| node.table.by_id(topic_id, partition));
-        replica.is_none_or(|replica| replica.hand_over(leader_epoch, successor))
+    fn hand_over(&self, question: Question, transfer: &Transfer) -> Option<Readiness> {
+        readiness(&self.0.upgrade()?.table, question, transfer)
     }
 
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>) {

@@ -5,6 +5,7 @@
 mod services;
 mod upkeep;
 
+pub use super::handover::{Backlogs, readiness, stop_sequence};
 pub use crate::coordinator::simulated::PeerCall;
 pub use services::{Refusal, Services, Transactor};
 pub use upkeep::{Symptom, Upkeep};
@@ -189,6 +190,7 @@ impl Host {
     /// Those of the disk.
     pub fn close(self) -> Result<(), log::Error> {
         let can_stop_cleanly = self.reconciler.can_stop_cleanly(false) == Some(true);
+        self.reconciler.record_promised();
         let mut found = BTreeMap::new();
         for partition in self.reconciler.table.all() {
             let closed =

@@ -5,6 +5,7 @@
 //! committed entries later, each in its own time. The state machine and the sessions are the real
 //! ones.
 
+use super::handover::{ATTEMPT_MS, Pending};
 use super::plan::Plan;
 use super::state::rare::Rare;
 use super::state::swarm::Feature;
@@ -20,6 +21,7 @@ use purlin::metadata::state::{
 };
 use purlin::types::version::{FEATURE_NAME, MetadataVersion};
 use purlin::types::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs};
+use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
 
 const TICK_MS: i64 = 25;
 /// A node counts its session as a tenth shorter than the controller does.
@@ -238,10 +240,14 @@ impl Sim {
     }
 
     fn apply(&mut self, command: Command) -> (state::Response, Delta) {
+        self.append(command.into(), Clearance::default())
+    }
+
+    fn append(&mut self, change: PlannedChange, clearance: Clearance) -> (state::Response, Delta) {
         let mut next = self.group.newest().clone();
         let mut delta = Delta::default();
         let index = self.group.log.len() as u64;
-        let response = state::apply(&mut next, index, command, &mut delta);
+        let response = change.apply(clearance, &mut next, index, &mut delta);
         self.group.log.push(Entry { state: next });
         (response, delta)
     }
@@ -277,8 +283,9 @@ impl Sim {
             return;
         }
         let delay = 1 + self.below(self.plan.delay_ms_max);
-        let (term, drain) = (self.group.term, Default::default());
-        self.after(delay, Event::Commit { controller: to, term, from, boot, id, command, drain });
+        let term = self.group.term;
+        let pending = Box::new(Pending::from(*command));
+        self.after(delay, Event::Commit { controller: to, term, from, boot, id, pending });
     }
 
     /// What the controller, or an administrator at it, proposes.
@@ -293,9 +300,10 @@ impl Sim {
         from: NodeId,
         boot: u32,
         id: u64,
-        command: Command,
+        change: PlannedChange,
+        clearance: Clearance,
     ) {
-        let (response, delta) = self.apply(command);
+        let (response, delta) = self.append(change, clearance);
         let index = self.group.log.len() - 1;
         self.tell(|| format!("  entry {index}: {response:?}"));
         self.replicate(controller, index);
@@ -465,6 +473,9 @@ impl Sim {
             self.group.elect_at_ms = None;
             self.feed(Input::Tick);
             self.catch_up();
+            if self.now_ms % ATTEMPT_MS < TICK_MS {
+                self.retry_postponed();
+            }
             return;
         }
         match self.group.elect_at_ms {
@@ -505,7 +516,7 @@ impl Sim {
             changes.extend(self.fencing_after(probed));
         }
         let command = Command::ChangeFencing(ChangeFencing { changes });
-        self.commit(controller, controller, 0, NO_CALL, command);
+        self.commit(controller, controller, 0, NO_CALL, command.into(), Clearance::default());
     }
 
     /// Nodes that missed entries are sent them again.

@@ -1,84 +1,149 @@
-//! Carries the calls by which leaders drain before a planned change, as `controller::handover` does.
+//! Carries the calls of the controller's own [`Preparation`] over the simulated network.
 
-use super::Sim;
+use super::group::NO_CALL;
 use super::state::rare::Rare;
-use purlin::metadata::state::{self, Command, Delta, State};
+use super::{Event, Sim};
+use purlin::metadata::state::Command;
 use purlin::types::NodeId;
-use purlin_base::types::version::Feature;
-use purlin_metadata::metadata::state::handover::{self, Transfer};
-use std::collections::BTreeSet;
+use purlin_metadata::metadata::state::handover::preparation::{
+    Inquiry, Next, Preparation, Question, Readiness,
+};
+use purlin_metadata::metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use purlin_server::node::simulated::readiness;
 
-/// How long a caller waits for leaders that do not respond.
-pub const HANDOVER_MS_MAX: i64 = 6_000;
+/// How often the controller looks for postponed moves.
+pub const ATTEMPT_MS: i64 = 500;
 
-/// The progress of one caller.
-#[derive(Debug, Clone, Default)]
-pub struct Drain {
-    since_ms: Option<i64>,
-    done: BTreeSet<Transfer>,
+/// A proposal at the controller.
+#[derive(Debug)]
+pub struct Pending {
+    pub change: PlannedChange,
+    progress: Progress,
 }
 
-pub fn hands_over(state: &State) -> bool {
-    state.metadata_version().supports(Feature::Handover)
+#[derive(Debug)]
+enum Progress {
+    Preparing(Preparation),
+    /// A postponed move, which is dropped unless a successor is ready.
+    Retrying(Preparation),
+    Cleared(Clearance),
+}
+
+impl From<Command> for Pending {
+    fn from(command: Command) -> Self {
+        // Of the changes of fencing, only a stop waits.
+        let is_failover = matches!(&command, Command::ChangeFencing(fencing)
+            if fencing.changes.iter().any(|change| change.fenced || !change.in_controlled_shutdown));
+        let progress = if is_failover {
+            Progress::Cleared(Clearance::default())
+        } else {
+            Progress::Preparing(Preparation::default())
+        };
+        Self { change: command.into(), progress }
+    }
+}
+
+/// What becomes of a proposal after one round of calls.
+pub enum Round {
+    /// Time passes before the next, also after the last response.
+    Again,
+    Write(Clearance),
+    Dropped,
 }
 
 impl Sim {
-    /// The transfers that must be drained before `command` commits. A failover waits for nobody.
-    pub fn transfers_of(&self, command: &Command) -> Vec<Transfer> {
-        let is_planned = match command {
-            Command::ChangeFencing(fencing) => {
-                fencing.changes.iter().all(|it| it.in_controlled_shutdown && !it.fenced)
-            }
-            other => !matches!(other, Command::ReplicasFailed(_)),
+    pub fn prepare(&mut self, controller: NodeId, pending: &mut Pending) -> Round {
+        let is_retry = matches!(pending.progress, Progress::Retrying(_));
+        let preparation = match &mut pending.progress {
+            Progress::Cleared(clearance) => return Round::Write(clearance.clone()),
+            Progress::Preparing(preparation) | Progress::Retrying(preparation) => preparation,
         };
-        let before = self.group.newest();
-        if !is_planned || !hands_over(before) {
-            return Vec::new();
+        let index = self.group.log.len() - 1;
+        let due = pending.change.rehearse(self.group.newest(), index as u64 + 1);
+        let Some(clearance) = self.inquire(controller, index, preparation, &due) else {
+            return Round::Again;
+        };
+        if due.optional.iter().any(|transfer| !clearance.allows(transfer)) {
+            self.count(Rare::LeaderStayed);
         }
-        let (mut after, mut delta) = (before.clone(), Delta::default());
-        state::apply(&mut after, self.group.log.len() as u64, command.clone(), &mut delta);
-        handover::transfers(before, &after, &delta)
+        if is_retry && clearance.is_empty() { Round::Dropped } else { Round::Write(clearance) }
     }
 
-    /// The transfers that a stopping node asks for, from leaders that it leaves in a minority.
-    pub fn last_transfers_to(&self, id: NodeId, has_left: bool) -> Vec<Transfer> {
-        let (state, voters) = (&self.group.log[self.node(id).applied].state, self.group.voters());
-        let staying = voters.iter().filter(|voter| **voter != id && state.is_active(**voter));
-        let keeps_quorum = has_left && 2 * staying.count() > voters.len();
-        let mut transfers = handover::towards(state, id);
-        transfers
-            .retain(|it| !keeps_quorum || state.is_left_in_minority(it.topic_id, it.partition));
-        transfers
-    }
-
-    /// One round of calls. Returns whether none was needed, so that time passes between a leader's
-    /// response and the caller's next step.
-    pub fn drain(&mut self, caller: NodeId, drain: &mut Drain, mut due: Vec<Transfer>) -> bool {
-        due.retain(|transfer| !drain.done.contains(transfer));
-        let waited_ms = self.now_ms - *drain.since_ms.get_or_insert(self.now_ms);
-        if due.is_empty() || waited_ms >= HANDOVER_MS_MAX {
-            return true;
+    /// Makes one round of calls for a caller that has applied the entry at `index`. Returns the
+    /// clearance once none is needed.
+    pub fn inquire(
+        &mut self,
+        caller: NodeId,
+        index: usize,
+        preparation: &mut Preparation,
+        due: &Due,
+    ) -> Option<Clearance> {
+        let now_ms = self.now_ms.unsigned_abs();
+        let inquiries = match preparation.next(now_ms, &self.group.log[index].state, due) {
+            Next::Ask(inquiries) => inquiries,
+            Next::Write(clearance) => return Some(clearance),
+        };
+        for Inquiry { question, transfers, .. } in inquiries {
+            for transfer in transfers {
+                if let Some(response) = self.call_leader(caller, index, question, &transfer) {
+                    preparation.heard(now_ms, question, transfer, response);
+                }
+            }
         }
-        drain.done.extend(due.into_iter().filter(|transfer| self.hand_over(caller, transfer)));
-        false
+        None
     }
 
-    fn hand_over(&mut self, caller: NodeId, transfer: &Transfer) -> bool {
-        let Transfer { leader, topic_id, partition, leader_epoch, successor } = *transfer;
-        let (now_ms, applied) = (self.now_ms, self.node(caller).applied);
-        let is_reached = self.passes(caller, leader) && self.passes(leader, caller);
-        let node = self.node_mut(leader);
+    fn call_leader(
+        &mut self,
+        caller: NodeId,
+        index: usize,
+        question: Question,
+        transfer: &Transfer,
+    ) -> Option<Readiness> {
+        let now_ms = self.now_ms;
+        let is_reached =
+            self.passes(caller, transfer.leader) && self.passes(transfer.leader, caller);
+        let node = self.node_mut(transfer.leader);
         if !is_reached || node.paused_until_ms > now_ms {
-            return false;
+            return None;
+        }
+        if !node.up {
+            self.count(Rare::StopInHandover);
+            return Some(Readiness::Unready);
         }
         node.set_time(now_ms);
-        let Some(partition) = node.table.by_id(topic_id, partition) else {
-            let is_gone = !node.up || node.applied >= applied;
-            self.count(Rare::StopInHandover);
-            return is_gone;
-        };
-        let is_drained = partition.hand_over(leader_epoch, successor);
-        self.count(if is_drained { Rare::Drained } else { Rare::SuccessorBehind });
-        is_drained
+        let if_absent = if node.applied >= index { Readiness::Ready } else { Readiness::Pending };
+        let response = readiness(&node.table, question, transfer).unwrap_or(if_absent);
+        match (question, response) {
+            (Question::Drain, Readiness::Ready) => self.count(Rare::Drained),
+            (Question::Approach, Readiness::Ready) => {}
+            _ => self.count(Rare::SuccessorBehind),
+        }
+        Some(response)
+    }
+
+    pub fn retry_postponed(&mut self) {
+        let attempt = usize::try_from(self.now_ms / ATTEMPT_MS).expect("time begins at zero");
+        if let Some(change) = PlannedChange::postponed(self.group.newest(), attempt) {
+            self.submit(Pending { change, progress: Progress::Retrying(Preparation::default()) });
+        }
+    }
+
+    /// A stopping leader's request travels to the controller, and may be lost.
+    pub fn pass_on(&mut self, from: NodeId, transfers: &[Transfer]) {
+        if self.group.controller.is_some_and(|controller| self.passes(from, controller)) {
+            let (change, clearance) = PlannedChange::passing_on(self.group.newest(), transfers);
+            self.submit(Pending { change, progress: Progress::Cleared(clearance) });
+        }
+    }
+
+    fn submit(&mut self, pending: Pending) {
+        let Some(controller) = self.group.controller else { return };
+        let delay = 2 + self.below(self.plan.delay_ms_max * 2);
+        let term = self.group.term;
+        let pending = Box::new(pending);
+        let event =
+            Event::Commit { controller, term, from: controller, boot: 0, id: NO_CALL, pending };
+        self.after(delay, event);
     }
 }

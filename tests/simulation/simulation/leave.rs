@@ -1,21 +1,23 @@
-//! A planned stop, in the steps of `node::handover::leave` and `RunningNode::stop`.
+//! A planned stop: carries out the steps of the node's own [`StopSequence`].
 
-use super::handover::{Drain, HANDOVER_MS_MAX, hands_over};
 use super::state::rare::Rare;
 use super::{Event, Sim};
 use purlin::types::NodeId;
+use purlin_base::types::version::Feature;
+use purlin_metadata::metadata::state::handover::Due;
+use purlin_metadata::metadata::state::handover::preparation::Preparation;
+use purlin_metadata::metadata::state::handover::stop::{StopFacts, StopSequence, StopStep};
+use purlin_server::node::simulated::{Backlogs, stop_sequence};
 
 /// A node counts as isolated after two sessions without a controller.
 const ISOLATED_MS: i64 = 2_000;
-const DRAIN_WITHOUT_QUORUM_MS: i64 = 1_000;
-const LEAVE_MS_MAX: i64 = 10_000;
 
 /// The state of a process that got SIGTERM.
 #[derive(Debug)]
 pub struct Leave {
     stage: Stage,
-    /// When the stage began.
-    since_ms: i64,
+    has_asked: bool,
+    has_saved: bool,
     /// Whether the controller has said that the node may stop.
     pub is_granted: bool,
     back_after_ms: Option<i64>,
@@ -23,29 +25,35 @@ pub struct Leave {
 
 #[derive(Debug)]
 enum Stage {
-    /// Its followers catch up.
-    Draining,
-    /// The controller moves its partitions away.
-    Asking,
+    HandingOver(StopSequence),
     /// It catches up with the leaders that stay behind in a minority.
-    Collecting(Drain),
+    Collecting(Preparation, Due),
     Done,
 }
 
 impl Leave {
     pub fn wants_shutdown(&self) -> bool {
-        !matches!(self.stage, Stage::Draining)
+        self.has_asked
     }
 }
 
 impl Sim {
     /// Sends SIGTERM. With `back_after_ms`, the node starts again so long after its exit.
     pub fn terminate(&mut self, id: NodeId, back_after_ms: Option<i64>) {
-        let (stage, since_ms, delay_ms) = (Stage::Draining, self.now_ms, self.below(20));
+        let stage = Stage::HandingOver(stop_sequence(id, self.now_ms.unsigned_abs()));
+        let delay_ms = self.below(20);
         let node = self.node_mut(id);
         if node.up && node.leave.is_none() {
-            node.leave = Some(Leave { stage, since_ms, is_granted: false, back_after_ms });
             let boot = node.boot;
+            // Every other stop takes the steps of one with a last upload.
+            let has_saved = boot % 2 == 1;
+            node.leave = Some(Leave {
+                stage,
+                has_asked: false,
+                has_saved,
+                is_granted: false,
+                back_after_ms,
+            });
             self.after(delay_ms, Event::Leave { node: id, boot });
         }
     }
@@ -66,48 +74,57 @@ impl Sim {
             }
             return;
         }
-        let next = self.next_stage(id, &mut leave);
-        let asks = matches!(next, Some(Stage::Asking));
-        if let Some(next) = next {
-            (leave.stage, leave.since_ms) = (next, now_ms);
+        let step = self.next_step(id, &mut leave);
+        let mut delay_ms = 1 + self.below(10);
+        let asks = step == StopStep::Ask;
+        match step {
+            StopStep::Wait => {}
+            StopStep::PassOn(transfers) => {
+                self.pass_on(id, &transfers);
+                // The node waits for the response.
+                delay_ms += self.below(self.plan.delay_ms_max * 4);
+            }
+            StopStep::Save => leave.has_saved = true,
+            StopStep::Ask => leave.has_asked = true,
+            StopStep::Collect(collection) => {
+                let due = Due { optional: Vec::new(), forced: collection.transfers };
+                leave.stage = Stage::Collecting(Preparation::within(collection.within_ms), due);
+            }
         }
         self.node_mut(id).leave = Some(leave);
         if asks {
             self.send_heartbeat(id);
         }
-        let delay_ms = 1 + self.below(10);
         self.after(delay_ms, Event::Leave { node: id, boot });
     }
 
-    fn next_stage(&mut self, id: NodeId, leave: &mut Leave) -> Option<Stage> {
-        let waited_ms = self.now_ms - leave.since_ms;
-        let isolated_ms = self.now_ms - self.node(id).answered_ms - ISOLATED_MS;
-        let state = &self.group.log[self.node(id).applied].state;
+    fn next_step(&mut self, id: NodeId, leave: &mut Leave) -> StopStep {
+        let node = self.node(id);
+        let applied = node.applied;
         match &mut leave.stage {
-            // An older cluster runs an older release, which only asks.
-            Stage::Draining if !hands_over(state) => Some(Stage::Asking),
-            Stage::Collecting(_) if !hands_over(state) => Some(Stage::Done),
-            // The permission runs ahead of the metadata.
-            Stage::Collecting(_)
-                if leave.is_granted && state.is_active(id) && waited_ms < ISOLATED_MS =>
-            {
-                None
+            Stage::HandingOver(sequence) => {
+                let state = &self.group.log[applied].state;
+                // An older cluster runs an older release, which seals nothing.
+                let seals = state.metadata_version().supports(Feature::Handover);
+                let backlogs = if seals { Backlogs::of(&node.table).poll() } else { Vec::new() };
+                let facts = StopFacts {
+                    state,
+                    voters: self.group.voters(),
+                    backlogs: &backlogs,
+                    has_quorum: self.now_ms - node.answered_ms < ISOLATED_MS,
+                    may_stop: leave.is_granted,
+                    has_saved: leave.has_saved,
+                };
+                return sequence.next(self.now_ms.unsigned_abs(), &facts);
             }
-            Stage::Draining => {
-                let mut pending = self.node(id).table.all();
-                pending.retain(|partition| !partition.prepare_stop());
-                let gives_up = waited_ms >= HANDOVER_MS_MAX
-                    || isolated_ms.min(waited_ms) >= DRAIN_WITHOUT_QUORUM_MS;
-                (pending.is_empty() || gives_up).then_some(Stage::Asking)
+            Stage::Collecting(preparation, due) => {
+                if self.inquire(id, applied, preparation, due).is_some() {
+                    leave.stage = Stage::Done;
+                }
             }
-            Stage::Asking => (leave.is_granted || isolated_ms >= 0 || waited_ms >= LEAVE_MS_MAX)
-                .then(|| Stage::Collecting(Drain::default())),
-            Stage::Collecting(drain) => {
-                let due = self.last_transfers_to(id, leave.is_granted && !state.is_active(id));
-                self.drain(id, drain, due).then_some(Stage::Done)
-            }
-            Stage::Done => None,
+            Stage::Done => {}
         }
+        StopStep::Wait
     }
 
     /// Closes the logs, and ends the process. A pending power loss may interrupt that.

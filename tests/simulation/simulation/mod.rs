@@ -148,8 +148,7 @@ pub enum Event {
         from: NodeId,
         boot: u32,
         id: u64,
-        command: Box<Command>,
-        drain: handover::Drain,
+        pending: Box<handover::Pending>,
     },
     CommitElections {
         controller: NodeId,
@@ -482,15 +481,20 @@ impl Sim {
             Event::Boot { node } => self.boot(node),
             Event::Learn { node, upto } => self.learn(node, upto),
             Event::Commit { controller, term, .. } if !self.can_commit(controller, term) => {}
-            Event::Commit { controller, term, from, boot, id, command, mut drain } => {
-                if self.drain(controller, &mut drain, self.transfers_of(&command)) {
-                    return self.commit(controller, from, boot, id, *command);
+            Event::Commit { controller, term, from, boot, id, mut pending } => {
+                match self.prepare(controller, &mut pending) {
+                    handover::Round::Write(clearance) => {
+                        self.commit(controller, from, boot, id, pending.change, clearance);
+                    }
+                    handover::Round::Again => {
+                        let delay = 2 + self.below(self.plan.delay_ms_max * 2);
+                        self.after(
+                            delay,
+                            Event::Commit { controller, term, from, boot, id, pending },
+                        );
+                    }
+                    handover::Round::Dropped => {}
                 }
-                let delay = 2 + self.below(self.plan.delay_ms_max * 2);
-                self.after(
-                    delay,
-                    Event::Commit { controller, term, from, boot, id, command, drain },
-                );
             }
             Event::CommitElections { controller, term, command } => {
                 self.commit_elections(controller, term, command);

@@ -249,6 +249,30 @@ planted! {
     /// A node keeps the replicas of topics that were deleted while it was down.
     #[doc(hidden)]
     DeletionsIgnored,
+    /// A planned change goes on as a failover when its successor does not catch up in time.
+    #[doc(hidden)]
+    TimeoutMovesLeader,
+    /// An entry replaces running leaders that its clearance does not name.
+    #[doc(hidden)]
+    ClearanceIgnored,
+    /// A leader is sealed although its successor is far behind.
+    #[doc(hidden)]
+    SealedWhileBehind,
+    /// A sealed leader acknowledges uncommitted records again after its pause.
+    #[doc(hidden)]
+    SealEndsWithPause,
+    /// A stopping leader gives its followers only a moment.
+    #[doc(hidden)]
+    StopCutShort,
+    /// A stopping leader is followed by the first in-sync replica, however far behind that is.
+    #[doc(hidden)]
+    StopIgnoresFurthest,
+    /// Acknowledged records that a handover left behind are truncated without a copy.
+    #[doc(hidden)]
+    StrandedRecordsDropped,
+    /// A stopping node uploads to the bucket before it hands over.
+    #[doc(hidden)]
+    UploadBeforeHandover,
     /// Elections after a clean stop wait for absent nodes, as if any disk could be an old copy.
     #[doc(hidden)]
     CleanStopIgnored,

@@ -49,7 +49,7 @@ impl World {
         let before = p.clone();
         by(p);
         let (insync_min, unclean) = (self.insync_min, self.unclean);
-        let election = Election { standings: &standings, insync_min, unclean };
+        let election = Election { standings: &standings, insync_min, unclean, place: None };
         election.settle(p, &before, &nodes(excluded))
     }
 }

@@ -296,17 +296,24 @@ fn start(state: &mut State, run: &mut Run, mut moves: Vec<Move>, delta: &mut Del
     run.moving.extend(moves.into_iter().zip(results).filter_map(|(one, r)| r.ok().map(|()| one)));
 }
 
-/// Drops the moves that have ended, and elects the preferred leaders of those that arrived.
+/// Drops the moves that have ended, and elects the preferred leaders of those that arrived. A move
+/// whose leader could not hand over stays, so that the next step tries again.
 fn retire(state: &mut State, run: &mut Run, delta: &mut Delta) {
-    let mut arrived = Vec::new();
-    run.moving.retain(|one| {
-        let Some((topic, partition)) = one.find(state) else { return false };
-        if partition.replicas == one.to && !partition.is_reassigning() {
-            run.done = run.done + one.work();
-            arrived.push((topic.name.to_string(), one.partition));
-        }
-        one.is_in_flight(state)
-    });
-    let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(arrived) };
+    let arrival = |state: &State, one: &Move| {
+        let (topic, partition) = one.find(state)?;
+        (partition.replicas == one.to && !partition.is_reassigning())
+            .then(|| (topic.name.to_string(), one.partition))
+    };
+    let mut arrived: Vec<_> = run.moving.iter().filter_map(|one| arrival(state, one)).collect();
+    let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(arrived.clone()) };
     elections::elect(state, &elect, delta);
+    state.retain_electable(&mut arrived);
+    run.moving.retain(|one| match arrival(state, one) {
+        Some(name) if state.clearance.is_some() && arrived.contains(&name) => true,
+        Some(_) => {
+            run.done = run.done + one.work();
+            false
+        }
+        None => one.is_in_flight(state),
+    });
 }

@@ -19,6 +19,7 @@ mod clean_stop;
 mod directories;
 mod fetchers;
 mod open;
+mod promised;
 mod reload;
 mod remembered;
 mod watermarks;

@@ -68,6 +68,7 @@ impl<F: Fetchers> Reconciler<F> {
             self.trust_clean_stop((image.cluster_id(), epoch));
         }
         self.restore_watermarks();
+        self.restore_promised();
         self.checkpoints.suspend(false);
         self.enable_checked_file(image);
         // Before anything is appended: a recovery point above what recovery left would vouch for

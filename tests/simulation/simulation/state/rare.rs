@@ -62,6 +62,7 @@ rare! {
     CopyAdopted "rolled-back cluster adopted the bucket",
     Drained "leader drained for a planned change",
     SuccessorBehind "planned change waited for the successor",
+    LeaderStayed "planned change given up for a successor that was behind",
     StopInHandover "leader gone during a handover",
     HandedOver "node stopped after a handover",
     StoppedAlone "node stopped without a controller",

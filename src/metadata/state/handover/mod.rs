@@ -1,0 +1,211 @@
+//! Which leaders must drain their logs before a planned change, and to whom.
+//!
+//! The controller applies a command to a copy of the state, and compares. So no command needs a rule
+//! of its own, and one that moves a leader only as a side effect is covered too.
+//!
+//! `preparation` decides the calls to those leaders, and `clearance` keeps the leaders whose successors
+//! are not ready. `stop` is the sequence of a node that stops.
+
+mod clearance;
+pub mod preparation;
+pub mod stop;
+
+pub use clearance::Clearance;
+pub use stop::towards;
+
+use super::election::Standings;
+use super::links::LeaderMove;
+use super::proposal::{Extension, Proposal};
+use super::{Command, Delta, Partition, Response, State, TopicChange, sweep};
+use crate::limits::recovery::BATCH_PARTITIONS_MAX;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// A leadership that is about to end. It travels in a control call, so the order of fields is a format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The present leader.
+    pub leader: NodeId,
+    /// The topic.
+    pub topic_id: TopicId,
+    /// Its partition.
+    pub partition: PartitionIndex,
+    /// The epoch that ends.
+    pub leader_epoch: LeaderEpoch,
+    /// The replica that needs the leader's whole log.
+    pub successor: NodeId,
+}
+
+impl Transfer {
+    fn of(
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        now: &Partition,
+        successor: NodeId,
+    ) -> Option<Self> {
+        let leader = now.leader.filter(|leader| *leader != successor)?;
+        Some(Self { leader, topic_id, partition, leader_epoch: now.leader_epoch, successor })
+    }
+}
+
+/// The leaderships that pass from a running node to another between two states.
+#[must_use]
+pub fn transfers(before: &State, after: &State, delta: &Delta) -> Vec<Transfer> {
+    let mut found = Vec::new();
+    for (id, change) in &delta.topics {
+        let TopicChange::Changed(changed) = change else { continue };
+        let Some((old, new)) = before.topic_by_id(*id).zip(after.topic_by_id(*id)) else {
+            continue;
+        };
+        found.extend(changed.iter().filter_map(|index| {
+            Transfer::of(*id, *index, old.partition(*index)?, new.partition(*index)?.leader?)
+        }));
+    }
+    found.retain(|transfer| after.broker(transfer.leader).is_some_and(|broker| !broker.fenced));
+    found
+}
+
+/// The transfers that a change would make if every successor were ready.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Due {
+    /// Those that happen only if they are drained.
+    pub optional: Vec<Transfer>,
+    /// Those of leaders that stop, and all before `Feature::HandoverRefusals`.
+    pub forced: Vec<Transfer>,
+}
+
+/// A change that may move leaders, on its way to the Raft log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedChange(pub(crate) Proposal);
+
+impl From<Command> for PlannedChange {
+    fn from(command: Command) -> Self {
+        Self(command.into())
+    }
+}
+
+impl PlannedChange {
+    /// Another attempt at the moves that earlier changes left undone: those of drained leaders, and
+    /// of leaders that a reassignment removes. Each `attempt` tries another of the possible successors.
+    #[must_use]
+    pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
+        state.clears_transfers().then_some(())?;
+        let standings = Standings::of(state);
+        let mut moves = Vec::new();
+        for topic in state.topics() {
+            for (index, now) in topic.partitions() {
+                let is_avoided = |id: NodeId| standings.get(id).draining;
+                if !now.leader.is_some_and(|id| is_avoided(id) || now.removing.contains(&id)) {
+                    continue;
+                }
+                let mut next = now.clone();
+                let config = sweep::shared_config(state, &topic.name);
+                sweep::election(&config, &standings).settle(&mut next, now, &[]);
+                let Some(best) = next.leader.filter(|_| next.leader != now.leader) else {
+                    continue;
+                };
+                next.isr.retain(|id| is_avoided(*id) == is_avoided(best));
+                let successor = next.isr.get(attempt % next.isr.len().max(1));
+                moves.extend(successor.map(|id| LeaderMove::new(topic.id, index, now, *id)));
+            }
+        }
+        // Slow partitions at the front must not keep the others out of every entry.
+        let skipped = attempt.wrapping_mul(BATCH_PARTITIONS_MAX).checked_rem(moves.len())?;
+        moves.rotate_left(skipped);
+        moves.truncate(BATCH_PARTITIONS_MAX);
+        Some(Self(Extension::MoveLeaders(moves).into()))
+    }
+
+    /// The moves that a stopping leader asks for. It has drained them itself, so they are their own
+    /// clearance.
+    #[must_use]
+    pub fn passing_on(state: &State, transfers: &[Transfer]) -> (Self, Clearance) {
+        let moves = transfers.iter().filter_map(|transfer| {
+            let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
+            let now = state.topic_by_id(topic_id)?.partition(partition)?;
+            (now.leader_epoch == leader_epoch)
+                .then(|| LeaderMove::new(topic_id, partition, now, successor))
+        });
+        (Self(Extension::MoveLeaders(moves.collect()).into()), transfers.iter().copied().collect())
+    }
+
+    /// The transfers that this would make at `index`. A failover has none: it waits for nobody.
+    #[must_use]
+    pub fn rehearse(&self, state: &State, index: u64) -> Due {
+        if !self.0.may_transfer() || !state.hands_over() {
+            return Due::default();
+        }
+        let mut after = state.clone();
+        let mut delta = Delta::default();
+        self.0.clone().apply(&mut after, index, &mut delta);
+        let can_stay =
+            |transfer: &Transfer| state.clears_transfers() && after.is_active(transfer.leader);
+        let (optional, forced) = transfers(state, &after, &delta).into_iter().partition(can_stay);
+        Due { optional, forced }
+    }
+
+    /// Applies the entry that the controller writes for this change.
+    pub fn apply(
+        self,
+        clearance: Clearance,
+        state: &mut State,
+        index: u64,
+        delta: &mut Delta,
+    ) -> Response {
+        self.0.cleared(state, clearance).apply(state, index, delta)
+    }
+}
+
+impl State {
+    /// Whether leaders have anybody to drain to, and understand the request.
+    pub(crate) fn hands_over(&self) -> bool {
+        self.broker_count() > 1 && self.metadata_version().supports(Feature::Handover)
+    }
+
+    /// Whether entries carry a [`Clearance`].
+    pub(crate) fn clears_transfers(&self) -> bool {
+        self.broker_count() > 1 && self.metadata_version().supports(Feature::HandoverRefusals)
+    }
+}
+
+impl Proposal {
+    /// Whether this can take a partition from a leader that still serves it.
+    pub(crate) fn may_transfer(&self) -> bool {
+        matches!(
+            self,
+            Self::Command(
+                Command::ChangeFencing(_)
+                    | Command::AlterConfigs(_)
+                    | Command::AlterPartitions(_)
+                    | Command::ElectLeaders(_)
+                    | Command::AlterReassignments(_)
+            ) | Self::Extension(
+                Extension::SetConfigs(_) | Extension::Rebalance(_) | Extension::MoveLeaders(_)
+            )
+        )
+    }
+
+    /// The entry for this proposal. Failures get a clearance too, because the elections that follow
+    /// them would otherwise make the moves that were postponed.
+    pub(crate) fn cleared(self, state: &State, clearance: Clearance) -> Self {
+        let elects = self.may_transfer()
+            || matches!(
+                self,
+                Self::Command(Command::RegisterBroker(_) | Command::ReplicasFailed(_))
+            );
+        if elects && state.clears_transfers() {
+            Extension::Cleared(clearance, Box::new(self)).into()
+        } else {
+            self
+        }
+    }
+
+    /// The proposal without its clearance.
+    pub(crate) fn inner(&self) -> &Self {
+        match self {
+            Self::Extension(Extension::Cleared(_, proposal)) => proposal,
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The calls to leaders that precede one planned change. It is pure, and takes time as an input.
+//!
+//! ```text
+//! Approaching ──close──▶ Draining ──drained──▶ Drained (in the clearance)
+//!      └─ behind, or timeout ─┴──────────────▶ given up (the leader stays)
+//! ```
+//!
+//! Nothing is sealed before every successor is close or given up, so a slow partition pauses no
+//! other's writes. A forced transfer starts at `Draining`, and happens even if it is given up.
+
+use super::super::State;
+use super::{Clearance, Due, Transfer};
+use crate::limits::recovery::BATCH_PARTITIONS_MAX;
+use crate::types::NodeId;
+use crate::types::mutant::Planted;
+use std::collections::BTreeMap;
+
+/// How long successors may take to come close. A leader that responds decides a little sooner.
+pub const APPROACH_MS: u64 = 1_500;
+/// How long a close successor may take to reach the seal.
+pub const DRAIN_MS: u64 = 2_000;
+/// How long a forced transfer waits, unless the caller has more time and the leader responds.
+pub const FORCED_MS: u64 = 6_000;
+/// For this long a leader's response counts. Its seal lasts at least twice as long.
+pub const EVIDENCE_MS: u64 = 10_000;
+
+/// What a leader is asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Question {
+    /// Whether the successor is close. Writes go on.
+    Approach,
+    /// To seal its log, and whether the successor has reached the seal.
+    Drain,
+}
+
+/// A leader's response for one transfer. It travels in a control call, so the order is a format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+pub enum Readiness {
+    /// The successor is close, or has reached the seal, as was asked.
+    Ready,
+    /// That is not known yet.
+    Pending,
+    /// The successor is far behind, or the leader's process is gone.
+    Unready,
+}
+
+/// One call to one leader.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Inquiry {
+    /// The node to call.
+    pub leader: NodeId,
+    /// What to ask.
+    pub question: Question,
+    /// The partitions to ask about.
+    pub transfers: Vec<Transfer>,
+}
+
+/// What the caller does next.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Next {
+    /// Make these calls, report the responses, and rehearse the change again.
+    Ask(Vec<Inquiry>),
+    /// Write the change with this clearance.
+    Write(Clearance),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Stage {
+    Approaching,
+    Draining { heard_ms: u64 },
+    Drained { at_ms: u64 },
+    GivenUp,
+}
+
+/// The progress of one planned change.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Preparation {
+    forced_ms_max: u64,
+    began_ms: Option<u64>,
+    /// When leaders were first asked to seal.
+    sealed_ms: Option<u64>,
+    stages: BTreeMap<Transfer, Stage>,
+}
+
+impl Default for Preparation {
+    fn default() -> Self {
+        Self::within(FORCED_MS)
+    }
+}
+
+impl Preparation {
+    /// Gives forced transfers this long, while their leaders respond.
+    #[must_use]
+    pub fn within(forced_ms_max: u64) -> Self {
+        Self { forced_ms_max, began_ms: None, sealed_ms: None, stages: BTreeMap::new() }
+    }
+
+    /// Decides the next step, given the transfers that the change would make in `state`.
+    pub fn next(&mut self, now_ms: u64, state: &State, due: &Due) -> Next {
+        let waited_ms = now_ms.saturating_sub(*self.began_ms.get_or_insert(now_ms));
+        let draining = Stage::Draining { heard_ms: now_ms };
+        let first =
+            if Planted::SealedWhileBehind.is_active() { draining } else { Stage::Approaching };
+        for transfer in &due.optional {
+            self.stages.entry(*transfer).or_insert(first);
+        }
+        for transfer in &due.forced {
+            let stage = self.stages.entry(*transfer).or_insert(draining);
+            // It was optional until its leader began to stop.
+            if *stage == Stage::Approaching {
+                *stage = draining;
+            }
+        }
+        let is_alive = |id| state.broker(id).is_some_and(|broker| !broker.fenced);
+        // A fenced leader does not respond, and a fenced successor fetches no more.
+        let can_drain =
+            |transfer: &&Transfer| is_alive(transfer.leader) && is_alive(transfer.successor);
+        let optional = due.optional.iter().filter(can_drain);
+        let approaching = optional.clone().filter(|transfer| {
+            self.stages.get(transfer) == Some(&Stage::Approaching) && waited_ms < APPROACH_MS
+        });
+        let calls = inquiries(Question::Approach, approaching);
+        if !calls.is_empty() {
+            return Next::Ask(calls);
+        }
+        let sealed_for_ms = now_ms.saturating_sub(*self.sealed_ms.get_or_insert(now_ms));
+        let is_awaited = |transfer: &Transfer, ms_max: u64| match self.stages.get(transfer) {
+            Some(Stage::Draining { heard_ms }) => {
+                sealed_for_ms < ms_max && now_ms.saturating_sub(*heard_ms) < FORCED_MS
+            }
+            _ => false,
+        };
+        let optional = optional.filter(|transfer| is_awaited(transfer, DRAIN_MS));
+        let forced = due.forced.iter().filter(can_drain);
+        let forced = forced.filter(|transfer| is_awaited(transfer, self.forced_ms_max));
+        let calls = inquiries(Question::Drain, optional.chain(forced));
+        if !calls.is_empty() {
+            return Next::Ask(calls);
+        }
+        let is_cleared = |transfer: &&Transfer| match self.stages.get(transfer) {
+            Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < EVIDENCE_MS,
+            _ => Planted::TimeoutMovesLeader.is_active(),
+        };
+        Next::Write(due.optional.iter().filter(is_cleared).copied().collect())
+    }
+
+    /// Takes a leader's response. A call that got none is not reported.
+    pub fn heard(
+        &mut self,
+        now_ms: u64,
+        question: Question,
+        transfer: Transfer,
+        response: Readiness,
+    ) {
+        let stage = match (question, response) {
+            (_, Readiness::Unready) => Stage::GivenUp,
+            (Question::Approach, Readiness::Pending) => Stage::Approaching,
+            (Question::Approach, Readiness::Ready) | (Question::Drain, Readiness::Pending) => {
+                Stage::Draining { heard_ms: now_ms }
+            }
+            (Question::Drain, Readiness::Ready) => Stage::Drained { at_ms: now_ms },
+        };
+        self.stages.insert(transfer, stage);
+    }
+
+    /// How many of these transfers are not drained.
+    #[must_use]
+    pub fn undrained(&self, transfers: &[Transfer]) -> usize {
+        let is_drained =
+            |transfer| matches!(self.stages.get(transfer), Some(Stage::Drained { .. }));
+        transfers.iter().filter(|transfer| !is_drained(*transfer)).count()
+    }
+}
+
+fn inquiries<'a>(
+    question: Question,
+    transfers: impl Iterator<Item = &'a Transfer>,
+) -> Vec<Inquiry> {
+    let mut transfers: Vec<Transfer> = transfers.copied().collect();
+    transfers.sort_unstable();
+    let by_leader = transfers.chunk_by(|one, other| one.leader == other.leader);
+    let batches = by_leader.flat_map(|of_leader| of_leader.chunks(BATCH_PARTITIONS_MAX));
+    let inquiry = |batch: &[Transfer]| {
+        Some(Inquiry { leader: batch.first()?.leader, question, transfers: batch.to_vec() })
+    };
+    batches.filter_map(inquiry).collect()
+}

@@ -1,0 +1,280 @@
+//! The handover of a node that stops. It is pure, and takes time as an input.
+//!
+//! ```text
+//! Draining ─▶ (Moving ─▶ Saving) ─▶ Asking ─▶ Leaving ─▶ collect
+//! ```
+//!
+//! A stop is not optional. Each partition therefore waits for a follower for as long as the stop
+//! allows, and then goes to the furthest one.
+
+use super::super::{Partition, State};
+use super::{Transfer, preparation};
+use crate::limits::recovery::BATCH_PARTITIONS_MAX;
+use crate::types::mutant::Planted;
+use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+
+/// After this long, the partitions that one follower has in full no longer wait for the others.
+pub const PASS_AFTER_MS: u64 = 250;
+/// How long the controller may take to move leaders, or to show that the node has left.
+const COMMIT_MS: u64 = 2_000;
+/// How long the node stays in its ISRs for the last upload, once its leaderships have moved.
+const SAVE_MS: u64 = 5_000;
+/// Without a quorum, the ISRs may list followers that have stopped.
+const WITHOUT_QUORUM_MS: u64 = 1_000;
+/// Without a quorum, followers that made progress this recently are still awaited.
+const PROGRESS_MS: u64 = 5_000;
+
+/// A partition that the node has sealed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Backlog {
+    /// The topic.
+    pub topic_id: TopicId,
+    /// Its partition.
+    pub partition: PartitionIndex,
+    /// The sealed leader epoch, and how many offsets each in-sync follower lacks below the seal.
+    /// It is `None` while the replica is busy.
+    pub missing: Option<(LeaderEpoch, Vec<(NodeId, i64)>)>,
+}
+
+impl Backlog {
+    /// Whether any in-sync follower could lead without a loss.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.missing.as_ref().is_some_and(|(_, all)| all.iter().all(|(_, count)| *count == 0))
+    }
+
+    fn offsets(&self) -> i64 {
+        self.missing.iter().flat_map(|(_, all)| all).map(|(_, count)| count).sum()
+    }
+
+    /// The transfer to the furthest follower that may lead, and how many offsets that one lacks.
+    fn furthest(&self, state: &State, now: &Partition) -> Option<(Transfer, i64)> {
+        let (_, missing) = self.missing.as_ref().filter(|(epoch, _)| *epoch == now.leader_epoch)?;
+        let able = now.isr.iter().filter(|id| state.is_active(**id));
+        let able = able.filter_map(|id| missing.iter().find(|(follower, _)| follower == id));
+        let (successor, count) = able.min_by_key(|(id, count)| (*count, state.is_avoided(*id)))?;
+        Some((Transfer::of(self.topic_id, self.partition, now, *successor)?, *count))
+    }
+}
+
+/// What the node knows at one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct StopFacts<'a> {
+    /// Its metadata.
+    pub state: &'a State,
+    /// The voters of the metadata quorum.
+    pub voters: &'a [NodeId],
+    /// The partitions that it leads and that have other replicas.
+    pub backlogs: &'a [Backlog],
+    /// False once it has been without a quorum for a while.
+    pub has_quorum: bool,
+    /// Whether the controller has said that it may stop.
+    pub may_stop: bool,
+    /// False while it has an upload to the bucket ahead of it.
+    pub has_saved: bool,
+}
+
+/// What the node does next.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum StopStep {
+    /// Look again in a moment.
+    Wait,
+    /// Have the controller make these transfers, for which the node vouches.
+    PassOn(Vec<Transfer>),
+    /// Begin the last upload.
+    Save,
+    /// Ask the controller for permission to stop, in every heartbeat from now on.
+    Ask,
+    /// The last step: have other leaders drain to this node.
+    Collect(Collection),
+}
+
+/// The leaders that can no longer hand over once the node has stopped. It may be elected in their
+/// absence when the cluster starts again.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Collection {
+    /// Forced transfers to the node. They are drained, but never written.
+    pub transfers: Vec<Transfer>,
+    /// How long that may take.
+    pub within_ms: u64,
+    /// Whether the metadata will show the stop as a crash, so that the peers must be told.
+    pub must_announce: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Stage {
+    /// The followers catch up.
+    Draining,
+    /// The leaderships move ahead of the upload, which needs whole ISRs for its restore point.
+    Moving,
+    Saving,
+    /// The controller takes the node out of its ISRs, and moves what it still leads.
+    Asking,
+    /// The permission runs ahead of the metadata.
+    Leaving,
+}
+
+/// The progress of one stop.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct StopSequence {
+    node: NodeId,
+    /// When the time for followers is over.
+    deadline_ms: u64,
+    ask_ms_max: u64,
+    stage: Stage,
+    /// When the stage began.
+    since_ms: u64,
+    without_quorum_ms: Option<u64>,
+    /// The offsets that followers lacked at the last step, and when that number last fell.
+    missing: i64,
+    progress_ms: Option<u64>,
+    /// The epoch in which each partition was passed on. One that comes back from another stopping
+    /// node stays, or the two would pass it back and forth.
+    passed: BTreeMap<(TopicId, PartitionIndex), LeaderEpoch>,
+}
+
+impl StopSequence {
+    /// Gives followers `drain_ms_max` from now, and then the controller `ask_ms_max`.
+    #[must_use]
+    pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, ask_ms_max: u64) -> Self {
+        let is_cut_short = Planted::StopCutShort.is_active();
+        Self {
+            node,
+            deadline_ms: now_ms + if is_cut_short { PASS_AFTER_MS } else { drain_ms_max },
+            ask_ms_max,
+            stage: Stage::Draining,
+            since_ms: now_ms,
+            without_quorum_ms: None,
+            missing: 0,
+            progress_ms: None,
+            passed: BTreeMap::new(),
+        }
+    }
+
+    /// Decides the next step. Call it until it returns [`StopStep::Collect`].
+    pub fn next(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> StopStep {
+        let waited_ms = now_ms.saturating_sub(self.since_ms);
+        let may_wait = |ms_max: u64| facts.has_quorum && waited_ms < ms_max;
+        match self.stage {
+            Stage::Draining => self.drain(now_ms, facts).unwrap_or_else(|| {
+                if facts.has_saved {
+                    return self.enter(Stage::Asking, now_ms, StopStep::Ask);
+                }
+                self.enter(Stage::Moving, now_ms, StopStep::Wait)
+            }),
+            Stage::Moving => match self.transfers(facts, false) {
+                transfers if !transfers.is_empty() && may_wait(COMMIT_MS) => {
+                    StopStep::PassOn(transfers)
+                }
+                _ => self.enter(Stage::Saving, now_ms, StopStep::Save),
+            },
+            // In an older cluster, leaders move only when the node asks.
+            Stage::Saving
+                if !facts.has_saved && facts.state.clears_transfers() && may_wait(SAVE_MS) =>
+            {
+                StopStep::Wait
+            }
+            Stage::Saving => self.enter(Stage::Asking, now_ms, StopStep::Ask),
+            Stage::Asking if facts.may_stop => self.enter(Stage::Leaving, now_ms, StopStep::Wait),
+            Stage::Asking if may_wait(self.ask_ms_max) => StopStep::Wait,
+            Stage::Asking => self.collect(now_ms, facts, false),
+            Stage::Leaving if facts.state.is_active(self.node) && waited_ms < COMMIT_MS => {
+                StopStep::Wait
+            }
+            Stage::Leaving => self.collect(now_ms, facts, !facts.state.is_active(self.node)),
+        }
+    }
+
+    fn enter(&mut self, stage: Stage, now_ms: u64, step: StopStep) -> StopStep {
+        self.stage = stage;
+        self.since_ms = now_ms;
+        step
+    }
+
+    /// Returns `None` once there is nothing more to wait for.
+    fn drain(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> Option<StopStep> {
+        let pending = || self.led(facts).filter(|(backlog, _)| !backlog.is_drained());
+        pending().next()?;
+        let missing = pending().map(|(backlog, _)| backlog.offsets()).sum();
+        if missing < std::mem::replace(&mut self.missing, missing) {
+            self.progress_ms = Some(now_ms);
+        }
+        self.without_quorum_ms =
+            (!facts.has_quorum).then(|| self.without_quorum_ms.unwrap_or(now_ms));
+        let is_over = |since_ms: u64, span_ms: u64| now_ms >= since_ms + span_ms;
+        let is_abandoned = self.without_quorum_ms.is_some_and(|at| is_over(at, WITHOUT_QUORUM_MS))
+            && self.progress_ms.is_none_or(|at| is_over(at, PROGRESS_MS));
+        if is_abandoned || is_over(self.deadline_ms, COMMIT_MS) {
+            return None;
+        }
+        if !is_over(self.since_ms, PASS_AFTER_MS) {
+            return Some(StopStep::Wait);
+        }
+        let is_late = now_ms >= self.deadline_ms;
+        match self.transfers(facts, is_late) {
+            transfers if transfers.is_empty() => (!is_late).then_some(StopStep::Wait),
+            transfers => Some(StopStep::PassOn(transfers)),
+        }
+    }
+
+    /// The backlogs of the partitions that the metadata has this node lead.
+    fn led<'a>(
+        &self,
+        facts: &StopFacts<'a>,
+    ) -> impl Iterator<Item = (&'a Backlog, &'a Partition)> + use<'a> {
+        let (node, state) = (self.node, facts.state);
+        facts.backlogs.iter().filter_map(move |backlog| {
+            let now = state.topic_by_id(backlog.topic_id)?.partition(backlog.partition)?;
+            (now.leader == Some(node)).then_some((backlog, now))
+        })
+    }
+
+    /// The transfers that lose nothing, or when it is late, those that lose the least.
+    fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
+        let can_pass = facts.has_quorum && facts.state.clears_transfers();
+        if !can_pass || Planted::StopIgnoresFurthest.is_active() {
+            return Vec::new();
+        }
+        let furthest =
+            self.led(facts).filter_map(|(backlog, now)| backlog.furthest(facts.state, now));
+        let mut is_due = |transfer: &Transfer, missing: i64| {
+            let first = self.passed.entry((transfer.topic_id, transfer.partition));
+            is_late
+                || (missing == 0
+                    && *first.or_insert(transfer.leader_epoch) == transfer.leader_epoch)
+        };
+        let due = furthest.filter(|(transfer, missing)| is_due(transfer, *missing));
+        due.map(|(transfer, _)| transfer).take(BATCH_PARTITIONS_MAX).collect()
+    }
+
+    /// If the quorum ends with this stop, every leader drains to the node, as it does if no controller
+    /// has confirmed the stop. Otherwise only those do that the stop leaves in a minority.
+    fn collect(&self, now_ms: u64, facts: &StopFacts<'_>, has_left: bool) -> StopStep {
+        let StopFacts { state, voters, .. } = *facts;
+        let staying = voters.iter().filter(|id| **id != self.node && state.is_active(**id));
+        let keeps_quorum = has_left && 2 * staying.count() > voters.len();
+        let mut transfers = towards(state, self.node);
+        transfers.retain(|transfer| {
+            state.hands_over()
+                && (!keeps_quorum
+                    || state.is_left_in_minority(transfer.topic_id, transfer.partition))
+        });
+        StopStep::Collect(Collection {
+            transfers,
+            within_ms: self.deadline_ms.saturating_sub(now_ms).max(preparation::FORCED_MS),
+            must_announce: !has_left && state.hands_over(),
+        })
+    }
+}
+
+/// The leaderships that `node` could inherit after a stop of the whole cluster.
+#[must_use]
+pub fn towards(state: &State, node: NodeId) -> Vec<Transfer> {
+    let all = state.topics().flat_map(|topic| {
+        let eligible = (topic.partitions())
+            .filter(move |(_, now)| now.isr.contains(&node) || now.elr.contains(&node));
+        eligible.filter_map(move |(index, now)| Transfer::of(topic.id, index, now, node))
+    });
+    all.collect()
+}

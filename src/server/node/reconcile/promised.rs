@@ -1,0 +1,48 @@
+//! `promised-offsets`: the records that a stopping leader had acknowledged, but not committed. If the
+//! next leader lacks them, the replica quarantines them when it truncates (decision 022).
+//!
+//! A row names records by their leader epoch, so it stays true however old the file is.
+
+use super::{Fetchers, Reconciler, checked};
+use crate::log::{read_small, replace_small};
+use crate::replica::seal::Acknowledged;
+use crate::types::version::Feature;
+use crate::types::{PartitionIndex, TopicId};
+
+const FILE: &str = "promised-offsets";
+
+/// The file's content. The order of fields is a format.
+type Rows = Vec<(TopicId, PartitionIndex, Acknowledged)>;
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Writes the file, unless it would say nothing new. May wait for the disk.
+    pub(in crate::node) fn record_promised(&self) {
+        let partitions = self.table.all();
+        let rows = partitions.iter().filter_map(|partition| {
+            Some((
+                partition.topic_id(),
+                partition.topic_partition().partition,
+                partition.promised()?,
+            ))
+        });
+        let rows: Rows = rows.collect();
+        if rows.is_empty() || !self.shared.supports(Feature::HandoverRefusals) {
+            return;
+        }
+        let bytes = checked::encode(&rows);
+        if let Err(error) = replace_small(&*self.disk, &self.logs_dir.join(FILE), &bytes) {
+            purlin_base::warn!(%error, "records that the next leader lacks may be truncated without a copy");
+        }
+    }
+
+    /// Must precede the first assignment of the open replicas.
+    pub(super) fn restore_promised(&self) {
+        let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
+        let rows = bytes.and_then(|bytes| checked::decode::<Rows>(&bytes));
+        for (topic_id, index, promised) in rows.unwrap_or_default() {
+            if let Some(partition) = self.table.by_id(topic_id, index) {
+                partition.restore_promised(promised);
+            }
+        }
+    }
+}
