@@ -57,7 +57,8 @@ pub const FLUSH_THREADS: usize = 4;
 /// Partitions that are opened, closed or deleted at once.
 pub const PARTITION_OPENERS_MAX: usize = 8;
 
-/// How long a stopping node waits for its clients before it closes their connections.
+/// How long a stopping node waits for its followers, and then for its clients before it closes their
+/// connections.
 pub const STOP_MS_MAX: u64 = 30_000;
 
 /// How long `node init` waits for its seeds to say that they have a cluster already.

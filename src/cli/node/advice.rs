@@ -92,6 +92,12 @@ impl<'a> Adviser<'a> {
             }
             return alter(&single, factor).join("; ");
         }
+        if led().all(|one| one.isr.iter().any(|id| usable.contains(id))) {
+            let node = self.node;
+            return format!(
+                "purlin node drain {node}, to wait again; the followers are behind, and take over once they have caught up"
+            );
+        }
         let stuck = led().filter(|one| !one.replicas.iter().any(|id| usable.contains(id)));
         match stuck.flat_map(|one| &one.replicas).find(|id| **id != self.node) {
             Some(other) => self.bring_back(*other).1,

@@ -67,7 +67,8 @@ pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
         0 => Ok(()),
         failed => Err(Failure::new(
             format!("{failed} of {} elections failed", rows.len()),
-            "purlin cluster health, for the replicas that are down or out of sync",
+            "purlin cluster health, for the replicas that are down or out of sync; if they are only \
+             behind, run this again later",
         )),
     }
 }

@@ -143,7 +143,7 @@ impl Handovers {
             Ok(ControlAnswer::HandingOver(pending)) => {
                 let mut rest = BTreeSet::new();
                 rest.extend(pending);
-                let response = |transfer| {
+                let response = |transfer: &Transfer| {
                     if rest.contains(transfer) { Readiness::Pending } else { Readiness::Ready }
                 };
                 transfers.iter().map(response).collect()

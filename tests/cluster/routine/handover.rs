@@ -3,14 +3,12 @@
 use crate::common::cluster::Cluster;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::history::Outcome;
-use crate::common::load::{Load, Plan, Start, Watch, native};
+use crate::common::load::{Load, Plan, Start, native};
 use crate::common::wait::{LIMIT, eventually};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::elect_leaders::ElectLeadersRequest;
-use purlin::protocol::messages::produce::{PartitionProduceResponse, ProduceRequest};
 use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Keeps followers behind their leader, so that a change without a handover always loses records.
@@ -141,45 +139,26 @@ fn a_stop_of_all_nodes_loses_no_record_although_the_last_leader_stays_down() {
     writer.assert_complete(&cluster);
 }
 
-fn write(leader: &mut Direct) -> PartitionProduceResponse {
-    let request = ProduceRequest { acks: 1, ..produce("t", 0, "record", 20_000) };
-    let mut response = leader.call(&request, PRODUCE_VERSION).unwrap();
-    response.responses.remove(0).partition_responses.remove(0)
-}
-
 #[test]
 #[ignore = "tests/tier long"]
-fn a_successor_that_never_catches_up_leads_after_a_bounded_wait() {
+fn a_leader_that_does_not_respond_is_not_replaced_by_an_election() {
     let mut cluster = Cluster::start_with(3, LONG_SESSIONS);
-    let old = eventually("a controller", || cluster.controller());
-    let new = old % 3 + 1;
+    let new = eventually("a controller", || cluster.controller());
+    let old = new % 3 + 1;
     cluster.create_topic("t", 1, 3, &[]);
     cluster.output(&format!("partition reassign t --to {old},{new}"));
     cluster.elect_preferred(LIMIT);
     cluster.output(&format!("partition reassign t --to {new},{old}"));
-    let address = cluster.node(old).bootstrap().to_owned();
-    let mut producer = Direct::connect(&address, LIMIT).unwrap();
-    cluster.node(new).signal(Signal::STOP);
-    eventually("a write", || (write(&mut producer).error_code == ErrorCode::None).then_some(()));
-
-    // A request is lost if it is forwarded to the frozen node.
-    let _operator = Watch::start(move |stop| {
-        let request = ElectLeadersRequest { timeout_ms: 10_000, ..Default::default() };
-        while !stop.load(Ordering::SeqCst) {
-            let connected = Direct::connect(&address, Duration::from_secs(10));
-            let _ = connected.and_then(|mut node| node.call(&request, 2));
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    });
-    eventually("the seal", || (write(&mut producer).error_code != ErrorCode::None).then_some(()));
-    eventually("a refusal that names the successor", || {
-        let response = write(&mut producer);
-        assert_eq!(response.error_code, ErrorCode::NotLeaderOrFollower);
-        (response.current_leader.leader_id.0 == new).then_some(())
-    });
-    eventually("a warning", || {
-        cluster.nodes().iter().find(|node| node.log().contains("records written with acks=1"))
-    });
+    let mut controller = Direct::connect(cluster.node(new).bootstrap(), LIMIT).unwrap();
+    let mut elect = || {
+        let request = ElectLeadersRequest { timeout_ms: 30_000, ..Default::default() };
+        controller.call(&request, 2).unwrap().replica_election_results[0].partition_result[0]
+            .error_code
+    };
+    cluster.node(old).signal(Signal::STOP);
+    assert_eq!(elect(), ErrorCode::PreferredLeaderNotAvailable);
+    cluster.node(old).signal(Signal::CONT);
+    assert_eq!(elect(), ErrorCode::None);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Planned work and ordinary days, which must cost no record, no wait and no alarm.
 
+mod backlogs;
 mod checker;
 mod churn;
 mod handover;

@@ -80,6 +80,22 @@ fn scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
 }
 
 #[test]
+fn a_stop_moves_its_leaders_before_it_waits_for_the_bucket() {
+    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    site.write(0..3);
+    site.wait_tiered(3);
+    let hanging = site.when(|_| true, Action::Hang);
+    site.write(3..9);
+    hanging.wait_for(1);
+    site.cluster.node(1).signal(rustix::process::Signal::TERM);
+    site.wait_for_leader(Some(2));
+    let log = site.cluster.node(1).log();
+    assert!(!log.contains("stopping before all records are in the bucket"), "{log}");
+    site.heal();
+    site.assert_log(0..9);
+}
+
+#[test]
 fn scenario_11_uploads_stop_at_an_open_transaction_whose_abort_holds_in_the_bucket() {
     let mut site = Site::start(1, "");
     site.create(&[1], TIERED_TOPIC);

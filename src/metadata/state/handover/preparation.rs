@@ -117,7 +117,7 @@ impl Preparation {
             |transfer: &&Transfer| is_alive(transfer.leader) && is_alive(transfer.successor);
         let optional = due.optional.iter().filter(can_drain);
         let approaching = optional.clone().filter(|transfer| {
-            self.stages.get(transfer) == Some(&Stage::Approaching) && waited_ms < APPROACH_MS
+            self.stages.get(*transfer) == Some(&Stage::Approaching) && waited_ms < APPROACH_MS
         });
         let calls = inquiries(Question::Approach, approaching);
         if !calls.is_empty() {
@@ -137,7 +137,7 @@ impl Preparation {
         if !calls.is_empty() {
             return Next::Ask(calls);
         }
-        let is_cleared = |transfer: &&Transfer| match self.stages.get(transfer) {
+        let is_cleared = |transfer: &&Transfer| match self.stages.get(*transfer) {
             Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < EVIDENCE_MS,
             _ => Planted::TimeoutMovesLeader.is_active(),
         };
@@ -167,8 +167,8 @@ impl Preparation {
     #[must_use]
     pub fn undrained(&self, transfers: &[Transfer]) -> usize {
         let is_drained =
-            |transfer| matches!(self.stages.get(transfer), Some(Stage::Drained { .. }));
-        transfers.iter().filter(|transfer| !is_drained(*transfer)).count()
+            |transfer: &Transfer| matches!(self.stages.get(transfer), Some(Stage::Drained { .. }));
+        transfers.iter().filter(|transfer| !is_drained(transfer)).count()
     }
 }
 

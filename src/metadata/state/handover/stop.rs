@@ -196,7 +196,7 @@ impl StopSequence {
     fn drain(&mut self, now_ms: u64, facts: &StopFacts<'_>) -> Option<StopStep> {
         let pending = || self.led(facts).filter(|(backlog, _)| !backlog.is_drained());
         pending().next()?;
-        let missing = pending().map(|(backlog, _)| backlog.offsets()).sum();
+        let missing: i64 = pending().map(|(backlog, _)| backlog.offsets()).sum();
         if missing < std::mem::replace(&mut self.missing, missing) {
             self.progress_ms = Some(now_ms);
         }

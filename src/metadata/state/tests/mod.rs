@@ -7,6 +7,7 @@ mod config_changes;
 mod elections;
 mod encoding;
 mod forced;
+mod handover;
 mod invariants;
 mod isr;
 mod nodes;

@@ -1,0 +1,178 @@
+//! Planned changes of leader while the followers are in sync, but far behind.
+
+use crate::common::cluster::Cluster;
+use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use crate::common::link::Links;
+use crate::common::wait::{LIMIT, eventually};
+use purlin::protocol::messages::produce::ProduceRequest;
+use rustix::process::Signal;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Nobody is fenced or leaves an ISR, however slow it is.
+const PATIENT: [&str; 4] =
+    ["--set", "broker.session.timeout.ms=60000", "--set", "replica.lag.time.max.ms=300000"];
+const RECORD_BYTES: usize = 10_000;
+/// Followers would need minutes for a burst.
+const CRAWL: u64 = 20_000;
+
+/// Node 1 leads every partition of topic `t`.
+fn cluster(partitions: i32, extra: &[&str]) -> (Cluster, Links) {
+    let (cluster, links) = Cluster::start_linked(3, &[&PATIENT, extra].concat());
+    cluster.create_topic("t", partitions, 3, &[]);
+    cluster.output("partition reassign t --to 1,2,3");
+    cluster.elect_preferred(LIMIT);
+    (cluster, links)
+}
+
+fn write(leader: &mut Direct, partition: i32) -> Option<i64> {
+    let request =
+        ProduceRequest { acks: 1, ..produce("t", partition, &"x".repeat(RECORD_BYTES), 20_000) };
+    leader.send(&request, PRODUCE_VERSION).ok()?;
+    leader.receive_produced().ok()?.ok()
+}
+
+/// Has node 1 acknowledge this many records of partition 0.
+fn burst(cluster: &mut Cluster, records: i64) {
+    let mut leader = cluster.node(1).direct();
+    while eventually("a write", || write(&mut leader, 0)) < records - 1 {}
+}
+
+fn leader(cluster: &Cluster, partition: i32) -> Option<i32> {
+    cluster.view().ok()?.get(&("t".to_owned(), partition))?.leader
+}
+
+fn wait_for_leader(cluster: &Cluster, partition: i32, id: i32) {
+    eventually("the new leader", || leader(cluster, partition).filter(|leader| *leader == id));
+}
+
+/// How many records a new leader of partition 0 has.
+fn log_end(cluster: &mut Cluster, id: i32) -> i64 {
+    let mut leader = cluster.node(id).direct();
+    eventually("a write", || write(&mut leader, 0))
+}
+
+fn wait_for_log(cluster: &mut Cluster, id: i32, text: &str) {
+    eventually(text, || cluster.node(id).log().contains(text).then_some(()));
+}
+
+#[test]
+fn an_election_gives_up_while_the_successor_is_behind_and_succeeds_later() {
+    let (mut cluster, links) = cluster(2, &["--set", "leader.imbalance.check.interval.seconds=1"]);
+    links.set_rate(Some(CRAWL));
+    burst(&mut cluster, 400);
+    cluster.output("partition reassign t --to 2,1,3");
+    let error = cluster.command(&["partition", "elect", "t"]).expect_err("the election fails");
+    assert!(
+        error.contains("broker 1 still leads") && error.contains("1 of 2 elections"),
+        "{error}"
+    );
+    assert_eq!([leader(&cluster, 0), leader(&cluster, 1)], [Some(1), Some(2)]);
+    assert_eq!(write(&mut cluster.node(1).direct(), 0), Some(400), "acks=1 waits for nobody");
+
+    links.set_rate(None);
+    wait_for_leader(&cluster, 0, 2);
+    assert_eq!(log_end(&mut cluster, 2), 401);
+    cluster.wait_healthy();
+}
+
+#[test]
+fn a_busy_partition_gets_its_election() {
+    let (mut cluster, links) = cluster(1, &[]);
+    links.set_round_trip(std::time::Duration::from_millis(30));
+    cluster.output("partition reassign t --to 2,1,3");
+    let mut old = cluster.node(1).direct();
+    let first = eventually("a write", || write(&mut old, 0));
+    let is_over = AtomicBool::new(false);
+    let (elected, last) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut last = first;
+            while !is_over.load(Ordering::SeqCst) {
+                last = write(&mut old, 0).unwrap_or(last);
+                std::thread::sleep(std::time::Duration::from_millis(2));
+            }
+            last
+        });
+        let elected = cluster.command(&["partition", "elect", "t"]);
+        is_over.store(true, Ordering::SeqCst);
+        (elected, writer.join().expect("no panic"))
+    });
+    assert!(elected.expect("it is elected").contains("elected"));
+    assert!(log_end(&mut cluster, 2) > last);
+}
+
+#[test]
+fn a_stop_waits_for_the_furthest_follower_which_then_leads() {
+    let (mut cluster, links) = cluster(1, &[]);
+    // An election by the order of the replicas would choose this one.
+    cluster.node(2).signal(Signal::STOP);
+    links.set_rate(Some(250_000));
+    burst(&mut cluster, 400);
+    cluster.node(1).signal(Signal::TERM);
+    let survivor = cluster.node(3).bootstrap().to_owned();
+    cluster.wait_until_at(&survivor, "node 3 leads", LIMIT, |view| {
+        view.values().all(|partition| partition.leader == Some(3))
+    });
+    links.set_rate(None);
+    cluster.node(2).signal(Signal::CONT);
+    assert_eq!(log_end(&mut cluster, 3), 400);
+    assert_eq!(eventually("the exit", || cluster.node(1).exit_code()), 0);
+}
+
+/// Node 1 is back, and reports the records that the new leader lacks.
+fn assert_saved(cluster: &mut Cluster, links: &Links) {
+    let new = eventually("another leader", || leader(cluster, 0).filter(|id| *id != 1));
+    links.set_rate(None);
+    cluster.wait_in_sync(LIMIT);
+    let kept = log_end(cluster, new);
+    cluster.node(1).wait_for_code("possible_loss");
+    let mut export = crate::common::purlin();
+    export.args(["log", "export", "--data-dir"]).arg(cluster.node(1).data());
+    let exported = String::from_utf8(export.output().expect("it runs").stdout).expect("text");
+    assert!(kept < 400);
+    assert_eq!(exported.lines().count() as i64, 400 - kept);
+    cluster.output("partition acknowledge-loss t:0");
+    cluster.wait_healthy();
+}
+
+#[test]
+fn what_a_kill_during_the_stop_leaves_behind_is_saved_and_reported() {
+    let (mut cluster, links) = cluster(1, &[]);
+    links.set_rate(Some(CRAWL));
+    burst(&mut cluster, 400);
+    cluster.node(1).signal(Signal::TERM);
+    let record = cluster.node(1).data().join("logs/promised-offsets");
+    eventually("the record", || record.exists().then_some(()));
+    cluster.node(1).kill_nine();
+    cluster.restart(1);
+    assert_saved(&mut cluster, &links);
+    wait_for_log(&mut cluster, 1, "quarantining records that were acknowledged");
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn what_a_stop_cannot_hand_over_in_time_is_saved_and_reported() {
+    let (mut cluster, links) = cluster(1, &[]);
+    links.set_rate(Some(CRAWL));
+    burst(&mut cluster, 400);
+    cluster.node(1).signal(Signal::TERM);
+    assert_eq!(eventually("the exit", || cluster.node(1).exit_code()), 0);
+    wait_for_log(&mut cluster, 1, "no follower caught up before the stop");
+    cluster.restart(1);
+    assert_saved(&mut cluster, &links);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_reassignment_keeps_its_leader_until_a_successor_has_caught_up() {
+    let (mut cluster, links) = cluster(1, &[]);
+    links.set_rate(Some(CRAWL));
+    burst(&mut cluster, 400);
+    cluster.output("partition reassign t --to 2,3 --no-wait");
+    eventually("a warning", || cluster.logs().contains("waits for followers").then_some(()));
+    assert_eq!(leader(&cluster, 0), Some(1));
+    links.set_rate(None);
+    let new = eventually("another leader", || leader(&cluster, 0).filter(|id| *id != 1));
+    assert_eq!(log_end(&mut cluster, new), 400);
+    cluster
+        .wait_until("the move ends", LIMIT, |view| view.values().all(|one| one.replicas == [2, 3]));
+}
