@@ -128,7 +128,12 @@ impl Handover {
     ) -> Drain {
         ask_leader(state, epoch, |leader| {
             let end = self.seal(state, now_ms);
-            if missing(state, leader, successor, end) > 0 { Drain::Pending } else { Drain::Done }
+            let is_behind = missing(state, leader, successor, end) > 0;
+            if is_behind && !Planted::SealNotAwaited.is_active() {
+                Drain::Pending
+            } else {
+                Drain::Done
+            }
         })
     }
 
@@ -185,7 +190,11 @@ impl Handover {
             Some(PAUSE_MS..SEAL_MS) if !Planted::SealEndsWithPause.is_active() => {
                 Intake::CommitFirst
             }
-            _ if self.is_stopping || self.is_in_minority => Intake::CommitFirst,
+            _ if (self.is_stopping || self.is_in_minority)
+                && !Planted::StoppingLeaderAcknowledges.is_active() =>
+            {
+                Intake::CommitFirst
+            }
             _ => Intake::Open,
         }
     }

@@ -261,6 +261,15 @@ planted! {
     /// A sealed leader acknowledges uncommitted records again after its pause.
     #[doc(hidden)]
     SealEndsWithPause,
+    /// A successor counts as drained as soon as its leader is sealed.
+    #[doc(hidden)]
+    SealNotAwaited,
+    /// A leader that stops, or that stops have left in the minority, acknowledges uncommitted records.
+    #[doc(hidden)]
+    StoppingLeaderAcknowledges,
+    /// A node whose stop ends the quorum does not catch up with the remaining leaders.
+    #[doc(hidden)]
+    LastRecordsNotCollected,
     /// A stopping leader gives its followers only a moment.
     #[doc(hidden)]
     StopCutShort,

@@ -257,6 +257,7 @@ impl StopSequence {
         let mut transfers = towards(state, self.node);
         transfers.retain(|transfer| {
             state.hands_over()
+                && !Planted::LastRecordsNotCollected.is_active()
                 && (!keeps_quorum
                     || state.is_left_in_minority(transfer.topic_id, transfer.partition))
         });

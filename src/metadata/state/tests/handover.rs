@@ -281,3 +281,16 @@ fn an_ordinary_stop_asks_at_once_and_one_with_an_upload_moves_its_leaders_first(
     assert_eq!(stop_step(&mut sequence, &script, 3, drained, false), StopStep::Wait);
     assert_eq!(stop_step(&mut sequence, &script, 4, drained, true), StopStep::Ask);
 }
+
+#[test]
+fn a_stop_that_no_controller_confirms_collects_from_the_other_leaders() {
+    let script = cluster();
+    let mut sequence = StopSequence::new(NodeId(2), 0, STOP_MS, 0);
+    assert_eq!(stop_step(&mut sequence, &script, 0, [[0; 2]; 2], true), StopStep::Ask);
+    let StopStep::Collect(collection) = stop_step(&mut sequence, &script, 1, [[0; 2]; 2], true)
+    else {
+        panic!("it still waits")
+    };
+    assert_eq!((collection.transfers.len(), collection.within_ms), (2, STOP_MS - 1));
+    assert!(collection.must_announce);
+}
