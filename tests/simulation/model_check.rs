@@ -1,73 +1,106 @@
-//! Checks the model of replication, within bounds.
+//! Checks the model of the protocol, within bounds, on one thread.
 //!
-//! `tests/tier long model_check` searches every configuration breadth first and by random walks for
-//! about a minute. `PURLIN_MODEL_STATES` sets the states per configuration and search (60,000
-//! unless told), `PURLIN_TEST_SEED` the seed of the walks, `PURLIN_MODEL_FAULTS` how often in a hundred
-//! times they take a fault that they could take.
+//! One round searches every configuration breadth first and by random walks. With
+//! `PURLIN_MODEL_SECONDS`, rounds of walks with new seeds follow until that time is over.
+//!
+//! `PURLIN_MODEL_STATES` sets the states of one configuration's walks in a round, `PURLIN_TEST_SEED`
+//! the first seed, and `PURLIN_MODEL_FAULTS` how often in a hundred times a walk takes a fault that
+//! it could take. `PURLIN_MODEL_CASE` selects the configurations whose names begin with it, and
+//! `PURLIN_TEST_MUTANT` plants a bug.
 
-use crate::model::{Cluster, Walk, configs};
-use stateright::{Checker, Model};
-use std::time::Instant;
+use crate::model::cases::{Config, configs};
+use crate::model::{Cluster, counterexample};
+use crate::mutants::catchers::Bug;
+use crate::number;
+use stateright::{Checker, Expectation, Model as _};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
+const WALK_STATES: u64 = 16_000;
+/// A search breadth first gets this fraction of the states of the walks.
+const SEARCH_SHARE: usize = 4;
+/// How often the walks of each round take a fault, in turn.
+const FAULT_PERCENTS: [u64; 4] = [20, 10, 40, 5];
+
+/// What the rounds have found in one configuration.
+struct Case {
+    cluster: Cluster,
+    name: String,
+    /// The `sometimes` properties that no run has met yet.
+    unseen: BTreeSet<&'static str>,
+    states: usize,
+    spent: Duration,
+    failure: Option<String>,
 }
 
-/// Fails with the shortest way to the broken invariant that the search found.
-fn report(name: &str, kind: &str, checker: &impl Checker<Cluster>, begun: Instant) {
-    let seconds = begun.elapsed().as_secs_f64();
-    let states = checker.state_count();
-    println!(
-        "{name:28} {kind:14} {states:>9} states ({:>8} unique), depth {:>3}, {:>7.0} a second",
-        checker.unique_state_count(),
-        checker.max_depth(),
-        states as f64 / seconds
-    );
-    if let Some(path) = checker.discovery("the catalogue") {
-        let last = path.last_state().violation.clone();
-        let steps: Vec<String> = path
-            .into_vec()
-            .iter()
-            .map(|(world, action)| format!("{}\n  {action:?}", world.summary()))
-            .collect();
-        let what = last.expect("a violation");
-        panic!("{name}, {kind}: {what}\nby\n{}", steps.join("\n"));
+impl Case {
+    fn new(config: Config, bug: Option<Bug>) -> Self {
+        let name = config.name.clone();
+        let cluster = Cluster::new(config, bug);
+        let properties = cluster.properties().into_iter();
+        let wanted = properties.filter(|property| property.expectation == Expectation::Sometimes);
+        let unseen = wanted.map(|property| property.name).collect();
+        Self { cluster, name, unseen, states: 0, spent: Duration::ZERO, failure: None }
+    }
+
+    /// Runs one checker, and keeps its counterexample with the settings that repeat it.
+    fn check<C: Checker<Cluster>>(&mut self, settings: &str, run: impl FnOnce(Cluster) -> C) {
+        if self.failure.is_some() {
+            return;
+        }
+        let begun = Instant::now();
+        let checker = run(self.cluster.clone());
+        self.states += checker.state_count();
+        self.spent += begun.elapsed();
+        if !self.unseen.is_empty() {
+            let discoveries = checker.discoveries();
+            self.unseen.retain(|name| !discoveries.contains_key(name));
+        }
+        if let Some((violation, path)) = counterexample(&checker) {
+            let steps = path.into_vec().into_iter();
+            let steps = steps.map(|(world, action)| format!("{}\n  {action:?}\n", world.summary()));
+            let failure = format!("PURLIN_MODEL_CASE={} {settings}: {violation}", self.name);
+            println!("{failure}\nby\n{}", steps.collect::<String>());
+            self.failure = Some(failure);
+        }
     }
 }
 
 #[test]
 #[ignore = "tests/tier long"]
 fn replication_keeps_the_catalogue_in_every_reachable_state_within_bounds() {
-    let states = usize::try_from(number("PURLIN_MODEL_STATES").unwrap_or(60_000)).expect("fits");
-    let seed = crate::seed::get(1);
-    let threads = std::thread::available_parallelism().map_or(2, usize::from);
-    let fault_percent = number("PURLIN_MODEL_FAULTS").unwrap_or(20);
-    println!(
-        "PURLIN_TEST_SEED={seed} PURLIN_MODEL_STATES={states} PURLIN_MODEL_FAULTS={fault_percent}"
-    );
-    for config in configs() {
-        let name = config.name;
-        let begun = Instant::now();
-        let breadth = Cluster::new(config.clone())
-            .checker()
-            .threads(threads)
-            .target_state_count(states)
-            .spawn_bfs()
-            .join();
-        report(name, "breadth first", &breadth, begun);
-        let begun = Instant::now();
-        let walks = Cluster::new(config)
-            .walking()
-            .checker()
-            // One thread, so that the walks depend on the seed alone.
-            .threads(1)
-            .target_state_count(states)
-            .target_max_depth(80)
-            .spawn_simulation(seed, Walk { fault_percent })
-            .join();
-        report(name, "random walks", &walks, begun);
-        for wanted in ["two commits", "a commit and a failover"] {
-            assert!(walks.discovery(wanted).is_some(), "{name}: the model never sees {wanted}");
+    let states =
+        usize::try_from(number("PURLIN_MODEL_STATES").unwrap_or(WALK_STATES)).expect("fits");
+    let deadline =
+        Instant::now() + Duration::from_secs(number("PURLIN_MODEL_SECONDS").unwrap_or(0));
+    let prefix = std::env::var("PURLIN_MODEL_CASE").unwrap_or_default();
+    let bug = std::env::var("PURLIN_TEST_MUTANT").ok().map(|name| Bug::named(&name));
+    let chosen = configs().into_iter().filter(|config| config.name.starts_with(&prefix));
+    let mut cases: Vec<Case> = chosen.map(|config| Case::new(config, bug)).collect();
+    assert!(!cases.is_empty(), "no configuration begins with {prefix}");
+    for case in &mut cases {
+        let settings = format!("PURLIN_MODEL_STATES={states}");
+        case.check(&settings, |cluster| cluster.search(states / SEARCH_SHARE));
+    }
+    let first_seed = crate::seed::get(1);
+    for (round, percent) in (0..).zip(FAULT_PERCENTS.into_iter().cycle()) {
+        let seed = first_seed.wrapping_add(round);
+        let percent = number("PURLIN_MODEL_FAULTS").unwrap_or(percent);
+        let settings = format!(
+            "PURLIN_TEST_SEED={seed} PURLIN_MODEL_STATES={states} PURLIN_MODEL_FAULTS={percent}"
+        );
+        for case in cases.iter_mut().take_while(|_| round == 0 || Instant::now() < deadline) {
+            case.check(&settings, |cluster| cluster.walk(states, seed, percent));
+        }
+        if Instant::now() >= deadline || cases.iter().all(|case| case.failure.is_some()) {
+            break;
         }
     }
+    let mut problems = Vec::new();
+    for Case { name, unseen, states, spent, failure, .. } in cases {
+        println!("{name:20} {states:>10} states in {spent:>6.1?}");
+        let blind = (!unseen.is_empty()).then(|| format!("{name} never reaches {unseen:?}"));
+        problems.extend(failure.or(blind));
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }

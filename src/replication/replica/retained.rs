@@ -54,6 +54,7 @@ pub(super) fn review(state: &mut State, tick_ms: Option<i64>, effects: &mut Vec<
 
 #[cfg(test)]
 mod tests {
+    use super::super::seal::{Drain, Handover, Intake};
     use super::super::{Input, LogView, Settings, step};
     use super::*;
     use crate::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
@@ -113,5 +114,13 @@ mod tests {
             assert!(!releases(&mut state, Input::Tick { now_ms }));
         }
         assert!(releases(&mut state, Input::Tick { now_ms: 1 + RETAINED_WAIT_MS }));
+    }
+
+    #[test]
+    fn a_retained_replica_collects_the_last_records_without_a_pause_of_writes() {
+        let state = retaining(2, true);
+        let mut handover = Handover::default();
+        assert_eq!(handover.drain_to(&state, LeaderEpoch(0), TWO, 0), Drain::Pending);
+        assert_eq!(handover.intake(&state, || 0), Intake::CommitFirst);
     }
 }

@@ -127,7 +127,10 @@ impl Handover {
         now_ms: i64,
     ) -> Drain {
         ask_leader(state, epoch, |leader| {
-            let end = self.seal(state, now_ms);
+            // A retained replica only collects the last records. No other leader would take the
+            // writes of a pause, so its seal begins after that.
+            let is_collecting = state.has_enough_replicas() && !leader.waits_for(successor);
+            let end = self.seal(state, if is_collecting { now_ms - PAUSE_MS } else { now_ms });
             let is_behind = missing(state, leader, successor, end) > 0;
             if is_behind && !Planted::SealNotAwaited.is_active() {
                 Drain::Pending

@@ -1,13 +1,22 @@
 //! What can happen in the model, and what it does to the world.
 
+use super::cases::{Config, Pace};
 use super::check;
-use super::storage::index;
-use super::world::{Config, Message, PARTITION, TOPIC, Told, World};
-use purlin::metadata::state::{
-    AlterPartitions, Command, ElectLeaders, ElectionKind, IsrChange, LeaderRecoveryState, Response,
-};
-use purlin::replica::{self, Effect, FetchClaim, Input, Role, Verdict};
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use super::node::{Life, Node, Trace};
+use super::planned::{self, AGE_MS, MOMENT_MS, Request};
+use super::recovery::{self, BRIEF_WAIT_MS, Shutdown};
+use super::replication::{self, learn, step};
+use super::sights::Sight;
+use super::world::{Message, World};
+use purlin::metadata::state::{Command, ElectLeaders, ElectionKind};
+use purlin::replica::seal::{Handover, Intake};
+use purlin::replica::{self, Follower, Input, Role};
+use purlin::types::NodeId;
+use purlin_base::types::version::{Feature, MetadataVersion};
+use purlin_metadata::metadata::state::handover::PlannedChange;
+
+/// More steps than this without a fault or a fetch are a livelock.
+const SETTLE_STEPS_MAX: usize = 500;
 
 /// One thing that can happen.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,30 +45,97 @@ pub enum Action {
     Crash {
         node: NodeId,
         kept: usize,
+        is_checkpointed: bool,
     },
     Restart(NodeId),
+    /// The controller fences a node that is down.
+    Miss(NodeId),
+    /// It fences a node that runs.
     Fence(NodeId),
+    /// It unfences a process for the first time.
+    Admit(NodeId),
     Unfence(NodeId),
+    ReportLog(NodeId),
+    /// The controller chooses a leader, after it has waited for so many milliseconds.
+    Decide(u64),
+    RecordCommit(NodeId),
     ElectUncleanly,
-    Reassign {
-        cancel: bool,
+    /// A replica stops although its disk works.
+    StepAside(NodeId),
+    Reopen(NodeId),
+    /// Someone takes an image of a node's disk.
+    Copy(NodeId),
+    RollBack(NodeId),
+    LoseTail {
+        node: NodeId,
+        kept: usize,
+        trace: Trace,
     },
+    /// A node gets SIGTERM.
+    Stop(NodeId),
+    GoOnStopping(NodeId),
+    Submit(Request),
+    Prepare(usize),
+    Elapse(u32),
+    Upgrade,
+    /// Everything that is under way completes.
+    Settle,
 }
 
 impl Action {
-    /// Faults, which a random walk takes less often than progress.
+    /// Faults and operators' commands, which a random walk takes less often than progress.
     pub fn is_fault(&self) -> bool {
+        match self {
+            Self::Decide(waited_ms) => *waited_ms > BRIEF_WAIT_MS,
+            Self::Submit(request) => *request != Request::Postponed,
+            Self::Deliver { again, .. } => *again,
+            _ => matches!(
+                self,
+                Self::Crash { .. }
+                    | Self::Fence(_)
+                    | Self::Lag(_)
+                    | Self::Lose(_)
+                    | Self::ElectUncleanly
+                    | Self::StepAside(_)
+                    | Self::Copy(_)
+                    | Self::LoseTail { .. }
+                    | Self::Stop(_)
+                    | Self::Elapse(_)
+                    | Self::Upgrade
+            ),
+        }
+    }
+
+    /// Whether it only completes what is under way.
+    fn is_prompt(&self) -> bool {
         matches!(
             self,
-            Self::Crash { .. }
-                | Self::Fence(_)
-                | Self::Lag(_)
-                | Self::Lose(_)
-                | Self::ElectUncleanly
-                | Self::Reassign { .. }
-                | Self::Deliver { again: true, .. }
+            Self::Flush(_)
+                | Self::Deliver { again: false, .. }
+                | Self::Learn { .. }
+                | Self::Admit(_)
+                | Self::ReportLog(_)
+                | Self::Decide(0)
+                | Self::RecordCommit(_)
+                | Self::GoOnStopping(_)
+                | Self::Prepare(_)
         )
     }
+}
+
+/// The first world, after the configuration's prelude.
+pub fn begin(config: &Config) -> World {
+    let mut world = World::new(config);
+    for id in (1..=config.nodes).map(NodeId) {
+        learn(&mut world, config, id);
+    }
+    for action in &config.prelude {
+        let mut allowed = Vec::new();
+        possible(&world, config, &mut allowed);
+        assert!(allowed.contains(action), "{}: no {action:?} in {}", config.name, world.summary());
+        act(&mut world, config, action.clone());
+    }
+    world
 }
 
 /// What may happen next.
@@ -67,29 +143,84 @@ pub fn possible(world: &World, config: &Config, actions: &mut Vec<Action>) {
     if world.violation.is_some() {
         return;
     }
+    if config.pace != Pace::Coarse {
+        under_way(world, config, actions);
+    }
+    if config.pace == Pace::Mixed && !actions.is_empty() {
+        actions.push(Action::Settle);
+    }
     for node in &world.nodes {
-        if node.up {
-            of_running(world, config, node.id, actions);
-        } else {
-            actions.push(Action::Restart(node.id));
-            if !world.metadata.broker(node.id).expect("registered").fenced {
-                actions.push(Action::Fence(node.id));
-            }
+        of_process(world, config, node, actions);
+        of_replica(world, config, node, actions);
+        of_disk(world, config, node, actions);
+    }
+    if world.has_quorum(config) {
+        of_controller(world, config, actions);
+    }
+    let is_waited_for = !world.changes.is_empty()
+        || world.nodes.iter().any(|node| node.process.handover != Handover::default());
+    if world.spent.elapses < config.elapses_max && is_waited_for {
+        actions.push(Action::Elapse(MOMENT_MS));
+        // A seal outlasts the commit of its change, and the way of that entry to every node.
+        let is_current =
+            |node: &Node| !node.is_registered() || node.image + 1 == world.images.len();
+        if world.nodes.iter().all(is_current)
+            && world.changes.iter().all(|one| one.cleared.is_none())
+        {
+            actions.push(Action::Elapse(AGE_MS));
         }
     }
+}
+
+/// The next steps of what has begun, and what the network can do to them.
+fn under_way(world: &World, config: &Config, actions: &mut Vec<Action>) {
+    let has_quorum = world.has_quorum(config);
+    for node in world.nodes.iter().filter(|node| node.is_registered()) {
+        let id = node.id;
+        let behind = world.images.len() - 1 - node.image;
+        if behind > 1 {
+            actions.push(Action::Learn { node: id, newest: true });
+        }
+        if behind > 0 {
+            actions.push(Action::Learn { node: id, newest: false });
+        }
+        if node.storage.flushed < node.storage.records.len() {
+            actions.push(Action::Flush(id));
+        }
+        if has_quorum && recovery::unsent_report(world, node).is_some() {
+            actions.push(Action::ReportLog(id));
+        }
+        if has_quorum && recovery::withheld(world, node).is_some() {
+            actions.push(Action::RecordCommit(id));
+        }
+        if has_quorum && may_unfence(world, node) && !has_served(world, node) {
+            actions.push(Action::Admit(id));
+        }
+    }
+    of_network(world, config, actions);
+    actions.extend((0..world.changes.len()).map(Action::Prepare));
+    let stopping = world.nodes.iter().filter(|node| node.process.stop.is_some());
+    actions.extend(stopping.map(|node| Action::GoOnStopping(node.id)));
+    if has_quorum && may_decide(world) && recovery::is_due(world, 0) {
+        actions.push(Action::Decide(0));
+    }
+}
+
+fn of_network(world: &World, config: &Config, actions: &mut Vec<Action>) {
+    let has_quorum = world.has_quorum(config);
     for (at, message) in world.network.iter().enumerate() {
         let earlier = &world.network[..at];
-        let overtakes = |sender: &NodeId| {
-            earlier.iter().any(|one| matches!(one, Message::Alter { from, .. } if from == sender))
+        let is_held = match message {
+            Message::Alter(alter) => !has_quorum || is_altering(world, earlier, alter.from),
+            Message::Logs(_) | Message::Elect(_) => !has_quorum,
+            _ => earlier.contains(message),
         };
-        if earlier.contains(message)
-            || matches!(message, Message::Alter { from, .. } if overtakes(from))
-        {
+        if is_held {
             continue;
         }
         actions.push(Action::Deliver { at, again: false });
         // A call to the controller is repeated by its node alone (`Propose`).
-        let may_repeat = !matches!(message, Message::Alter { .. });
+        let may_repeat = !matches!(message, Message::Alter(_));
         if may_repeat && world.spent.repeats < config.repeats_max {
             actions.push(Action::Deliver { at, again: true });
         }
@@ -97,61 +228,129 @@ pub fn possible(world: &World, config: &Config, actions: &mut Vec<Action>) {
             actions.push(Action::Lose(at));
         }
     }
+}
+
+/// Whether a call of this node is among `messages`, or with the controller.
+fn is_altering(world: &World, messages: &[Message], id: NodeId) -> bool {
+    messages.iter().any(|message| matches!(message, Message::Alter(alter) if alter.from == id))
+        || (world.changes.iter())
+            .any(|change| matches!(&change.request, Request::Alter(alter) if alter.from == id))
+}
+
+fn may_decide(world: &World) -> bool {
+    world.partition().leader.is_none()
+        && !world.network.iter().any(|message| matches!(message, Message::Elect(_)))
+}
+
+/// The controller waits until the broker has seen its own registration.
+fn may_unfence(world: &World, node: &Node) -> bool {
+    node.life == Life::Open
+        && world.newest().unfenced(node.id).is_none()
+        && node.process.stop.as_ref().is_none_or(|stop| !stop.is_asking)
+}
+
+fn has_served(world: &World, node: &Node) -> bool {
+    world.metadata.last_served(node.id) == Some(node.broker_epoch)
+}
+
+/// Whether the epochs leave space for another fault.
+fn has_space(world: &World, config: &Config) -> bool {
     let partition = world.partition();
+    partition.leader_epoch.0 < config.leader_epoch_max
+        && partition.partition_epoch.0 < config.partition_epoch_max
+}
+
+fn of_controller(world: &World, config: &Config, actions: &mut Vec<Action>) {
+    let partition = world.partition();
+    for node in &world.nodes {
+        if world.newest().unfenced(node.id).is_none() {
+            if may_unfence(world, node) && has_served(world, node) {
+                actions.push(Action::Unfence(node.id));
+            }
+        } else if !node.is_registered() {
+            actions.push(Action::Miss(node.id));
+        } else if world.spent.fences < config.fences_max && has_space(world, config) {
+            actions.push(Action::Fence(node.id));
+        }
+    }
+    if may_decide(world) {
+        actions.extend(recovery::shortest_wait(world).filter(|ms| *ms > 0).map(Action::Decide));
+    }
     if config.unclean && partition.leader.is_none() && world.spent.unclean < 1 {
         actions.push(Action::ElectUncleanly);
     }
-    if let Some(target) = &config.target {
-        if !world.spent.reassigned {
-            actions.push(Action::Reassign { cancel: false });
-        } else if target.iter().any(|id| partition.adding.contains(&NodeId(*id))) {
-            actions.push(Action::Reassign { cancel: true });
+    if config.upgrades && world.metadata.metadata_version() < MetadataVersion::LATEST {
+        actions.push(Action::Upgrade);
+    }
+    let mut submit = |request: Request| {
+        if world.changes.iter().all(|change| change.request != request) {
+            actions.push(Action::Submit(request));
+        }
+    };
+    let preferred = partition.replicas[0];
+    let can_prefer = partition.leader != Some(preferred) && partition.isr.contains(&preferred);
+    if can_prefer && world.spent.preferred < config.preferred_max {
+        submit(Request::Prefer);
+    }
+    let Some(target) = &config.target else { return };
+    if !world.spent.reassigned {
+        submit(Request::Reassign(Some(target.iter().copied().map(NodeId).collect())));
+    } else if !partition.adding.is_empty() {
+        submit(Request::Reassign(None));
+        if PlannedChange::postponed(&world.metadata, 0).is_some() {
+            submit(Request::Postponed);
         }
     }
 }
 
-fn of_running(world: &World, config: &Config, id: NodeId, actions: &mut Vec<Action>) {
-    let node = world.node(id);
-    let partition = world.partition();
-    let behind = world.images.len() - 1 - node.image;
-    if behind > 0 {
-        actions.push(Action::Learn { node: id, newest: false });
+fn of_process(world: &World, config: &Config, node: &Node, actions: &mut Vec<Action>) {
+    let id = node.id;
+    if node.life == Life::Down {
+        actions.push(Action::Restart(id));
     }
-    if behind > 1 {
-        actions.push(Action::Learn { node: id, newest: true });
+    if !node.is_registered() || !has_space(world, config) {
+        return;
     }
-    let room = partition.leader_epoch.0 < config.leader_epoch_max
-        && partition.partition_epoch.0 < config.partition_epoch_max;
-    let registered = world.metadata.broker(id).expect("registered");
-    let fenced = registered.fenced;
-    if fenced {
-        // The controller waits until the broker has seen its own registration.
-        let seen = world.images[node.image].registration(id) == Some(registered.epoch);
-        if seen && node.broker_epoch == registered.epoch {
-            actions.push(Action::Unfence(id));
-        }
-    } else if world.spent.fences < config.fences_max && room {
-        actions.push(Action::Fence(id));
-    }
-    if world.spent.crashes < config.crashes_max && room {
+    if world.spent.crashes < config.crashes_max {
         let loose = node.storage.records.len() - node.storage.flushed;
-        actions.extend((0..=loose).map(|kept| Action::Crash { node: id, kept }));
+        let crash = |kept, is_checkpointed| Action::Crash { node: id, kept, is_checkpointed };
+        actions.extend((0..=loose).map(|kept| crash(kept, false)));
+        if node.high_watermark() > node.checkpoint.high_watermark {
+            actions.push(crash(0, true));
+        }
     }
-    let Some(replica) = &node.replica else { return };
-    if node.storage.flushed < node.storage.records.len() {
-        actions.push(Action::Flush(id));
+    if world.spent.stops < config.stops_max
+        && node.life == Life::Open
+        && node.process.stop.is_none()
+    {
+        actions.push(Action::Stop(id));
+    }
+}
+
+fn of_replica(world: &World, config: &Config, node: &Node, actions: &mut Vec<Action>) {
+    let id = node.id;
+    // Before its metadata shows that, it could resume its old leadership.
+    if node.process.has_stepped_aside && world.images[node.image].partition.offline.contains(&id) {
+        actions.push(Action::Reopen(id));
+    }
+    let Some(replica) = node.replica() else { return };
+    if world.spent.failures < config.failures_max && has_space(world, config) {
+        actions.push(Action::StepAside(id));
     }
     match replica.role() {
         Role::Leader(_) => {
-            if world.spent.values < config.values_max && replica.has_enough_replicas() {
+            let accepts = match intake(world, node, replica) {
+                Intake::Open => config.acks_one || replica.has_enough_replicas(),
+                Intake::CommitFirst => replica.has_enough_replicas(),
+                Intake::Paused => false,
+            };
+            if accepts && world.spent.values < config.values_max {
                 actions.push(Action::Produce(id));
             }
-            if world.spent.shrinks < config.shrinks_max && room {
+            if world.spent.shrinks < config.shrinks_max && has_space(world, config) {
                 actions.push(Action::Lag(id));
             }
-            let under_way =
-                |message: &Message| matches!(message, Message::Alter { from, .. } if *from == id);
-            if node.proposal.is_some() && !world.network.iter().any(under_way) {
+            if node.process.proposal.is_some() && !is_altering(world, &world.network, id) {
                 actions.push(Action::Propose(id));
             }
         }
@@ -162,7 +361,7 @@ fn of_running(world: &World, config: &Config, id: NodeId, actions: &mut Vec<Acti
                 Message::Answer { to, epoch: of, .. } => *to == id && *of == epoch,
                 _ => false,
             });
-            if !waits {
+            if !waits && (config.pace == Pace::Fine || has_news(world, node, follower)) {
                 actions.push(Action::Fetch(id));
             }
         }
@@ -170,33 +369,87 @@ fn of_running(world: &World, config: &Config, id: NodeId, actions: &mut Vec<Acti
     }
 }
 
-/// Does it. `None` when nothing changes.
-pub fn act(world: &mut World, config: &Config, action: Action) -> Option<()> {
-    match action {
-        Action::Produce(id) => {
-            let value = world.spent.values;
-            world.spent.values += 1;
-            let node = world.node_mut(id);
-            let epoch = node.replica.as_ref()?.leader_epoch();
-            node.storage.append(epoch, value);
-            let end = node.storage.end();
-            step(world, id, Input::Appended { end });
+/// Whether a fetch could tell either side anything.
+fn has_news(world: &World, node: &Node, follower: &Follower) -> bool {
+    let leader = world.node(follower.leader());
+    let progress = leader.replica().and_then(|replica| replica.leader()?.progress(node.id));
+    progress.is_some_and(|progress| {
+        progress.flushed != Some(leader.storage.end())
+            || node.high_watermark() < leader.high_watermark()
+            || !follower.is_matched()
+    })
+}
+
+fn intake(world: &World, node: &Node, replica: &replica::State) -> Intake {
+    node.process.handover.intake(replica, || i64::from(world.planned_ms))
+}
+
+/// One node's disk is damaged once, while the node is down.
+fn of_disk(world: &World, config: &Config, node: &Node, actions: &mut Vec<Action>) {
+    let id = node.id;
+    let is_other = world.spent.bad_node.is_some_and(|bad| bad != id);
+    if !config.has_bad_disk || world.spent.is_damaged || is_other {
+        return;
+    }
+    match &node.copy {
+        None => actions.push(Action::Copy(id)),
+        Some((log, _)) if node.life == Life::Down && log.records != node.storage.records => {
+            actions.push(Action::RollBack(id));
         }
+        Some(_) => {}
+    }
+    if node.life == Life::Down {
+        for trace in [Trace::Nothing, Trace::Discard, Trace::Loss] {
+            let lose = |kept| Action::LoseTail { node: id, kept, trace };
+            actions.extend((0..node.storage.records.len()).rev().take(2).map(lose));
+        }
+    }
+}
+
+/// Does it, and checks the world that results.
+pub fn act(world: &mut World, config: &Config, action: Action) {
+    perform(world, config, action);
+    if config.pace == Pace::Coarse {
+        check::look(world, config);
+        settle(world, config);
+    }
+    world.tidy();
+    check::look(world, config);
+}
+
+fn settle(world: &mut World, config: &Config) {
+    for _ in 0..SETTLE_STEPS_MAX {
+        let mut actions = Vec::new();
+        under_way(world, config, &mut actions);
+        let mut prompt = actions.into_iter().filter(Action::is_prompt);
+        if !prompt.any(|action| perform(world, config, action)) {
+            return;
+        }
+    }
+    panic!("EventuallyWritable is broken: the nodes never come to rest");
+}
+
+/// Returns false if a wait has only gone on.
+fn perform(world: &mut World, config: &Config, action: Action) -> bool {
+    match action {
+        Action::Produce(id) => produce(world, config, id),
         Action::Flush(id) => {
             let node = world.node_mut(id);
             node.storage.flush();
             let upto = node.storage.view().flushed;
             step(world, id, Input::Flushed { upto });
         }
-        Action::Fetch(id) => fetch(world, id)?,
+        Action::Fetch(id) => replication::fetch(world, id),
         Action::Deliver { at, again } => {
             let message = if again { world.network[at].clone() } else { world.network.remove(at) };
             world.spent.repeats += u8::from(again);
-            deliver(world, message);
+            replication::deliver(world, config, message);
         }
         Action::Lose(at) => {
             world.spent.losses += 1;
-            world.network.remove(at);
+            if let Message::Logs(reports) = world.network.remove(at) {
+                world.node_mut(reports.node_id).process.reported = None;
+            }
         }
         Action::Learn { node, newest } => {
             let last = world.images.len() - 1;
@@ -205,329 +458,146 @@ pub fn act(world: &mut World, config: &Config, action: Action) -> Option<()> {
             learn(world, config, node);
         }
         Action::Propose(id) => {
-            let proposal = world.node(id).proposal.clone()?;
-            propose(world, id, proposal);
+            let proposal = world.node(id).process.proposal.clone().expect("an open proposal");
+            replication::propose(world, id, proposal);
         }
         Action::Lag(id) => {
             world.spent.shrinks += 1;
             let now_ms = world.now_ms();
             step(world, id, Input::Tick { now_ms });
         }
-        Action::Crash { node, kept } => crash(world, config, node, kept),
-        Action::Restart(id) => {
-            let node = world.node_mut(id);
-            node.up = true;
-            node.incarnation += 1;
-            world.register(id, false);
-            learn(world, config, id);
+        Action::Crash { node, kept, is_checkpointed } => {
+            crash(world, config, node, kept, is_checkpointed);
         }
+        Action::Restart(id) => restart(world, config, id),
+        Action::Miss(id) => world.change_fencing(&[id], true),
         Action::Fence(id) => {
-            world.spent.fences += u8::from(world.node(id).up);
-            world.change_fencing(id, true);
+            world.spent.fences += 1;
+            world.promises.acknowledged.clear();
+            if world.partition().leader == Some(id) {
+                world.promises.fenced_epoch = Some(world.partition().leader_epoch);
+            }
+            world.change_fencing(&[id], true);
         }
-        Action::Unfence(id) => world.change_fencing(id, false),
+        Action::Admit(id) | Action::Unfence(id) => world.change_fencing(&[id], false),
+        Action::ReportLog(id) => recovery::report(world, id),
+        Action::Decide(waited_ms) => recovery::decide(world, waited_ms),
+        Action::RecordCommit(id) => recovery::record_commit(world, id),
         Action::ElectUncleanly => {
             world.spent.unclean += 1;
+            world.promises.is_loss_accepted = true;
             world.apply(Command::ElectLeaders(ElectLeaders {
                 kind: ElectionKind::Unclean,
                 partitions: None,
             }));
         }
-        Action::Reassign { cancel } => {
-            world.spent.reassigned = true;
-            let target = config.target.as_ref()?.iter().copied().map(NodeId).collect();
-            world.reassign((!cancel).then_some(target));
+        Action::StepAside(id) => {
+            world.spent.failures += 1;
+            world.promises.acknowledged.clear();
+            recovery::set_usable(world, id, false);
         }
+        Action::Reopen(id) => recovery::set_usable(world, id, true),
+        Action::Copy(id) => {
+            world.spent.bad_node = Some(id);
+            world.node_mut(id).take_copy();
+        }
+        Action::RollBack(id) => damage(world, id).roll_back(),
+        Action::LoseTail { node, kept, trace } => damage(world, node).lose_tail(kept, trace),
+        Action::Stop(id) => {
+            world.spent.stops += 1;
+            planned::begin_stop(world, id);
+            planned::go_on_stopping(world, config, id);
+        }
+        Action::GoOnStopping(id) => return planned::go_on_stopping(world, config, id),
+        Action::Submit(request) => {
+            world.spent.reassigned |= matches!(request, Request::Reassign(_));
+            world.spent.preferred += u8::from(request == Request::Prefer);
+            planned::submit(world, request);
+        }
+        Action::Prepare(at) => return planned::prepare(world, at),
+        Action::Elapse(ms) => {
+            world.spent.elapses += 1;
+            planned::elapse(world, config, ms);
+        }
+        Action::Upgrade => {
+            let has_no_leader = world.partition().leader.is_none();
+            world.seen.note(Sight::UpgradedWithoutLeader, has_no_leader);
+            world.finalize(MetadataVersion::LATEST);
+        }
+        Action::Settle => settle(world, config),
     }
-    world.tidy();
-    check::look(world, config);
-    Some(())
+    true
 }
 
-fn crash(world: &mut World, config: &Config, id: NodeId, kept: usize) {
+fn produce(world: &mut World, config: &Config, id: NodeId) {
+    let value = world.spent.values;
+    let node = world.node(id);
+    let replica = node.replica().expect("a leader");
+    let epoch = replica.leader_epoch();
+    let is_promised = config.acks_one
+        && intake(world, node, replica) == Intake::Open
+        && world.promises.fenced_epoch < Some(epoch)
+        && world.images[node.image].state.metadata_version().supports(Feature::Handover);
+    world.spent.values += 1;
+    world.promises.acknowledged.extend(is_promised.then_some(value));
+    world.promises.shutdown.note_write();
+    let node = world.node_mut(id);
+    node.storage.append(epoch, value);
+    let end = node.storage.end();
+    step(world, id, Input::Appended { end });
+}
+
+fn damage(world: &mut World, id: NodeId) -> &mut Node {
+    world.spent.bad_node = Some(id);
+    world.spent.is_damaged = true;
+    world.node_mut(id)
+}
+
+fn crash(world: &mut World, config: &Config, id: NodeId, kept: usize, is_checkpointed: bool) {
     world.spent.crashes += 1;
+    world.promises.acknowledged.clear();
     let node = world.node_mut(id);
     let before = node.storage.records.len();
-    node.storage.lose_power(kept);
-    let lost = node.storage.records.len() < before;
-    node.up = false;
-    node.replica = None;
-    node.proposal = None;
-    if lost && config.write_caching {
-        world.lossy.insert(id);
+    node.lose_power(kept, is_checkpointed);
+    if node.storage.records.len() < before && config.write_caching {
+        world.promises.lossy.insert(id);
     }
-    // Its connections went with it: no answer reaches the next process.
+    disconnect(world, config, id);
+}
+
+/// A process has ended. No answer reaches the next one, and the controller may have ended with it.
+pub fn disconnect(world: &mut World, config: &Config, id: NodeId) {
     world.network.retain(|message| match message {
         Message::Answer { to, .. } | Message::Refused { to, .. } => *to != id,
         _ => true,
     });
+    if !world.has_quorum(config) {
+        world.changes.clear();
+        world.recovery = Default::default();
+        world.network.retain(|message| !matches!(message, Message::Logs(_)));
+        world.nodes.iter_mut().for_each(|node| node.process.reported = None);
+    }
 }
 
-/// What the node makes of the metadata that it has applied.
-fn learn(world: &mut World, config: &Config, id: NodeId) {
-    let node = world.node(id);
-    let image = world.images[node.image].clone();
-    let partition = &image.partition;
-    // A process acts on nothing that was decided before it registered: in an old epoch it could
-    // lead once more, over a log that has lost records of that very epoch.
-    if image.registration(id) != Some(node.broker_epoch) {
-        return;
-    }
-    if !partition.replicas.contains(&id) {
-        let node = world.node_mut(id);
-        node.replica = None;
-        node.proposal = None;
-        node.storage = super::storage::Storage::default();
-        world.lossy.remove(&id);
-        return;
-    }
-    if node.replica.is_none() {
-        let view = node.storage.view();
-        let made = replica::State::new(id, config.settings(), view, Offset::ZERO);
-        world.node_mut(id).replica = Some(made);
-    }
-    let epoch = partition.leader_epoch;
-    let input = match partition.leader {
-        Some(leader) if leader == id => Input::Lead {
-            epoch,
-            partition_epoch: partition.partition_epoch,
-            replicas: partition.replicas.iter().map(|id| (*id, current(&image, *id))).collect(),
-            isr: partition.isr.iter().copied().collect(),
-            elr: partition.elr.iter().copied().collect(),
-            now_ms: world.now_ms(),
-        },
-        Some(leader) => Input::Follow { leader, epoch },
-        None => Input::Stand { epoch },
-    };
-    step(world, id, input);
+fn restart(world: &mut World, config: &Config, id: NodeId) {
+    Shutdown::note_start(world, config);
+    let had_quorum = world.has_quorum(config);
     let node = world.node_mut(id);
-    let leads = node.replica.as_ref().and_then(replica::State::leader);
-    let answered = node.proposal.as_ref().is_some_and(|proposal| {
-        leads.is_none_or(|leader| {
-            leader.epoch() != proposal.leader_epoch
-                || leader.partition_epoch() > proposal.partition_epoch
-        })
-    });
-    if answered {
-        node.proposal = None;
-    }
-}
-
-fn current(image: &super::world::Image, id: NodeId) -> Option<BrokerEpoch> {
-    image.brokers.iter().find(|(node, _, fenced)| *node == id && !fenced).map(|found| found.1)
-}
-
-fn claim(world: &World, id: NodeId) -> Option<FetchClaim> {
-    let node = world.node(id);
-    let follower = node.replica.as_ref()?.follower()?;
-    Some(FetchClaim {
-        follower: id,
-        broker_epoch: node.broker_epoch,
-        leader_epoch: follower.epoch(),
-        end: node.storage.end(),
-        last_epoch: node.storage.latest_epoch(),
-    })
-}
-
-fn fetch(world: &mut World, id: NodeId) -> Option<()> {
-    let node = world.node(id);
-    let to = node.replica.as_ref()?.follower()?.leader();
-    let flushed = node.storage.view().flushed;
-    let claim = claim(world, id)?;
-    world.network.push(Message::Fetch { to, claim, flushed });
-    Some(())
-}
-
-fn deliver(world: &mut World, message: Message) {
-    match message {
-        Message::Fetch { to, claim, flushed } => fetched(world, to, claim, flushed),
-        Message::Report { to, claim, flushed } => {
-            let FetchClaim { follower, broker_epoch, leader_epoch, end, .. } = claim;
-            let now_ms = world.now_ms();
-            let report =
-                Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms };
-            step(world, to, report);
-        }
-        Message::Answer { to, incarnation, epoch, asked, answer } => {
-            if world.node(to).incarnation == incarnation {
-                answered(world, to, epoch, asked, &answer);
-            }
-        }
-        Message::Alter { from, call, broker_epoch, proposal } => {
-            alter(world, from, call, broker_epoch, &proposal);
-        }
-        Message::Refused { to, call, partition_epoch } => {
-            if world.node(to).call == call {
-                world.node_mut(to).proposal = None;
-                step(world, to, Input::IsrRefused { partition_epoch });
-            }
-        }
-    }
-}
-
-/// A fetch reaches a node that may lead.
-fn fetched(world: &mut World, to: NodeId, claim: FetchClaim, flushed: Offset) {
-    let node = world.node(to);
-    let Some(replica) = &node.replica else { return };
-    let verdict = replica.judge(&claim, node.storage.epoch_end(claim.last_epoch));
-    let told = match verdict {
-        Verdict::Serve => {
-            let FetchClaim { follower, broker_epoch, leader_epoch, end, .. } = claim;
-            let now_ms = world.now_ms();
-            let input =
-                Input::Fetched { follower, leader_epoch, broker_epoch, end, flushed, now_ms };
-            step(world, to, input);
-            let node = world.node(to);
-            let Some(replica) = &node.replica else { return };
-            let from = index(end).min(node.storage.records.len());
-            let records = node.storage.records[from..].to_vec();
-            Told::Records { high_watermark: replica.high_watermark(), records }
-        }
-        Verdict::Diverging { epoch, end } => Told::Diverging { epoch, end },
-        Verdict::OutOfRange => {
-            let view = node.storage.view();
-            Told::OutOfRange { start: view.start, end: view.end }
-        }
-        // An error changes nothing at the follower; it asks again.
-        _ => return,
-    };
-    let incarnation = world.node(claim.follower).incarnation;
-    world.network.push(Message::Answer {
-        to: claim.follower,
-        incarnation,
-        epoch: claim.leader_epoch,
-        asked: claim.end,
-        answer: told,
-    });
-}
-
-/// A leader's answer reaches a follower.
-fn answered(world: &mut World, to: NodeId, epoch: LeaderEpoch, asked: Offset, told: &Told) {
-    let node = world.node(to);
-    if node.replica.is_none() {
+    node.life = Life::Starting;
+    node.incarnation += 1;
+    if !world.has_quorum(config) {
         return;
     }
-    let answer = told.answer(&node.storage);
-    let records = match told {
-        Told::Records { records, .. } => records.clone(),
-        _ => Vec::new(),
+    let ids = |world: &World, is_wanted: fn(&Node) -> bool| -> Vec<NodeId> {
+        world.nodes.iter().filter(|node| is_wanted(node)).map(|node| node.id).collect()
     };
-    step_with(world, to, Input::Answered { leader_epoch: epoch, asked, answer }, &records);
-}
-
-fn propose(world: &mut World, id: NodeId, proposal: replica::IsrProposal) {
-    let node = world.node_mut(id);
-    node.proposal = Some(proposal.clone());
-    node.call += 1;
-    let (call, broker_epoch) = (node.call, node.broker_epoch);
-    world.network.push(Message::Alter { from: id, call, broker_epoch, proposal });
-}
-
-fn alter(
-    world: &mut World,
-    from: NodeId,
-    call: u8,
-    broker_epoch: BrokerEpoch,
-    proposal: &replica::IsrProposal,
-) {
-    let own = |id: NodeId| if id == from { Some(broker_epoch) } else { None };
-    let isr: Option<Vec<_>> =
-        proposal.isr.iter().map(|(id, epoch)| Some((*id, epoch.or_else(|| own(*id))?))).collect();
-    let Some(isr) = isr else { return };
-    world.mistaken |= !proposal.lost.is_empty();
-    let response = world.apply(Command::AlterPartitions(AlterPartitions {
-        node_id: from,
-        broker_epoch,
-        changes: vec![IsrChange {
-            topic_id: TOPIC,
-            partition: PARTITION,
-            leader_epoch: proposal.leader_epoch,
-            partition_epoch: proposal.partition_epoch,
-            isr,
-            lost: proposal.lost.clone(),
-            recovery: LeaderRecoveryState::Recovered,
-        }],
-    }));
-    let Response::AlterPartitions(results) = response else {
-        panic!("another answer than asked for: {response:?}");
-    };
-    let node = world.node(from);
-    // The answer goes to the process that asked, if it still lives.
-    let refused = results
-        .iter()
-        .any(|result| result.as_ref().is_err_and(|refusal| refusal.kind.settles_isr_change()));
-    if refused && node.up && node.broker_epoch == broker_epoch {
-        let refused =
-            Message::Refused { to: from, call, partition_epoch: proposal.partition_epoch };
-        world.network.push(refused);
+    if !had_quorum {
+        // A new controller fences in one command all whom the outage has stopped.
+        let stopped = ids(world, |node| !node.is_registered());
+        world.change_fencing(&stopped, true);
     }
-}
-
-fn step(world: &mut World, id: NodeId, input: Input) {
-    step_with(world, id, input, &[]);
-}
-
-/// Feeds the replica, and carries out what it says, as `purlin::partition` does.
-fn step_with(world: &mut World, id: NodeId, input: Input, records: &[(LeaderEpoch, u8)]) {
-    let Some(replica) = world.node_mut(id).replica.as_mut() else { return };
-    for effect in replica::step(replica, input) {
-        carry_out(world, id, effect, records);
+    for id in ids(world, |node| node.life == Life::Starting) {
+        world.register(id, world.node(id).has_stopped_cleanly());
+        learn(world, config, id);
     }
-}
-
-fn carry_out(world: &mut World, id: NodeId, effect: Effect, records: &[(LeaderEpoch, u8)]) {
-    match effect {
-        Effect::RecordEpoch { epoch, start } => {
-            world.node_mut(id).storage.assign_epoch(epoch, start);
-        }
-        Effect::AdvanceHighWatermark(high_watermark) => {
-            check::committed(world, id, high_watermark);
-        }
-        Effect::ProposeIsr(proposal) => {
-            propose(world, id, proposal);
-        }
-        Effect::AppendAnswered => {
-            if records.is_empty() {
-                return;
-            }
-            let node = world.node_mut(id);
-            for (epoch, value) in records {
-                node.storage.append(*epoch, *value);
-            }
-            let end = node.storage.end();
-            step(world, id, Input::Appended { end });
-        }
-        Effect::ReportFlushed(report) => {
-            let Some(mut claim) = claim(world, id) else { return };
-            claim.end = report.end;
-            claim.leader_epoch = report.leader_epoch;
-            let to = report.leader;
-            world.network.push(Message::Report { to, claim, flushed: report.flushed });
-        }
-        Effect::Truncate { to, unclean } => {
-            check::cut(world, id, to, unclean);
-            let node = world.node_mut(id);
-            node.storage.truncate(to);
-            let view = node.storage.view();
-            step(world, id, Input::Cut(view));
-        }
-        Effect::Restart { at, unclean } => {
-            check::cut(world, id, at, unclean);
-            let node = world.node_mut(id);
-            node.storage.truncate(Offset::ZERO);
-            let view = node.storage.view();
-            step(world, id, Input::Cut(view));
-        }
-        Effect::RequestFlush
-        | Effect::LeadershipLost
-        | Effect::LowerHighWatermark(_)
-        | Effect::FetchAgain(_)
-        | Effect::GiveUpLeadership
-        | Effect::RaiseStart(_) => {}
-    }
-}
-
-/// The first image reaches a node.
-pub fn begin(world: &mut World, config: &Config, id: NodeId) {
-    learn(world, config, id);
 }

@@ -1,46 +1,74 @@
-//! The replication protocol as a stateright model: the real `purlin::replica::step` on every node
-//! and the real `purlin::metadata::state::apply` on the controller, over small logs that forget
-//! what was not flushed, and a network that loses, repeats and reorders.
+//! The protocol of one partition as a stateright model. The production state machines decide: the
+//! replica's rules and seal on every node, and the metadata's rules, recovery elections and
+//! handovers on the controller. They run over small logs that forget what was not flushed, and a
+//! network that loses, repeats and reorders.
 //!
-//! Bounded by [`world::Config`]: each configuration lets a few things happen a few times.
+//! Bounded by [`Config`]: each configuration lets a few things happen a few times.
 
 pub mod actions;
+pub mod cases;
 mod check;
+mod node;
+mod planned;
+mod recovery;
+mod replication;
+mod sights;
 pub mod storage;
 pub mod world;
 
+use crate::mutants::catchers::Bug;
 use actions::Action;
+use cases::Config;
 use purlin::env::rng::Seeded;
 use purlin::types::invariant::{Invariant, Violation};
-use purlin::types::mutant::Mutant;
-use stateright::{Chooser, Expectation, Model, Property};
+use stateright::{Checker, Chooser, HasDiscoveries, Model, Path, Property};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use world::{Config, World};
+use world::World;
+
+/// The name of the property that all invariants hold.
+const CATALOGUE: &str = "the catalogue";
 
 /// One configuration, with a known bug put back or none.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    pub config: Config,
-    pub mutant: Option<Mutant>,
+    config: Config,
+    bug: Option<Bug>,
+    start: World,
     /// Whether this is for a random walk, which goes on where a search would stop.
-    pub walks: bool,
+    walks: bool,
 }
 
 impl Cluster {
-    pub fn new(config: Config) -> Self {
-        Self { config, mutant: None, walks: false }
+    pub fn new(config: Config, bug: Option<Bug>) -> Self {
+        Self { start: actions::begin(&config), config, bug, walks: false }
     }
 
-    pub fn walking(self) -> Self {
-        Self { walks: true, ..self }
+    /// Visits about this many states, breadth first.
+    pub fn search(self, states: usize) -> impl Checker<Self> {
+        let checker = self.checker().finish_when(HasDiscoveries::AnyFailures);
+        checker.target_state_count(states).spawn_bfs().join()
+    }
+
+    /// Visits about this many states in random walks, which depend on the seed alone.
+    pub fn walk(self, states: usize, seed: u64, fault_percent: u64) -> impl Checker<Self> {
+        let depth = self.config.depth();
+        let checker = Self { walks: true, ..self }.checker();
+        let checker = checker.finish_when(HasDiscoveries::AnyFailures).target_max_depth(depth);
+        checker.target_state_count(states).spawn_simulation(seed, Walk { fault_percent }).join()
     }
 
     fn under<T>(&self, work: impl FnOnce() -> T) -> T {
-        match self.mutant {
-            Some(mutant) => mutant.with(work),
+        match self.bug {
+            Some(bug) => bug.with(work),
             None => work(),
         }
     }
+}
+
+/// The broken invariant that a checker has found, and the way to it.
+pub fn counterexample(checker: &impl Checker<Cluster>) -> Option<(Violation, Path<World, Action>)> {
+    let path = checker.discovery(CATALOGUE)?;
+    Some((path.last_state().violation.clone().expect("a violation"), path))
 }
 
 impl Model for Cluster {
@@ -48,15 +76,11 @@ impl Model for Cluster {
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
-        let mut world = World::new(&self.config);
-        for id in 1..=self.config.nodes {
-            actions::begin(&mut world, &self.config, purlin::types::NodeId(id));
-        }
-        vec![world]
+        vec![self.start.clone()]
     }
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
-        actions::possible(world, &self.config, actions);
+        self.under(|| actions::possible(world, &self.config, actions));
     }
 
     fn next_state(&self, world: &World, action: Action) -> Option<World> {
@@ -67,7 +91,7 @@ impl Model for Cluster {
             self.under(|| actions::act(&mut next, &self.config, action))
         }));
         match acted {
-            Ok(done) => done.map(|()| next),
+            Ok(()) => Some(next),
             Err(panic) => {
                 let what = panic
                     .downcast_ref::<String>()
@@ -87,34 +111,16 @@ impl Model for Cluster {
         fn holds(_: &Cluster, world: &World) -> bool {
             world.violation.is_none()
         }
-        fn commits(_: &Cluster, world: &World) -> bool {
-            world.committed.len() > 1
-        }
-        fn fails_over(_: &Cluster, world: &World) -> bool {
-            !world.committed.is_empty() && world.partition().leader_epoch.0 > 0
-        }
-        vec![
-            Property::always("the catalogue", holds),
-            // A model in which nothing happens would hold anything.
-            Property {
-                expectation: Expectation::Sometimes,
-                name: "two commits",
-                condition: commits,
-            },
-            Property {
-                expectation: Expectation::Sometimes,
-                name: "a commit and a failover",
-                condition: fails_over,
-            },
-        ]
+        let sights = self.config.sights.iter().map(|sight| sight.property());
+        sights.chain([Property::always(CATALOGUE, holds)]).collect()
     }
 }
 
 /// Chooses by seed, and takes a fault only every few times that one comes up.
 #[derive(Debug, Clone)]
-pub struct Walk {
+struct Walk {
     /// In how many of a hundred cases a fault is taken.
-    pub fault_percent: u64,
+    fault_percent: u64,
 }
 
 impl Chooser<Cluster> for Walk {
@@ -138,29 +144,4 @@ impl Chooser<Cluster> for Walk {
         }
         usize::try_from(rng.below(count)).expect("small")
     }
-}
-
-/// Every configuration that is checked.
-pub fn configs() -> Vec<Config> {
-    let small = Config::small;
-    vec![
-        small("three replicas, min ISR 2"),
-        Config { insync_min: 1, fences_max: 2, ..small("three replicas, min ISR 1") },
-        Config {
-            crashes_max: 0,
-            fences_max: 3,
-            shrinks_max: 2,
-            ..small("fencing and lag, no crash")
-        },
-        Config { crashes_max: 3, fences_max: 0, repeats_max: 0, ..small("crashes alone") },
-        Config { write_caching: true, crashes_max: 1, ..small("write.caching") },
-        Config { unclean: true, crashes_max: 3, ..small("unclean election") },
-        Config {
-            nodes: 4,
-            target: Some(vec![2, 3, 4]),
-            partition_epoch_max: 12,
-            crashes_max: 1,
-            ..small("reassignment")
-        },
-    ]
 }

@@ -70,6 +70,31 @@ impl Storage {
         }
     }
 
+    /// The offset below which the log has no later epoch.
+    pub fn end_of(&self, epoch: LeaderEpoch) -> Offset {
+        let later = self.epochs.iter().find(|(known, _)| *known > epoch);
+        later.map_or(self.end(), |(_, start)| offset(*start))
+    }
+
+    /// The epoch of the record before `end`.
+    pub fn epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
+        Some(self.records.get(index(end).checked_sub(1)?)?.0)
+    }
+
+    pub fn epochs_with_records(&self) -> Vec<(LeaderEpoch, Offset)> {
+        let written = self.epochs.iter().filter(|(_, start)| *start < self.records.len());
+        written.map(|(epoch, start)| (*epoch, offset(*start))).collect()
+    }
+
+    /// Whether the log begins with these records.
+    pub fn starts_with(&self, values: &[Value]) -> bool {
+        self.records.iter().map(|(_, value)| value).take(values.len()).eq(values)
+    }
+
+    pub fn contains(&self, value: Value) -> bool {
+        self.records.iter().any(|(_, held)| *held == value)
+    }
+
     pub fn flush(&mut self) {
         self.flushed = self.records.len();
         self.epochs_flushed.clone_from(&self.epochs);

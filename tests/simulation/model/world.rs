@@ -1,112 +1,105 @@
 //! The model's state: nodes, the controller's metadata, messages under way, and what was ever
 //! committed.
 
+use super::cases::Config;
+use super::node::{Life, Node};
+use super::planned::Change;
+use super::recovery::{Decision, Shutdown};
+use super::sights::Seen;
 use super::storage::{Storage, Value};
+use purlin::metadata::state::recovery::{LogReports, Recovery};
 use purlin::metadata::state::{
     self, AdmitNode, AlterReassignments, ChangeFencing, Command, CreateTopics, Delta, Endpoint,
-    FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response,
+    FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response, Topic,
 };
-use purlin::replica::{self, Answer, FetchClaim, IsrProposal, Settings};
+use purlin::replica::{Answer, FetchClaim, IsrProposal};
 use purlin::types::invariant::{EpochLeaders, PartitionImage, Violation};
 use purlin::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionEpoch,
     PartitionIndex, TimestampMs, TopicId,
 };
+use purlin_base::types::version::MetadataVersion;
+use purlin_metadata::metadata::state::features;
+use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::hash::{Hash, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
 
 pub const TOPIC: TopicId = TopicId([7; 16]);
 pub const TOPIC_NAME: &str = "t";
 pub const PARTITION: PartitionIndex = PartitionIndex(0);
 
+/// The only voter, where the nodes of the model are none. It holds no replica, and never fails.
+const OUTSIDE_VOTER: NodeId = NodeId(9);
+
 fn directory(id: NodeId) -> DirectoryId {
     DirectoryId([u8::try_from(id.0).expect("few"); 16])
 }
 
-/// What one configuration of the model allows, and how often.
-#[derive(Debug, Clone)]
-pub struct Config {
-    pub name: &'static str,
-    pub nodes: i32,
-    pub replicas: Vec<i32>,
-    pub insync_min: usize,
-    pub write_caching: bool,
-    pub unclean: bool,
-    pub values_max: Value,
-    pub crashes_max: u8,
-    /// Fences of a broker whose process lives.
-    pub fences_max: u8,
-    pub shrinks_max: u8,
-    pub losses_max: u8,
-    pub repeats_max: u8,
-    pub leader_epoch_max: i32,
-    pub partition_epoch_max: i32,
-    /// Where a reassignment may take the partition.
-    pub target: Option<Vec<i32>>,
-}
-
-impl Config {
-    pub fn small(name: &'static str) -> Self {
-        Self {
-            name,
-            nodes: 3,
-            replicas: vec![1, 2, 3],
-            insync_min: 2,
-            write_caching: false,
-            unclean: false,
-            values_max: 2,
-            crashes_max: 2,
-            fences_max: 1,
-            shrinks_max: 1,
-            losses_max: 1,
-            repeats_max: 1,
-            leader_epoch_max: 4,
-            partition_epoch_max: 9,
-            target: None,
-        }
-    }
-
-    pub fn settings(&self) -> Settings {
-        Settings {
-            min_insync_replicas: self.insync_min,
-            write_caching: self.write_caching,
-            lag_ms_max: 30_000,
-        }
-    }
-}
-
-/// What a broker knows of the metadata: one applied state, as far as the partition goes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One applied state of the metadata, with what the model often asks of it.
+#[derive(Debug)]
 pub struct Image {
+    pub state: state::State,
     pub partition: Partition,
-    /// Each broker's registration, and whether it is fenced.
-    pub brokers: Vec<(NodeId, BrokerEpoch, bool)>,
+    pub insync_min: usize,
+    /// A hash of everything that can change in a run.
+    key: u64,
 }
 
 impl Image {
+    fn of(state: &state::State) -> Option<Self> {
+        let topic = state.topic_by_id(TOPIC)?;
+        let partition = topic.partition(PARTITION)?.clone();
+        let mut hasher = DefaultHasher::new();
+        (&partition, topic.bounds(PARTITION).commit, topic.open_risk(PARTITION)).hash(&mut hasher);
+        state.metadata_version().hash(&mut hasher);
+        for broker in state.brokers() {
+            (broker.epoch, broker.fenced, broker.in_controlled_shutdown).hash(&mut hasher);
+            state.last_served(broker.id).hash(&mut hasher);
+        }
+        let insync_min = state.insync_replicas_min(&topic.name, &partition);
+        Some(Self { state: state.clone(), partition, insync_min, key: hasher.finish() })
+    }
+
+    pub fn topic(&self) -> &Topic {
+        self.state.topic_by_id(TOPIC).expect("the topic is never deleted")
+    }
+
     pub fn registration(&self, node: NodeId) -> Option<BrokerEpoch> {
-        self.brokers.iter().find(|(id, _, _)| *id == node).map(|(_, epoch, _)| *epoch)
+        self.state.broker(node).map(|broker| broker.epoch)
+    }
+
+    /// The registration of a broker that is not fenced.
+    pub fn unfenced(&self, node: NodeId) -> Option<BrokerEpoch> {
+        self.state.broker(node).filter(|broker| !broker.fenced).map(|broker| broker.epoch)
+    }
+
+    pub fn for_catalogue(&self) -> PartitionImage<'_> {
+        let Partition { replicas, isr, elr, leader, .. } = &self.partition;
+        PartitionImage { replicas, isr, elr, leader: *leader, insync_min: self.insync_min }
     }
 }
 
-/// One node.
+impl PartialEq for Image {
+    fn eq(&self, other: &Self) -> bool {
+        self.key == other.key
+    }
+}
+
+impl Hash for Image {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.key.hash(hasher);
+    }
+}
+
+/// A leader's call for another ISR.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Node {
-    pub id: NodeId,
-    pub up: bool,
-    pub incarnation: u8,
-    /// What its last registration was answered with.
-    pub broker_epoch: BrokerEpoch,
-    pub storage: Storage,
-    /// `None` while it is down, or no replica.
-    pub replica: Option<replica::State>,
-    /// What was proposed last, to be sent again while nobody answered.
-    pub proposal: Option<IsrProposal>,
-    /// Counts its calls to the controller: only the last one is still waited for.
+pub struct Alter {
+    pub from: NodeId,
     pub call: u8,
-    /// Which image it has applied.
-    pub image: usize,
+    pub broker_epoch: BrokerEpoch,
+    pub proposal: IsrProposal,
 }
 
 /// Something under way.
@@ -132,17 +125,15 @@ pub enum Message {
     /// Those of one node reach the controller in the order in which they were sent, each once. A
     /// copy that overtook a later one could be applied after that was refused, and the leader would
     /// not count with it.
-    Alter {
-        from: NodeId,
-        call: u8,
-        broker_epoch: BrokerEpoch,
-        proposal: IsrProposal,
-    },
+    Alter(Alter),
     Refused {
         to: NodeId,
         call: u8,
         partition_epoch: PartitionEpoch,
     },
+    Logs(LogReports),
+    /// A recovery election on its way into the Raft log.
+    Elect(Decision),
 }
 
 /// What a leader answers to a fetch.
@@ -181,27 +172,61 @@ pub struct Spent {
     pub repeats: u8,
     pub unclean: u8,
     pub reassigned: bool,
+    pub stops: u8,
+    pub failures: u8,
+    pub preferred: u8,
+    pub elapses: u8,
+    /// The one node whose disk was copied or damaged.
+    pub bad_node: Option<NodeId>,
+    pub is_damaged: bool,
+}
+
+impl Spent {
+    /// Whether a node has failed, or seemed to.
+    pub fn has_faults(&self) -> bool {
+        self.crashes + self.fences + self.shrinks + self.failures > 0 || self.is_damaged
+    }
+}
+
+/// What clients were promised, and what has excused a loss since.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Promises {
+    /// Every record that was ever below a leader's high watermark.
+    pub committed: Vec<Value>,
+    /// The records that were acknowledged with `acks=1` since the last failure.
+    pub acknowledged: Vec<Value>,
+    /// The last leader epoch that a fence has ended. Its leader may not know that.
+    pub fenced_epoch: Option<LeaderEpoch>,
+    /// Whether an election was unclean, or has reported that records may be lost.
+    pub is_loss_accepted: bool,
+    /// Replicas that lost what had been counted, and have not caught up since.
+    pub lossy: BTreeSet<NodeId>,
+    /// Whether a leader had a follower taken out of what may be elected, for a loss or for a
+    /// repeated old fetch that looked like one. Sessions keep the latter from happening to nodes;
+    /// it costs nothing but the choice of leaders.
+    pub has_excluded: bool,
+    pub shutdown: Shutdown,
 }
 
 /// Everything.
 #[derive(Debug, Clone)]
 pub struct World {
     pub nodes: Vec<Node>,
-    pub metadata: state::State,
+    pub metadata: Arc<state::State>,
     /// The Raft index of the last registration: other commands leave no trace of theirs.
     pub index: u64,
-    pub images: Vec<Image>,
+    pub images: Vec<Arc<Image>>,
     pub network: Vec<Message>,
+    /// The controller's reports.
+    pub recovery: Recovery,
+    /// The planned changes that the controller prepares.
+    pub changes: Vec<Change>,
+    /// The clock of seals, handovers and stops.
+    pub planned_ms: u32,
     pub spent: Spent,
-    /// Every record that was ever below a leader's high watermark.
-    pub committed: Vec<Value>,
-    /// Replicas that lost what had been counted, and have not caught up since.
-    pub lossy: BTreeSet<NodeId>,
-    /// Whether a leader took a repeated old fetch for a loss (of which there is none here), and had
-    /// the follower taken out of what may be elected. Sessions keep that from happening to nodes;
-    /// it costs nothing but the choice of leaders.
-    pub mistaken: bool,
+    pub promises: Promises,
     pub leaders: EpochLeaders,
+    pub seen: Seen,
     pub violation: Option<Violation>,
     /// Counts the steps of a random walk, which may come by a state twice; stays zero in a search.
     pub steps: u32,
@@ -209,68 +234,45 @@ pub struct World {
 
 impl PartialEq for World {
     fn eq(&self, other: &Self) -> bool {
-        self.nodes == other.nodes
-            && self.metadata == other.metadata
-            && self.images == other.images
-            && self.network == other.network
-            && self.spent == other.spent
-            && self.committed == other.committed
-            && self.lossy == other.lossy
-            && self.mistaken == other.mistaken
-            && self.violation == other.violation
+        self.identity() == other.identity()
     }
 }
 
 impl Hash for World {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.nodes.hash(hasher);
-        for image in &self.images {
-            let partition = &image.partition;
-            (&partition.replicas, &partition.isr, &partition.elr).hash(hasher);
-            (&partition.adding, &partition.removing, &partition.offline).hash(hasher);
-            (partition.leader, partition.leader_epoch, partition.partition_epoch).hash(hasher);
-            (partition.recovery, partition.leader_last_known).hash(hasher);
-            image.brokers.hash(hasher);
-        }
-        self.network.hash(hasher);
-        self.spent.hash(hasher);
-        self.committed.hash(hasher);
-        self.lossy.hash(hasher);
-        self.mistaken.hash(hasher);
-        self.violation.hash(hasher);
-        self.steps.hash(hasher);
+        self.identity().hash(hasher);
     }
 }
 
 impl World {
+    fn identity(&self) -> impl PartialEq + Hash {
+        let controller = (&self.images, &self.recovery, &self.changes);
+        let history = (&self.spent, &self.promises, &self.violation, self.planned_ms, self.steps);
+        (&self.nodes, &self.network, controller, history)
+    }
+
     pub fn new(config: &Config) -> Self {
         let mut world = Self {
-            nodes: Vec::new(),
-            metadata: state::State::default(),
+            nodes: (1..=config.nodes).map(|id| Node::new(NodeId(id))).collect(),
+            metadata: Arc::default(),
             index: 0,
             images: Vec::new(),
             network: Vec::new(),
+            recovery: Recovery::default(),
+            changes: Vec::new(),
+            planned_ms: 0,
             spent: Spent::default(),
-            committed: Vec::new(),
-            lossy: BTreeSet::new(),
-            mistaken: false,
+            promises: Promises::default(),
             leaders: EpochLeaders::default(),
+            seen: Seen::default(),
             violation: None,
             steps: 0,
         };
-        for id in (1..=config.nodes).map(NodeId) {
-            let node = Node {
-                id,
-                up: true,
-                incarnation: 0,
-                broker_epoch: BrokerEpoch::NONE,
-                storage: Storage::default(),
-                replica: None,
-                proposal: None,
-                call: 0,
-                image: 0,
-            };
-            world.nodes.push(node);
+        if config.version > MetadataVersion::INITIAL {
+            world.finalize(config.version);
+        }
+        let outside = (!config.are_voters).then_some(OUTSIDE_VOTER);
+        for id in (1..=config.nodes).map(NodeId).chain(outside) {
             world.apply(Command::AdmitNode(AdmitNode {
                 directory: directory(id),
                 wanted: Some(id),
@@ -278,8 +280,11 @@ impl World {
                 now: TimestampMs(0),
             }));
             world.register(id, true);
-            world.change_fencing(id, false);
+            world.change_fencing(&[id], false);
         }
+        let insync_min = config.insync_min.map(|min| ("min.insync.replicas", min.to_string()));
+        let caching = config.write_caching.then(|| ("write.caching", "true".to_owned()));
+        let configs = insync_min.into_iter().chain(caching);
         let create = Command::CreateTopics(CreateTopics {
             topics: vec![NewTopic {
                 name: TOPIC_NAME.into(),
@@ -290,10 +295,7 @@ impl World {
                     PARTITION,
                     config.replicas.iter().copied().map(NodeId).collect(),
                 )],
-                configs: vec![
-                    ("min.insync.replicas".into(), Some(config.insync_min.to_string())),
-                    ("write.caching".into(), Some(config.write_caching.to_string())),
-                ],
+                configs: configs.map(|(name, value)| (name.into(), Some(value))).collect(),
             }],
             partitions_default: 1,
             replication_factor_default: 1,
@@ -305,67 +307,80 @@ impl World {
             matches!(&made, Response::CreateTopics(made) if made[0].outcome.is_ok()),
             "{made:?}"
         );
-        world.images = vec![world.image_now()];
         world
     }
 
-    /// Time stands still but for the moments at which followers have lagged for too long.
+    /// For replicas, time stands still but for the moments at which followers have lagged for too long.
     pub fn now_ms(&self) -> i64 {
         i64::from(self.spent.shrinks) * 1_000_000
     }
 
     pub fn node(&self, id: NodeId) -> &Node {
-        self.nodes.iter().find(|node| node.id == id).expect("a node of the model")
+        &self.nodes[usize::try_from(id.0 - 1).expect("a node of the model")]
     }
 
     pub fn node_mut(&mut self, id: NodeId) -> &mut Node {
-        self.nodes.iter_mut().find(|node| node.id == id).expect("a node of the model")
+        &mut self.nodes[usize::try_from(id.0 - 1).expect("a node of the model")]
+    }
+
+    /// What the controller has applied.
+    pub fn newest(&self) -> &Arc<Image> {
+        self.images.last().expect("the topic exists")
+    }
+
+    /// What a node has applied.
+    pub fn image_of(&self, id: NodeId) -> Arc<Image> {
+        Arc::clone(&self.images[self.node(id).image])
     }
 
     pub fn partition(&self) -> &Partition {
-        let topic = self.metadata.topic_by_id(TOPIC).expect("the topic is never deleted");
-        topic.partition(PARTITION).expect("its only partition")
+        &self.newest().partition
     }
 
-    pub fn image_now(&self) -> Image {
-        let brokers =
-            self.metadata.brokers().map(|broker| (broker.id, broker.epoch, broker.fenced));
-        Image { partition: self.partition().clone(), brokers: brokers.collect() }
-    }
-
-    pub fn partition_image<'a>(
-        &self,
-        partition: &'a Partition,
-        config: &Config,
-    ) -> PartitionImage<'a> {
-        PartitionImage {
-            replicas: &partition.replicas,
-            isr: &partition.isr,
-            elr: &partition.elr,
-            leader: partition.leader,
-            insync_min: config.insync_min.min(partition.replicas.len()),
+    pub fn voters(&self, config: &Config) -> Vec<NodeId> {
+        if config.are_voters {
+            self.nodes.iter().map(|node| node.id).collect()
+        } else {
+            vec![OUTSIDE_VOTER]
         }
     }
 
-    /// Applies a command, as the next entry of the metadata log.
-    pub fn apply(&mut self, command: Command) -> Response {
-        let mut delta = Delta::default();
-        if matches!(command, Command::RegisterBroker(_)) {
-            self.index += 1;
-        }
-        let response = state::apply(&mut self.metadata, self.index, command, &mut delta);
-        if self.metadata.topic_by_id(TOPIC).is_some() && !self.images.is_empty() {
-            let now = self.image_now();
-            if self.images.last() != Some(&now) {
-                self.images.push(now);
-            }
+    /// Whether there is a controller.
+    pub fn has_quorum(&self, config: &Config) -> bool {
+        let running = self.nodes.iter().filter(|node| node.life != Life::Down);
+        !config.are_voters || 2 * running.count() > self.nodes.len()
+    }
+
+    /// Applies the next entry of the metadata log.
+    pub fn write<T>(&mut self, entry: impl FnOnce(&mut state::State, &mut Delta) -> T) -> T {
+        let response = entry(Arc::make_mut(&mut self.metadata), &mut Delta::default());
+        let image = Image::of(&self.metadata);
+        let is_new = |image: &Image| self.images.last().is_none_or(|last| **last != *image);
+        if let Some(image) = image.filter(is_new) {
+            self.images.push(Arc::new(image));
         }
         response
     }
 
-    /// A process starts and announces itself.
+    /// Applies a command for which no leader was drained.
+    pub fn apply(&mut self, command: Command) -> Response {
+        self.index += u64::from(matches!(command, Command::RegisterBroker(_)));
+        self.apply_cleared(command.into(), Clearance::default())
+    }
+
+    pub fn apply_cleared(&mut self, change: PlannedChange, clearance: Clearance) -> Response {
+        let index = self.index;
+        self.write(|state, delta| change.apply(clearance, state, index, delta))
+    }
+
+    pub fn finalize(&mut self, version: MetadataVersion) {
+        self.apply(Command::UpdateFeatures(features::finalize(version)));
+        assert_eq!(self.metadata.metadata_version(), version);
+    }
+
+    /// A process announces itself.
     pub fn register(&mut self, id: NodeId, clean_shutdown: bool) {
-        let incarnation = self.node(id).incarnation;
+        let incarnation = if id == OUTSIDE_VOTER { 0 } else { self.node(id).incarnation };
         let response = self.apply(Command::RegisterBroker(RegisterBroker {
             node_id: id,
             incarnation: IncarnationId([incarnation + 1; 16]),
@@ -379,36 +394,29 @@ impl World {
             rack: None,
             directories: vec![directory(id)],
             clean_shutdown,
-            features: Vec::new(),
+            features: features::advertised(),
             now: TimestampMs(0),
         }));
         let Response::RegisterBroker(Ok(epoch)) = response else {
             panic!("a registration was refused: {response:?}");
         };
-        self.node_mut(id).broker_epoch = epoch;
+        if id != OUTSIDE_VOTER {
+            let node = self.node_mut(id);
+            node.broker_epoch = epoch;
+            node.life = Life::Registered;
+        }
     }
 
-    pub fn change_fencing(&mut self, id: NodeId, fenced: bool) {
-        let broker_epoch = self.metadata.broker(id).expect("registered").epoch;
-        self.apply(Command::ChangeFencing(ChangeFencing {
-            changes: vec![FencingChange {
-                node_id: id,
-                broker_epoch,
-                fenced,
-                in_controlled_shutdown: false,
-            }],
-        }));
-    }
-
-    pub fn reassign(&mut self, replicas: Option<Vec<NodeId>>) -> Response {
-        self.apply(Command::AlterReassignments(AlterReassignments {
-            partitions: vec![Reassignment {
-                topic: TOPIC_NAME.into(),
-                partition: PARTITION,
-                replicas,
-            }],
-            allow_replication_factor_change: true,
-        }))
+    /// Fences or unfences these brokers in one command.
+    pub fn change_fencing(&mut self, ids: &[NodeId], fenced: bool) {
+        let brokers = ids.iter().map(|id| self.metadata.broker(*id).expect("registered"));
+        let changes = brokers.map(|broker| FencingChange {
+            node_id: broker.id,
+            broker_epoch: broker.epoch,
+            fenced,
+            in_controlled_shutdown: broker.in_controlled_shutdown,
+        });
+        self.apply(Command::ChangeFencing(ChangeFencing { changes: changes.collect() }));
     }
 
     /// One line, for people.
@@ -430,7 +438,7 @@ impl World {
                 .iter()
                 .map(|(epoch, value)| format!("{epoch}:{value}"))
                 .collect();
-            let role = match node.replica.as_ref() {
+            let role = match node.replica() {
                 None => "-".to_owned(),
                 Some(replica) => match replica.leader() {
                     Some(leader) => {
@@ -440,23 +448,31 @@ impl World {
                     None => format!("F{}", replica.leader_epoch()),
                 },
             };
-            let high_watermark = node.replica.as_ref().map_or(-1, |one| one.high_watermark().0);
+            let high_watermark = node.high_watermark();
             let _ = write!(
                 text,
                 " {}{} {role} [{}] flushed {} hw {high_watermark} image -{} |",
                 node.id,
-                if node.up { "" } else { " down" },
+                match node.life {
+                    Life::Down => " down",
+                    _ if node.process.stop.is_some() => " stopping",
+                    _ => "",
+                },
                 records.join(" "),
                 node.storage.flushed,
                 self.images.len() - 1 - node.image
             );
         }
-        let _ = write!(text, " committed {:?}", self.committed);
+        let Promises { committed, acknowledged, .. } = &self.promises;
+        let _ = write!(text, " committed {committed:?} acknowledged {acknowledged:?}");
         text
     }
 
-    /// Forgets images that every node is past, so that equal worlds look equal.
+    /// Forgets outdated reports, and images that every node is past, so that equal worlds look equal.
     pub fn tidy(&mut self) {
+        if self.partition().leader.is_some() {
+            self.recovery = Recovery::default();
+        }
         let oldest = self.nodes.iter().map(|node| node.image).min().unwrap_or(0);
         if oldest > 0 {
             self.images.drain(..oldest);
@@ -465,4 +481,12 @@ impl World {
             }
         }
     }
+}
+
+/// The command that moves the partition, or with `None` cancels that.
+pub fn reassignment(replicas: Option<Vec<NodeId>>) -> Command {
+    Command::AlterReassignments(AlterReassignments {
+        partitions: vec![Reassignment { topic: TOPIC_NAME.into(), partition: PARTITION, replicas }],
+        allow_replication_factor_change: true,
+    })
 }

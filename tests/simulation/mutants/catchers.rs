@@ -40,6 +40,7 @@ impl Bug {
 #[derive(Debug, Clone, Copy)]
 pub enum Catcher {
     Search(Mutant, Option<u64>),
+    Model(&'static str, Option<u64>),
     State(Features, Option<u64>),
     Fails(&'static str),
     Shows(&'static str),
@@ -54,6 +55,7 @@ pub fn table() -> Vec<(Bug, Catcher)> {
         let bug = Bug::named(words[0]);
         let catcher = match (bug, &words[1..]) {
             (Bug::Mutant(mutant), ["search"]) => Catcher::Search(mutant, seed),
+            (_, ["model", case]) => Catcher::Model(case, seed),
             (_, ["state", features]) => Catcher::State(Features::parse(features), seed),
             (_, ["fails", _, test]) => Catcher::Fails(test),
             (_, ["shows", _, test]) => Catcher::Shows(test),
@@ -86,7 +88,7 @@ fn every_planted_bug_has_a_catcher() {
         let (test, must_name) = match catcher {
             Catcher::Fails(test) => (test, ""),
             Catcher::Shows(test) => (test, bug.name()),
-            Catcher::Search(..) | Catcher::State(..) => continue,
+            Catcher::Search(..) | Catcher::Model(..) | Catcher::State(..) => continue,
         };
         let declaration = format!("fn {test}(");
         let exists =

@@ -7,14 +7,15 @@
 pub mod catchers;
 mod scripts;
 
-use crate::model::{self, Cluster, Walk, configs};
+use crate::model::cases::{self, Config};
+use crate::model::{Cluster, counterexample};
 use crate::simulation;
 use crate::simulation::plan::Mode;
 use crate::simulation::state::swarm::{Features, Focus};
 use crate::{panics, wrong};
 use catchers::{Bug, Catcher};
 use purlin::types::mutant::Mutant;
-use stateright::{Checker as _, HasDiscoveries, Model as _};
+use stateright::Checker as _;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -48,31 +49,28 @@ fn script(mutant: Mutant) -> Option<Catch> {
     })
 }
 
-fn walk(mutant: Mutant, round: u64) -> Option<Catch> {
+fn walk(bug: Bug, configs: &[Config], round: u64) -> Option<Catch> {
     let mut walked = 0;
-    for config in configs() {
-        let name = config.name;
-        let cluster = Cluster { mutant: Some(mutant), ..Cluster::new(config).walking() };
-        let checker = cluster
-            .checker()
-            .target_state_count(STATES)
-            .target_max_depth(80)
-            .finish_when(HasDiscoveries::AnyFailures)
-            .spawn_simulation(round * 1_000, Walk { fault_percent: 10 + 10 * (round % 3) })
-            .join();
+    configs.iter().find_map(|config| {
+        let cluster = Cluster::new(config.clone(), Some(bug));
+        let checker = cluster.walk(STATES, round * 1_000, 10 + 10 * (round % 3));
         walked += checker.state_count();
-        if let Some(path) = checker.discovery("the catalogue") {
-            let found = path.last_state().violation.clone().expect("a violation");
-            return Some(Catch {
-                by: format!("model, {name}: {}", found.invariant),
-                after: format!(
-                    "{walked} states of round {round}, in {} steps",
-                    path.into_actions().len()
-                ),
-            });
-        }
-    }
-    None
+        let (violation, path) = counterexample(&checker)?;
+        Some(Catch {
+            by: format!("model, {}: {}", config.name, violation.invariant),
+            after: format!(
+                "{walked} states of round {round}, in {} steps",
+                path.into_actions().len()
+            ),
+        })
+    })
+}
+
+fn walk_case(bug: Bug, name: &str, first: Option<u64>, rounds: u64) -> Option<Catch> {
+    let mut configs = cases::configs();
+    configs.retain(|config| config.name == name);
+    assert!(!configs.is_empty(), "the model has no configuration {name}");
+    first.into_iter().chain(0..rounds).find_map(|round| walk(bug, &configs, round))
 }
 
 fn simulate(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Option<Catch> {
@@ -107,7 +105,8 @@ fn simulate_state(bug: Bug, with: Features, first: Option<u64>, rounds: u64) -> 
 
 fn hunt(mutant: Mutant, first: Option<u64>, rounds: u64) -> Option<Catch> {
     let search = |round| {
-        walk(mutant, round).or_else(|| simulate(mutant, round * SEEDS..(round + 1) * SEEDS))
+        walk(Bug::Mutant(mutant), &cases::races(), round)
+            .or_else(|| simulate(mutant, round * SEEDS..(round + 1) * SEEDS))
     };
     script(mutant).or_else(|| simulate(mutant, first)).or_else(|| (0..rounds).find_map(search))
 }
@@ -127,7 +126,7 @@ fn every_known_bug_is_found() {
     let rounds = rounds.unwrap_or(ROUNDS);
     let mut mutants = catchers::table();
     mutants.retain(|(bug, catcher)| {
-        matches!(catcher, Catcher::Search(..) | Catcher::State(..))
+        matches!(catcher, Catcher::Search(..) | Catcher::Model(..) | Catcher::State(..))
             && wanted.as_ref().is_none_or(|name| name == bug.name())
     });
     assert!(!mutants.is_empty(), "catchers.txt leaves no bug of that name to this search");
@@ -141,6 +140,7 @@ fn every_known_bug_is_found() {
                     let mutant = bug.name();
                     let catch = match *catcher {
                         Catcher::Search(mutant, first) => hunt(mutant, first, rounds),
+                        Catcher::Model(case, first) => walk_case(*bug, case, first, rounds),
                         Catcher::State(features, first) => {
                             simulate_state(*bug, features, first, rounds)
                         }

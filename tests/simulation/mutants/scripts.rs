@@ -1,7 +1,8 @@
 //! Short scripts for bugs that random runs find only by luck, or not at all because a second guard
 //! stands behind the first.
 
-use super::model::world::{Config, PARTITION, TOPIC, World};
+use crate::model::cases::Config;
+use crate::model::world::{PARTITION, TOPIC, World, reassignment};
 use purlin::env::clock::ManualClock;
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::{Log, LogConfig, OpenHints, Origin};
@@ -13,6 +14,7 @@ use purlin::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence,
     TimestampMs,
 };
+use purlin_base::types::version::MetadataVersion;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -282,23 +284,25 @@ fn stands(what: &str, holds: bool, world: &World) -> Check {
 
 /// Node 1 is left alone in the ISR, with node 2 in the ELR, and stops with a loss.
 fn who_led_last_waits_for_the_elr() -> Check {
-    let config = Config { write_caching: true, ..Config::small("a script") };
+    // Later versions compare the logs instead.
+    let version = MetadataVersion::INITIAL;
+    let config = Config { version, write_caching: true, ..Config::small("a script") };
     let mut world = World::new(&config);
-    world.change_fencing(NodeId(3), true);
-    world.change_fencing(TWO, true);
+    world.change_fencing(&[NodeId(3)], true);
+    world.change_fencing(&[TWO], true);
     world.node_mut(ME).incarnation += 1;
     world.register(ME, false);
-    world.change_fencing(ME, false);
+    world.change_fencing(&[ME], false);
     stands("who lost its tail leads", world.partition().leader.is_none(), &world)?;
-    world.change_fencing(TWO, false);
+    world.change_fencing(&[TWO], false);
     stands("who holds everything does not", world.partition().leader == Some(TWO), &world)
 }
 
 fn moving() -> World {
     let config = Config { nodes: 4, ..Config::small("a script") };
     let mut world = World::new(&config);
-    world.change_fencing(ME, true);
-    world.reassign(Some(vec![TWO, NodeId(3), NodeId(4)]));
+    world.change_fencing(&[ME], true);
+    world.apply(reassignment(Some(vec![TWO, NodeId(3), NodeId(4)])));
     world
 }
 
@@ -311,11 +315,12 @@ fn a_move_ends_when_all_have_arrived() -> Check {
 
 /// What is to come has come, but too few would be left in sync.
 fn a_move_leaves_enough_in_sync() -> Check {
-    let config = Config { nodes: 4, ..Config::small("a script") };
+    // From version 11 on, the leader would also stay for want of a clearance.
+    let config = Config { version: MetadataVersion(10), nodes: 4, ..Config::small("a script") };
     let mut world = World::new(&config);
-    world.change_fencing(NodeId(3), true);
-    world.change_fencing(TWO, true);
-    world.reassign(Some(vec![TWO, NodeId(3), NodeId(4)]));
+    world.change_fencing(&[NodeId(3)], true);
+    world.change_fencing(&[TWO], true);
+    world.apply(reassignment(Some(vec![TWO, NodeId(3), NodeId(4)])));
     let now = world.partition().clone();
     let metadata = world.metadata.clone();
     let member = |id: NodeId| (id, metadata.broker(id).expect("registered").epoch);

@@ -1,0 +1,310 @@
+//! The configurations that are checked. Each lets a few things happen a few times.
+
+use super::actions::Action;
+use super::sights::Sight;
+use super::storage::Value;
+use purlin::types::NodeId;
+use purlin_base::types::version::MetadataVersion;
+
+/// Each replication factor with each minimum ISR.
+const PAIRS: [(i32, usize); 6] = [(3, 2), (3, 1), (3, 3), (2, 1), (2, 2), (1, 1)];
+
+/// How large the steps of a run are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    /// Each message and each flush is a step, which finds races.
+    Fine,
+    /// As `Fine`, but one step may also complete everything that is under way.
+    Mixed,
+    /// Everything under way completes after each step, which finds long chains of faults.
+    Coarse,
+}
+
+/// What one configuration allows, and how often.
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub name: String,
+    pub pace: Pace,
+    pub version: MetadataVersion,
+    /// Whether the latest version may be finalised during the run.
+    pub upgrades: bool,
+    pub nodes: i32,
+    /// Whether these nodes are the voters. Otherwise the controller runs elsewhere, and never fails.
+    pub are_voters: bool,
+    pub replicas: Vec<i32>,
+    /// `None` leaves `min.insync.replicas` to its default.
+    pub insync_min: Option<usize>,
+    pub write_caching: bool,
+    pub unclean: bool,
+    /// Whether clients write with `acks=1`.
+    pub acks_one: bool,
+    pub values_max: Value,
+    pub crashes_max: u8,
+    /// Fences of a broker whose process lives.
+    pub fences_max: u8,
+    pub shrinks_max: u8,
+    pub losses_max: u8,
+    pub repeats_max: u8,
+    pub stops_max: u8,
+    /// Replicas that step aside, and are reopened.
+    pub failures_max: u8,
+    pub preferred_max: u8,
+    /// How often time passes for seals, handovers and stops.
+    pub elapses_max: u8,
+    pub leader_epoch_max: i32,
+    pub partition_epoch_max: i32,
+    /// Whether one node's disk may be rolled back, or lose its tail.
+    pub has_bad_disk: bool,
+    /// Where a reassignment may take the partition.
+    pub target: Option<Vec<i32>>,
+    /// The steps before the search begins.
+    pub prelude: Vec<Action>,
+    /// What the random walks must reach.
+    pub sights: Vec<Sight>,
+}
+
+impl Config {
+    /// What a new cluster of three nodes runs, with a few faults of each kind.
+    pub fn small(name: &str) -> Self {
+        Self {
+            pace: Pace::Fine,
+            values_max: 2,
+            crashes_max: 2,
+            fences_max: 1,
+            shrinks_max: 1,
+            losses_max: 1,
+            repeats_max: 1,
+            leader_epoch_max: 4,
+            partition_epoch_max: 9,
+            sights: vec![Sight::TwoCommits, Sight::Failover],
+            ..Self::calm(name)
+        }
+    }
+
+    /// The same without any fault.
+    fn calm(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            pace: Pace::Mixed,
+            version: MetadataVersion::LATEST,
+            upgrades: false,
+            nodes: 3,
+            are_voters: false,
+            replicas: vec![1, 2, 3],
+            insync_min: None,
+            write_caching: false,
+            unclean: false,
+            acks_one: false,
+            values_max: 4,
+            crashes_max: 0,
+            fences_max: 0,
+            shrinks_max: 0,
+            losses_max: 0,
+            repeats_max: 0,
+            stops_max: 0,
+            failures_max: 0,
+            preferred_max: 0,
+            elapses_max: 0,
+            leader_epoch_max: 12,
+            partition_epoch_max: 30,
+            has_bad_disk: false,
+            target: None,
+            prelude: Vec::new(),
+            sights: Vec::new(),
+        }
+    }
+
+    fn pair(kind: &str, (factor, insync_min): (i32, usize)) -> Self {
+        Self {
+            nodes: factor,
+            replicas: (1..=factor).collect(),
+            insync_min: Some(insync_min),
+            ..Self::calm(&format!("{kind}-{factor}-{insync_min}"))
+        }
+    }
+
+    /// The steps of one random walk.
+    pub fn depth(&self) -> usize {
+        match self.pace {
+            Pace::Fine | Pace::Mixed => 100,
+            Pace::Coarse => 45,
+        }
+    }
+}
+
+/// Every configuration that is checked.
+pub fn configs() -> Vec<Config> {
+    let mut all = races();
+    all.extend(PAIRS.map(faults));
+    all.extend(PAIRS.map(shutdown));
+    let replicated = PAIRS.into_iter().filter(|(factor, _)| *factor > 1);
+    all.extend(replicated.clone().map(bad_disk));
+    all.extend(replicated.clone().map(reopening));
+    all.extend(replicated.map(handovers));
+    all.extend([stale_epoch(), stopped_copy(), moves()]);
+    all.extend([upgrade(1, (3, 2)), upgrade(9, (3, 2)), upgrade(10, (3, 1))]);
+    all
+}
+
+/// Single messages against crashes and fences.
+pub fn races() -> Vec<Config> {
+    let small = Config::small;
+    let crashes = Config { crashes_max: 3, fences_max: 0, repeats_max: 0, ..small("crashes") };
+    let version = MetadataVersion::INITIAL;
+    vec![
+        small("defaults"),
+        Config { insync_min: Some(1), fences_max: 2, ..small("minimum-1") },
+        Config { crashes_max: 0, fences_max: 3, shrinks_max: 2, ..small("fences") },
+        crashes.clone(),
+        Config { write_caching: true, crashes_max: 1, ..small("caching") },
+        Config { unclean: true, crashes_max: 3, ..small("unclean") },
+        Config {
+            nodes: 4,
+            target: Some(vec![2, 3, 4]),
+            partition_epoch_max: 12,
+            crashes_max: 1,
+            ..small("reassignment")
+        },
+        Config { version, ..small("version-1") },
+        Config { version, name: "version-1-crashes".to_owned(), ..crashes },
+    ]
+}
+
+/// Crashes, fences and lag among planned stops.
+fn faults(pair: (i32, usize)) -> Config {
+    let mut sights = vec![Sight::TwoCommits, Sight::Failover];
+    sights.extend((pair.0 > 1).then_some(Sight::RecoveryElection));
+    Config {
+        acks_one: true,
+        crashes_max: 3,
+        fences_max: 1,
+        shrinks_max: 2,
+        losses_max: 1,
+        stops_max: 2,
+        elapses_max: 2,
+        sights,
+        ..Config::pair("faults", pair)
+    }
+}
+
+/// Three voters stop by plan, in any order or together, and start again.
+fn shutdown(pair: (i32, usize)) -> Config {
+    let mut sights = vec![Sight::UnconfirmedStop];
+    if pair.0 > 1 {
+        sights.push(Sight::CleanStopReported);
+    }
+    if pair.0 == 3 || pair == (2, 1) {
+        sights.push(Sight::ResumedWithoutOne);
+    }
+    if pair.0 > 1 && pair.1 == 1 {
+        sights.extend([Sight::Retained, Sight::Released]);
+    }
+    Config {
+        nodes: 3,
+        are_voters: true,
+        acks_one: true,
+        values_max: 3,
+        stops_max: 4,
+        elapses_max: 4,
+        sights,
+        ..Config::pair("shutdown", pair)
+    }
+}
+
+fn bad_disk(pair: (i32, usize)) -> Config {
+    Config {
+        pace: Pace::Coarse,
+        has_bad_disk: true,
+        crashes_max: 5,
+        fences_max: 1,
+        stops_max: 3,
+        elapses_max: 2,
+        sights: vec![Sight::RollbackNoticed, Sight::BadWitnessOutvoted, Sight::RiskRecorded],
+        ..Config::pair("bad-disk", pair)
+    }
+}
+
+fn reopening(pair: (i32, usize)) -> Config {
+    Config {
+        pace: Pace::Coarse,
+        crashes_max: 3,
+        failures_max: 3,
+        sights: vec![Sight::ReopenedElected],
+        ..Config::pair("reopening", pair)
+    }
+}
+
+/// Node 2 leads, and node 1 is preferred.
+fn handovers(pair: (i32, usize)) -> Config {
+    let one = NodeId(1);
+    let mut prelude = vec![Action::Fence(one), Action::Unfence(one), Action::Settle];
+    prelude.extend([Action::Fetch(one), Action::Settle]);
+    Config {
+        acks_one: true,
+        fences_max: 1,
+        stops_max: 2,
+        preferred_max: 2,
+        elapses_max: 4,
+        prelude,
+        sights: vec![Sight::HandedOver, Sight::HandoverGivenUp],
+        ..Config::pair("handover", pair)
+    }
+}
+
+fn moves() -> Config {
+    Config {
+        nodes: 4,
+        target: Some(vec![2, 3, 4]),
+        acks_one: true,
+        stops_max: 1,
+        elapses_max: 4,
+        sights: vec![Sight::HandedOver],
+        ..Config::calm("handover-move")
+    }
+}
+
+/// A disk image of node 2 has an epoch that was never committed. Node 3 leads with an older record.
+fn stale_epoch() -> Config {
+    let [one, two, three] = [1, 2, 3].map(NodeId);
+    let mut prelude = vec![Action::Produce(one), Action::Fetch(three), Action::Fence(one)];
+    prelude.extend([Action::Produce(two), Action::Copy(two)]);
+    prelude.extend([Action::Fence(two), Action::Unfence(two)]);
+    Config {
+        pace: Pace::Coarse,
+        has_bad_disk: true,
+        values_max: 2,
+        crashes_max: 3,
+        fences_max: 2,
+        prelude,
+        sights: vec![Sight::CommitRecorded, Sight::BadWitnessOutvoted],
+        ..Config::calm("stale-epoch")
+    }
+}
+
+/// Node 2 was copied while it was stopped. Later it and node 1 have committed a record without node 3.
+fn stopped_copy() -> Config {
+    let [one, two, three] = [1, 2, 3].map(NodeId);
+    let mut prelude = vec![Action::Stop(two), Action::Copy(two), Action::Restart(two)];
+    prelude.extend([Action::Fetch(two), Action::Stop(three)]);
+    prelude.extend([Action::Produce(one), Action::Fetch(two)]);
+    Config {
+        pace: Pace::Coarse,
+        has_bad_disk: true,
+        values_max: 1,
+        crashes_max: 2,
+        stops_max: 5,
+        prelude,
+        sights: vec![Sight::RollbackNoticed, Sight::BadWitnessOutvoted],
+        ..Config::calm("stopped-copy")
+    }
+}
+
+fn upgrade(from: i16, pair: (i32, usize)) -> Config {
+    Config {
+        name: format!("upgrade-from-{from}"),
+        version: MetadataVersion(from),
+        upgrades: true,
+        sights: vec![Sight::UpgradedWithoutLeader, Sight::RecoveryElection],
+        ..faults(pair)
+    }
+}
