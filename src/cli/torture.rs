@@ -51,6 +51,9 @@ const ROUTINE: &str = "routine";
 /// The default of `--stall-max`.
 const STALL_SECONDS: u64 = 15;
 
+/// The default of `--follower-lag`.
+const LAG_SECONDS: u64 = 20;
+
 /// Stands for no fault.
 const NONE: &str = "none";
 
@@ -172,6 +175,10 @@ pub(super) struct TortureArgs {
     #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(1..=3_600),
           help_heading = "Faults")]
     stall_max: Option<u64>,
+    /// Seconds that followers are behind in the `lagging-` chores [default: 20]
+    #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(1..=25),
+          help_heading = "Faults")]
+    follower_lag: Option<u64>,
     /// The nodes that faults target [default: each of them]
     #[arg(long, value_enum, value_name = "WHO,…", value_delimiter = ',', help_heading = "Faults")]
     target: Vec<Who>,
@@ -425,7 +432,13 @@ impl TortureArgs {
         let must_do_all = !self.chores.is_empty();
         let chores = if must_do_all { &self.chores } else { Chore::value_variants() };
         let stall_max = Duration::from_secs(self.stall_max.unwrap_or(STALL_SECONDS));
-        self.is_routine().then(|| Routine { chores: chores.to_vec(), must_do_all, stall_max })
+        let follower_lag = Duration::from_secs(self.follower_lag.unwrap_or(LAG_SECONDS));
+        self.is_routine().then(|| Routine {
+            chores: chores.to_vec(),
+            must_do_all,
+            stall_max,
+            follower_lag,
+        })
     }
 
     /// Refuses flags that would have no effect.
@@ -445,6 +458,9 @@ impl TortureArgs {
             (true, None) if self.nodes < 3 => format!("{ROUTINE} takes 3 nodes"),
             (false, _) if !self.chores.is_empty() || self.stall_max.is_some() => {
                 format!("--chores and --stall-max apply only with --faults {ROUTINE}")
+            }
+            (false, _) if self.follower_lag.is_some() => {
+                format!("--follower-lag applies only with --faults {ROUTINE}")
             }
             _ => return Ok(()),
         }))

@@ -403,6 +403,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
         is_direct: extras.routine.is_some(),
+        are_peers_direct: extras.routine.as_ref().is_some_and(|routine| !routine.has_lag()),
         has_http: extras.has_http,
         has_bucket: extras.is_tiered,
         has_delays: extras.scenarios.contains(&Scenario::Latency),

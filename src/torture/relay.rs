@@ -51,10 +51,23 @@ struct Links {
     cut: BTreeSet<(usize, usize)>,
     /// Bytes a second that a connection to this node carries.
     slow: BTreeMap<usize, u32>,
+    /// The same for connections from other nodes only, and when that ends.
+    slow_peers: BTreeMap<usize, (u32, Instant)>,
     /// Of a hundred buffers to this node, so many are lost at first.
     lossy: BTreeMap<usize, u8>,
     /// One-way latency between nodes.
     latency: Duration,
+}
+
+impl Links {
+    /// Bytes a second that a connection carries now, if that is limited.
+    fn rate(&self, from: usize, to: usize) -> Option<u32> {
+        let of_peers = self
+            .slow_peers
+            .get(&to)
+            .filter(|(_, until)| from != CLIENTS && Instant::now() < *until);
+        self.slow.get(&to).or(of_peers.map(|(rate, _)| rate)).copied()
+    }
 }
 
 /// Ports of a run lie from here on, where neither services nor the kernel's own choice usually are: whoever
@@ -160,6 +173,13 @@ impl Relays {
     pub(super) fn slow_down(&self, to: usize, kbytes_per_second: u32) {
         self.change(|links| {
             links.slow.insert(to, kbytes_per_second.saturating_mul(1000));
+        });
+    }
+
+    /// Until then, each connection from another node carries no more than so many bytes a second.
+    pub(super) fn slow_peers(&self, to: usize, bytes_per_second: u32, until: Instant) {
+        self.change(|links| {
+            links.slow_peers.insert(to, (bytes_per_second, until));
         });
     }
 
@@ -352,7 +372,7 @@ async fn deliver(
         }
         let (slow, lossy) = {
             let links = links.borrow();
-            (links.slow.get(&to).copied(), links.lossy.get(&to).copied())
+            (links.rate(from, to), links.lossy.get(&to).copied())
         };
         if let Some(bytes_per_second) = slow {
             let seconds = bytes.len() as f64 / f64::from(bytes_per_second.max(1));

@@ -5,6 +5,7 @@
 
 use crate::simulation::plan::Mode;
 use crate::simulation::state::rare::Rare;
+use crate::simulation::state::routine::promise::Replication;
 use crate::simulation::state::swarm::{Feature, Features, Focus};
 use crate::{fail, number, replay, seed, wrong};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,34 @@ fn every_replica_shows_one_history() {
 #[ignore = "tests/tier long"]
 fn routine_costs_no_record_no_wait_and_no_alarm() {
     explore("routine_costs_no_record_no_wait_and_no_alarm", "Routine", 12);
+}
+
+/// Runs consecutive seeds with just these features beside `Routine` and `AnyReplication`, and
+/// returns the states that they reached.
+fn with_every_pair(features: &[Feature], rounds: u64) -> BTreeSet<Rare> {
+    let mode = Mode::State(Focus::only(
+        &[&[Feature::Routine, Feature::AnyReplication], features].concat(),
+    ));
+    let mut reached = BTreeSet::new();
+    for seed in 1..=rounds * Replication::ALL.len() as u64 {
+        let (what, outcome) = wrong(seed, mode, &BTreeSet::new());
+        if let Some(what) = what {
+            // The soak's test takes a focus from the environment, so it can replay the run.
+            fail("routine_costs", seed, mode, &what);
+        }
+        reached.extend(outcome.into_iter().flat_map(|outcome| outcome.counts.into_keys()));
+    }
+    reached
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn every_pair_keeps_its_promise_through_stops_and_with_slow_followers() {
+    use Feature::*;
+    let reached = with_every_pair(&[ClusterStops], 3);
+    assert!(reached.is_superset(&[Rare::ServedWithoutOne, Rare::RightlyUnavailable].into()));
+    let reached = with_every_pair(&[SlowFollowers, Restarts, Drains, Moves], 1);
+    assert!(reached.contains(&Rare::FarBehind));
 }
 
 #[test]

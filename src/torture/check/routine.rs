@@ -35,6 +35,8 @@ pub(in crate::torture) enum Event {
     Open { keys: u32, stall_ms_max: u64 },
     /// Until here.
     Closed,
+    /// From here until the next such event, these keys must accept writes, whether open or closed.
+    Owed { keys: Vec<u32>, stall_ms_max: u64 },
     /// An error reached an application.
     Error { role: String, retriable: bool, text: String },
     /// A client passed on an error that it could have retried.
@@ -87,6 +89,12 @@ pub(in crate::torture) fn is_all_served(ops: &[Op], keys: u32) -> bool {
     Flow::all(keys).all(|flow| served.contains(&flow))
 }
 
+/// Whether these entries show a write to each of these keys.
+pub(in crate::torture) fn is_all_written(ops: &[Op], keys: &[Key]) -> bool {
+    let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect();
+    keys.iter().all(|key| served.contains(&Flow::Writes(*key)))
+}
+
 /// A log message without its fields, if it is an alarm.
 fn alarm_in(message: &str) -> Option<String> {
     let words: Vec<&str> = message.split(' ').take_while(|word| !word.contains('=')).collect();
@@ -106,6 +114,8 @@ struct Judge<'a> {
     opened_ns: u64,
     /// When each flow last advanced. Empty while none has to.
     latest: BTreeMap<Flow, &'a Op>,
+    /// The same for the writes that [`Event::Owed`] names.
+    owed: BTreeMap<Flow, &'a Op>,
     /// Each cause is reported once for each chore.
     reported: BTreeSet<(&'a str, String)>,
     /// By kind, so that many of one kind hide no other.
@@ -160,6 +170,16 @@ impl<'a> Judge<'a> {
                     self.check_gap(flow, from, op);
                 }
             }
+            Event::Owed { keys, stall_ms_max } => {
+                self.stall_max = Duration::from_millis(stall_ms_max);
+                let mut before = std::mem::take(&mut self.owed);
+                for flow in keys.into_iter().map(Key).map(Flow::Writes) {
+                    self.owed.insert(flow, before.remove(&flow).unwrap_or(op));
+                }
+                for (flow, from) in before {
+                    self.check_gap(flow, from, op);
+                }
+            }
             Event::Error { role, retriable: false, text } => {
                 self.report("error", &role, ops, &format!("the {role} gave up: {text}"));
             }
@@ -201,9 +221,10 @@ pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
                 Ok(event) => judge.observe(op, event),
                 Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
             }
-        } else if !judge.latest.is_empty() {
+        } else if !judge.latest.is_empty() || !judge.owed.is_empty() {
             for flow in Flow::advanced_by(op) {
-                if let Some(from) = judge.latest.insert(flow, op) {
+                if let Some(latest) = judge.latest.get_mut(&flow).or(judge.owed.get_mut(&flow)) {
+                    let from = std::mem::replace(latest, op);
                     judge.check_gap(flow, from, op);
                 }
             }
@@ -286,6 +307,20 @@ mod tests {
         };
         assert!(until(40).is_empty());
         assert!(until(41)[0].contains("key 0 accepted no writes for 11000 ms"));
+    }
+
+    #[test]
+    fn a_key_stalls_only_while_it_is_owed() {
+        let owed = |keys: &[u32]| mark(&Event::Owed { keys: keys.to_vec(), stall_ms_max: 10_000 });
+        let stalls = |mut entries: Vec<(u64, Action)>| {
+            entries.extend([(0, owed(&[8])), (20, action(Flow::Writes(Key(8)))), (21, owed(&[]))]);
+            !findings(entries).is_empty()
+        };
+        assert!(stalls(Vec::new()));
+        assert!(stalls(vec![(10, owed(&[8]))]), "naming it again gives no more time");
+        assert!(stalls(vec![(11, owed(&[]))]));
+        assert!(!stalls(vec![(10, action(Flow::Writes(Key(8))))]));
+        assert!(!stalls(vec![(10, owed(&[])), (12, owed(&[8]))]));
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! The operator's chores, each done as the manual describes it.
 
-use super::{Halt, Operator};
-use crate::torture::check::routine::Event;
+use super::{Halt, Operator, Service};
 use crate::torture::nemesis::take;
 use crate::torture::site::Node;
 use crate::torture::workload::applications::Applications;
 use clap::ValueEnum;
 use futures::FutureExt as _;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -54,12 +54,29 @@ pub enum Chore {
     Configs,
     /// The CA is rotated; the cluster is secure for that
     Certificates,
+    /// Preferred leaders are elected while followers are in sync but far behind
+    LaggingElect,
+    /// A topic is reassigned while they are
+    LaggingMove,
+    /// A node is drained while they are
+    LaggingDrain,
+    /// A node restarts while they are
+    LaggingStop,
 }
 
 impl Chore {
     /// Its name in histories and on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().expect("invariant: none is skipped").get_name().to_owned()
+    }
+
+    /// Whether it slows followers down.
+    #[must_use]
+    pub fn has_lag(self) -> bool {
+        matches!(
+            self,
+            Self::LaggingElect | Self::LaggingMove | Self::LaggingDrain | Self::LaggingStop
+        )
     }
 }
 
@@ -86,6 +103,9 @@ impl Operator<'_> {
             Chore::Maintenance => return self.maintain().await,
             Chore::Suspend => return self.suspend().await,
             Chore::Certificates => return self.rotate_ca(applications).await,
+            Chore::LaggingElect | Chore::LaggingMove | Chore::LaggingDrain | Chore::LaggingStop => {
+                return self.work_with_lag(chore).await;
+            }
             Chore::RollingRestart => self.restart_in_turn().boxed_local(),
             Chore::Drain => self.drain().boxed_local(),
             Chore::Replace => self.replace().boxed_local(),
@@ -98,17 +118,44 @@ impl Operator<'_> {
     }
 
     /// The numbers of all nodes, in a random order.
-    fn shuffled(&mut self) -> Vec<usize> {
+    pub(super) fn shuffled(&mut self) -> Vec<usize> {
         let mut numbers = self.site.numbers();
         (0..numbers.len()).map(|_| take(&mut numbers, &mut self.chance)).collect()
     }
 
-    fn pick<T>(&mut self, mut from: Vec<T>) -> T {
+    pub(super) fn pick<T>(&mut self, mut from: Vec<T>) -> T {
         take(&mut from, &mut self.chance)
     }
 
-    fn id(&mut self, number: usize) -> i32 {
+    pub(super) fn id(&mut self, number: usize) -> i32 {
         self.site.node(number).expect("invariant: the number of a member").id
+    }
+
+    /// The ids of so many random nodes, as `--to` takes them.
+    pub(super) fn random_ids(&mut self, count: usize) -> String {
+        let numbers = self.shuffled().into_iter().take(count);
+        numbers.map(|number| self.id(number).to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Moves a topic to so many random nodes, which pins it.
+    pub(super) async fn reassign(&mut self, topic: &str, count: usize) -> Result<(), Halt> {
+        let ids = self.random_ids(count);
+        self.command(&format!("partition reassign {topic} --to {ids}")).await.map(drop)
+    }
+
+    /// Gives each topic of `pairs` its replication factor again. Chores change it, and so does advice.
+    pub(super) async fn restore_pairs(&mut self) -> Result<(), Halt> {
+        let replicas = self.lane_replicas().await?;
+        let mut changed = BTreeMap::new();
+        for lane in self.world.lanes() {
+            if replicas.get(&lane.key).is_some_and(|ids| ids.len() != lane.pair.factor) {
+                changed.insert(self.world.place(lane.key).0, lane.pair.factor);
+            }
+        }
+        for (topic, factor) in changed {
+            self.command(&format!("topic alter {topic} --replication-factor {factor}")).await?;
+        }
+        Ok(())
     }
 
     async fn restart_in_turn(&mut self) -> Result<(), Halt> {
@@ -126,7 +173,7 @@ impl Operator<'_> {
         how: Chore,
         applications: &mut Applications,
     ) -> Result<(), Halt> {
-        self.world.observe(&Event::Closed);
+        self.expect(Service::None);
         if how == Chore::StopIdle {
             applications.stop().await;
         }
@@ -149,7 +196,7 @@ impl Operator<'_> {
 
     /// A majority has just started, and must serve before the rest does.
     async fn start_late(&mut self, late: &[usize]) -> Result<(), Halt> {
-        self.expect_service();
+        self.expect(Service::Full);
         self.wait_served().await;
         self.start(late).await?;
         Ok(self.site.all_ready().await?)
@@ -164,7 +211,7 @@ impl Operator<'_> {
         self.stop(&[away]).await?;
         self.command(&format!("topic delete {topic}")).await?;
         self.wait_served().await;
-        self.world.observe(&Event::Closed);
+        self.expect(Service::None);
         self.stop(&[other]).await?;
         self.start(&[other]).await?;
         self.start_late(&[away]).await?;
@@ -172,11 +219,11 @@ impl Operator<'_> {
     }
 
     async fn suspend(&mut self) -> Result<(), Halt> {
-        self.world.observe(&Event::Closed);
+        self.expect(Service::None);
         self.site.nodes.iter_mut().try_for_each(Node::pause)?;
         sleep(SUSPEND).await;
         self.site.nodes.iter_mut().try_for_each(Node::resume)?;
-        self.expect_service();
+        self.expect(Service::Full);
         self.wait_healthy().await
     }
 
@@ -242,11 +289,13 @@ impl Operator<'_> {
         for topic in self.world.topics() {
             // By way of two replicas, so that they move among three nodes too.
             for count in [2, 3] {
-                let numbers = self.shuffled().into_iter().take(count);
-                let ids: Vec<String> = numbers.map(|number| self.id(number).to_string()).collect();
-                self.command(&format!("partition reassign {topic} --to {}", ids.join(","))).await?;
+                self.reassign(&topic, count).await?;
             }
             self.command("partition elect --all").await?;
+            self.command(&format!("topic alter {topic} --unpin")).await?;
+        }
+        for (topic, pair) in self.world.pair_topics() {
+            self.reassign(&topic, pair.factor).await?;
             self.command(&format!("topic alter {topic} --unpin")).await?;
         }
         self.command("cluster rebalance").await.map(drop)

@@ -2,27 +2,30 @@
 //!
 //! Invariants:
 //! - Each chore begins on a healthy cluster of the original size, with all applications served.
-//! - The history says when a majority and the applications ran.
+//! - The history says when a majority and the applications ran, and which partitions owed writes.
 //!
 //! Must never: break anything, or follow advice that gives up records.
 
 mod advice;
 mod chores;
+mod lag;
+mod promises;
 mod watch;
 
 pub use chores::Chore;
 
 use super::check::DOWN;
-use super::check::routine::{Event, REBALANCE_MAX, is_all_served};
-use super::history::Op;
+use super::check::routine::{Event, REBALANCE_MAX, is_all_served, is_all_written};
+use super::history::{Key, Op};
 use super::nemesis::take;
 use super::site::{Error, Site};
-use super::workload::World;
-use super::workload::applications::Applications;
+use super::workload::applications::{Applications, leader_acks_keys};
 use super::workload::state::Tools;
+use super::workload::{World, patiently};
 use crate::env::rng::Seeded;
 use crate::env::shutdown::Shutdown;
-use std::collections::BTreeSet;
+use promises::Promises;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -45,6 +48,24 @@ pub struct Routine {
     pub must_do_all: bool,
     /// How long a writer may wait while a majority runs.
     pub stall_max: Duration,
+    /// How long followers are behind in the chores that slow them down.
+    pub follower_lag: Duration,
+}
+
+impl Routine {
+    pub(super) fn has_lag(&self) -> bool {
+        self.chores.iter().any(|chore| chore.has_lag())
+    }
+}
+
+/// What the cluster owes its clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Service {
+    None,
+    /// Only writes with `acks=1`, because commits wait for slow followers.
+    Appends,
+    /// Everything that each topic's replicas allow.
+    Full,
 }
 
 pub(super) struct Operator<'a> {
@@ -55,6 +76,8 @@ pub(super) struct Operator<'a> {
     chance: Seeded,
     health: Health,
     logs: Logs,
+    service: Service,
+    promises: Promises,
     tell: &'a mut dyn FnMut(&str),
 }
 
@@ -83,7 +106,19 @@ impl<'a> Operator<'a> {
         site.nodes.iter().for_each(|node| logs.follow(node.log()));
         let health = Health::new(world.clone(), tools.clone(), "health");
         let (tools, chance) = (tools.clone(), Seeded::new(seed));
-        Self { site, world, tools, routine, chance, health, logs, tell }
+        let promises = Promises::default();
+        Self {
+            site,
+            world,
+            tools,
+            routine,
+            chance,
+            health,
+            logs,
+            service: Service::None,
+            promises,
+            tell,
+        }
     }
 
     pub(super) async fn run(mut self, until: Instant, stop: &Shutdown) -> Result<(), Error> {
@@ -93,7 +128,7 @@ impl<'a> Operator<'a> {
             result = self.work(&mut applications, until, stop) => result,
             never = monitor.sample() => match never {},
         };
-        self.world.observe(&Event::Closed);
+        self.expect(Service::None);
         applications.stop().await;
         self.logs.read(&self.world)?;
         match result {
@@ -112,7 +147,7 @@ impl<'a> Operator<'a> {
     ) -> Result<(), Halt> {
         self.wait_healthy().await?;
         applications.start();
-        self.expect_service();
+        self.expect(Service::Full);
         self.settle().await?;
         let mut deck = Vec::new();
         for round in 0_usize.. {
@@ -129,6 +164,7 @@ impl<'a> Operator<'a> {
             (self.tell)(&name);
             self.world.recorder.fault(&name, "a chore", true);
             self.perform(chore, applications).await?;
+            self.restore_pairs().await?;
             self.settle().await?;
             self.world.recorder.fault(&name, "a chore", false);
         }
@@ -141,10 +177,35 @@ impl<'a> Operator<'a> {
         Ok(self.logs.read(&self.world)?)
     }
 
-    /// From now on, stalls count.
-    fn expect_service(&self) {
-        let stall_ms_max = u64::try_from(self.routine.stall_max.as_millis()).unwrap_or(u64::MAX);
-        self.world.observe(&Event::Open { keys: self.keys(), stall_ms_max });
+    /// From now on, stalls of this service count.
+    fn expect(&mut self, service: Service) {
+        self.service = service;
+        self.world.observe(&match service {
+            Service::Full => Event::Open { keys: self.keys(), stall_ms_max: self.stall_ms_max() },
+            Service::None | Service::Appends => Event::Closed,
+        });
+        self.announce_owed();
+    }
+
+    fn announce_owed(&self) {
+        let keys = self.owed().iter().map(|key| key.0).collect();
+        self.world.observe(&Event::Owed { keys, stall_ms_max: self.stall_ms_max() });
+    }
+
+    /// The keys that must accept writes now, beside those of [`Event::Open`].
+    fn owed(&self) -> Vec<Key> {
+        match self.service {
+            Service::None => Vec::new(),
+            Service::Appends => leader_acks_keys(&self.world),
+            Service::Full => {
+                let lanes = self.world.lanes().into_iter();
+                lanes.filter(|lane| self.promises.is_owed(lane)).map(|lane| lane.key).collect()
+            }
+        }
+    }
+
+    fn stall_ms_max(&self) -> u64 {
+        u64::try_from(self.routine.stall_max.as_millis()).unwrap_or(u64::MAX)
     }
 
     fn keys(&self) -> u32 {
@@ -155,8 +216,10 @@ impl<'a> Operator<'a> {
     async fn wait_served(&self) {
         let (recorder, begun) = (&self.world.recorder, Instant::now());
         let from = recorder.look(<[Op]>::len);
+        let owed = self.owed();
+        let is_served = |ops: &[Op]| is_all_served(ops, self.keys()) && is_all_written(ops, &owed);
         while begun.elapsed() <= self.routine.stall_max + REBALANCE_MAX
-            && !recorder.look(|ops| is_all_served(&ops[from..], self.keys()))
+            && !recorder.look(|ops| is_served(&ops[from..]))
         {
             sleep(LOOK_EVERY).await;
         }
@@ -234,12 +297,19 @@ impl<'a> Operator<'a> {
     }
 
     /// Sends SIGTERM to these nodes at once, and waits for them.
-    async fn stop(&mut self, numbers: &[usize]) -> Result<(), Error> {
+    async fn stop(&mut self, numbers: &[usize]) -> Result<(), Halt> {
+        if self.promises.is_whole() {
+            let replicas = self.lane_replicas().await?;
+            self.promises.place(replicas, self.site.nodes.len());
+        }
+        let ids = self.ids(numbers);
+        self.promises.stop(&ids);
+        self.announce_owed();
         (self.tell)(&format!("  stop {numbers:?}"));
         for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             node.terminate()?;
         }
-        self.wait_ended(numbers, "did not stop in time after SIGTERM").await
+        Ok(self.wait_ended(numbers, "did not stop in time after SIGTERM").await?)
     }
 
     async fn wait_ended(&mut self, numbers: &[usize], otherwise: &str) -> Result<(), Error> {
@@ -253,7 +323,21 @@ impl<'a> Operator<'a> {
 
     async fn start(&mut self, numbers: &[usize]) -> Result<(), Error> {
         (self.tell)(&format!("  start {numbers:?}"));
-        self.site.launch(numbers).await.map(drop)
+        self.site.launch(numbers).await?;
+        let ids = self.ids(numbers);
+        self.promises.start(&ids);
+        self.announce_owed();
+        Ok(())
+    }
+
+    async fn lane_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Halt> {
+        let until = Instant::now() + HEALTHY_MAX;
+        let replicas = patiently(until, LOOK_EVERY, || self.world.lane_replicas()).await;
+        replicas.map_err(|error| Halt::Unhealthy(error.to_string()))
+    }
+
+    fn ids(&mut self, numbers: &[usize]) -> Vec<i32> {
+        numbers.iter().map(|number| self.id(*number)).collect()
     }
 }
 

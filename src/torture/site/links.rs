@@ -3,7 +3,7 @@
 use crate::torture::network::Network;
 use crate::torture::relay::Relays;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The links between nodes, and from clients to them.
 #[derive(Debug)]
@@ -74,6 +74,22 @@ impl Links {
             Self::Apart(network) => network.slow_down(to, kbytes_per_second),
             Self::Relayed(relays) => {
                 relays.slow_down(to, kbytes_per_second);
+                Ok(())
+            }
+        }
+    }
+
+    /// Until then, the node gets no more than so many bytes a second from each other node.
+    pub(in crate::torture) fn slow_peers(
+        &self,
+        to: usize,
+        bytes_per_second: u32,
+        until: Instant,
+    ) -> io::Result<()> {
+        match self {
+            Self::Apart(_) => Err(io::Error::other("only relays can slow links for a time")),
+            Self::Relayed(relays) => {
+                relays.slow_peers(to, bytes_per_second, until.into());
                 Ok(())
             }
         }

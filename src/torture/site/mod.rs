@@ -54,8 +54,10 @@ pub(super) struct Plan {
     pub(super) binary: PathBuf,
     /// Whether links can be delayed. That takes relays, also inside namespaces.
     pub(super) has_delays: bool,
-    /// Whether nodes and clients bypass the relays, as no link will fail.
+    /// Whether clients bypass the relays, as no link will fail.
     pub(super) is_direct: bool,
+    /// Whether nodes do too, as no link will be slow either.
+    pub(super) are_peers_direct: bool,
     /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
     pub(super) has_bucket: bool,
     pub(super) has_http: bool,

@@ -64,7 +64,9 @@ pub(in crate::torture) struct Node {
 impl Node {
     pub(super) fn new(number: usize, plan: &Plan, data: PathBuf, links: &Links) -> Self {
         let (home, ports, relay) = links.place(number, plan.is_direct);
+        let (.., peer_relay) = links.place(number, plan.are_peers_direct);
         let [kafka, rpc, ..] = ports;
+        let client_host = relay.as_ref().unwrap_or(&home);
         Self {
             number,
             id: 0,
@@ -74,7 +76,8 @@ impl Node {
             has_bucket: plan.has_bucket,
             has_http: plan.has_http,
             listeners: ports.map(|port| format!("{home}:{port}")),
-            relays: relay.map(|host| [kafka, rpc].map(|port| format!("{host}:{port}"))),
+            relays: peer_relay
+                .map(|host| [format!("{client_host}:{kafka}"), format!("{host}:{rpc}")]),
             folder: plan.folder.clone(),
             binary: plan.binary.clone(),
             settings: Vec::new(),

@@ -1,9 +1,10 @@
 //! The applications of a routine run. They keep the client's defaults, and never crash.
 //!
 //! The first topic is written with `acks=1`, the second by an idempotent and a transactional
-//! producer, and one group reads both.
+//! producer, and one group reads both. Two more producers write to the topics of `pairs`.
 
 use super::idempotent::{outcome, request};
+use super::pairs::Acks;
 use super::{REST, World, groups};
 use crate::client::{
     Cluster, ClusterOptions, Error, Producer, ProducerOptions, ProducerRecord, TransactionError,
@@ -16,7 +17,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, Compression};
 use crate::torture::check::DOUBT;
 use crate::torture::check::routine::Event;
-use crate::torture::history::{Action, Key, Kind, LogOffset, Step, Value};
+use crate::torture::history::{Action, Key, Kind, LogOffset, Process, Step, Value};
 use futures::future::join_all;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,22 +30,38 @@ const REQUESTS_MAX: u64 = 100;
 
 const TRANSACT_EVERY: Duration = Duration::from_millis(500);
 
+/// The share of the rate that goes to each half of the topics of `pairs`.
+const LANES_PERCENT: u64 = 10;
+
+/// The size of each record of a [`burst`].
+const BURST_RECORD_BYTES: usize = 25_000;
+
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Role {
     LeaderAcks,
     Idempotent,
     Transactional,
     Member,
+    /// Writes the lanes that have these acks.
+    Lanes(Acks),
 }
 
 impl Role {
-    const ALL: [Self; 5] =
-        [Self::Member, Self::LeaderAcks, Self::Idempotent, Self::Transactional, Self::Member];
+    const ALL: [Self; 7] = [
+        Self::Member,
+        Self::LeaderAcks,
+        Self::Idempotent,
+        Self::Transactional,
+        Self::Member,
+        Self::Lanes(Acks::Leader),
+        Self::Lanes(Acks::All),
+    ];
 
     /// Records an error for the judge of a routine run, and returns its text.
     pub(super) fn met(self, world: &World, error: &Error) -> String {
         let role = match self {
-            Self::LeaderAcks => "acks=1 producer",
+            Self::LeaderAcks | Self::Lanes(Acks::Leader) => "acks=1 producer",
+            Self::Lanes(Acks::All) => "acks=all producer",
             Self::Idempotent => "idempotent producer",
             Self::Transactional => "transactional producer",
             Self::Member => "consumer",
@@ -52,8 +69,8 @@ impl Role {
         let text = error.to_string();
         if world.load.is_routine {
             let (role, retriable, text) = (role.to_owned(), error.is_retriable(), text.clone());
-            // Timeouts are judged as stalls, and with `acks=1` the application retries.
-            let is_for_client = !matches!(self, Self::LeaderAcks)
+            // Timeouts are judged as stalls, and without idempotence the application retries.
+            let is_for_client = !matches!(self, Self::LeaderAcks | Self::Lanes(_))
                 && matches!(error, Error::Refused { .. } | Error::Disconnected { .. });
             world.observe(&match retriable && is_for_client {
                 true => Event::PassedOn { role, text },
@@ -127,67 +144,118 @@ async fn live(world: Arc<World>, role: Role, stop: Shutdown) {
     }
 }
 
-async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Error> {
+async fn connect(world: &World) -> Result<Arc<Cluster>, Error> {
     let options =
         ClusterOptions { bootstrap: world.bootstrap.clone(), ..ClusterOptions::default() };
-    let cluster = Cluster::connect_with(options, world.security()).await?;
+    Cluster::connect_with(options, world.security()).await
+}
+
+async fn work(world: &Arc<World>, role: Role, stop: &Shutdown) -> Result<(), Error> {
+    let cluster = connect(world).await?;
     let keys = world.keys();
     let (first, second) = keys.split_at(keys.len() / 2);
     // Most records go with `acks=1`: only those in flight at a change of leader can be lost.
     let (writer, keys, percent) = match role {
         Role::Member => return groups::serve(world.clone(), cluster, stop).await,
         Role::Transactional => return transact(world, cluster, second, stop).await,
-        Role::LeaderAcks => (Writer::LeaderAcks(cluster), first, 90),
+        Role::LeaderAcks => (Writer::once(cluster, Acks::Leader), first.to_vec(), 90),
+        Role::Lanes(acks) => (Writer::once(cluster, acks), world.lane_keys(acks), LANES_PERCENT),
         Role::Idempotent => {
             let producer = Producer::start(cluster, ProducerOptions::default()).await?;
-            (Writer::Idempotent(producer), second, 10)
+            (Writer::Idempotent(producer), second.to_vec(), 10)
         }
     };
     let rate = (world.load.rate.saturating_mul(percent) / 100 / keys.len() as u64).max(1);
     let mut writing = Vec::new();
     for key in keys {
-        writing.push(writer.write(world, role, *key, rate, stop));
+        writing.push(writer.write(world, role, key, rate, stop));
     }
     join_all(writing).await;
     Ok(())
 }
 
+/// The keys that are written with `acks=1`.
+pub(in crate::torture) fn leader_acks_keys(world: &World) -> Vec<Key> {
+    let mut keys = world.keys();
+    keys.truncate(keys.len() / 2);
+    keys.extend(world.lane_keys(Acks::Leader));
+    keys
+}
+
+/// Writes a little more than so many bytes to each of those keys, as fast as their leaders accept them.
+pub(in crate::torture) async fn burst(world: &World, bytes: u64) {
+    let role = Role::LeaderAcks;
+    let cluster = match connect(world).await {
+        Ok(cluster) => cluster,
+        Err(error) => {
+            let what = format!("a burst was not written: {}", role.met(world, &error));
+            return world.recorder.fault(DOUBT, what, true);
+        }
+    };
+    let writer = &Writer::Once(Sender { cluster, acks: Acks::Leader, width: BURST_RECORD_BYTES });
+    let mut writing = Vec::new();
+    for key in leader_acks_keys(world) {
+        writing.push(async move {
+            let mut process = world.new_process();
+            for _ in 0..=bytes.div_ceil(BURST_RECORD_BYTES as u64) {
+                writer.attempt(world, role, key, 1, &mut process).await;
+            }
+        });
+    }
+    join_all(writing).await;
+}
+
 enum Writer {
-    /// Sends each record once, since a retry without idempotence may store it twice.
-    LeaderAcks(Arc<Cluster>),
+    Once(Sender),
     Idempotent(Producer),
 }
 
 impl Writer {
+    fn once(cluster: Arc<Cluster>, acks: Acks) -> Self {
+        Self::Once(Sender { cluster, acks, width: 0 })
+    }
+
     async fn write(&self, world: &World, role: Role, key: Key, rate: u64, stop: &Shutdown) {
         let count = rate.div_ceil(REQUESTS_MAX);
         let mut ticks = interval(Duration::from_secs_f64(count as f64 / rate as f64));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut process = world.new_process();
         while !stop.has_begun() {
-            let values: Vec<Value> = (0..count).map(|_| world.next_value(key)).collect();
-            let records: Vec<(Key, Value)> = values.iter().map(|value| (key, *value)).collect();
-            let invoked = Action::Steps(steps(&records, &[]));
-            world.recorder.note(process, Kind::Invoke, invoked.clone(), None);
-            match self.send(world, key, &values).await {
-                Ok(offsets) => {
-                    let stored = Action::Steps(steps(&records, &offsets));
-                    world.recorder.note(process, Kind::Ok, stored, None);
-                }
-                Err(error) => {
-                    let text = role.met(world, &error);
-                    world.recorder.note(process, Kind::Info, invoked, Some(text));
-                    // These records may yet be stored, behind later ones.
-                    process = world.new_process();
-                    sleep(REST).await;
-                    if let Self::LeaderAcks(cluster) = self {
-                        let (topic, _) = world.place(key);
-                        // If this fails, so does the next write.
-                        let _ = cluster.refresh(Some(&[&topic])).await;
-                    }
+            self.attempt(world, role, key, count, &mut process).await;
+            ticks.tick().await;
+        }
+    }
+
+    /// Sends so many new records, and notes the outcome.
+    async fn attempt(
+        &self,
+        world: &World,
+        role: Role,
+        key: Key,
+        count: u64,
+        process: &mut Process,
+    ) {
+        let values: Vec<Value> = (0..count).map(|_| world.next_value(key)).collect();
+        let records: Vec<(Key, Value)> = values.iter().map(|value| (key, *value)).collect();
+        let invoked = Action::Steps(steps(&records, &[]));
+        world.recorder.note(*process, Kind::Invoke, invoked.clone(), None);
+        match self.send(world, key, &values).await {
+            Ok(offsets) => {
+                let stored = Action::Steps(steps(&records, &offsets));
+                world.recorder.note(*process, Kind::Ok, stored, None);
+            }
+            Err(error) => {
+                let text = role.met(world, &error);
+                world.recorder.note(*process, Kind::Info, invoked, Some(text));
+                // These records may yet be stored, behind later ones.
+                *process = world.new_process();
+                sleep(REST).await;
+                if let Self::Once(sender) = self {
+                    let (topic, _) = world.place(key);
+                    // If this fails, so does the next write.
+                    let _ = sender.cluster.refresh(Some(&[&topic])).await;
                 }
             }
-            ticks.tick().await;
         }
     }
 
@@ -198,8 +266,8 @@ impl Writer {
         values: &[Value],
     ) -> Result<Vec<LogOffset>, Error> {
         match self {
-            Self::LeaderAcks(cluster) => {
-                let first = send_once(world, cluster, key, values).await?;
+            Self::Once(sender) => {
+                let first = sender.send(world, key, values).await?;
                 Ok((first..).take(values.len()).collect())
             }
             Self::Idempotent(producer) => {
@@ -216,28 +284,41 @@ impl Writer {
     }
 }
 
-/// Sends a batch with `acks=1`, and returns its base offset.
-async fn send_once(
-    world: &World,
-    cluster: &Cluster,
-    key: Key,
-    values: &[Value],
-) -> Result<LogOffset, Error> {
-    let (topic, partition) = world.place(key);
-    let refused = |code| Error::refused(format!("{topic}-{partition}"), code, None);
-    let nobody = || refused(ErrorCode::LeaderNotAvailable);
-    let id = cluster.topic(&topic).ok_or_else(nobody)?.id;
-    let (leader, _) = cluster.leader(&topic, partition).ok_or_else(nobody)?;
-    let mut batch = BatchBuilder::new(Compression::None);
-    for value in values {
-        batch.append(SystemClock.now(), None, Some(value.to_string().as_bytes()), &[]);
-    }
-    let mut request = request(&topic, id, partition, batch.build());
-    request.acks = 1;
-    let response = cluster.broker(leader).await?.call(&request).await?;
-    match outcome(&response).ok_or_else(nobody)? {
-        (ErrorCode::None, offset) => Ok(offset),
-        (code, _) => Err(refused(code)),
+/// Sends each record once, since a retry without idempotence may store it twice.
+struct Sender {
+    cluster: Arc<Cluster>,
+    acks: Acks,
+    /// Spaces pad each value to so many bytes.
+    width: usize,
+}
+
+impl Sender {
+    /// Sends a batch, and returns its base offset.
+    async fn send(&self, world: &World, key: Key, values: &[Value]) -> Result<LogOffset, Error> {
+        let Self { ref cluster, acks, width } = *self;
+        let (topic, partition) = world.place(key);
+        let refused = |code| Error::refused(format!("{topic}-{partition}"), code, None);
+        let nobody = || refused(ErrorCode::LeaderNotAvailable);
+        if cluster.topic(&topic).is_none() {
+            cluster.refresh(Some(&[&topic])).await?;
+        }
+        let id = cluster.topic(&topic).ok_or_else(nobody)?.id;
+        let (leader, _) = cluster.leader(&topic, partition).ok_or_else(nobody)?;
+        let mut batch = BatchBuilder::new(Compression::None);
+        for value in values {
+            let text = format!("{value:<width$}");
+            batch.append(SystemClock.now(), None, Some(text.as_bytes()), &[]);
+        }
+        let mut request = request(&topic, id, partition, batch.build());
+        request.acks = match acks {
+            Acks::Leader => 1,
+            Acks::All => -1,
+        };
+        let response = cluster.broker(leader).await?.call(&request).await?;
+        match outcome(&response).ok_or_else(nobody)? {
+            (ErrorCode::None, offset) => Ok(offset),
+            (code, _) => Err(refused(code)),
+        }
     }
 }
 

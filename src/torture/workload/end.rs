@@ -20,7 +20,7 @@ pub(super) const LEARN_MAX: Duration = Duration::from_secs(30);
 /// Writes to every key until each has taken something, for as long as `patience`. True if all did.
 pub(in crate::torture) async fn write_all(world: &Arc<World>, patience: Duration) -> bool {
     let until = Instant::now() + patience;
-    let all = world.keys().into_iter().map(|key| write_one(world, key, until));
+    let all = world.all_keys().into_iter().map(|key| write_one(world, key, until));
     let beside = async {
         match state::Run::of(world) {
             Some(run) => run.write_everywhere(until).await,
@@ -69,10 +69,10 @@ pub(in crate::torture) async fn read_all(
 
 async fn read_all_once(world: &Arc<World>) -> Result<(), Error> {
     let process = world.new_process();
-    let keys = world.keys();
+    let keys = world.all_keys();
     let assign = Action::Assign(Assign { keys, from_start: true });
     world.recorder.note(process, Kind::Invoke, assign.clone(), None);
-    let consumer = to_the_end(world, &world.topics()).await;
+    let consumer = to_the_end(world, &world.all_topics()).await;
     world.recorder.end(process, assign, consumer.as_ref().err().map(Error::to_string));
     let mut consumer = consumer?;
     loop {

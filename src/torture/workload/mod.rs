@@ -10,6 +10,7 @@
 //! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
 //! | `http` | records are posted and read through the HTTP port of any node |
 //! | `applications` | the well-behaved clients of a routine run |
+//! | `pairs` | its topics with other replication factors and minimum ISRs |
 //! | `canary` | records that only a wrong clock or a changed default expires |
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
@@ -38,6 +39,7 @@ pub(super) mod http;
 mod idempotent;
 mod metadata;
 pub(super) mod minority;
+pub(super) mod pairs;
 mod pipelined;
 mod probe;
 mod queue;
@@ -174,7 +176,6 @@ impl World {
         seed: u64,
         recorder: Arc<Recorder>,
     ) -> Result<Arc<Self>, Error> {
-        let keys = load.topics * load.partitions;
         let mut world = Self {
             recorder,
             bootstrap,
@@ -182,7 +183,7 @@ impl World {
             name: format!("torture-{seed}-{:x}", rng::positive_i32()),
             load,
             seed,
-            values: (0..keys).map(|_| AtomicU64::new(1)).collect(),
+            values: Vec::new(),
             turns: metadata::Turns::default(),
             topics_made: AtomicU64::new(0),
             topics_deleted: AtomicU64::new(0),
@@ -193,6 +194,7 @@ impl World {
             txn_refusal: None,
             stopped: AtomicBool::new(false),
         };
+        world.values = world.all_keys().iter().map(|_| AtomicU64::new(1)).collect();
         let cluster = world.patient_cluster().await?;
         let brokers: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
         let replicas = i16::try_from(brokers.len().min(REPLICAS)).unwrap_or(1);
@@ -232,6 +234,7 @@ impl World {
             }
             self.create(admin, self.topic(number), self.load.partitions, &configs).await?;
         }
+        self.make_pair_topics(admin).await?;
         if self.load.workloads.contains(&Workload::Compact) {
             let configs = [
                 ("cleanup.policy", "compact"),
@@ -282,7 +285,11 @@ impl World {
     pub(super) fn layout(&self) -> String {
         let Load { topics, partitions, .. } = self.load;
         let replicas = self.load.replicas.unwrap_or_default();
-        format!("{topics} topics of {partitions} partitions with {replicas} replicas each")
+        let others = match self.pair_topics().len() {
+            0 => String::new(),
+            count => format!(", and {count} with other replication factors and minimum ISRs"),
+        };
+        format!("{topics} topics of {partitions} partitions with {replicas} replicas each{others}")
     }
 
     /// Whether there are replicas enough to ask for two of them.
@@ -397,13 +404,26 @@ impl World {
         (0..self.load.topics).map(|number| self.topic(number)).collect()
     }
 
-    /// Every key.
+    /// Also those of [`Self::pair_topics`].
+    fn all_topics(&self) -> Vec<String> {
+        self.topics()
+            .into_iter()
+            .chain(self.pair_topics().into_iter().map(|(name, _)| name))
+            .collect()
+    }
+
+    /// The keys of [`Self::all_topics`].
+    fn all_keys(&self) -> Vec<Key> {
+        self.keys().into_iter().chain(self.lanes().iter().map(|lane| lane.key)).collect()
+    }
+
+    /// The keys of [`Self::topics`].
     pub(super) fn keys(&self) -> Vec<Key> {
         (0..self.load.topics * self.load.partitions).map(Key).collect()
     }
 
     /// Where a key is.
-    fn place(&self, key: Key) -> (String, i32) {
+    pub(super) fn place(&self, key: Key) -> (String, i32) {
         let partition = i32::try_from(key.0 % self.load.partitions);
         (self.topic(key.0 / self.load.partitions), partition.unwrap_or_default())
     }

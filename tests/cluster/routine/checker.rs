@@ -17,12 +17,12 @@ fn torture(flags: &str) -> (Option<i32>, String) {
 fn chores_cost_the_applications_nothing() {
     // An overloaded machine must cause neither a stall nor a failover.
     let (code, text) = torture(
-        "--faults routine --http --chores drain,configs --time 0 --rate 40 --seed 1 --stall-max 120 \
+        "--faults routine --http --chores drain,configs,lagging-stop --follower-lag 7 --time 0 --rate 40 --seed 1 --stall-max 120 \
          --set broker.session.timeout.ms=20000 --set purlin.metadata.election.timeout.ms=2000 \
          --set offsets.topic.num.partitions=1 --set transaction.state.log.num.partitions=1",
     );
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("faults: configs 1, drain 1"), "{text}");
+    assert!(text.contains("faults: configs 1, drain 1, lagging-stop 1"), "{text}");
 }
 
 #[test]
@@ -32,6 +32,7 @@ fn routine_does_not_mix_with_faults() {
         ("--faults routine --workload queue", "leave --workload out"),
         ("--faults routine --nodes 2", "takes 3 nodes"),
         ("--chores drain", "only with --faults routine"),
+        ("--follower-lag 5", "only with --faults routine"),
     ] {
         let (code, text) = torture(flags);
         assert!(code == Some(2) && text.contains(cause), "{flags}: {text}");

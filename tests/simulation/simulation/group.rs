@@ -5,6 +5,7 @@
 //! committed entries later, each in its own time. The state machine and the sessions are the real
 //! ones.
 
+use super::defaults::{heartbeat_ms, lease_ms, session_ms};
 use super::handover::{ATTEMPT_MS, Pending};
 use super::plan::Plan;
 use super::state::rare::Rare;
@@ -24,8 +25,6 @@ use purlin::types::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIn
 use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
 
 const TICK_MS: i64 = 25;
-/// A node counts its session as a tenth shorter than the controller does.
-const LEASE_MS: i64 = 900;
 /// A proposal that nobody waits for.
 pub const NO_CALL: u64 = u64::MAX;
 
@@ -47,7 +46,11 @@ pub struct Group {
 }
 
 fn sessions() -> Liveness {
-    Liveness::new(LivenessConfig { session_ms: 1_000, heartbeat_ms: 100, repeat_ms: 200 })
+    Liveness::new(LivenessConfig {
+        session_ms: session_ms(),
+        heartbeat_ms: heartbeat_ms(),
+        repeat_ms: 200,
+    })
 }
 
 /// What a process sends to announce itself.
@@ -153,8 +156,7 @@ impl Sim {
             commands.push(registration(id, incarnation, true));
         }
         if self.plan.finalised {
-            let has = |feature| self.plan.swarm.as_ref().is_some_and(|it| it.has(feature));
-            let old = has(Feature::Version7).then_some(7).or(has(Feature::Version9).then_some(9));
+            let old = self.plan.swarm.as_ref().and_then(|swarm| swarm.old_version());
             let levels = old.map_or_else(latest_version, |it| vec![(FEATURE_NAME.to_owned(), it)]);
             let update = state::UpdateFeatures { levels, validate_only: false };
             commands.push(Command::UpdateFeatures(update));
@@ -429,7 +431,7 @@ impl Sim {
         let answer = self.group.liveness.answer(from, epoch);
         let boot = self.node(from).boot;
         // A controller extends a session only while a quorum confirms its leadership.
-        let lease_until_ms = if self.has_quorum(to) { sent_ms + LEASE_MS } else { 0 };
+        let lease_until_ms = if self.has_quorum(to) { sent_ms + lease_ms() } else { 0 };
         self.send(to, from, Message::HeartbeatAnswer { boot, answer, lease_until_ms });
     }
 

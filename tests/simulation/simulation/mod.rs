@@ -10,6 +10,7 @@
 //! Everything follows from the seed: one generator, ordered maps, no thread, no clock.
 
 mod clients;
+mod defaults;
 mod faults;
 mod finish;
 mod group;

@@ -1,8 +1,10 @@
 //! One node: carries calls and time to the production reconciler, fetchers and replica server.
 
+use super::defaults::heartbeat_ms;
 use super::leave::Leave;
 use super::state::Process;
 use super::state::rare::Rare;
+use super::state::routine::lag::Downlink;
 use super::state::swarm::Work;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME, Waiting};
 use purlin::config::BrokerConfig;
@@ -30,7 +32,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 pub const DATA: &str = "/d";
-const BEAT_MS: i64 = 100;
 const TICK_MS: i64 = 250;
 const LAG_MS_MAX: i64 = 600;
 const CALL_MS: i64 = 400;
@@ -73,6 +74,7 @@ pub struct Node {
     pub late_until_ms: i64,
     /// No flush completes before this.
     pub hung_until_ms: i64,
+    pub downlink: Downlink,
     cores: BTreeMap<NodeId, Core>,
     throttle: Arc<Mutex<Throttle>>,
     fetching: Vec<(NodeId, (u32, i32), u64, Fetching)>,
@@ -136,6 +138,7 @@ impl Node {
             boot_changes_max: None,
             late_until_ms: 0,
             hung_until_ms: 0,
+            downlink: Downlink::default(),
             cores: BTreeMap::new(),
             throttle: Arc::new(Mutex::new(Throttle::new(u64::MAX / 2_000, 0))),
             fetching: Vec::new(),
@@ -364,7 +367,7 @@ impl Sim {
         let node = self.node_mut(id);
         node.ready |= has_time && node.host.as_ref().is_some_and(Host::is_ready);
         self.send_heartbeat(id);
-        self.after(BEAT_MS, Event::Beat { node: id, boot });
+        self.after(heartbeat_ms() as i64, Event::Beat { node: id, boot });
     }
 
     pub fn send_heartbeat(&mut self, id: NodeId) {
@@ -492,6 +495,7 @@ impl Sim {
                 {
                     let before =
                         if node.process.is_some() { ends(&node.table) } else { Vec::new() };
+                    node.downlink.receive(&response, now_ms);
                     core.on_response(now_ms, id, response);
                     if !before.is_empty()
                         && before.iter().zip(ends(&node.table)).any(|(a, b)| *a > b)
@@ -650,15 +654,19 @@ impl Sim {
         let node = self.node_mut(id);
         let boot = node.boot;
         let (mut requests, mut reports, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
+        let resumes_at_ms = node.downlink.resumes_at_ms(now_ms);
         for (leader, core) in &mut node.cores {
-            while let Some(sent) = core.next_request(now_ms) {
+            while resumes_at_ms.is_none()
+                && let Some(mut sent) = core.next_request(now_ms)
+            {
+                node.downlink.limit(&mut sent.request, now_ms);
                 requests.push((*leader, sent));
             }
             // One at a time: what is flushed meanwhile goes with the next.
             if !node.reporting.contains_key(leader) {
                 reports.extend(core.flush_report().map(|report| (*leader, report)));
             }
-            wakes.extend(core.wakes_at_ms());
+            wakes.extend(resumes_at_ms.or(core.wakes_at_ms()));
         }
         for (leader, report) in reports {
             let core = (boot, leader.0);

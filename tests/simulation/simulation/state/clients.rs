@@ -5,7 +5,8 @@ use super::process::Server;
 use super::rare::Rare;
 use super::records::{encode, fetch, seen};
 use super::reference::{Reach, View, Write};
-use super::routine::clients::hasty_writer;
+use super::routine::clients::{hasty_writer, persistent_writer};
+use super::routine::promise::Need;
 use super::swarm::Feature;
 use bytes::Bytes;
 use purlin::partition::Acks;
@@ -77,8 +78,8 @@ async fn write_until_deploy(world: &World) {
     let (id, deploys) = (ProducerId(world.fresh_id() as i64), world.deploys.get());
     let mut sequences = BTreeMap::new();
     while !world.is_calm.get() && world.deploys.get() == deploys {
-        let waiting = world.waiting("an idempotent producer");
         let place = world.any_place();
+        let waiting = world.waiting("an idempotent producer", Need::Commit(place));
         let writes = draw_writes(world, place, None);
         let sequence: &mut i32 = sequences.entry(place).or_default();
         let batch = encode(&writes, Some((id, ProducerEpoch(0), Sequence(*sequence))));
@@ -242,6 +243,10 @@ pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
     }
     if swarm.has(Feature::Routine) {
         all.push(Box::pin(hasty_writer(own())));
+        // Only in these runs is `acks=1` owed where `acks=all` is not.
+        if swarm.has(Feature::AnyReplication) || swarm.has(Feature::SlowFollowers) {
+            all.push(Box::pin(persistent_writer(own())));
+        }
     }
     all
 }

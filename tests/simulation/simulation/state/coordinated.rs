@@ -8,6 +8,7 @@ use super::rare::Rare;
 use super::records::encode;
 use super::reference::{Commit, OffsetRead, Outcome};
 use super::routine::chores::DAY_MS;
+use super::routine::promise::Need;
 use super::swarm::{Feature, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use purlin::coordinator::{Caller, FetchOffsets, Request, Response};
 use purlin::node::simulated::{Refusal, Transactor};
@@ -115,7 +116,7 @@ impl Producer {
         request: impl AsyncFn(Server, Transactor) -> Result<Transactor, ErrorCode> + Clone + 'static,
     ) -> Option<Transactor> {
         let route = Route::Leader(self.world.internal(TRANSACTIONS_TOPIC));
-        let _waiting = self.world.waiting("a transactional producer");
+        let _waiting = self.world.waiting("a transactional producer", Need::Everything);
         for _ in 0..self.limits().1 {
             let (request, transactor) = (request.clone(), self.transactor.clone());
             let line = format!("{label} {transactor:?}");
@@ -243,7 +244,7 @@ impl Producer {
         *next += writes.len() as i32;
         let Transactor { producer_id, epoch, .. } = self.transactor;
         let batch = encode(&writes, Some((producer_id, epoch, sequence)));
-        let _waiting = self.world.waiting("a transactional producer");
+        let _waiting = self.world.waiting("a transactional producer", Need::Everything);
         for attempt in 0..self.limits().1 {
             let (transactor, batch) = (self.transactor.clone(), batch.clone());
             let handle = async move |server: Server, transactor: Transactor| {

@@ -123,7 +123,9 @@ impl Sim {
     pub(super) fn inspect(&mut self) {
         let world = self.world();
         self.count_replica_states();
-        if !self.rng.chance(world.swarm.inspect_percent) {
+        // Little changes while followers are slow, and that lasts long.
+        let rarity = if world.lag.is_slow(self.now_ms) { 20 } else { 1 };
+        if !self.rng.chance(world.swarm.inspect_percent / rarity) {
             return;
         }
         let (place, id) =

@@ -177,7 +177,8 @@ impl Sim {
                 world.model.borrow_mut().create(&world.named(*place), topic.policy);
             }
             let first = at + place.index.0 as usize + usize::from(place.incarnation);
-            (place.index, (0..3).map(|rank| members[(first + rank) % members.len()]).collect())
+            let ranks = 0..topic.replication.factor;
+            (place.index, ranks.map(|rank| members[(first + rank) % members.len()]).collect())
         };
         let configs =
             topic.configs.iter().map(|(name, value)| ((*name).into(), Some(value.clone())));

@@ -3,6 +3,8 @@
 use super::process::Server;
 use super::rare::{Counts, Rare};
 use super::reference::{self, Anomaly, Model};
+use super::routine::lag::Lag;
+use super::routine::promise::Need;
 use super::routine::{Complaints, Pending};
 use super::swarm::Swarm;
 use super::tiers::Store;
@@ -71,6 +73,7 @@ pub struct World {
     /// Producers begin anew when this changes.
     pub deploys: Cell<u64>,
     pub complaints: Complaints,
+    pub lag: Lag,
     /// When each group last sent a commit that was acknowledged.
     pub committed_ms: RefCell<BTreeMap<(String, Place), i64>>,
     /// Faults are over: each client completes one more operation, and ends.
@@ -99,6 +102,7 @@ impl World {
             slept_ms: Cell::new(0),
             deploys: Cell::new(0),
             complaints: Complaints::default(),
+            lag: Lag::default(),
             committed_ms: RefCell::default(),
             is_calm: Cell::new(false),
             quiet_until_ms: Cell::new(0),
@@ -119,8 +123,8 @@ impl World {
     }
 
     /// The client counts as waiting until it drops the result.
-    pub fn waiting(&self, client: &'static str) -> Rc<Pending> {
-        self.complaints.waiting(client, self.now_ms.get())
+    pub fn waiting(&self, client: &'static str, need: Need) -> Rc<Pending> {
+        self.complaints.waiting(client, need, self.now_ms.get())
     }
 
     pub fn below(&self, bound: u64) -> u64 {

@@ -5,6 +5,7 @@ use super::super::plan::{Fault, FaultKind, Plan};
 use super::super::storage::{Damage, Harm, Moment, Target};
 use super::reference::Policy;
 use super::routine::chores::DAY_MS;
+use super::routine::promise::Replication;
 use purlin::env::rng::Seeded;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -71,10 +72,16 @@ features! {
     Sleeps 30,
     Pauses 30,
     Ageing 20,
-    // The last two apply without `Routine` too. Requests of transactions arrive in later ones.
+    // The next two apply without `Routine` too. Requests of transactions arrive in later ones.
     LateRequests 40,
     // `write.caching` is the cluster's default, and only the data topics turn it off.
     CachedDefault 15,
+    // These two apply only with `Routine`. Data topics have any replication factor and minimum ISR.
+    AnyReplication 75,
+    // Followers are in sync but far behind while leaders change.
+    SlowFollowers 35,
+    // A cluster that runs this code, but is not finalised since the last release. Only on request.
+    Version10 0,
 }
 
 /// The faults that are not drawn by [`Nemesis`], and that a routine run lacks as well.
@@ -151,6 +158,7 @@ impl Focus {
 pub struct Topic {
     pub name: &'static str,
     pub partitions: i32,
+    pub replication: Replication,
     pub configs: Vec<(&'static str, String)>,
     pub policy: Policy,
     pub takes_deletions: bool,
@@ -221,6 +229,12 @@ impl Swarm {
         self.features.has(feature)
     }
 
+    /// The metadata version of the run, unless it is the latest.
+    pub fn old_version(&self) -> Option<i16> {
+        let versions = [(Feature::Version7, 7), (Feature::Version9, 9), (Feature::Version10, 10)];
+        versions.into_iter().find(|(feature, _)| self.has(*feature)).map(|(_, level)| level)
+    }
+
     pub fn data_topics(&self) -> usize {
         self.topics.iter().filter(|topic| !topic.is_internal()).count()
     }
@@ -278,14 +292,26 @@ impl Swarm {
             swarm.finale = Finale::Nothing;
         }
         swarm.draw_topics(rng, tombstone_ms);
+        if features.has(Feature::Routine) && features.has(Feature::AnyReplication) {
+            swarm.vary_replication(plan.seed);
+        }
         swarm
+    }
+
+    /// Any six seeds in a row give the first topic each pair.
+    fn vary_replication(&mut self, seed: u64) {
+        let pairs = Replication::ALL.len() as u64;
+        let data_topics = self.topics.iter_mut().filter(|topic| !topic.is_internal());
+        for (topic, choice) in data_topics.zip([seed, seed / pairs]) {
+            topic.replication = Replication::ALL[(choice % pairs) as usize];
+            topic.configs.push(("min.insync.replicas", topic.replication.insync_min.to_string()));
+        }
     }
 
     fn draw_topics(&mut self, rng: &mut Seeded, tombstone_ms: i64) {
         let count = if rng.chance(30) { 2 } else { 1 };
         let segment_bytes = pick(rng, &[400, 700, 1_500]);
         let common = vec![
-            ("min.insync.replicas", "2".to_owned()),
             ("segment.bytes", segment_bytes.to_string()),
             ("segment.ms", pick(rng, &[300, 1_000, 600_000]).to_string()),
             ("index.interval.bytes", "200".to_owned()),
@@ -335,6 +361,7 @@ impl Swarm {
             self.topics.push(Topic {
                 name,
                 partitions,
+                replication: Replication::DEFAULT,
                 configs,
                 policy,
                 takes_deletions,
@@ -351,6 +378,7 @@ impl Swarm {
                 self.topics.push(Topic {
                     name,
                     partitions: 1,
+                    replication: Replication::DEFAULT,
                     configs,
                     policy: Policy::default(),
                     takes_deletions: false,

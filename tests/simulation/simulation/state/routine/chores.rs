@@ -10,8 +10,15 @@ use purlin::types::NodeId;
 const HOUR_MS: i64 = 3_600_000;
 pub const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// None of these changes what the reference model allows. With `min.insync.replicas=1`, the last
-/// node to stop can commit alone, so an election would rightly wait for it.
+/// How long followers are slow. The longest outlasts both a stop and `replica.lag.time.max.ms`.
+const LAGS_MS: [i64; 5] = [8_000, 20_000, 20_000, 20_000, 45_000];
+
+const LEADER_MOVERS: [Feature; 6] = {
+    use Feature::*;
+    [Restarts, ClusterStops, Drains, Replacements, Moves, Deploys]
+};
+
+/// None of these changes what the reference model allows, or what a partition promises.
 const CONFIGS: [(&str, &str); 6] = [
     ("segment.bytes", "900"),
     ("segment.ms", "500"),
@@ -26,6 +33,7 @@ const CONFIGS: [(&str, &str); 6] = [
 pub struct Chore {
     kind: Feature,
     seed: u64,
+    has_slow_followers: bool,
 }
 
 impl Nemesis<'_> {
@@ -46,9 +54,15 @@ impl Nemesis<'_> {
             Ageing,
         ];
         self.plan.calm_from_ms = 600;
-        for kind in kinds.into_iter().filter(|kind| self.swarm.has(*kind)) {
+        let kinds: Vec<_> = kinds.into_iter().filter(|kind| self.swarm.has(*kind)).collect();
+        // Each lag makes a run much longer, so only one chore has one.
+        let mut movers = kinds.clone();
+        movers.retain(|kind| self.swarm.has(SlowFollowers) && LEADER_MOVERS.contains(kind));
+        let lagging = (!movers.is_empty()).then(|| pick(self.rng, &movers));
+        for kind in kinds {
+            let has_slow_followers = lagging == Some(kind);
             let (at_ms, seed) = (between(self.rng, 400, 500), self.rng.next_u64());
-            self.add(at_ms, FaultKind::Chore(Chore { kind, seed }));
+            self.add(at_ms, FaultKind::Chore(Chore { kind, seed, has_slow_followers }));
         }
     }
 }
@@ -59,6 +73,7 @@ impl Chore {
         let rng = &mut Seeded::new(self.seed);
         shuffle(rng, &mut members);
         let node = members[0];
+        let everyone = [&members[..], &[fresh]].concat();
         let mut actions = match self.kind {
             Feature::Restarts => members.iter().flat_map(|id| restart(rng, *id)).collect(),
             Feature::ClusterStops => cluster_stop(rng, members),
@@ -91,7 +106,29 @@ impl Chore {
             other => unreachable!("{other:?} is no chore"),
         };
         actions.extend([AwaitHealth, Visit, Wait(between(rng, 0, 300))]);
+        if self.has_slow_followers {
+            self.add_lag(rng, &mut actions, everyone);
+        }
         actions
+    }
+
+    /// Slows down one node or all, just before a step that changes leaders.
+    fn add_lag(self, rng: &mut Seeded, actions: &mut Vec<Action>, everyone: Vec<NodeId>) {
+        let moves_leaders = |at: &usize| {
+            matches!(
+                actions[*at],
+                Terminate(_) | Drain(_, true) | Evacuate(_) | Move(_) | PreferLeaders
+            )
+        };
+        let mut steps: Vec<usize> = (0..actions.len()).filter(moves_leaders).collect();
+        // The burst needs every node.
+        if self.kind == Feature::ClusterStops {
+            steps.truncate(1);
+        }
+        let nodes = if rng.chance(60) { everyone } else { vec![pick(rng, &everyone)] };
+        let at = pick(rng, &steps);
+        actions.splice(at..at, [SlowDown(nodes, pick(rng, &LAGS_MS)), CountLagging]);
+        actions.extend([AwaitSpeed, AwaitHealth, Visit, EndLag]);
     }
 }
 

@@ -1,15 +1,18 @@
 //! Routine runs: nothing breaks, while an operator does planned work and applications go on.
 //!
 //! The reference model judges the records, including those of `acks=1`. A run also fails on an error
-//! that clients do not retry, on a stall while a majority runs, and on any finding about a node's
+//! that clients do not retry, on a stall of a partition that owes its service, and on any finding about a node's
 //! replicas or clock.
 
 pub mod chores;
 pub mod clients;
+pub mod lag;
 pub mod operator;
+pub mod promise;
 
 use super::super::Sim;
 use super::swarm::Feature;
+use promise::Need;
 use purlin::protocol::ErrorCode;
 use purlin::types::TimestampMs;
 use purlin::types::invariant::Invariant;
@@ -22,7 +25,9 @@ const STALL_MS: i64 = 5_000;
 /// A request that a client is retrying.
 pub struct Pending {
     client: &'static str,
-    since_ms: i64,
+    need: Need,
+    /// Since when it has been owed a response without a break.
+    since_ms: Cell<i64>,
 }
 
 /// What applications would notice. Only routine runs heed it.
@@ -30,14 +35,13 @@ pub struct Pending {
 pub struct Complaints {
     /// Oldest first. A client holds its entry until it has a response.
     pending: RefCell<Vec<Weak<Pending>>>,
-    /// Waits before this do not count.
-    excused_until_ms: Cell<i64>,
     fatal: RefCell<Option<String>>,
 }
 
 impl Complaints {
-    pub fn waiting(&self, client: &'static str, since_ms: i64) -> Rc<Pending> {
-        let (entry, mut all) = (Rc::new(Pending { client, since_ms }), self.pending.borrow_mut());
+    pub fn waiting(&self, client: &'static str, need: Need, since_ms: i64) -> Rc<Pending> {
+        let entry = Rc::new(Pending { client, need, since_ms: Cell::new(since_ms) });
+        let mut all = self.pending.borrow_mut();
         all.retain(|other| other.strong_count() > 0);
         all.push(Rc::downgrade(&entry));
         entry
@@ -50,22 +54,23 @@ impl Complaints {
         }
     }
 
-    fn oldest(&self) -> Option<Rc<Pending>> {
-        self.pending.borrow().iter().find_map(Weak::upgrade)
+    fn waits(&self) -> Vec<Rc<Pending>> {
+        self.pending.borrow().iter().filter_map(Weak::upgrade).collect()
     }
 
     fn is_idle(&self) -> bool {
-        self.oldest().is_none()
+        self.waits().is_empty()
     }
 
-    fn excuse_until(&self, now_ms: i64) {
-        self.excused_until_ms.set(now_ms);
+    /// The waits until now do not count, for the requests whose need is excused.
+    fn excuse(&self, now_ms: i64, is_excused: impl Fn(Need) -> bool) {
+        for wait in self.waits().iter().filter(|wait| is_excused(wait.need)) {
+            wait.since_ms.set(now_ms);
+        }
     }
 
-    fn stalled(&self, now_ms: i64) -> Option<&'static str> {
-        let oldest = self.oldest()?;
-        let waited_ms = now_ms - oldest.since_ms.max(self.excused_until_ms.get());
-        (waited_ms > STALL_MS).then_some(oldest.client)
+    fn stalled(&self, now_ms: i64) -> Option<Rc<Pending>> {
+        self.waits().into_iter().find(|wait| now_ms - wait.since_ms.get() > STALL_MS)
     }
 }
 
@@ -77,15 +82,15 @@ impl Sim {
     /// Fails a routine run on the first error, stall or warning.
     pub(super) fn heed_complaints(&mut self) {
         let world = self.world();
-        // With one node away, a majority of the voters and of each partition's replicas runs.
-        let members = self.members().into_iter().map(|id| self.node(id));
-        if members.filter(|node| !node.up || node.leave.is_some()).count() > 1 {
-            world.complaints.excuse_until(self.now_ms);
-        }
-        let stall = world.complaints.stalled(self.now_ms).map(|client| {
-            format!("Stall: {client} has waited {STALL_MS} ms in {:?}", self.layout())
+        world.complaints.excuse(self.now_ms, |need| !self.is_owed(need));
+        let stall = world.complaints.stalled(self.now_ms).map(|wait| {
+            let Pending { client, need, .. } = *wait;
+            let partitions = self.layout().partitions;
+            format!("Stall: {client} has waited {STALL_MS} ms for {need:?} in {partitions:?}")
         });
-        let warning = self.warning().map(|what| format!("FalseWarning: {what}"));
+        // The end of the chore looks at what a stop has cut. What it leaves is a false warning.
+        let warning = self.warning().filter(|_| !world.lag.may_have_cut());
+        let warning = warning.map(|what| format!("FalseWarning: {what}"));
         if let Some(what) = world.complaints.fatal.take().or(stall).or(warning) {
             self.fail(Invariant::EventuallyWritable, what);
         }

@@ -4,10 +4,12 @@ use super::super::super::group::admission;
 use super::super::super::node::Node;
 use super::super::super::plan::FaultKind;
 use super::super::super::{Event, Sim};
-use super::super::Step;
+use super::super::port::Place;
 use super::super::rare::Rare;
+use super::super::{Client, Step};
 use super::chores::Chore;
-use super::clients::visitor;
+use super::clients::{outrun_followers, visitor};
+use super::promise::{Promise, Seal};
 use purlin::env::clock::ManualClock;
 use purlin::metadata::state::configs::{ConfigResource, DRAIN};
 use purlin::metadata::state::plan::{Layout, LayoutPartition, plan_removal};
@@ -17,10 +19,12 @@ use purlin::metadata::state::{
 };
 use purlin::types::invariant::Invariant;
 use purlin::types::{NodeId, TopicName};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Longer than a command takes to commit.
 const REPEAT_MS: i64 = 30;
+/// A command may wait for a slow follower, and its repeats would pile up.
+const SLOW_REPEAT_MS: i64 = 1_000;
 const ACTION_MS_MAX: i64 = 15_000;
 
 /// One step of a chore.
@@ -33,7 +37,7 @@ pub enum Action {
     Wait(i64),
     /// Until every member is unfenced, and every replica is in sync.
     AwaitHealth,
-    /// A new application writes and reads each partition.
+    /// A new application uses each partition, as far as it is promised.
     Visit,
     AwaitClient(usize),
     /// The applications finish their requests, and send no more.
@@ -41,12 +45,19 @@ pub enum Action {
     ResumeClients,
     /// New instances replace the producers.
     Deploy,
+    /// These nodes copy slowly for so long, and a producer with `acks=1` gets far ahead of them.
+    SlowDown(Vec<NodeId>, i64),
+    CountLagging,
+    /// Until the followers are fast again.
+    AwaitSpeed,
+    /// Accounts for the records that were acknowledged since `SlowDown`.
+    EndLag,
     Drain(NodeId, bool),
     Admit(NodeId),
     /// Moves every replica off the node.
     Evacuate(NodeId),
     Remove(NodeId),
-    /// Gives every partition these replicas.
+    /// Gives every partition the first of these replicas, as many as it has.
     Move(Vec<NodeId>),
     PreferLeaders,
     /// Sets a config of the first topic.
@@ -61,6 +72,12 @@ pub enum Action {
     Age(i64),
 }
 
+impl Action {
+    fn sends_command(&self) -> bool {
+        matches!(self, Self::Drain(..) | Self::Evacuate(_) | Self::Move(_) | Self::PreferLeaders)
+    }
+}
+
 /// The work that is left.
 #[derive(Debug, Default)]
 pub struct Operator {
@@ -68,6 +85,7 @@ pub struct Operator {
     actions: VecDeque<Action>,
     /// When the first action began.
     since_ms: i64,
+    pub(super) seals: BTreeMap<Place, Seal>,
 }
 
 impl Operator {
@@ -90,12 +108,15 @@ impl Sim {
                 self.operator().since_ms = self.now_ms;
                 continue;
             }
-            if waited_ms > ACTION_MS_MAX {
+            let since_lag_ms = self.now_ms - self.world().lag.until_ms();
+            if waited_ms.min(since_lag_ms) > ACTION_MS_MAX {
                 let what = format!("OperatorStuck: {action:?} in {:?}", self.layout());
                 self.fail(Invariant::EventuallyWritable, what);
             }
+            let is_slow = since_lag_ms < 0 && action.sends_command();
+            let pause_ms = if is_slow { SLOW_REPEAT_MS } else { REPEAT_MS };
             self.operator().actions.push_front(action);
-            return self.after(REPEAT_MS, Event::State(Step::Operate));
+            return self.after(pause_ms, Event::State(Step::Operate));
         }
         self.calm_down();
     }
@@ -113,15 +134,19 @@ impl Sim {
     fn attempt(&mut self, action: &Action, waited_ms: i64) -> bool {
         let world = self.world();
         match *action {
-            Action::Terminate(id) => self.terminate(id, None),
-            Action::AwaitExit(id) => return !self.node(id).up,
+            Action::Terminate(id) => {
+                self.note_stop_begun(id);
+                self.terminate(id, None);
+            }
+            Action::AwaitExit(id) if self.node(id).up => return false,
+            Action::AwaitExit(id) => {
+                self.note_stop_ended(id);
+                self.note_seals(id);
+            }
             Action::Start(id) => self.boot(id),
             Action::Wait(span_ms) => return waited_ms >= span_ms,
             Action::AwaitHealth => return self.is_whole(),
-            Action::Visit => {
-                let client = self.start_client(Box::pin(visitor(world)));
-                self.operator().actions.push_front(Action::AwaitClient(client));
-            }
+            Action::Visit => self.visit(),
             Action::AwaitClient(client) => return self.workload().clients[client].is_none(),
             Action::StopClients => {
                 world.quiet_until_ms.set(i64::MAX);
@@ -129,8 +154,18 @@ impl Sim {
             }
             Action::ResumeClients => world.quiet_until_ms.set(0),
             Action::Deploy => world.deploys.set(world.deploys.get() + 1),
+            Action::SlowDown(ref nodes, span_ms) => {
+                self.begin_lag(nodes, span_ms);
+                self.await_client(Box::pin(outrun_followers(world, span_ms)));
+            }
+            Action::CountLagging => self.count_lagging(),
+            Action::AwaitSpeed => return !world.lag.is_slow(self.now_ms),
+            Action::EndLag => self.end_lag(),
             Action::Drain(id, drains) => {
-                let leads = self.layout().partitions.iter().any(|it| it.leader == Some(id));
+                let can_yield = |partition: &LayoutPartition| {
+                    partition.leader == Some(id) && partition.replicas.len() > 1
+                };
+                let leads = self.layout().partitions.iter().any(can_yield);
                 return self.configure(ConfigResource::Broker(id), DRAIN, &drains.to_string())
                     && !(drains && leads);
             }
@@ -160,6 +195,26 @@ impl Sim {
             Action::Age(span_ms) => self.age(span_ms),
         }
         true
+    }
+
+    fn await_client(&mut self, client: Client) {
+        let client = self.start_client(client);
+        self.operator().actions.push_front(Action::AwaitClient(client));
+    }
+
+    fn visit(&mut self) {
+        let world = self.world();
+        let mut promises = Vec::new();
+        for place in world.data_places() {
+            let promise = self.promise(place);
+            let replicas = self.decided(place).into_iter().flat_map(|decided| &decided.replicas);
+            if replicas.copied().any(|id| !self.runs(id)) {
+                let is_owed = promise > Promise::Nothing;
+                self.count(if is_owed { Rare::ServedWithoutOne } else { Rare::RightlyUnavailable });
+            }
+            promises.push((place, promise));
+        }
+        self.await_client(Box::pin(visitor(world, promises)));
     }
 
     pub(super) fn layout(&self) -> Layout {
@@ -196,11 +251,13 @@ impl Sim {
     }
 
     fn move_all(&mut self, replicas: &[NodeId]) -> bool {
-        let others = self.layout().partitions.into_iter().filter(|it| it.replicas != replicas);
-        let plan = others.map(|LayoutPartition { topic, partition, .. }| Reassignment {
-            topic,
-            partition,
-            replicas: Some(replicas.to_vec()),
+        let plan = self.layout().partitions.into_iter().filter_map(|now| {
+            let wanted = &replicas[..now.replicas.len()];
+            (now.replicas != wanted).then(|| Reassignment {
+                topic: now.topic,
+                partition: now.partition,
+                replicas: Some(wanted.to_vec()),
+            })
         });
         self.reassign(plan.collect())
     }
@@ -252,6 +309,6 @@ impl Sim {
         self.queue = pending.map(|((at_ms, id), event)| ((at_ms + span_ms, id), event)).collect();
         self.now_ms += span_ms;
         self.workload().set_time(self.now_ms);
-        self.world().complaints.excuse_until(self.now_ms);
+        self.world().complaints.excuse(self.now_ms, |_| true);
     }
 }

@@ -1,0 +1,78 @@
+//! Chores that change leaders while followers are in sync, but far behind writes with `acks=1`.
+
+use super::{Chore, Halt, Operator, Service};
+use crate::torture::workload::REPLICAS;
+use crate::torture::workload::applications::burst;
+use std::time::Instant;
+use tokio::time::sleep_until;
+
+/// What a slow follower receives from each leader. Heartbeats need far less.
+const BYTES_PER_SECOND: u32 = 25_000;
+
+impl Operator<'_> {
+    pub(super) async fn work_with_lag(&mut self, chore: Chore) -> Result<(), Halt> {
+        let order = self.shuffled();
+        let id = self.id(order[0]);
+        let topic = self.world.topics().remove(0);
+        if chore == Chore::LaggingElect {
+            // All its partitions now prefer one node, but their leaders stay.
+            self.reassign(&topic, REPLICAS).await?;
+        }
+        // A stopping leader must prefer a fast follower.
+        let has_fast_follower = chore == Chore::LaggingStop && self.chance.chance(50);
+        let until = self.slow_down(if has_fast_follower { &order[1..2] } else { &order }).await?;
+        match chore {
+            Chore::LaggingElect => {
+                self.insist(&format!("partition elect {topic}"), until).await?;
+                self.command(&format!("topic alter {topic} --unpin")).await?;
+            }
+            Chore::LaggingDrain => {
+                self.insist(&format!("node drain {id}"), until).await?;
+                self.command(&format!("node drain {id} --undo")).await?;
+            }
+            Chore::LaggingMove => self.move_with_lag(until).await?,
+            _ => {
+                // A stopping leader acknowledges only what is committed.
+                self.expect(Service::None);
+                self.stop(&order[..1]).await?;
+                self.start(&order[..1]).await?;
+                self.site.all_ready().await?;
+            }
+        }
+        sleep_until(until.into()).await;
+        self.expect(Service::Full);
+        Ok(())
+    }
+
+    /// Slows these nodes' copying, and writes more than they can copy. Returns when that ends.
+    async fn slow_down(&mut self, numbers: &[usize]) -> Result<Instant, Halt> {
+        let lag = self.routine.follower_lag;
+        (self.tell)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
+        self.expect(Service::Appends);
+        let until = Instant::now() + lag;
+        for number in numbers {
+            self.site.links.slow_peers(*number, BYTES_PER_SECOND, until)?;
+        }
+        burst(&self.world, u64::from(BYTES_PER_SECOND) * lag.as_secs()).await;
+        Ok(until)
+    }
+
+    /// The command may give up while followers are slow, but must work afterwards.
+    async fn insist(&mut self, command: &str, until: Instant) -> Result<(), Halt> {
+        if let Err(refusal) = self.attempt(command).await {
+            self.say_refused(&refusal);
+            sleep_until(until.into()).await;
+            self.command(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves one topic to a single node, which takes its partitions from the other leaders.
+    async fn move_with_lag(&mut self, until: Instant) -> Result<(), Halt> {
+        let pairs = self.world.pair_topics();
+        let (topic, _) = self.pick(pairs);
+        let target = self.random_ids(1);
+        self.insist(&format!("partition reassign {topic} --to {target}"), until).await?;
+        self.command(&format!("topic alter {topic} --unpin")).await.map(drop)
+    }
+}

@@ -1,0 +1,103 @@
+//! Which partitions must accept writes while a node is stopped, by their replication factor and
+//! minimum ISR.
+
+use crate::torture::history::Key;
+use crate::torture::workload::pairs::{Acks, Lane};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// With no more nodes than this, the quorum ends when two of them have stopped.
+const VOTERS: usize = 3;
+
+/// Where the replicas are, and which nodes the operator has stopped. Nodes are given by their ids.
+#[derive(Debug, Default)]
+pub(super) struct Promises {
+    replicas: BTreeMap<Key, Vec<i32>>,
+    node_count: usize,
+    /// Each stopped node, and the nodes that were not running when it stopped.
+    away: BTreeMap<i32, BTreeSet<i32>>,
+    /// A second stop has sealed the remaining leaders. For a while, they acknowledge only commits.
+    is_sealed: bool,
+}
+
+impl Promises {
+    pub(super) fn is_whole(&self) -> bool {
+        self.away.is_empty()
+    }
+
+    pub(super) fn place(&mut self, replicas: BTreeMap<Key, Vec<i32>>, node_count: usize) {
+        self.replicas = replicas;
+        self.node_count = node_count;
+    }
+
+    /// These nodes stop at once, so any of them may be the last.
+    pub(super) fn stop(&mut self, ids: &[i32]) {
+        let stopped: BTreeSet<i32> = self.away.keys().chain(ids).copied().collect();
+        self.away.extend(ids.iter().map(|id| (*id, stopped.clone())));
+        self.is_sealed = (2..self.node_count).contains(&self.away.len());
+    }
+
+    pub(super) fn start(&mut self, ids: &[i32]) {
+        self.away.retain(|id, _| !ids.contains(id));
+    }
+
+    /// Whether the lane must accept writes, given that a majority of the voters runs.
+    pub(super) fn is_owed(&self, lane: &Lane) -> bool {
+        let replicas = self.replicas.get(&lane.key).map_or(&[][..], Vec::as_slice);
+        let absent: Vec<_> = replicas.iter().filter_map(|id| self.away.get(id)).collect();
+        let needed = match lane.acks {
+            Acks::Leader if !self.is_sealed => 1,
+            Acks::Leader | Acks::All => lane.pair.insync_min,
+        };
+        // A replica that stopped last may have acknowledged writes that the others lack. One of
+        // three may do so only if it can commit alone, and if the quorum outlasts the other two.
+        let may_serve_alone =
+            lane.pair.factor == 2 || (lane.pair.insync_min == 1 && self.node_count > VOTERS);
+        let stopped_last =
+            |earlier: &&BTreeSet<i32>| replicas.iter().all(|id| earlier.contains(id));
+        lane.pair.factor >= needed + absent.len()
+            && !(may_serve_alone && absent.iter().any(stopped_last))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::torture::workload::pairs::Pair;
+
+    const PAIRS: [(usize, usize); 6] = [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (3, 3)];
+
+    /// For each pair, what is owed after these stops and starts: `a` for `acks=all`, `1` for only
+    /// `acks=1`, and `-` for nothing. The replicas are the first nodes.
+    fn owed(node_count: usize, stops: &[&[i32]], starts: &[i32]) -> String {
+        let of_pair = |(factor, insync_min)| {
+            let mut promises = Promises::default();
+            promises.place([(Key(0), (1..).take(factor).collect())].into(), node_count);
+            stops.iter().for_each(|ids| promises.stop(ids));
+            promises.start(starts);
+            let pair = Pair { factor, insync_min };
+            let is_owed = |acks| promises.is_owed(&Lane { key: Key(0), pair, acks });
+            match (is_owed(Acks::All), is_owed(Acks::Leader)) {
+                (true, _) => 'a',
+                (false, true) => '1',
+                (false, false) => '-',
+            }
+        };
+        PAIRS.map(of_pair).iter().collect()
+    }
+
+    #[test]
+    fn one_stopped_node_costs_only_what_the_pair_cannot_promise() {
+        assert_eq!(owed(3, &[&[1]], &[]), "-a1aa1");
+        assert_eq!(owed(3, &[&[3]], &[]), "aaaaa1");
+        assert_eq!(owed(3, &[&[1]], &[1]), "aaaaaa");
+        assert_eq!(owed(3, &[&[3], &[2]], &[2]), "aaaaa-");
+    }
+
+    #[test]
+    fn a_returning_majority_waits_only_for_a_replica_that_could_go_on_alone() {
+        assert_eq!(owed(3, &[&[3], &[2], &[1]], &[2, 3]), "---aa1");
+        assert_eq!(owed(3, &[&[1], &[2], &[3]], &[2, 3]), "-a1aa1");
+        assert_eq!(owed(3, &[&[1, 2, 3]], &[2, 3]), "---aa1");
+        assert_eq!(owed(5, &[&[3], &[2], &[1], &[4, 5]], &[2, 3, 4, 5]), "----a1");
+    }
+}

@@ -1,0 +1,95 @@
+//! The topics of a routine run that have another replication factor or minimum ISR than the default.
+//!
+//! They follow the applications' topics. Even partitions are written with `acks=1`, and odd ones with
+//! `acks=all`.
+
+use super::World;
+use crate::client::admin::NewTopic;
+use crate::client::{Admin, Error};
+use crate::torture::history::Key;
+use std::collections::BTreeMap;
+
+/// A replication factor and a minimum ISR.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::torture) struct Pair {
+    pub(in crate::torture) factor: usize,
+    pub(in crate::torture) insync_min: usize,
+}
+
+/// Every pair up to three, except that of the applications' topics.
+const PAIRS: [Pair; 5] = [
+    Pair { factor: 1, insync_min: 1 },
+    Pair { factor: 2, insync_min: 1 },
+    Pair { factor: 2, insync_min: 2 },
+    Pair { factor: 3, insync_min: 1 },
+    Pair { factor: 3, insync_min: 3 },
+];
+
+/// How many replicas a write waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::torture) enum Acks {
+    Leader,
+    All,
+}
+
+/// One partition of such a topic.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::torture) struct Lane {
+    pub(in crate::torture) key: Key,
+    pub(in crate::torture) pair: Pair,
+    pub(in crate::torture) acks: Acks,
+}
+
+impl World {
+    fn numbered_pairs(&self) -> impl Iterator<Item = (u32, Pair)> {
+        (self.load.topics..).zip(PAIRS).filter(|_| self.load.is_routine)
+    }
+
+    /// The name and the pair of each such topic.
+    pub(in crate::torture) fn pair_topics(&self) -> Vec<(String, Pair)> {
+        self.numbered_pairs().map(|(number, pair)| (self.topic(number), pair)).collect()
+    }
+
+    pub(in crate::torture) fn lanes(&self) -> Vec<Lane> {
+        let partitions = self.load.partitions;
+        let of_topic = |(number, pair): (u32, Pair)| {
+            (0..partitions).map(move |partition| Lane {
+                key: Key(number * partitions + partition),
+                pair,
+                acks: if partition % 2 == 0 { Acks::Leader } else { Acks::All },
+            })
+        };
+        self.numbered_pairs().flat_map(of_topic).collect()
+    }
+
+    pub(super) fn lane_keys(&self, acks: Acks) -> Vec<Key> {
+        self.lanes().iter().filter(|lane| lane.acks == acks).map(|lane| lane.key).collect()
+    }
+
+    pub(super) async fn make_pair_topics(&self, admin: &Admin) -> Result<(), Error> {
+        for (name, pair) in self.pair_topics() {
+            let config = ("min.insync.replicas".to_owned(), pair.insync_min.to_string());
+            let topic = NewTopic {
+                name,
+                partitions: i32::try_from(self.load.partitions).ok(),
+                replication_factor: i16::try_from(pair.factor).ok(),
+                configs: vec![config],
+            };
+            admin.create_topic(&topic, false).await?;
+        }
+        Ok(())
+    }
+
+    /// The ids of the nodes that hold each lane.
+    pub(in crate::torture) async fn lane_replicas(&self) -> Result<BTreeMap<Key, Vec<i32>>, Error> {
+        let admin = Admin::new(self.patient_cluster().await?);
+        let mut replicas = BTreeMap::new();
+        for (name, _) in self.pair_topics() {
+            for (index, partition) in (0..).zip(&admin.topic(&name).await?.partitions) {
+                let ids = partition.replicas.iter().map(|id| id.0).collect();
+                replicas.extend(self.key(&name, index).map(|key| (key, ids)));
+            }
+        }
+        Ok(replicas)
+    }
+}

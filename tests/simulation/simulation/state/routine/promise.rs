@@ -1,0 +1,156 @@
+//! What a partition owes its clients during planned work, by its replication factor and minimum ISR.
+
+use super::super::super::Sim;
+use super::super::port::Place;
+use purlin::metadata::state::{Partition, State};
+use purlin::types::{LeaderEpoch, NodeId};
+use purlin_replication::replica::seal::SEAL_MS;
+
+/// A topic's replication factor and `min.insync.replicas`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replication {
+    pub factor: usize,
+    pub insync_min: usize,
+}
+
+impl Replication {
+    /// What a topic of three replicas gets without a config.
+    pub const DEFAULT: Self = Self::new(3, 2);
+
+    pub const ALL: [Self; 6] = [
+        Self::new(1, 1),
+        Self::new(2, 1),
+        Self::new(2, 2),
+        Self::new(3, 1),
+        Self::DEFAULT,
+        Self::new(3, 3),
+    ];
+
+    const fn new(factor: usize, insync_min: usize) -> Self {
+        Self { factor, insync_min }
+    }
+}
+
+/// The service of one partition. Each level includes the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Promise {
+    Nothing,
+    /// It acknowledges `acks=1`.
+    Appends,
+    /// It acknowledges `acks=all`, and serves readers.
+    Commits,
+}
+
+/// What a client's request depends on.
+#[derive(Debug, Clone, Copy)]
+pub enum Need {
+    Append(Place),
+    Commit(Place),
+    /// A transaction waits for the markers of the one before it, which may be in any partition.
+    Everything,
+}
+
+/// A leadership that a stopping node has sealed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Seal {
+    epoch: LeaderEpoch,
+    until_ms: i64,
+}
+
+impl Sim {
+    pub(super) fn is_owed(&self, need: Need) -> bool {
+        match need {
+            Need::Append(place) => self.promise(place) >= Promise::Appends,
+            Need::Commit(place) => self.promise(place) == Promise::Commits,
+            Need::Everything => self
+                .world()
+                .data_places()
+                .into_iter()
+                .all(|place| self.is_owed(Need::Commit(place))),
+        }
+    }
+
+    pub(super) fn promise(&self, place: Place) -> Promise {
+        let away: Vec<_> = self.members().into_iter().filter(|id| !self.runs(*id)).collect();
+        let by_replicas = match away[..] {
+            [] => Promise::Commits,
+            [absent] => self.promise_without(place, absent),
+            // The voters may lack a majority.
+            _ => Promise::Nothing,
+        };
+        if !self.world().lag.is_slow(self.now_ms) {
+            return by_replicas;
+        }
+        // Commits wait for a slow follower. A leader acknowledges only commits while it stops, or
+        // if a stop and the lag together have left it in the minority.
+        let is_overlong = self.world().lag.is_overlong(self.now_ms);
+        let needs_commits = away.iter().any(|id| self.node(*id).up || is_overlong);
+        by_replicas.min(if needs_commits { Promise::Nothing } else { Promise::Appends })
+    }
+
+    /// Whether the node's process runs, and has not been told to stop.
+    pub(super) fn runs(&self, id: NodeId) -> bool {
+        self.node(id).up && self.node(id).leave.is_none()
+    }
+
+    fn promise_without(&self, place: Place, absent: NodeId) -> Promise {
+        let replication = self.world().swarm.topics[place.topic].replication;
+        if self.decided(place).is_some_and(|decided| !decided.replicas.contains(&absent)) {
+            Promise::Commits
+        } else if replication.factor == 1 || self.went_on_alone(place, absent, replication) {
+            Promise::Nothing
+        } else if replication.insync_min == replication.factor {
+            if self.is_still_sealed(place) { Promise::Nothing } else { Promise::Appends }
+        } else {
+            Promise::Commits
+        }
+    }
+
+    /// A stop that ends the quorum seals the remaining leaders.
+    pub(super) fn note_seals(&mut self, stopped: NodeId) {
+        if self.members().into_iter().filter(|id| !self.node(*id).up).count() < 2 {
+            return;
+        }
+        for place in self.world().data_places() {
+            let decided = self.decided(place).filter(|decided| decided.replicas.contains(&stopped));
+            let Some(epoch) = decided.map(|decided| decided.leader_epoch) else {
+                continue;
+            };
+            let seal = Seal { epoch, until_ms: self.now_ms + SEAL_MS };
+            self.workload_mut().operator.seals.insert(place, seal);
+        }
+    }
+
+    /// Such a leader acknowledges only commits, even after the node has returned.
+    fn is_still_sealed(&self, place: Place) -> bool {
+        let seal = self.workload().operator.seals.get(&place);
+        seal.zip(self.decided(place)).is_some_and(|(seal, decided)| {
+            decided.leader.is_some()
+                && decided.leader_epoch == seal.epoch
+                && self.now_ms < seal.until_ms
+        })
+    }
+
+    /// Whether `node` was the last replica in sync, at a time when it had to accept writes. The
+    /// others cannot know what it has acknowledged, so they must wait for it.
+    fn went_on_alone(&self, place: Place, node: NodeId, replication: Replication) -> bool {
+        let voters = self.group.voters();
+        let had_to_serve = |state: &State, decided: &Partition| {
+            let active = voters.iter().filter(|voter| state.is_active(**voter)).count();
+            let has_quorum = 2 * active > voters.len();
+            match replication.insync_min {
+                // It commits nothing without the ELR.
+                1 => decided.elr.is_empty() && (replication.factor == 2 || has_quorum),
+                _ => replication.factor == 2,
+            }
+        };
+        let history = self.group.log.iter().rev().map_while(|entry| {
+            let decided = entry.state.topic_by_id(place.id())?.partition(place.index)?;
+            Some((&entry.state, decided))
+        });
+        history
+            .skip_while(|(_, decided)| decided.isr.is_empty())
+            .take_while(|(_, decided)| decided.isr == [node])
+            .any(|(state, decided)| had_to_serve(state, decided))
+    }
+}
