@@ -17,6 +17,7 @@ mod doubt;
 mod handle;
 mod image;
 pub mod liveness;
+pub mod ownership;
 mod peers;
 mod proposer;
 mod publisher;

@@ -7,6 +7,7 @@ mod cli;
 mod connect;
 mod console;
 mod coordinators;
+mod copies;
 mod dev;
 mod development;
 mod examples;

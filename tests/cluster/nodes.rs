@@ -291,8 +291,8 @@ fn two_processes_with_one_id_never_both_serve() {
     let copy = folder.path().join("copy");
     copy_dir(cluster.node(2).data(), &copy);
     let (code, text) = refused(&["start"], &copy);
-    assert_eq!(code, 1, "{text}");
-    assert!(text.contains("another process with that id"), "{text}");
+    assert_eq!(code, 2, "{text}");
+    assert!(text.contains("node 2 also ran at"), "{text}");
     cluster.assert_alive();
     assert_eq!(node_row(&cluster, 2)["state"], "active");
     // Once the first has gone, its directory can move.

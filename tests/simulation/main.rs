@@ -7,6 +7,7 @@
 mod model;
 mod model_check;
 mod mutants;
+mod ownership;
 mod panics;
 mod simulation;
 mod state_runs;

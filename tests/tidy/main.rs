@@ -91,6 +91,7 @@ const PURE: &[&str] = &[
     "replica",
     "metadata::state",
     "metadata::liveness",
+    "metadata::ownership",
     "coordinator::group",
     "coordinator::txn",
     "delivery::state",

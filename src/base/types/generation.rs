@@ -6,6 +6,13 @@
 //! 8      incremented by each recovery, wrapping
 //! 9..16  random, so that two recoveries of one cluster differ
 //! ```
+//!
+//! A copy that is separated from its original gets an id that supersedes none.
+//!
+//! ```text
+//! 0..8   random
+//! 8..16  those bytes, XOR the last 8 of the original's id
+//! ```
 
 use super::ClusterId;
 
@@ -26,6 +33,36 @@ impl ClusterId {
         self.0[..COUNTER] == earlier.0[..COUNTER]
             && self.0[COUNTER].wrapping_sub(earlier.0[COUNTER]).cast_signed() > 0
     }
+
+    /// The id of a copy of this cluster that becomes a cluster of its own.
+    #[doc(hidden)]
+    pub fn separated(self, random: [u8; 16]) -> Self {
+        let head = Self(random).halves().0;
+        let tail = head ^ self.halves().1;
+        Self(((u128::from(head) << 64) | u128::from(tail)).to_be_bytes())
+    }
+
+    /// Whether this cluster is a separated copy of `original`.
+    #[doc(hidden)]
+    pub fn is_separated_from(self, original: Self) -> bool {
+        self.origin() == original.halves().1
+    }
+
+    /// Whether both clusters are separated copies of the same original.
+    #[doc(hidden)]
+    pub fn is_separated_like(self, other: Self) -> bool {
+        self.origin() == other.origin()
+    }
+
+    fn origin(self) -> u64 {
+        let (head, tail) = self.halves();
+        head ^ tail
+    }
+
+    fn halves(self) -> (u64, u64) {
+        let whole = u128::from_be_bytes(self.0);
+        ((whole >> 64) as u64, whole as u64)
+    }
 }
 
 #[cfg(test)]
@@ -41,6 +78,20 @@ mod tests {
             assert!(!first.supersedes(second) && !first.supersedes(first));
             assert!(second != rival && !second.supersedes(rival));
             assert!(!second.supersedes(ClusterId([9; 16])));
+        }
+    }
+
+    #[test]
+    fn a_separated_copy_knows_its_original_and_supersedes_nothing() {
+        let original = ClusterId(*b"production-12345");
+        let staging = original.separated([1; 16]);
+        let sibling = original.separated([2; 16]);
+        assert!(staging.is_separated_from(original) && staging.is_separated_like(sibling));
+        assert!(!original.is_separated_from(staging) && !original.is_separated_like(staging));
+        assert!(!staging.is_separated_from(sibling));
+        for copy in [staging, staging.next_generation([3; 16])] {
+            assert!(!copy.supersedes(original) && !copy.supersedes(sibling));
+            assert!(!original.supersedes(copy));
         }
     }
 }

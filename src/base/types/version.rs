@@ -118,7 +118,7 @@ pub enum Feature {
     RetainedReplicas,
     /// A planned change of leader waits for its successor, or is given up.
     HandoverRefusals,
-    /// A node at a new address looks for a running original before it votes.
+    /// Every node stores the address at which it has registered in its data directory.
     CopyDetection,
     /// Every group coordinator keeps late offset commits out of the transaction after an abort.
     OffsetsAfterAborts,

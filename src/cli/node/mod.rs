@@ -1,6 +1,7 @@
 //! `purlin node …`.
 
 mod advice;
+mod copy;
 mod drain;
 mod list;
 mod maintenance;
@@ -72,6 +73,16 @@ pub(super) enum NodeCommand {
         purlin node recover --data-dir ./data --yes                    # on one stopped survivor\n  \
         purlin node recover --data-dir ./data --seed host3:9192 --yes  # on each other survivor")]
     Recover(recover::RecoverArgs),
+    /// Make copies of data directories a cluster of their own, as for staging
+    #[command(after_help = "Examples:\n  \
+        purlin node separate --data-dir ./data                             # show the changes\n  \
+        purlin node separate --data-dir ./data --keep 2,3 --yes            # on the copy of node 1\n  \
+        purlin node separate --data-dir ./data --seed staging1:9192 --yes  # on each other copy")]
+    Separate(copy::SeparateArgs),
+    /// Let a data directory that was barred as a copy start again, in place of its original
+    #[command(after_help = "Examples:\n  \
+        purlin node confirm-move --data-dir ./data")]
+    ConfirmMove(copy::ConfirmMoveArgs),
 }
 
 /// Flags beside [`NodeFlags`], which cannot grow.
@@ -191,6 +202,8 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Maintenance(args) => block_on(maintenance::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
         NodeCommand::Recover(args) => block_on(recover::run(args)),
+        NodeCommand::Separate(args) => block_on(copy::separate(args)),
+        NodeCommand::ConfirmMove(args) => copy::confirm_move(&args),
     }
 }
 

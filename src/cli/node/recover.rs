@@ -37,7 +37,7 @@ pub(in crate::cli) struct RecoverArgs {
     output: Output,
 }
 
-fn address(text: &str) -> Result<HostPort, &'static str> {
+pub(super) fn address(text: &str) -> Result<HostPort, &'static str> {
     HostPort::parse(text.trim()).ok_or("expected HOST:PORT, such as 10.0.0.3:9192")
 }
 
@@ -48,11 +48,11 @@ impl From<Refused> for Failure {
 }
 
 #[derive(Serialize)]
-struct Outcome {
+pub(super) struct Outcome {
     #[serde(flatten)]
-    plan: Plan,
-    applied: bool,
-    new_cluster: Option<String>,
+    pub(super) plan: Plan,
+    pub(super) applied: bool,
+    pub(super) new_cluster: Option<String>,
 }
 
 pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
@@ -92,14 +92,30 @@ async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(
     args.output.one(&outcome, |_| Ok(text))
 }
 
-const DRY_RUN: &str = "Nothing was changed. Add --yes to proceed; it cannot be undone.";
+pub(super) const DRY_RUN: &str = "Nothing was changed. Add --yes to proceed; it cannot be undone.";
 
 fn start_command(args: &RecoverArgs) -> String {
     format!("Start the node: purlin node start --data-dir {}", shell_word(args.data_dir.display()))
 }
 
+pub(super) fn or_none(ids: &[NodeId]) -> String {
+    if ids.is_empty() { "none".to_owned() } else { list(ids) }
+}
+
+/// The table of what becomes of each partition.
+pub(super) fn fates(plan: &Plan) -> Result<String, Failure> {
+    let row = |topic: &TopicPlan| {
+        let [kept, stale, lost] = [&topic.kept, &topic.stale, &topic.lost].map(|it| ranges(it));
+        json!({ "topic": topic.topic, "kept": kept, "stale": stale, "lost": lost })
+    };
+    let rows: Vec<_> = plan.topics.iter().map(row).collect();
+    Ok(table(&["topic", "kept", "stale", "lost"], &rows)?
+        + "\nkept:  partitions with a surviving in-sync replica\n\
+           stale: only a lagging or corrupt replica survives, so records may be lost\n\
+           lost:  no replica survives, so the partition starts again empty\n")
+}
+
 fn describe(plan: &Plan) -> Result<String, Failure> {
-    let or_none = |ids: &[NodeId]| if ids.is_empty() { "none".to_owned() } else { list(ids) };
     let mut text = format!(
         "Recovery of cluster {} from node {} (metadata term {}, index {})\n\
          other survivors:  {}\n\
@@ -111,16 +127,8 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
         or_none(&plan.survivors),
         or_none(&plan.removed),
     );
-    let row = |topic: &TopicPlan| {
-        let [kept, stale, lost] = [&topic.kept, &topic.stale, &topic.lost].map(|it| ranges(it));
-        json!({ "topic": topic.topic, "kept": kept, "stale": stale, "lost": lost })
-    };
-    let rows: Vec<_> = plan.topics.iter().map(row).collect();
-    text += &table(&["topic", "kept", "stale", "lost"], &rows)?;
-    text += "\nkept:  partitions with a surviving in-sync replica\n\
-             stale: only a lagging or corrupt replica survives, so records may be lost\n\
-             lost:  no replica survives, so the partition starts again empty\n\
-             All topics and configs remain. Group offsets are kept as far as __consumer_offsets is.\n\
+    text += &fates(plan)?;
+    text += "All topics and configs remain. Group offsets are kept as far as __consumer_offsets is.\n\
              Anything written or changed after this node last heard from the majority may be lost.\n\
              That includes revocations: check users and ACLs afterwards.\n";
     if !plan.corrupt.is_empty() {

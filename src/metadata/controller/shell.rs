@@ -9,10 +9,13 @@
 //!
 //! Must never: decide by the wall clock.
 
+mod registration;
+
 use super::super::contact::own_session_cut_ms;
 use super::super::liveness::{
     Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
+use super::super::ownership::{Probe, Process, Registrations};
 use super::super::peers::Peers;
 use super::super::proposer::{Proposer, Urgency};
 use super::super::raft::{Contacts, node_id};
@@ -20,7 +23,7 @@ use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
 use super::super::state::proposal::{Extension, Proposal};
 use super::super::state::{
     Broker, ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, Refusal,
-    RefusalKind, RegisterBroker, Response,
+    RegisterBroker, Response,
 };
 use super::super::{ControllerOptions, Delta, Error, Image};
 use super::links::LinkWatch;
@@ -41,6 +44,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::error::RaftError;
+use registration::Application;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,8 +88,16 @@ enum End {
 
 /// What ran beside the loop, once it is done.
 enum Done {
-    Probed { node_id: NodeId, broker_epoch: BrokerEpoch, outcome: ProbeOutcome },
+    Probed {
+        node_id: NodeId,
+        broker_epoch: BrokerEpoch,
+        outcome: ProbeOutcome,
+    },
     Fenced,
+    /// A registration is to be decided again, with what its probe has found.
+    Undecided(Box<Application>, Option<Probe>),
+    /// The registration of this node was committed, or has failed.
+    Registered(NodeId),
     Other,
 }
 
@@ -237,6 +249,7 @@ struct Work {
     roll_call: RollCall,
     /// Registrations that would fence a broker before the roll call has.
     parked: BTreeMap<NodeId, (RegisterBroker, Reply<Registered>)>,
+    registrations: Registrations,
     beside: FuturesUnordered<BoxFuture<'static, Done>>,
 }
 
@@ -274,6 +287,7 @@ impl Work {
             draining: None,
             roll_call: RollCall::default(),
             parked: BTreeMap::new(),
+            registrations: Registrations::default(),
             beside: FuturesUnordered::new(),
         };
         let brokers = image.brokers().map(|broker| broker_view(broker, image)).collect();
@@ -401,17 +415,27 @@ impl Work {
 
     fn probe(&mut self, node_id: NodeId, broker_epoch: BrokerEpoch) {
         let Some(broker) = self.image.broker(node_id) else { return };
-        let probing = self.peers.probe(&broker.rpc);
-        // A firewall may refuse the direct link of a node that lives.
-        let is_relayed = self.links.current().is_cut(self.proposer.node_id, node_id);
+        let probing = self.probe_address(broker);
         self.beside.push(Box::pin(async move {
             let outcome = match probing.await {
                 Alive::Answers(found) => ProbeOutcome::Alive(found.incarnation),
-                Alive::Refused if !is_relayed => ProbeOutcome::Refused,
-                Alive::Refused | Alive::Unknown => ProbeOutcome::Unknown,
+                Alive::Refused => ProbeOutcome::Refused,
+                Alive::Unknown => ProbeOutcome::Unknown,
             };
             Done::Probed { node_id, broker_epoch, outcome }
         }));
+    }
+
+    fn probe_address(&self, broker: &Broker) -> BoxFuture<'static, Alive> {
+        let probing = self.peers.probe(&broker.rpc);
+        // A firewall may refuse the direct link of a node that lives.
+        let is_relayed = self.links.current().is_cut(self.proposer.node_id, broker.id);
+        Box::pin(async move {
+            match probing.await {
+                Alive::Refused if is_relayed => Alive::Unknown,
+                found => found,
+            }
+        })
     }
 
     fn done(&mut self, done: Done) {
@@ -426,6 +450,8 @@ impl Work {
                 self.proposing = false;
                 self.propose_fencing();
             }
+            Done::Undecided(application, probe) => self.decide(application, probe),
+            Done::Registered(node_id) => self.registrations.settle(node_id),
             Done::Other => {}
         }
     }
@@ -469,6 +495,10 @@ impl Work {
 
     fn heartbeat(&mut self, heartbeat: Heartbeat) -> HeartbeatAnswer {
         let (node_id, broker_epoch) = (heartbeat.node_id, heartbeat.broker_epoch);
+        let process = Process { node: node_id, incarnation: heartbeat.incarnation };
+        if !self.registrations.may_renew(process) {
+            return HeartbeatAnswer::RegisterAgain;
+        }
         let demoted = self.take_beat(Beat {
             node_id,
             broker_epoch,
@@ -514,33 +544,6 @@ impl Work {
             }
         }
         broker.in_controlled_shutdown
-    }
-
-    /// Registers a broker, unless another process with its id lives.
-    fn register(&mut self, command: RegisterBroker, reply: Reply<Registered>) {
-        if self.beside.len() >= CONTROLLER_QUEUE_MAX {
-            drop(reply.send(Err(Error::Overloaded)));
-            return;
-        }
-        let ages = self.liveness.ages_ms(self.now_ms());
-        let lives = ages
-            .iter()
-            .any(|(node_id, age_ms)| *node_id == command.node_id && *age_ms < self.session_ms);
-        let rival = self.image.broker(command.node_id);
-        let rival = rival.filter(|rival| lives && rival.incarnation != command.incarnation);
-        let rival = rival.map(|rival| (rival.incarnation, rival.rpc.clone()));
-        let (proposer, peers) = (Arc::clone(&self.proposer), Arc::clone(&self.peers));
-        self.beside.push(Box::pin(async move {
-            let answer = match rival {
-                Some((incarnation, rpc)) if answers(&*peers, &rpc, incarnation).await => {
-                    let applied_count = proposer.publisher.image().applied_count();
-                    Ok((Err(duplicate(command.node_id, &rpc)), applied_count))
-                }
-                _ => write_registration(&proposer, command).await,
-            };
-            drop(reply.send(answer));
-            Done::Other
-        }));
     }
 
     /// Lets preferred replicas lead again where they can.
@@ -616,39 +619,3 @@ impl Work {
 /// Share of a broker's preferred partitions that others may lead before it gets them back
 /// (`leader.imbalance.per.broker.percentage`).
 const LEADER_IMBALANCE_PERCENT: u32 = 10;
-
-/// Whether this very process still answers there.
-async fn answers(peers: &dyn Peers, rpc: &str, incarnation: IncarnationId) -> bool {
-    match peers.probe(rpc).await {
-        Alive::Answers(found) => found.incarnation == incarnation,
-        Alive::Refused | Alive::Unknown => false,
-    }
-}
-
-fn duplicate(node_id: NodeId, rpc: &str) -> Refusal {
-    Refusal::new(
-        RefusalKind::DuplicateBroker,
-        format!(
-            "another process serves as node {node_id} at {rpc}; stop it first, or give this one a \
-             data directory and an id of its own (purlin node join)"
-        ),
-    )
-}
-
-async fn write_registration(
-    proposer: &Proposer,
-    command: RegisterBroker,
-) -> Result<Registered, Error> {
-    let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-    let written = proposer.write(Command::RegisterBroker(command), within).await?;
-    match written.response {
-        // A binary that is too old cannot apply the log, so it must not wait for that.
-        Response::RegisterBroker(Err(refusal))
-            if refusal.kind == RefusalKind::UnsupportedVersion =>
-        {
-            Ok((Err(refusal), 0))
-        }
-        Response::RegisterBroker(outcome) => Ok((outcome, written.applied_count)),
-        other => unreachable!("invariant: RegisterBroker is answered in kind, not {other:?}"),
-    }
-}

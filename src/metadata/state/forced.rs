@@ -3,12 +3,13 @@
 use super::command::Reassignment;
 use super::configs::{ConfigResource, defaults};
 use super::election::in_order_of;
+use super::mirror;
 use super::model::{Broker, Node, Partition, State, Topic};
 use super::plan::{Layout, plan_replication_factor};
 use super::recovery::{Risk, RiskyElection};
 use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
+use crate::types::{ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -77,6 +78,29 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
     state.diverged.retain(|id| survivors.contains(id));
     state.bucket = Arc::new(before.bucket.moved(None));
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
+    state
+}
+
+/// As [`recover`], for a copy that becomes the cluster `cluster_id` while its original lives on.
+/// The result has no address of the original's nodes or of its mirrors' sources, and owns none of
+/// its objects in the bucket.
+pub fn separate(
+    before: &State,
+    own: NodeId,
+    survivors: &BTreeSet<NodeId>,
+    cluster_id: ClusterId,
+) -> State {
+    let mut copy = before.clone();
+    mirror::disconnect(&mut copy);
+    for node in before.nodes() {
+        copy.nodes.insert_mut(node.id, Arc::new(Node { rpc: String::new(), ..Node::clone(node) }));
+    }
+    for broker in before.brokers() {
+        let nowhere = Broker { rpc: String::new(), endpoints: Vec::new(), ..Broker::clone(broker) };
+        copy.brokers.insert_mut(broker.id, Arc::new(nowhere));
+    }
+    let mut state = recover(&copy, own, survivors);
+    state.bucket = Arc::new(before.bucket.moved(Some(cluster_id)));
     state
 }
 

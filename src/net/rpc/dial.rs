@@ -306,6 +306,17 @@ pub async fn identify_with(address: &str, trust: Option<&Trust>) -> Result<Ident
     }
 }
 
+/// The process at `address`, also if it refuses the connection. An address that drops packets costs
+/// little time, while a busy process that has accepted the connection gets `RPC_CONNECT_MS_MAX`.
+pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identity> {
+    let hello = hello_of_nobody(IncarnationId::ZERO, "");
+    let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
+    let greeting = greet(address, Class::Probe, &hello, trust, None, connected_by);
+    let within = Duration::from_millis(RPC_CONNECT_MS_MAX);
+    let (_, answer) = timeout(within, greeting).await.ok()?.ok()?;
+    Some(identity_in(&answer).clone())
+}
+
 /// The node at `address`, if it accepts plaintext. An error if no node listens there.
 pub(super) async fn plaintext_node(address: &str) -> Result<Option<NodeId>, Error> {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");

@@ -1,13 +1,14 @@
 //! What a secure node requires of a connection before it reads the hello.
 
+use super::exchange;
 use super::handshake::{Identity, Refusal, read_hello, write_answer};
 use super::tls::{self, Socket};
-use super::{ControlHandler, exchange};
 use crate::env::sync::Mutex;
 use crate::limits::trust::HANDSHAKES_PER_ADDRESS_PER_S_MAX;
 use crate::security::login::Throttle;
 use crate::security::tls::is_tls;
 use crate::security::trust::{JOIN_PROTOCOL, KEYRING_PROTOCOL, Subject, Trust};
+use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -50,7 +51,7 @@ impl Gate {
         from: SocketAddr,
         trust: &Arc<Trust>,
         own: &Identity,
-        members: &impl ControlHandler,
+        is_refused: impl Fn(NodeId) -> bool,
     ) -> Result<Option<Passed>, String> {
         let mut first = [0];
         if !matches!(socket.peek(&mut first).await, Ok(1..)) {
@@ -81,7 +82,7 @@ impl Gate {
         if session.alpn_protocol() != Some(KEYRING_PROTOCOL) {
             return Ok(Some((Box::new(stream), Some(peer))));
         }
-        if peer.node.is_none_or(|node| members.refuses(node).is_some()) {
+        if peer.node.is_none_or(is_refused) {
             return Err(format!("{peer} offers a CA, but is not a member"));
         }
         exchange::serve_offer(stream, Arc::clone(trust)).await.map_err(broken)?;

@@ -38,6 +38,7 @@ mod relay;
 pub mod replica;
 mod server;
 mod service;
+mod starting;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -47,6 +48,7 @@ mod turnstile;
 
 pub use calls::{Addresses, Message, Peers, Reply, Request, Service};
 pub use dial::identify_with;
+pub use dial::who_responds;
 pub use dial::{Alive, identify};
 pub use envelope::Payload;
 pub use error::Error;
@@ -55,6 +57,7 @@ pub use exchange::offer;
 pub use handlers::{Caller, ControlHandler, Declined, Handlers, RaftHandler, ReplicaHandler};
 pub use handshake::{Class, Identity};
 pub use live::Disconnected;
+pub use peer::is_duplicate;
 pub use peer::{BulkPeer, ControlPeer, RaftPeer};
 pub use pool::admit_with;
 pub use pool::{Own, Pool, admit};
@@ -63,6 +66,7 @@ pub use relay::is_relayed;
 pub use relay::preface;
 pub use relay::read_preface;
 pub use server::Server;
+pub use starting::respond_while_starting;
 pub use tls::FROM_PREFIX;
 pub use tunnel::{Carries, Delegate};
 

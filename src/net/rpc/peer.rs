@@ -284,6 +284,14 @@ pub(super) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
+/// Every release words this refusal alike, and [`Error`] cannot gain a variant for it.
+const DUPLICATE: &str = "another process with that id responds at";
+
+/// Whether a connection was refused because two live processes have one node id.
+pub fn is_duplicate(error: &Error) -> bool {
+    matches!(error, Error::Refused { reason, .. } if reason.contains(DUPLICATE))
+}
+
 /// Enters a connection into the table of live incarnations. Where another incarnation is in the way
 /// it is asked whether it lives.
 pub(super) async fn claim(
@@ -304,7 +312,7 @@ pub(super) async fn claim(
             Alive::Answers(found)
                 if found.incarnation == rival.incarnation && found.node_id == node =>
             {
-                return Err(format!("another process with that id responds at {}", rival.rpc));
+                return Err(format!("{DUPLICATE} {}", rival.rpc));
             }
             _ => live.evict(node, Some(rival.incarnation)),
         }

@@ -309,8 +309,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         let shaking = timeout_at(until, async {
             let passed: Option<Passed> = match &self.pool.live.trust {
                 Some(trust) => {
-                    let members = &*self.handlers.control;
-                    self.gate.pass(socket, from, trust, &self.identity, members).await?
+                    let is_refused = |node| self.handlers.control.refuses(node).is_some();
+                    self.gate.pass(socket, from, trust, &self.identity, is_refused).await?
                 }
                 None => Some((Box::new(socket), None)),
             };

@@ -164,9 +164,12 @@ impl Broker {
                     return Ok(epoch);
                 }
                 Ok(Err(refusal)) => {
+                    let is_duplicate = refusal.kind == RefusalKind::DuplicateBroker;
+                    if is_duplicate {
+                        self.peers.note_duplicate(&refusal.message);
+                    }
                     // The process before this one may only just have died.
-                    let may_pass = refusal.kind == RefusalKind::DuplicateBroker
-                        && begun.elapsed() < REFUSED_MAX;
+                    let may_pass = is_duplicate && begun.elapsed() < REFUSED_MAX;
                     if !may_pass {
                         return Err(match refusal.kind {
                             RefusalKind::BrokerNotRegistered => Error::NotAMember(refusal.message),

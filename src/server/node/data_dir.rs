@@ -7,6 +7,8 @@
 //! DIR/initialising      there from `node init` until the metadata group exists
 //! DIR/joining           there from `node join` until the node is registered: its directory id and
 //!                       the seeds, so that a join that was interrupted goes on as the same node
+//! DIR/address           the rpc address at which the node last registered
+//! DIR/barred            there once the node, at another address, has seen that it may be a copy
 //! DIR/reserve           zeros that make way for the metadata when the disk is full
 //! DIR/logs/             one directory `topic-partition` each, and Kafka's checkpoint files
 //! DIR/metadata/raft/    Raft log, votes, snapshots
@@ -15,6 +17,7 @@
 //! DIR/metadata.previous the metadata from before the last `node recover`
 //! ```
 
+pub(super) mod address;
 pub(super) mod generation;
 pub(super) mod reserve;
 

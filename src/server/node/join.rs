@@ -7,7 +7,7 @@ use crate::limits::JOIN_MS_MAX;
 use crate::metadata::{self, Admission, Admitted};
 use crate::rpc;
 use crate::security::trust::Trust;
-use crate::types::{IncarnationId, NodeId};
+use crate::types::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -49,19 +49,30 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(),
     let begun = Instant::now();
     let mut tried: BTreeMap<String, String> = BTreeMap::new();
     loop {
+        let mut foreign = None;
+        let mut has_own_seed = false;
         for seed in &joining.seeds {
+            // An admission would change the address that another cluster has for this directory.
+            if let Some(known) = &known {
+                match rpc::identify_with(&seed.to_string(), joiner.trust).await {
+                    Ok(found) if found.cluster_id != known.cluster_id => {
+                        foreign = Some(other_cluster(dir, seed, found.cluster_id));
+                        continue;
+                    }
+                    Ok(_) => has_own_seed = true,
+                    Err(error @ rpc::Error::Unreachable { .. }) => {
+                        tried.insert(seed.to_string(), error.to_string());
+                        continue;
+                    }
+                    // The admission fails in the same way, and has the advice.
+                    Err(_) => {}
+                }
+            }
             match ask(seed, joiner, &admission).await {
                 Asked::Admitted(admitted) => {
-                    if let Some(known) = &known {
-                        // Half a join is with a cluster already; these seeds are another's.
-                        if known.cluster_id != admitted.cluster_id {
-                            return Err(Error::OtherClusterSeed {
-                                dir: dir.root().to_owned(),
-                                seed: seed.to_string(),
-                                ours: known.cluster_id,
-                                theirs: admitted.cluster_id,
-                            });
-                        }
+                    // Half a join is with a cluster already; these seeds are another's.
+                    if known.as_ref().is_some_and(|known| known.cluster_id != admitted.cluster_id) {
+                        return Err(other_cluster(dir, seed, admitted.cluster_id));
                     }
                     dir.admitted(admitted.node_id, admitted.cluster_id)?;
                     purlin_base::info!(
@@ -78,11 +89,19 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(),
                 Asked::Never(error) => return Err(error),
             }
         }
+        if let Some(error) = foreign.filter(|_| !has_own_seed) {
+            return Err(error);
+        }
         if begun.elapsed() >= Duration::from_millis(JOIN_MS_MAX) {
             return Err(no_seed_answers(tried, begun));
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+fn other_cluster(dir: &DataDir, seed: &HostPort, theirs: ClusterId) -> Error {
+    let ours = dir.identity().cluster_id;
+    Error::OtherClusterSeed { dir: dir.root().to_owned(), seed: seed.to_string(), ours, theirs }
 }
 
 /// The error after all seeds were `tried` in vain.

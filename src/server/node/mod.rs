@@ -44,6 +44,7 @@ mod maintenance;
 mod memory;
 mod metrics;
 mod outage;
+mod ownership;
 mod peers;
 mod petitions;
 mod rebalance;

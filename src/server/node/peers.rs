@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 /// The way to other nodes, over the pool's connections.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub(super) struct PoolPeers {
     pool: Pool,
     /// What came of the last call to each node that failed, until one works.
     trouble: Arc<Mutex<BTreeMap<NodeId, Trouble>>>,
+    /// The first report of two live processes with one node id.
+    duplicate: watch::Sender<Option<String>>,
 }
 
 /// Why calls to a node fail.
@@ -33,7 +35,17 @@ struct Trouble {
 
 impl PoolPeers {
     pub(super) fn new(pool: Pool) -> Self {
-        Self { pool, trouble: Default::default() }
+        Self { pool, trouble: Default::default(), duplicate: watch::Sender::new(None) }
+    }
+
+    /// Notes that this process was refused because another live one has its id.
+    pub(super) fn note_duplicate(&self, report: &str) {
+        note_first(&self.duplicate, report);
+    }
+
+    /// Shows the first report of two live processes with one node id.
+    pub(super) fn duplicate(&self) -> watch::Receiver<Option<String>> {
+        self.duplicate.subscribe()
     }
 
     /// Who is at `address`; authenticated on a secure node.
@@ -69,6 +81,7 @@ impl PoolPeers {
         call: BoxFuture<'static, Result<T, rpc::Error>>,
     ) -> BoxFuture<'static, Result<T, rpc::Error>> {
         let trouble = Arc::clone(&self.trouble);
+        let duplicate = self.duplicate.clone();
         Box::pin(async move {
             let result = call.await;
             // Whole inserts and removes leave the map whole, whoever panics elsewhere.
@@ -79,6 +92,9 @@ impl PoolPeers {
                 }
                 Err(error) => {
                     let text = error.to_string();
+                    if rpc::is_duplicate(error) {
+                        note_first(&duplicate, &text);
+                    }
                     let refused = match error {
                         rpc::Error::Removed { .. } => Some(Gone::for_good(text.clone())),
                         rpc::Error::Refused { .. } => Some(Gone::for_now(text.clone())),
@@ -98,6 +114,12 @@ impl PoolPeers {
             result
         })
     }
+}
+
+fn note_first(reports: &watch::Sender<Option<String>>, report: &str) {
+    reports.send_modify(|first| {
+        first.get_or_insert_with(|| report.to_owned());
+    });
 }
 
 impl Peers for PoolPeers {

@@ -2,6 +2,8 @@
 //!
 //! Planning changes no file. The caller holds the directory's lock.
 
+mod copy;
+
 use super::data_dir::generation::{self, Generation};
 use super::data_dir::{self, Joining};
 use crate::backup::tier::read_heads;
@@ -122,15 +124,8 @@ impl Stopped {
         keep: &[NodeId],
         verify: Option<&dyn Fn(&TopicPartition)>,
     ) -> Result<Plan, Refused> {
-        let (own, state) = (self.identity.node_id, found.state());
-        let members: BTreeSet<NodeId> =
-            state.nodes().filter(|node| !node.removed).map(|node| node.id).collect();
-        if let Some(unknown) = keep.iter().find(|id| !members.contains(id)) {
-            return refused(
-                format!("node {own} knows no node {unknown}; the members are {}", list(&members)),
-                "check --keep, or recover on a survivor with newer metadata",
-            );
-        }
+        let own = self.identity.node_id;
+        let members = self.members(found, keep)?;
         let running = self.survey(found).await?;
         let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect();
         survivors.insert(own);
@@ -155,8 +150,34 @@ impl Stopped {
             );
         }
         let corrupt = verify.map(|show| self.corrupt_logs(show)).transpose()?.unwrap_or_default();
+        Ok(self.plan_for(found, &members, survivors, &corrupt))
+    }
+
+    /// The members that this node knows, which must include those to `keep`.
+    fn members(&self, found: &Survivor, keep: &[NodeId]) -> Result<BTreeSet<NodeId>, Refused> {
+        let own = self.identity.node_id;
+        let members: BTreeSet<NodeId> =
+            found.state().nodes().filter(|node| !node.removed).map(|node| node.id).collect();
+        match keep.iter().find(|id| !members.contains(id)) {
+            Some(unknown) => refused(
+                format!("node {own} knows no node {unknown}; the members are {}", list(&members)),
+                "check --keep, or run the command on a node with newer metadata",
+            ),
+            None => Ok(members),
+        }
+    }
+
+    fn plan_for(
+        &self,
+        found: &Survivor,
+        members: &BTreeSet<NodeId>,
+        survivors: BTreeSet<NodeId>,
+        corrupt: &BTreeSet<TopicPartition>,
+    ) -> Plan {
+        let own = self.identity.node_id;
+        let state = found.state();
         let (metadata_term, metadata_index) = found.position();
-        Ok(Plan {
+        Plan {
             node: own,
             cluster: self.identity.cluster_id.to_string(),
             metadata_term,
@@ -165,11 +186,11 @@ impl Stopped {
             removed: members.difference(&survivors).copied().collect(),
             restores_replication: state.metadata_version().supports(Feature::ForcedRecovery),
             corrupt: corrupt.iter().map(ToString::to_string).collect(),
-            topics: state.topics().map(|it| self.plan_topic(it, &survivors, &corrupt)).collect(),
+            topics: state.topics().map(|it| self.plan_topic(it, &survivors, corrupt)).collect(),
             survivors: survivors.into_iter().filter(|id| *id != own).collect(),
             bucket: Vec::new(),
             adoptions: Vec::new(),
-        })
+        }
     }
 
     /// Adds the uploads that this node has missed to the plan.
@@ -300,15 +321,21 @@ impl Stopped {
         Ok(cluster_id)
     }
 
+    /// The id of the cluster at `seed`, which is a node that was recovered or separated.
+    async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
+        match rpc::identify_with(&seed.to_string(), self.trust.as_deref()).await {
+            Ok(found) => Ok(found.cluster_id),
+            Err(error) => refused(
+                error.to_string(),
+                format!("start the {kind} node first; --seed takes its rpc address"),
+            ),
+        }
+    }
+
     /// The id of the recovered cluster at `seed`.
     pub async fn find_recovered(&self, seed: &HostPort) -> Result<ClusterId, Refused> {
-        let found = rpc::identify_with(&seed.to_string(), self.trust.as_deref()).await.map_err(
-            |error| {
-                let next = "start the recovered node first; --seed takes its rpc address";
-                Refused(error.to_string(), next.to_owned())
-            },
-        )?;
-        let (ours, theirs) = (self.identity.cluster_id, found.cluster_id);
+        let ours = self.identity.cluster_id;
+        let theirs = self.cluster_at(seed, "recovered").await?;
         if theirs == ours {
             let cause = format!("this node already belongs to the cluster at {seed}");
             refused(cause, "start it with `purlin node start`")
@@ -322,9 +349,19 @@ impl Stopped {
 
     /// Moves this node and its records to the recovered cluster at `seed`, if that kept it.
     pub async fn rejoin(&self, seed: &HostPort, cluster_id: ClusterId) -> Result<(), Refused> {
-        let MetaProperties { node_id, directory_id, .. } = self.identity;
         // The next start announces the real address, so the old metadata need not be readable.
         let rpc = self.metadata().map(|found| self.address(&found)).unwrap_or_default();
+        self.move_to(seed, cluster_id, rpc).await
+    }
+
+    /// As [`Self::rejoin`]. The cluster looks for this node at `rpc` until it starts.
+    async fn move_to(
+        &self,
+        seed: &HostPort,
+        cluster_id: ClusterId,
+        rpc: String,
+    ) -> Result<(), Refused> {
+        let MetaProperties { node_id, directory_id, .. } = self.identity;
         let admission =
             Admission { directory: directory_id, wanted: Some(node_id), rpc: rpc.clone() };
         let (address, call) = (seed.to_string(), metadata::admission_call(&admission));

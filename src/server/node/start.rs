@@ -16,6 +16,7 @@ use super::lifecycle::{Parts, RunningNode, Signals, Task};
 use super::listeners::Listeners;
 use super::maintenance::{self, NodeNotices};
 use super::outage;
+use super::ownership::{Applicant, Ownership};
 use super::peers::PoolPeers;
 use super::petitions;
 use super::reconcile::{Reconciler, removal};
@@ -199,6 +200,7 @@ struct Startup {
 /// A node that runs, and is not ready yet.
 struct Launched {
     startup: Startup,
+    ownership: Ownership,
     parts: Parts,
     clients: Trigger,
     serving: Task,
@@ -274,6 +276,7 @@ impl Startup {
         if let Some(security) = &self.security {
             security.admitted_as(self.dir.identity().node_id)?;
         }
+        let ownership = self.check_ownership(&sockets.rpc)?;
         self.listeners.load_built_in()?;
         self.listeners.warn(HostPort::parse(&self.advertised_rpc));
         let membership = self.become_member()?;
@@ -349,7 +352,7 @@ impl Startup {
             stop_background,
             tasks,
         };
-        Ok(self.serve_clients(parts, upkeep))
+        Ok(self.serve_clients(ownership, parts, upkeep))
     }
 
     fn trust(&self) -> Option<Arc<Trust>> {
@@ -382,6 +385,18 @@ impl Startup {
             trust: trust.as_deref(),
         };
         self.control.block_on(join::ask_in(&mut self.dir, &joiner))
+    }
+
+    /// Refuses a copy of a node's directory, before it can vote.
+    fn check_ownership(&self, listener: &TcpListener) -> Result<Ownership, Error> {
+        let applicant = Applicant {
+            incarnation: self.incarnation,
+            address: self.advertised_rpc.clone(),
+            seeds: self.config.seeds.iter().map(HostPort::to_string).collect(),
+            trust: self.trust(),
+        };
+        let disk = Arc::clone(&self.disk);
+        self.control.block_on(Ownership::check(&self.dir, disk, applicant, listener))
     }
 
     /// Starts this node's part of the metadata group, without waiting for the others.
@@ -620,7 +635,12 @@ impl Startup {
     }
 
     /// Starts the client port. It accepts connections once the node is ready or read-only.
-    fn serve_clients(mut self, parts: Parts, upkeep: Option<Arc<Upkeep>>) -> Launched {
+    fn serve_clients(
+        mut self,
+        ownership: Ownership,
+        parts: Parts,
+        upkeep: Option<Arc<Upkeep>>,
+    ) -> Launched {
         let listeners = self.listeners.take();
         let node_id = self.dir.identity().node_id;
         let (clients, mut stop_clients) = shutdown::channel();
@@ -662,7 +682,7 @@ impl Startup {
                 kafka::serve_with(context, hooks, listeners, stop_clients).await;
             })
         };
-        Launched { startup: self, parts, clients, serving }
+        Launched { startup: self, ownership, parts, clients, serving }
     }
 
     /// Starts the background health checks.
@@ -726,12 +746,13 @@ impl Startup {
 impl Launched {
     /// Registers, opens the partitions and starts serving, unless `interrupt` completes first.
     fn become_ready(&mut self, interrupt: impl Future<Output = ()>) -> Result<Outcome, Error> {
-        let Self { startup, parts, .. } = self;
+        let Self { startup, ownership, parts, .. } = self;
         let mut interrupt = std::pin::pin!(interrupt);
         let registered = startup.control.block_on(async {
+            let registering = startup.register(&parts.metadata, &parts.broker);
             tokio::select! {
                 () = &mut interrupt => Ok(false),
-                result = startup.register(&parts.metadata, &parts.broker) => result.map(|()| true),
+                result = ownership.guard(&parts.broker.peers, registering) => result.map(|()| true),
             }
         })?;
         if !registered {
@@ -740,6 +761,7 @@ impl Launched {
         startup.dir.initialised()?;
         startup.dir.joined()?;
         let taken = startup.follow_metadata(parts);
+        ownership.registered(&startup.dir.version_gate());
         let outcome = startup.control.block_on(async {
             tokio::select! {
                 () = &mut interrupt => Ok(Outcome::Interrupted),

@@ -26,7 +26,15 @@ fn outdated_copies(site: &Site) -> Vec<PathBuf> {
     copies
 }
 
+/// Starts a copy that cannot see its original, as one with the same address in another network.
 fn start_clone(site: &Site, copy: &Path) -> Cluster {
+    let ports = Ports::reserve();
+    let [_, rpc, _] = ports.addresses("127.0.0.1");
+    std::fs::write(copy.join("address"), format!("version=1\nrpc={rpc}\n")).unwrap();
+    start_copy(site, copy, ports)
+}
+
+fn start_copy(site: &Site, copy: &Path, ports: Ports) -> Cluster {
     let variables =
         site.s3.variables("staging-key").into_iter().map(|(name, value)| format!("{name}={value}"));
     let place = Place {
@@ -34,7 +42,7 @@ fn start_clone(site: &Site, copy: &Path) -> Cluster {
         ..Place::loopback(copy)
     };
 
-    Cluster::of(vec![Node::start_on(&binary(), Ports::reserve(), place, &["start"], vec![])])
+    Cluster::of(vec![Node::start_on(&binary(), ports, place, &["start"], vec![])])
 }
 
 fn wait_for_dispute(site: &Site) {
@@ -97,6 +105,34 @@ fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
     site.write(18..21);
     site.wait_for_exactly(0..21);
     site.assert_log(0..21);
+    assert_eq!(writes.count(), 0);
+    site.cluster.wait_healthy();
+}
+
+#[test]
+fn a_separated_copy_reads_its_originals_objects_and_changes_none() {
+    let site = Site::with_topic(1, &[1]);
+    let copy = outdated_copies(&site).remove(0);
+    let prefix = site.objects("/owner").remove(0).0.replace("owner", "");
+    let writes = site.when(
+        move |request| {
+            request.access_key == "staging-key"
+                && request.key.starts_with(&prefix)
+                && ["PUT", "DELETE"].contains(&request.method)
+        },
+        Action::Serve,
+    );
+    crate::copies::decide("separate", &copy, &["--yes"]);
+    let staging = start_copy(&site, &copy, Ports::reserve());
+    staging.produce("t", "staged\n");
+    let read = audit::committed(&staging, "t");
+    assert!(read.lines().count() == 10 && read.ends_with("staged\n"), "{read}");
+    eventually("its own head", || (site.objects("/heads/").len() == 2).then_some(()));
+    staging.wait_healthy();
+    staging.output("topic alter t -c purlin.remote.delete.attached=true");
+    staging.output("topic delete t");
+    eventually("the deletion", || (site.objects("/heads/").len() == 1).then_some(()));
+    site.assert_log(0..18);
     assert_eq!(writes.count(), 0);
     site.cluster.wait_healthy();
 }

@@ -216,6 +216,45 @@ planted! {
     /// After a cold start, voters elect a controller without hearing the other nodes.
     #[doc(hidden)]
     ColdStartUnchecked,
+    /// A node at a new address starts like one at its stored address.
+    #[doc(hidden)]
+    CopyUnchecked,
+    /// A copy that has seen its original exits, and its next start knows nothing of that.
+    #[doc(hidden)]
+    CopyNotRecorded,
+    /// A new address is stored at the start, before the node has registered there.
+    #[doc(hidden)]
+    AddressStoredEarly,
+    /// A node at its stored address looks for copies too.
+    #[doc(hidden)]
+    StoredAddressBarred,
+    /// A node at a new address looks only for a second process with its own id.
+    #[doc(hidden)]
+    OnlyOwnIdCompared,
+    /// Two responses for one id count as two live processes, although one may have replaced the other.
+    #[doc(hidden)]
+    RestartTakenForCopy,
+    /// A node at a new address does not wait for seeds that may be starting copies.
+    #[doc(hidden)]
+    SeedsNotAwaited,
+    /// A registration replaces one with a live session, without a probe.
+    #[doc(hidden)]
+    HolderNotProbed,
+    /// A registration replaces one with a live session, if the probe gets no response.
+    #[doc(hidden)]
+    SilentHolderReplaced,
+    /// A registration is admitted although its node has restarted at the registered address.
+    #[doc(hidden)]
+    RestartedHolderReplaced,
+    /// The probe of an earlier registration counts for the current one.
+    #[doc(hidden)]
+    StaleProbeTrusted,
+    /// A registration is admitted while another one for the same id is being committed.
+    #[doc(hidden)]
+    RegistrationsOverlap,
+    /// A session is renewed while the registration that ends it is being committed.
+    #[doc(hidden)]
+    ReplacedSessionRenewed,
     /// A connection speaks for a transactional producer that has moved to a newer one.
     #[doc(hidden)]
     OldConnectionsServed,

@@ -516,6 +516,23 @@ async fn scenario_25_a_second_process_with_the_id_of_a_living_one_is_refused() {
     group.stop().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_process_that_misses_a_probe_keeps_its_id_until_its_session_ends() {
+    let group = Group::new(3, 3).await;
+    let controller = group.controller().await;
+    let silent = group.ids().into_iter().find(|id| *id != controller).expect("a follower");
+    let mut second = own_registration(group.node(silent.0));
+    second.incarnation = IncarnationId([99; 16]);
+    group.mesh.isolate(silent, &group.ids(), true);
+    let cut = Instant::now();
+    let taken = group.node(controller.0).handle().register(second).await.expect("answered");
+    taken.expect("the first one has lost its session");
+    let options = crate::metadata::ControllerOptions::default();
+    let lease = Duration::from_millis(options.session_timeout_ms - options.heartbeat_ms);
+    assert!(cut.elapsed() >= lease, "it was replaced after {:?}", cut.elapsed());
+    group.stop().await;
+}
+
 #[tokio::test]
 async fn scenario_26_a_member_that_lost_its_directory_does_not_vote_again() {
     let disk = crate::env::disk_memory::MemoryDisk::new();

@@ -2,7 +2,7 @@
 //! outcome from the image.
 
 use super::truncation::truncated;
-use super::{Checkpoint, Fence, Fork, Intake, Link, Mirror, Phase, Place, Settings, Sheet};
+use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, Phase, Place, Settings, Sheet};
 use crate::metadata::state::configs::named::{self, NamedUpdate};
 use crate::metadata::state::{ConfigMap, Delta, State, Topic, sweep};
 use crate::security::access;
@@ -108,6 +108,21 @@ impl Change {
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
     Edit { state, delta, name: &change.mirror }.step(change.step);
+}
+
+/// Fails every mirror over without a fence, and forgets how to reach its source.
+pub(crate) fn disconnect(state: &mut State) {
+    let before = state.mirrors.clone();
+    for (name, mirror) in before.all() {
+        let settings =
+            Settings { from: String::new(), login: Login::default(), ..mirror.settings.clone() };
+        for step in [Step::Failover(None), Step::Configure(settings)] {
+            apply(state, Change { mirror: name.clone(), step }, &mut Delta::default());
+        }
+    }
+    for (topic, _) in before.fences().filter(|(_, fence)| **fence != Fence::Imposed) {
+        state.mirrors.fences.remove_mut(topic);
+    }
 }
 
 struct Edit<'a> {

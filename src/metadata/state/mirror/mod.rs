@@ -18,7 +18,7 @@ pub(super) mod record;
 mod truncation;
 
 pub use change::{Change, Origin, Return, Step, apply};
-pub(super) use change::{note_added, note_deleted};
+pub(super) use change::{disconnect, note_added, note_deleted};
 pub use notes::{NOTES_MAX, Notes, Sheet};
 pub use truncation::splits_tier;
 

@@ -1,8 +1,9 @@
 //! Forced recovery of the state.
 
-use super::super::forced::{Fate, fate, recover, replenish};
+use super::super::forced::{Fate, fate, recover, replenish, separate};
 use super::super::record::{Loader, visit};
 use super::*;
+use crate::types::ClusterId;
 use crate::types::version::MetadataVersion;
 use std::collections::BTreeSet;
 
@@ -37,6 +38,23 @@ fn the_survivor_leads_everything_in_epochs_that_the_majority_never_reached() {
     assert!(script.state.producer_id_next().0 > before.producer_id_next().0 + 1_000_000_000);
     assert!(script.state.all_configs().eq(before.all_configs()));
     assert!(script.register(1, 2, true).is_err(), "a former member is refused");
+}
+
+#[test]
+fn a_separated_copy_knows_no_address_of_its_original() {
+    let mut script = Script::with_brokers(3);
+    script.by_hand("t", &[&[1, 2, 3]], &[]);
+    let has_addresses = |state: &State| {
+        let mut found = false;
+        visit(state, |_, value| found |= String::from_utf8_lossy(&value).contains("host-"));
+        found
+    };
+    assert!(has_addresses(&script.state));
+    let kept = ids(&[1, 2]).into_iter().collect();
+    let state = separate(&script.state, NodeId(1), &kept, ClusterId([7; 16]));
+    invariants::check(&state);
+    assert!(!has_addresses(&state));
+    assert!(state.bucket().has_left());
 }
 
 #[test]

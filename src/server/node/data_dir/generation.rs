@@ -3,7 +3,7 @@
 //! The new files are staged as `NAME.next`, with `meta.properties` last. Without that file the
 //! others are ignored; with it, [`finish`] moves everything in place, also after a crash.
 
-use super::{JOINING, Joining, META_PROPERTIES, METADATA};
+use super::{JOINING, Joining, META_PROPERTIES, METADATA, address};
 use crate::env::disk::Disk;
 use crate::log::checkpoint::MetaProperties;
 use crate::log::replace_small;
@@ -62,6 +62,8 @@ pub(in crate::node) fn finish(disk: &dyn Disk, root: &Path) -> io::Result<()> {
         disk.rename(&root.join(METADATA), &root.join(PREVIOUS))?;
         disk.sync_dir(root)?;
     }
+    // Both files are about the previous cluster.
+    address::forget(disk, root)?;
     for name in [METADATA, JOINING, META_PROPERTIES] {
         if disk.exists(&staged(root, name))? {
             disk.rename(&staged(root, name), &root.join(name))?;

@@ -1,0 +1,144 @@
+//! `purlin node separate` and `purlin node confirm-move`: the two decisions about a copied directory.
+
+use super::recover::{DRY_RUN, Outcome, address, fates, or_none};
+use crate::cli::failure::Failure;
+use crate::cli::log::hold_stopped;
+use crate::cli::output::Output;
+use crate::config::HostPort;
+use crate::node::recover::{Plan, Stopped, list};
+use crate::types::NodeId;
+use crate::types::text::shell_word;
+use serde_json::json;
+use std::path::PathBuf;
+
+const START: &str = "Start the node with its own addresses, not with those of its original.";
+
+/// Flags of `node separate`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct SeparateArgs {
+    /// Data directory of a stopped copy
+    #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
+    data_dir: PathBuf,
+    /// Other nodes whose copies will join; the new cluster removes the rest
+    #[arg(long, value_name = "ID,…", value_delimiter = ',')]
+    keep: Vec<i32>,
+    /// Join the cluster that was separated on the copy with this rpc address
+    #[arg(long, value_name = "RPC_ADDR", value_parser = address, conflicts_with = "keep")]
+    seed: Option<HostPort>,
+    /// Make the changes; without it, only show them
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    output: Output,
+}
+
+/// Flags of `node confirm-move`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ConfirmMoveArgs {
+    /// Data directory of a stopped node
+    #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
+    data_dir: PathBuf,
+    #[command(flatten)]
+    output: Output,
+}
+
+pub(super) fn confirm_move(args: &ConfirmMoveArgs) -> Result<(), Failure> {
+    let _lock = hold_stopped(&args.data_dir)?;
+    let node = Stopped::open(&args.data_dir)?;
+    let was_barred = node.confirm_move()?;
+    let id = node.identity().node_id;
+    let text = if was_barred {
+        format!("Node {id} may start again. It is barred anew if it still finds a duplicate.\n")
+    } else {
+        format!("Node {id} is not barred. Nothing was changed.\n")
+    };
+    args.output.one(&json!({ "node": id, "was_barred": was_barred }), |_| Ok(text))
+}
+
+pub(super) async fn separate(args: SeparateArgs) -> Result<(), Failure> {
+    let _lock = hold_stopped(&args.data_dir)?;
+    let node = Stopped::open(&args.data_dir)?;
+    if let Some(seed) = &args.seed {
+        return join(&args, &node, seed).await;
+    }
+    let found = node.metadata()?;
+    let keep: Vec<NodeId> = args.keep.iter().copied().map(NodeId).collect();
+    let plan = node.plan_separation(&found, &keep)?;
+    let new_cluster = args.yes.then(|| node.separate(&found, &plan)).transpose()?;
+    let new_cluster = new_cluster.map(|id| id.to_string());
+    let outcome = Outcome { plan, applied: args.yes, new_cluster };
+    args.output.one(&outcome, |outcome| {
+        let next = match &outcome.new_cluster {
+            Some(cluster) => next_steps(&outcome.plan, cluster),
+            None => choices(&args, &outcome.plan),
+        };
+        Ok(describe(&outcome.plan)? + "\n" + &next)
+    })
+}
+
+async fn join(args: &SeparateArgs, node: &Stopped, seed: &HostPort) -> Result<(), Failure> {
+    let separated = node.find_separated(seed).await?;
+    if args.yes {
+        node.join_separated(seed, separated).await?;
+    }
+    let id = node.identity().node_id;
+    let old = node.identity().cluster_id.to_string();
+    let text = format!(
+        "This copy of node {id} moves from cluster {old} to the separated cluster {separated}.\n\
+         It keeps its records, and takes the metadata from there.\n\n{}\n",
+        if args.yes { START } else { DRY_RUN }
+    );
+    let outcome = json!({
+        "node": id, "cluster": old, "new_cluster": separated.to_string(), "applied": args.yes,
+    });
+    args.output.one(&outcome, |_| Ok(text))
+}
+
+fn describe(plan: &Plan) -> Result<String, Failure> {
+    let mut text = format!(
+        "Separation of this copy of node {} from cluster {} (metadata term {}, index {})\n\
+         other copies:     {}\n\
+         removed for good: {}\n\n{}\
+         The new cluster writes under its own prefix in the bucket, and fails its mirrors over\n\
+         without contacting their sources. Users, passwords and the CA stay those of the original.\n",
+        plan.node,
+        plan.cluster,
+        plan.metadata_term,
+        plan.metadata_index,
+        or_none(&plan.survivors),
+        or_none(&plan.removed),
+        fates(plan)?,
+    );
+    for fault in &plan.metadata_faults {
+        text += &format!("Metadata changes may be missing: {fault}\n");
+    }
+    Ok(text)
+}
+
+/// The commands that a dry run leads to.
+fn choices(args: &SeparateArgs, plan: &Plan) -> String {
+    if plan.removed.is_empty() || !plan.survivors.is_empty() {
+        return format!("{DRY_RUN}\n");
+    }
+    let command =
+        format!("purlin node separate --data-dir {}", shell_word(args.data_dir.display()));
+    let others = list(&plan.removed).replace(' ', "");
+    format!(
+        "Nothing was changed. Run one of these; it cannot be undone.\n\
+         If the other nodes were copied too:\n  {command} --keep {others} --yes\n\
+         If one of those copies is separated already, and runs:\n  {command} --seed RPC_ADDR --yes\n\
+         If this is the only copy:\n  {command} --yes\n"
+    )
+}
+
+fn next_steps(plan: &Plan, cluster: &str) -> String {
+    let mut text = format!("Separated as cluster {cluster}.\n{START}\n");
+    if !plan.survivors.is_empty() {
+        text += &format!(
+            "Then stop each other copy ({}), run this on it, and start it:\n  \
+             purlin node separate --data-dir DIR --seed RPC_ADDR_OF_THIS_COPY --yes\n",
+            list(&plan.survivors),
+        );
+    }
+    text
+}

@@ -1,0 +1,116 @@
+//! Carries out what `ownership::Registrations` decides about a broker's request to register.
+
+use super::{Done, Registered, Reply, Work};
+use crate::limits::{CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX};
+use crate::metadata::Error;
+use crate::metadata::ownership::{Decision, Holder, Presence, Probe, Process};
+use crate::metadata::proposer::Proposer;
+use crate::metadata::state::{Broker, Command, Refusal, RefusalKind, RegisterBroker, Response};
+use crate::rpc::Alive;
+use crate::types::NodeId;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause before a registration that has to wait is decided again.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// A request to register that has no response yet.
+pub(super) struct Application {
+    command: RegisterBroker,
+    reply: Reply<Registered>,
+}
+
+impl Work {
+    /// Registers a broker, unless another process with its id lives.
+    pub(super) fn register(&mut self, command: RegisterBroker, reply: Reply<Registered>) {
+        if self.beside.len() >= CONTROLLER_QUEUE_MAX {
+            drop(reply.send(Err(Error::Overloaded)));
+            return;
+        }
+        self.decide(Box::new(Application { command, reply }), None);
+    }
+
+    pub(super) fn decide(&mut self, application: Box<Application>, probe: Option<Probe>) {
+        let node = application.command.node_id;
+        let applicant = Process { node, incarnation: application.command.incarnation };
+        let image = Arc::clone(&self.image);
+        let broker = image.broker(node);
+        let holder = broker.map(|broker| Holder {
+            incarnation: broker.incarnation,
+            has_session: self.has_session(node),
+        });
+        let registered = || broker.expect("invariant: only a holder is probed, or refuses others");
+        match self.registrations.decide(applicant, holder, probe) {
+            Decision::Admit => {
+                let proposer = Arc::clone(&self.proposer);
+                let Application { command, reply } = *application;
+                self.beside.push(Box::pin(async move {
+                    drop(reply.send(write_registration(&proposer, command).await));
+                    Done::Registered(node)
+                }));
+            }
+            Decision::Probe => self.probe_holder(registered(), application),
+            // The caller's timeout bounds the wait.
+            Decision::Wait if application.reply.is_closed() => {}
+            Decision::Wait => self.beside.push(Box::pin(async move {
+                tokio::time::sleep(PAUSE).await;
+                Done::Undecided(application, None)
+            })),
+            Decision::Refuse => {
+                let refusal = duplicate(node, &registered().rpc);
+                drop(application.reply.send(Ok((Err(refusal), image.applied_count()))));
+            }
+        }
+    }
+
+    /// A controller without a way to others keeps no sessions.
+    fn has_session(&self, node: NodeId) -> bool {
+        let ages = self.liveness.ages_ms(self.now_ms());
+        self.peers.disconnections().is_some()
+            && ages.iter().any(|(id, age_ms)| *id == node && *age_ms < self.session_ms)
+    }
+
+    fn probe_holder(&mut self, broker: &Broker, application: Box<Application>) {
+        let probing = self.probe_address(broker);
+        let registered = (self.proposer.cluster_id, broker.id);
+        let holder = broker.incarnation;
+        self.beside.push(Box::pin(async move {
+            let found = match probing.await {
+                Alive::Answers(found) if (found.cluster_id, found.node_id) == registered => {
+                    Presence::Responds(found.incarnation)
+                }
+                Alive::Answers(_) | Alive::Refused => Presence::Absent,
+                Alive::Unknown => Presence::Unknown,
+            };
+            Done::Undecided(application, Some(Probe { holder, found }))
+        }));
+    }
+}
+
+fn duplicate(node_id: NodeId, rpc: &str) -> Refusal {
+    Refusal::new(
+        RefusalKind::DuplicateBroker,
+        format!(
+            "another process serves as node {node_id} at {rpc}; stop it first, or give this one a \
+             data directory and an id of its own (purlin node join)"
+        ),
+    )
+}
+
+async fn write_registration(
+    proposer: &Proposer,
+    command: RegisterBroker,
+) -> Result<Registered, Error> {
+    let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
+    let written = proposer.write(Command::RegisterBroker(command), within).await?;
+    match written.response {
+        // A binary that is too old cannot apply the log, so it must not wait for that.
+        Response::RegisterBroker(Err(refusal))
+            if refusal.kind == RefusalKind::UnsupportedVersion =>
+        {
+            Ok((Err(refusal), 0))
+        }
+        Response::RegisterBroker(outcome) => Ok((outcome, written.applied_count)),
+        other => unreachable!("invariant: RegisterBroker is answered in kind, not {other:?}"),
+    }
+}

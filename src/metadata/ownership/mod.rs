@@ -1,0 +1,39 @@
+//! Which process owns a node id (decision 007).
+//!
+//! A copy of a data directory has the same ids as its original. Only the incarnation tells their
+//! processes apart, and only the address tells which directory is more likely the original.
+//!
+//! ```text
+//! start --AddressRecord--> stored address ----------------------+--> Registrations --> serves
+//!             |                                                 |
+//!             +--> new address --CopyCheck--> no duplicate -----+
+//!             |                      |
+//!             +--> barred <----------+ two live processes for one id
+//! ```
+//!
+//! Invariants:
+//! - Two processes never hold a session for one id at the same time.
+//! - A directory that has seen a duplicate from a new address stays barred until an operator decides.
+//! - A directory at its stored address is never barred.
+//!
+//! All of this is pure. `node::ownership` and the controller's shell do the I/O.
+
+mod copy_check;
+mod record;
+mod registrations;
+
+pub use copy_check::{CopyCheck, Round, Verdict};
+pub use record::{AddressRecord, Start};
+pub use registrations::{Decision, Holder, Presence, Probe, Registrations};
+
+use crate::types::{IncarnationId, NodeId};
+
+/// One run of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Process {
+    pub node: NodeId,
+    pub incarnation: IncarnationId,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,61 @@
+//! What a data directory remembers of its address, and how it starts at a given one.
+
+use crate::types::mutant::Planted;
+
+/// The durable record of one directory. `A` is the type of an rpc address.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct AddressRecord<A> {
+    /// Where the node last registered, if that is known.
+    stored: Option<A>,
+    is_barred: bool,
+}
+
+/// How a start goes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    Proceed,
+    /// Save the record, and run a [`CopyCheck`](super::CopyCheck) until the node has registered.
+    Check,
+    Refuse,
+}
+
+impl<A: Clone + PartialEq> AddressRecord<A> {
+    pub fn new(stored: Option<A>, is_barred: bool) -> Self {
+        Self { stored, is_barred }
+    }
+
+    pub fn stored(&self) -> Option<&A> {
+        self.stored.as_ref()
+    }
+
+    pub fn is_barred(&self) -> bool {
+        self.is_barred
+    }
+
+    /// Decides about a start at `address`.
+    pub fn start_at(&mut self, address: &A) -> Start {
+        let is_at_stored_address =
+            self.stored.as_ref() == Some(address) && !Planted::StoredAddressBarred.is_active();
+        if is_at_stored_address || Planted::CopyUnchecked.is_active() {
+            return Start::Proceed;
+        }
+        if self.is_barred {
+            return Start::Refuse;
+        }
+        if Planted::AddressStoredEarly.is_active() {
+            self.stored = Some(address.clone());
+        }
+        // A node that has never registered has no original.
+        if self.stored.is_some() { Start::Check } else { Start::Proceed }
+    }
+
+    /// Notes that a start at a new address has met two live processes with one id.
+    pub fn bar(&mut self) {
+        self.is_barred = !Planted::CopyNotRecorded.is_active();
+    }
+
+    /// Notes that the cluster has accepted the node at `address`.
+    pub fn registered_at(&mut self, address: A) {
+        *self = Self::new(Some(address), false);
+    }
+}

@@ -1,0 +1,110 @@
+//! When the controller lets a process register in place of another one with the same id.
+//!
+//! A process serves on a lease that ends no later than its session. So it is replaced only once that
+//! session is over, or a probe has shown that the process is gone.
+
+use super::Process;
+use crate::types::mutant::Planted;
+use crate::types::{IncarnationId, NodeId};
+use std::collections::BTreeMap;
+
+/// The process that is registered under an id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Holder {
+    pub incarnation: IncarnationId,
+    pub has_session: bool,
+}
+
+/// What is at the address of a registration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Presence {
+    /// The port is closed, or belongs to another node.
+    Absent,
+    /// This process of the registered node responds.
+    Responds(IncarnationId),
+    Unknown,
+}
+
+/// The result of a probe that began while `holder` was registered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Probe {
+    pub holder: IncarnationId,
+    pub found: Presence,
+}
+
+/// What the controller does with a request to register.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Decision {
+    /// Commit it, and then call [`Registrations::settle`].
+    Admit,
+    /// Probe the holder's address, and decide again.
+    Probe,
+    /// Decide again after a pause, without the probe.
+    Wait,
+    /// Another live process has the id.
+    Refuse,
+}
+
+/// The registrations that one controller has admitted, and not committed yet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Registrations {
+    in_flight: BTreeMap<NodeId, IncarnationId>,
+}
+
+impl Registrations {
+    /// Decides about `applicant`, given who holds its id now.
+    pub fn decide(
+        &mut self,
+        applicant: Process,
+        holder: Option<Holder>,
+        probe: Option<Probe>,
+    ) -> Decision {
+        // The holder is about to change.
+        if self.in_flight.contains_key(&applicant.node)
+            && !Planted::RegistrationsOverlap.is_active()
+        {
+            return Decision::Wait;
+        }
+        let decision = match holder.filter(|holder| holder.incarnation != applicant.incarnation) {
+            Some(holder) => replace(holder, applicant.incarnation, probe),
+            None => Decision::Admit,
+        };
+        if decision == Decision::Admit {
+            self.in_flight.insert(applicant.node, applicant.incarnation);
+        }
+        decision
+    }
+
+    /// Notes that the admitted registration of `node` is applied, or has failed.
+    pub fn settle(&mut self, node: NodeId) {
+        self.in_flight.remove(&node);
+    }
+
+    /// Whether a heartbeat of `process` may renew its session. It may not once its successor is admitted.
+    pub fn may_renew(&self, process: Process) -> bool {
+        self.in_flight.get(&process.node).is_none_or(|admitted| *admitted == process.incarnation)
+            || Planted::ReplacedSessionRenewed.is_active()
+    }
+}
+
+fn replace(holder: Holder, applicant: IncarnationId, probe: Option<Probe>) -> Decision {
+    let is_current = |probe: &Probe| {
+        probe.holder == holder.incarnation || Planted::StaleProbeTrusted.is_active()
+    };
+    match probe.filter(is_current).map(|probe| probe.found) {
+        Some(Presence::Absent) => Decision::Admit,
+        Some(Presence::Responds(found)) if found == applicant => Decision::Admit,
+        Some(Presence::Responds(found))
+            if found != holder.incarnation && Planted::RestartedHolderReplaced.is_active() =>
+        {
+            Decision::Admit
+        }
+        // It is the holder, or the next run of its directory.
+        Some(Presence::Responds(_)) => Decision::Refuse,
+        _ if !holder.has_session => Decision::Admit,
+        None if Planted::HolderNotProbed.is_active() => Decision::Admit,
+        None => Decision::Probe,
+        Some(Presence::Unknown) if Planted::SilentHolderReplaced.is_active() => Decision::Admit,
+        Some(Presence::Unknown) => Decision::Wait,
+    }
+}

@@ -1,0 +1,43 @@
+//! The rules that only narrow a window. The model in `tests/simulation/ownership` checks the others.
+
+use super::*;
+use crate::types::mutant::Planted;
+
+fn process(node: i32, incarnation: u8) -> Process {
+    Process { node: NodeId(node), incarnation: IncarnationId([incarnation; 16]) }
+}
+
+fn round(at_seeds: &[Process], at_stored_addresses: &[Process]) -> Round {
+    Round {
+        at_seeds: at_seeds.iter().copied().collect(),
+        at_stored_addresses: at_stored_addresses.iter().copied().collect(),
+        has_silent_seed: true,
+    }
+}
+
+#[test]
+fn silent_seeds_are_awaited_only_if_no_seed_leads_to_the_running_cluster() {
+    let own = process(3, 1);
+    let peer = process(1, 2);
+    let verdict = |round: Round, may_wait| CopyCheck::new(own).observe(&round, may_wait);
+    assert_eq!(verdict(round(&[own], &[peer]), true), Verdict::AskAgain);
+    assert_eq!(verdict(round(&[own], &[peer]), false), Verdict::Clear, "the wait is bounded");
+    assert_eq!(verdict(round(&[own, peer], &[peer]), true), Verdict::Clear, "a replacement");
+    assert_eq!(verdict(round(&[own, peer], &[own]), true), Verdict::Clear, "all have moved");
+    let without_seeds = Round { has_silent_seed: false, ..round(&[], &[peer]) };
+    assert_eq!(verdict(without_seeds, true), Verdict::Clear);
+    let hasty = Planted::SeedsNotAwaited.with(|| verdict(round(&[own], &[peer]), true));
+    assert_eq!(hasty, Verdict::Clear);
+}
+
+#[test]
+fn a_node_that_restarts_at_its_registered_address_outranks_a_copy() {
+    let [crashed, restarted, copy] = [1, 2, 3].map(|incarnation| process(3, incarnation));
+    let holder = Holder { incarnation: crashed.incarnation, has_session: true };
+    let found = Presence::Responds(restarted.incarnation);
+    let probe = Probe { holder: crashed.incarnation, found };
+    let decide = |applicant| Registrations::default().decide(applicant, Some(holder), Some(probe));
+    assert_eq!(decide(restarted), Decision::Admit);
+    assert_eq!(decide(copy), Decision::Refuse);
+    assert_eq!(Planted::RestartedHolderReplaced.with(|| decide(copy)), Decision::Admit);
+}

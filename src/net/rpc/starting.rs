@@ -1,0 +1,68 @@
+//! The rpc port of a node that does not know yet whether it may start.
+//!
+//! It tells who it is, so that nodes that start together neither wait for each other nor miss each
+//! other. It accepts no call, so no other node counts it as the owner of its id.
+
+use super::gate::Gate;
+use super::handshake::{
+    Class, Identity, Reason, Refusal, VERSIONS, Welcome, read_hello, write_answer,
+};
+use super::tls::Socket;
+use crate::limits::{RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX};
+use crate::security::trust::Trust;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _, stream};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+
+/// The pause after a failed accept, which most likely lacked a file descriptor.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Responds to probes, and refuses other connections as busy, until it is dropped.
+pub fn respond_while_starting<'a>(
+    listener: &'a TcpListener,
+    own: &'a Identity,
+    trust: Option<&'a Arc<Trust>>,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let gate = Gate::default();
+        let mut open = stream::FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                Some(_) = open.next() => {}
+                accepted = listener.accept(), if open.len() < RPC_HANDSHAKES_MAX => match accepted {
+                    Ok((socket, from)) => {
+                        let responding = respond(socket, from, &gate, own, trust).boxed();
+                        open.push(timeout(Duration::from_millis(RPC_HANDSHAKE_MS_MAX), responding));
+                    }
+                    Err(_) => sleep(ACCEPT_PAUSE).await,
+                },
+            }
+        }
+    })
+}
+
+async fn respond(
+    socket: TcpStream,
+    from: SocketAddr,
+    gate: &Gate,
+    own: &Identity,
+    trust: Option<&Arc<Trust>>,
+) -> Option<()> {
+    socket.set_nodelay(true).ok()?;
+    let mut socket: Socket = match trust {
+        // Without its metadata, this node cannot tell who is a member.
+        Some(trust) => gate.pass(socket, from, trust, own, |_| true).await.ok()??.0,
+        None => Box::new(socket),
+    };
+    let (class, hello) = read_hello(&mut socket).await.ok()?;
+    let answer = if class == Class::Probe && hello.cluster_id.is_none() {
+        Ok(Welcome { identity: own.clone(), version: hello.versions.1.min(VERSIONS.1) })
+    } else {
+        Err(Refusal::new(own.clone(), Reason::Busy, "the node is starting"))
+    };
+    write_answer(&mut socket, &answer).await.ok()
+}

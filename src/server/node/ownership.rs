@@ -1,0 +1,193 @@
+//! Keeps a copy of a data directory out of its original's cluster. `metadata::ownership` decides.
+//!
+//! Invariant: a new address becomes the stored one only once the node has registered there. The
+//! metadata cannot vouch for that, because its log may hold a registration that was never committed.
+
+mod search;
+
+use super::Error;
+use super::data_dir::{DataDir, address};
+use super::peers::PoolPeers;
+use crate::env::disk::Disk;
+use crate::env::spawn;
+use crate::metadata::Survivor;
+use crate::metadata::ownership::{AddressRecord, Start};
+use crate::rpc::{self, Identity};
+use crate::security::trust::Trust;
+use crate::types::text::shell_word;
+use crate::types::version::{Feature, VersionGate};
+use crate::types::{IncarnationId, NodeId};
+use search::Search;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+
+/// How long a barred process responds to probes before it exits. Copies of other nodes that start at
+/// about the same time can then see it, which matters if their own originals are down.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// The process that wants to start.
+pub(super) struct Applicant {
+    pub(super) incarnation: IncarnationId,
+    /// The rpc address that it advertises.
+    pub(super) address: String,
+    pub(super) seeds: Vec<String>,
+    pub(super) trust: Option<Arc<Trust>>,
+}
+
+/// A process's claim to the id in its directory, from its start until it has registered.
+pub(super) struct Ownership {
+    disk: Arc<dyn Disk>,
+    root: PathBuf,
+    address: String,
+    record: AddressRecord<String>,
+    /// Present at a new address.
+    search: Option<Search>,
+}
+
+impl Ownership {
+    /// Decides whether the node may vote. At a new address, it first asks who else runs.
+    pub(super) async fn check(
+        dir: &DataDir,
+        disk: Arc<dyn Disk>,
+        applicant: Applicant,
+        listener: &TcpListener,
+    ) -> Result<Self, Error> {
+        let root = dir.root().to_owned();
+        let address = applicant.address.clone();
+        let record = AddressRecord::new(None, false);
+        let mut this = Self { disk, root, address, record, search: None };
+        // Such a node has just been given its id, or is about to get it.
+        if dir.is_initialising() || dir.joining().is_some() {
+            return Ok(this);
+        }
+        let own = Identity {
+            cluster_id: dir.identity().cluster_id,
+            node_id: dir.identity().node_id,
+            incarnation: applicant.incarnation,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+        };
+        let bar = address::read_bar(&*this.disk, &this.root)
+            .map_err(|error| Error::DirNotUsable { dir: this.root.clone(), error })?;
+        let mut stored = address::read(&*this.disk, &this.root);
+        let mut members = BTreeMap::new();
+        if stored.as_ref() != Some(&this.address) {
+            members = stored_members(dir, Arc::clone(&this.disk)).await;
+            stored = stored.or_else(|| members.get(&own.node_id).cloned());
+        }
+        let peers = members.into_values().chain(stored.clone()).collect();
+        this.record = AddressRecord::new(stored, bar.is_some());
+        let trust = applicant.trust.clone();
+        let search = match this.record.start_at(&this.address) {
+            Start::Proceed => return Ok(this),
+            Start::Check => Ok(Search::new(&own, applicant.seeds, peers, applicant.trust)),
+            Start::Refuse => Err(this.refusal(&bar.unwrap_or_default())),
+        };
+        let deciding = async {
+            let outcome = match search {
+                Ok(search) => this.begin(search).await,
+                Err(refusal) => Err(refusal),
+            };
+            if outcome.is_err() {
+                tokio::time::sleep(LINGER).await;
+            }
+            outcome
+        };
+        tokio::select! {
+            outcome = deciding => outcome?,
+            () = rpc::respond_while_starting(listener, &own, trust.as_ref()) => {
+                unreachable!("invariant: the port responds until it is dropped")
+            }
+        }
+        Ok(this)
+    }
+
+    async fn begin(&mut self, mut search: Search) -> Result<(), Error> {
+        purlin_base::info!(
+            stored = self.record.stored().map(String::as_str),
+            rpc = self.address,
+            "this node has a new address; checking that it is not a copy"
+        );
+        self.save("");
+        if let Some(evidence) = search.before_voting().await {
+            return Err(self.bar(&evidence));
+        }
+        self.search = Some(search);
+        Ok(())
+    }
+
+    /// Runs the registration. At a new address, any sign of a duplicate meanwhile bars the directory.
+    pub(super) async fn guard(
+        &mut self,
+        peers: &PoolPeers,
+        registering: impl Future<Output = Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let Some(mut search) = self.search.take() else { return registering.await };
+        let mut reports = peers.duplicate();
+        let reported = async {
+            // The sender lives as long as `peers`.
+            let _ = reports.wait_for(Option::is_some).await;
+        };
+        let result = tokio::select! {
+            biased;
+            () = reported => Ok(()),
+            evidence = search.until_found() => return Err(self.bar(&evidence)),
+            result = registering => result,
+        };
+        let report = reports.borrow().clone();
+        report.map_or(result, |evidence| Err(self.bar(&evidence)))
+    }
+
+    /// Makes this process's address the stored one.
+    pub(super) fn registered(&mut self, gate: &VersionGate) {
+        let is_unchanged = !self.record.is_barred()
+            && self.record.stored().is_none_or(|stored| *stored == self.address);
+        self.record.registered_at(self.address.clone());
+        // Until the upgrade is finalised, a node that stays in place writes no new file.
+        if gate.supports(Feature::CopyDetection) || !is_unchanged {
+            self.save("");
+        }
+    }
+
+    fn bar(&mut self, evidence: &str) -> Error {
+        self.record.bar();
+        self.save(evidence);
+        self.refusal(evidence)
+    }
+
+    /// A full disk must not stop a node, so a failure is only logged.
+    fn save(&self, evidence: &str) {
+        if let Err(error) = address::save(&*self.disk, &self.root, &self.record, evidence) {
+            purlin_base::error!(%error, "cannot store this node's address, or that it is barred");
+        }
+    }
+
+    fn refusal(&self, evidence: &str) -> Error {
+        let dir = shell_word(self.root.display());
+        let stored = self.record.stored().map_or("another address", String::as_str);
+        Error::NotAMember(format!(
+            "its data directory is barred as a copy. It belongs at {stored}, and a start at \
+             another address found two processes with one id: {evidence}. To make the copy a \
+             cluster of its own, run `purlin node separate --data-dir {dir}`. If this directory is \
+             to be the node, stop every duplicate for good, and run `purlin node confirm-move \
+             --data-dir {dir}`"
+        ))
+    }
+}
+
+/// The members' addresses in the directory's metadata. If that cannot be read there are none, and
+/// the start of the metadata reports why.
+async fn stored_members(dir: &DataDir, disk: Arc<dyn Disk>) -> BTreeMap<NodeId, String> {
+    let identity = dir.identity().clone();
+    let raft_dir = dir.raft_dir();
+    let state_dir = dir.state_dir();
+    let reading = move || Survivor::read(&*disk, &raft_dir, &state_dir, &identity);
+    let mut members = BTreeMap::new();
+    if let Some(Ok(found)) = spawn::blocking("stored addresses", reading).await {
+        let known = found.state().nodes().filter(|node| !node.removed && !node.rpc.is_empty());
+        members.extend(known.map(|node| (node.id, node.rpc.clone())));
+    }
+    members
+}

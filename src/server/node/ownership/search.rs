@@ -1,0 +1,105 @@
+//! Asks a node's seeds and stored peers who they are, for a [`CopyCheck`].
+
+use crate::metadata::ownership::{CopyCheck, Process, Round, Verdict};
+use crate::rpc::{self, Identity};
+use crate::security::trust::Trust;
+use crate::types::{ClusterId, NodeId};
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How long silent seeds get to start, if they may be other copies.
+const SEEDS_WAIT: Duration = Duration::from_secs(1);
+/// The most rounds before the node votes. Later ones run beside its registration.
+const FIRST_ROUNDS_MAX: usize = 20;
+/// The pause between rounds that hold up the start.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The pause between rounds while the node waits for its registration.
+const LATER_PAUSE: Duration = Duration::from_millis(500);
+
+/// One process's search for duplicates.
+pub(super) struct Search {
+    cluster_id: ClusterId,
+    own: Process,
+    check: CopyCheck,
+    seeds: Vec<String>,
+    peers: Vec<String>,
+    trust: Option<Arc<Trust>>,
+    /// Who responded where in the latest round.
+    responses: Vec<(String, Process)>,
+}
+
+impl Search {
+    pub(super) fn new(
+        identity: &Identity,
+        seeds: Vec<String>,
+        peers: Vec<String>,
+        trust: Option<Arc<Trust>>,
+    ) -> Self {
+        let own = process(identity);
+        let check = CopyCheck::new(own);
+        let cluster_id = identity.cluster_id;
+        Self { cluster_id, own, check, seeds, peers, trust, responses: Vec::new() }
+    }
+
+    /// Asks until the node may vote. Returns the evidence of a duplicate, if there is any.
+    pub(super) async fn before_voting(&mut self) -> Option<String> {
+        let begun = Instant::now();
+        for _ in 0..FIRST_ROUNDS_MAX {
+            let round = self.ask().await;
+            match self.check.observe(&round, begun.elapsed() < SEEDS_WAIT) {
+                Verdict::Clear => break,
+                Verdict::AskAgain => sleep(FIRST_PAUSE).await,
+                Verdict::Duplicate(node) => return Some(self.evidence(node)),
+            }
+        }
+        None
+    }
+
+    /// Asks until it finds a duplicate, and returns the evidence.
+    pub(super) async fn until_found(&mut self) -> String {
+        loop {
+            sleep(LATER_PAUSE).await;
+            let round = self.ask().await;
+            if let Verdict::Duplicate(node) = self.check.observe(&round, false) {
+                return self.evidence(node);
+            }
+        }
+    }
+
+    async fn ask(&mut self) -> Round {
+        let mut addresses = BTreeSet::new();
+        addresses.extend(self.seeds.iter().chain(&self.peers));
+        let trust = self.trust.as_deref();
+        let asking = addresses.iter().map(|address| rpc::who_responds(address, trust));
+        let responses = join_all(asking).await;
+        let mut round = Round::default();
+        self.responses.clear();
+        for (address, response) in addresses.into_iter().zip(responses) {
+            let is_seed = self.seeds.contains(address);
+            round.has_silent_seed |= is_seed && response.is_none();
+            let Some(found) = response.filter(|found| found.cluster_id == self.cluster_id) else {
+                continue;
+            };
+            let found = process(&found);
+            round.at_seeds.extend(is_seed.then_some(found));
+            round.at_stored_addresses.extend(self.peers.contains(address).then_some(found));
+            self.responses.push((address.clone(), found));
+        }
+        round
+    }
+
+    fn evidence(&self, node: NodeId) -> String {
+        let others =
+            self.responses.iter().filter(|(_, found)| found.node == node && *found != self.own);
+        let addresses: Vec<&str> = others.map(|(address, _)| address.as_str()).collect();
+        let also = if node == self.own.node { "also " } else { "" };
+        format!("node {node} {also}ran at {}", addresses.join(" and at "))
+    }
+}
+
+fn process(identity: &Identity) -> Process {
+    Process { node: identity.node_id, incarnation: identity.incarnation }
+}

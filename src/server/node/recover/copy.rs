@@ -1,0 +1,81 @@
+//! What an operator can decide about a stopped copy of a node's directory: it becomes part of a
+//! cluster of its own, or takes its original's place.
+//!
+//! Invariant: nothing here contacts an address in the copy's metadata.
+
+use super::{Plan, Refused, Stopped, refused, unwritable};
+use crate::config::HostPort;
+use crate::env::rng;
+use crate::metadata::Survivor;
+use crate::metadata::state::forced;
+use crate::node::data_dir::address;
+use crate::types::{ClusterId, NodeId};
+use std::collections::BTreeSet;
+
+const START_IT: &str = "start it with its own addresses";
+
+impl Stopped {
+    /// Lifts the bar, so that the next start checks for duplicates anew. Returns whether there was one.
+    pub fn confirm_move(&self) -> Result<bool, Refused> {
+        address::lift_bar(&*self.disk, &self.root).map_err(|error| unwritable(&self.root, &error))
+    }
+
+    /// Plans a cluster of this copy and the copies of the nodes in `keep`.
+    pub fn plan_separation(&self, found: &Survivor, keep: &[NodeId]) -> Result<Plan, Refused> {
+        if self.is_newly_separated(found) {
+            let cause = format!("this copy is separated already, as {}", self.identity.cluster_id);
+            return refused(cause, START_IT);
+        }
+        let members = self.members(found, keep)?;
+        let mut survivors = BTreeSet::from([self.identity.node_id]);
+        survivors.extend(keep);
+        Ok(self.plan_for(found, &members, survivors, &BTreeSet::new()))
+    }
+
+    /// Carries out a plan of [`Self::plan_separation`], and returns the new cluster id.
+    pub fn separate(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
+        let mut survivors = BTreeSet::from([plan.node]);
+        survivors.extend(&plan.survivors);
+        let cluster_id = self.identity.cluster_id.separated(rng::id_bytes());
+        let state = forced::separate(found.state(), plan.node, &survivors, cluster_id);
+        let version = self.version.max(state.metadata_version());
+        self.switch(cluster_id, version, None, |dir| {
+            found.write_generation(&self.disk, dir, cluster_id, state)
+        })?;
+        Ok(cluster_id)
+    }
+
+    /// The id of the cluster at `seed`, which must be a separated copy of this node's.
+    pub async fn find_separated(&self, seed: &HostPort) -> Result<ClusterId, Refused> {
+        let ours = self.identity.cluster_id;
+        let theirs = self.cluster_at(seed, "separated").await?;
+        if theirs == ours {
+            return refused(
+                format!("this node already belongs to the cluster at {seed}"),
+                format!("if that is the separated cluster, {START_IT}; otherwise check --seed"),
+            );
+        }
+        // A copy that was separated on its own by mistake has the original's records until it runs.
+        let is_unused = || self.metadata().is_ok_and(|found| self.is_newly_separated(&found));
+        if theirs.is_separated_from(ours) || (theirs.is_separated_like(ours) && is_unused()) {
+            return Ok(theirs);
+        }
+        let cause = format!("cluster {theirs} at {seed} was not separated from cluster {ours}");
+        refused(cause, "give the rpc address of the copy that was separated first")
+    }
+
+    /// Moves this copy and its records to the separated cluster at `seed`, if that kept it.
+    pub async fn join_separated(
+        &self,
+        seed: &HostPort,
+        cluster_id: ClusterId,
+    ) -> Result<(), Refused> {
+        // The address in this copy's metadata is the original's.
+        self.move_to(seed, cluster_id, String::new()).await
+    }
+
+    /// A separation leaves the node without an address, until it registers.
+    fn is_newly_separated(&self, found: &Survivor) -> bool {
+        self.address(found).is_empty()
+    }
+}

@@ -1,0 +1,158 @@
+//! Checks who owns a node id, with the decisions of `metadata::ownership`.
+//!
+//! Each scenario is searched exhaustively. Restarts, lost messages and changes of controller are
+//! not limited in number. `PURLIN_OWNERSHIP_SCENARIO` selects scenarios by a part of their name.
+
+mod world;
+
+use purlin::types::mutant::Planted;
+use stateright::{Checker, HasDiscoveries, Model, Path, Property};
+use std::time::Instant;
+use world::Address::{Home, New, Peer, Seed};
+use world::{Action, BARRED_AT_HOME, BARRED_WITHOUT_COPY, COPY_SERVES, Scenario, TWO_SERVE, World};
+
+const STAGING: Scenario = Scenario {
+    name: "a copy restarts beside its original",
+    directories: &[&[Home], &[New]],
+    neighbours: &[],
+    asked: &[],
+};
+
+const TAKEOVER: Scenario = Scenario {
+    name: "a copy may be given its original's address",
+    directories: &[&[Home], &[New, Home]],
+    neighbours: &[],
+    asked: &[],
+};
+
+const ORIGINAL_DOWN: Scenario = Scenario {
+    name: "only another node runs twice",
+    directories: &[&[New]],
+    neighbours: &[&[Peer], &[Seed]],
+    asked: &[Peer, Seed],
+};
+
+const MOVES: Scenario = Scenario {
+    name: "nodes move, and swap addresses",
+    directories: &[&[Home, Peer]],
+    neighbours: &[&[Home, Peer]],
+    asked: &[Peer],
+};
+
+const REPLACEMENT: Scenario = Scenario {
+    name: "an image replaces a dead machine, while a peer moves",
+    directories: &[&[New]],
+    neighbours: &[&[Peer, Seed]],
+    asked: &[Peer, Seed],
+};
+
+const SAFE: &str = "no violation";
+const CAN_START: &str = "the node starts once the faults end";
+const SERVES_ELSEWHERE: &str = "a directory serves at a new address";
+const BARRED: &str = "a directory is barred";
+
+struct Ownership {
+    scenario: &'static Scenario,
+    bug: Option<Planted>,
+}
+
+impl Ownership {
+    /// Beside a duplicate, only a directory that stays at its own address must be able to start.
+    fn can_start(&self, world: &World) -> bool {
+        let must_start = !self.scenario.has_copies() || self.scenario.directories[0] == [Home];
+        !must_start || world.can_start(self.scenario)
+    }
+}
+
+impl Model for Ownership {
+    type State = World;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<World> {
+        vec![World::new(self.scenario)]
+    }
+
+    fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+        if world.violation.is_none() {
+            world.actions(self.scenario, actions);
+        }
+    }
+
+    fn next_state(&self, world: &World, action: Action) -> Option<World> {
+        let mut next = world.clone();
+        match self.bug {
+            Some(bug) => bug.with(|| next.act(self.scenario, action)),
+            None => next.act(self.scenario, action),
+        }
+        (next != *world).then_some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(SAFE, |_, world: &World| world.violation.is_none()),
+            Property::always(CAN_START, |model: &Self, world: &World| {
+                model.bug.is_some() || model.can_start(world)
+            }),
+            Property::sometimes(SERVES_ELSEWHERE, |model: &Self, world: &World| {
+                let last = model.scenario.directories.len() - 1;
+                world.serves_at(last).is_some_and(|address| address != Home)
+            }),
+            Property::sometimes(BARRED, |_, world: &World| world.has_barred_directory()),
+        ]
+    }
+}
+
+fn search(scenario: &'static Scenario, bug: Option<Planted>) -> impl Checker<Ownership> {
+    let checker = Ownership { scenario, bug }.checker();
+    checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join()
+}
+
+/// The first violation that a search found, and a shortest way to it.
+fn violation(checker: &impl Checker<Ownership>) -> Option<(&'static str, Vec<Action>)> {
+    let path = checker.discovery(SAFE)?;
+    Some((path.last_state().violation?, path.into_actions()))
+}
+
+#[test]
+fn one_process_owns_an_id_in_every_reachable_state() {
+    let wanted = std::env::var("PURLIN_OWNERSHIP_SCENARIO").unwrap_or_default();
+    let scenarios = [&STAGING, &TAKEOVER, &ORIGINAL_DOWN, &MOVES, &REPLACEMENT];
+    for scenario in scenarios.into_iter().filter(|scenario| scenario.name.contains(&wanted)) {
+        let name = scenario.name;
+        let begun = Instant::now();
+        let checker = search(scenario, None);
+        let states = checker.unique_state_count();
+        println!("{name}: {states} states in {:.1?}", begun.elapsed());
+        assert_eq!(violation(&checker), None, "{name}");
+        let stuck = checker.discovery(CAN_START).map(Path::into_actions);
+        assert_eq!(stuck, None, "{name}: the node cannot start");
+        assert!(checker.discovery(SERVES_ELSEWHERE).is_some(), "{name}: nothing moves");
+        assert_eq!(checker.discovery(BARRED).is_some(), scenario.has_copies(), "{name}");
+    }
+}
+
+#[test]
+fn every_planted_ownership_bug_is_found() {
+    let rows = [
+        (Planted::CopyUnchecked, &STAGING, COPY_SERVES),
+        (Planted::CopyNotRecorded, &STAGING, COPY_SERVES),
+        (Planted::AddressStoredEarly, &STAGING, COPY_SERVES),
+        (Planted::StoredAddressBarred, &STAGING, BARRED_AT_HOME),
+        (Planted::OnlyOwnIdCompared, &ORIGINAL_DOWN, COPY_SERVES),
+        (Planted::RestartTakenForCopy, &REPLACEMENT, BARRED_WITHOUT_COPY),
+        (Planted::HolderNotProbed, &STAGING, TWO_SERVE),
+        (Planted::SilentHolderReplaced, &STAGING, TWO_SERVE),
+        (Planted::StaleProbeTrusted, &STAGING, TWO_SERVE),
+        (Planted::RegistrationsOverlap, &STAGING, TWO_SERVE),
+        (Planted::ReplacedSessionRenewed, &STAGING, TWO_SERVE),
+    ];
+    let mut missed = Vec::new();
+    for (bug, scenario, expected) in rows {
+        let found = violation(&search(scenario, Some(bug)));
+        println!("{}: {found:?}", bug.name());
+        if found.is_none_or(|(what, _)| what != expected) {
+            missed.push(bug);
+        }
+    }
+    assert_eq!(missed, []);
+}
