@@ -114,12 +114,10 @@ impl Voter {
 
     /// Returns once the candidate's own vote is durable. Errors mean that openraft has stopped.
     async fn stand(&self, candidate: &Candidate, survey: &Survey) {
-        let highest = rules::highest_vote(survey);
-        if highest.leader_id.term > candidate.vote.leader_id.term {
-            // A rolled-back leader must not lead one of its forgotten terms again.
+        if let Some(highest) = rules::vote_to_adopt(candidate.vote, survey) {
             let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
         }
-        if self.voters().iter().flatten().any(|id| *id != self.id && !survey.contains_key(id)) {
+        if rules::misses_a_term(self.id, &self.voters(), survey) {
             self.skip_terms().await;
         }
         purlin_base::info!("no controller responds; standing for election");

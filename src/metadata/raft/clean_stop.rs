@@ -6,12 +6,14 @@
 use super::super::MetadataOptions;
 use super::super::state::codec;
 use super::checked_file::{self, Magic};
-use super::log_store::LogView;
-use super::types::LogId;
+use super::rules::Trust;
+use super::types::{LogId, Vote};
 use super::vote::{VERSION, read_as};
 use crate::env::disk::Disk;
 use crate::limits::quorum::{SKIPPED_TERM_MS, SKIPPED_TERMS_MAX};
 use crate::types::TimestampMs;
+use crate::types::mutant::Planted;
+use crate::types::version::{Feature, MetadataVersion};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
@@ -31,9 +33,33 @@ pub(super) struct CleanStop {
 }
 
 impl CleanStop {
-    pub(super) fn of(log: &LogView, at: TimestampMs) -> Self {
-        let term = log.vote().leader_id.term;
-        Self { term, last: log.last(), at, term_then: term }
+    /// Whether a member that stops cleanly writes a record at all.
+    pub(super) fn is_recorded(version: MetadataVersion, is_faulty: bool) -> bool {
+        version.supports(Feature::CleanStops) && !is_faulty
+    }
+
+    /// The record of a run that began with `previous`. A run that is still cold has met no leader, and
+    /// knows no more than the one before it. A restart would otherwise turn any old copy into a trusted one.
+    pub(super) fn next(
+        previous: Option<Self>,
+        is_cold: bool,
+        vote: Vote,
+        last: Option<LogId>,
+        at: TimestampMs,
+    ) -> Option<Self> {
+        let term = vote.leader_id.term;
+        match is_cold && !Planted::StopRecordRenewed.is_active() {
+            true => previous.map(|previous| Self { term, last, ..previous }),
+            false => Some(Self { term, last, at, term_then: term }),
+        }
+    }
+
+    /// Whether this record describes the files with which a member starts.
+    pub(super) fn vouches_for(self, trust: Trust, vote: Vote, last: Option<LogId>) -> bool {
+        trust != Trust::Lost
+            && self.term == vote.leader_id.term
+            && self.last == last
+            && !Planted::CleanStopIgnored.is_active()
     }
 
     /// For `purlin log dump`.
@@ -43,12 +69,6 @@ impl CleanStop {
             ("term", self.term.to_string()),
             ("last_log_id", self.last.map_or("none".to_owned(), |id| id.to_string())),
         ]
-    }
-
-    /// This record for a run that has met no leader, and so has learned nothing about the time
-    /// since the stop.
-    pub(super) fn carried_to(self, log: &LogView) -> Self {
-        Self { term_then: self.term_then, ..Self::of(log, self.at) }
     }
 
     /// The term to go on from while a member is absent. If this directory is a copy that was put
@@ -78,13 +98,13 @@ impl StopFile {
         checked_file::replace(&*self.disk, &self.dir, FILE, MAGIC, &codec::encode(VERSION, &stop))
     }
 
-    /// Removes the record durably, and returns it if it is intact and describes `log`.
-    pub(super) fn take(&self, log: &LogView) -> io::Result<Option<CleanStop>> {
+    /// Removes the record durably, and returns it if it is intact.
+    pub(super) fn take(&self) -> io::Result<Option<CleanStop>> {
         let found = read_as::<CleanStop>(&*self.disk, &self.dir, FILE, MAGIC);
         if !matches!(found, Ok(None)) {
             checked_file::remove(&*self.disk, &self.dir, FILE)?;
         }
-        Ok(found.ok().flatten().filter(|stop| *stop == stop.carried_to(log)))
+        Ok(found.ok().flatten())
     }
 }
 

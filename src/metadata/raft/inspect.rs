@@ -152,13 +152,8 @@ impl Inspection {
 
     /// Whether the other voters can form a quorum, and so hold everything that was committed.
     pub(super) fn has_peers(&self, own: u64) -> bool {
-        let followed = |vote: Vote| {
-            let since = self.membership.log_id().map(|id| id.leader_id);
-            vote.leader_id.node_id != own && Some(vote.leader_id) > since
-        };
-        self.recovering
-            || rules::is_quorum(self.membership.membership().get_joint_config(), |id| id != own)
-            || self.vote.is_some_and(followed)
+        let voters = self.membership.membership().get_joint_config();
+        self.recovering || rules::has_peers(own, voters, *self.membership.log_id(), self.vote)
     }
 
     /// Whether the directory shows no sign of use.

@@ -20,7 +20,7 @@ use super::vote_slots::{self, Slots};
 use super::writer::{SharedLog, Writer};
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, OpenMode};
-use crate::env::sync::Mutex;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::SNAPSHOT_POLL_MS;
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
 use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
@@ -59,7 +59,7 @@ struct Inner {
     /// How often entries were taken away from the end.
     truncations: AtomicU64,
     activity: Activity,
-    progress: Progress,
+    progress: Mutex<Progress>,
     /// Whether the vote file has the format of `vote_slots`.
     slotted: AtomicBool,
     attached: OnceLock<Attached>,
@@ -97,10 +97,6 @@ impl LogView {
         Some(self.0.attached.get()?.publisher.image())
     }
 
-    pub(super) fn supports(&self, feature: Feature) -> bool {
-        self.0.supports(feature)
-    }
-
     /// The id of an entry, unless it is purged or unreadable. Waits for the disk.
     pub(super) fn id_at(&self, index: u64) -> Option<LogId> {
         Some(self.0.read(index, index + 1, 1).ok()?.pop()?.log_id)
@@ -110,8 +106,8 @@ impl LogView {
         &self.0.activity
     }
 
-    pub(super) fn progress(&self) -> &Progress {
-        &self.0.progress
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.0.progress.lock()
     }
 
     /// The last vote that was saved.
@@ -195,7 +191,7 @@ impl LogStore {
             vote::read_purged(&*disk, &dir).map_err(|error| Error::file("purge mark", error))?;
         let flushed = vote::flushed_hint(&*disk, &dir)?;
         let first = purged.map_or(0, |log_id| log_id.index + 1);
-        let progress = Progress::default();
+        let mut progress = Progress::default();
         let scan = segments::scan(&*disk, &dir, first, |found| {
             if let Found::Entry(entry) = found {
                 progress.note_entry(&entry);
@@ -244,7 +240,7 @@ impl LogStore {
             ends: Mutex::new(Ends { vote, purged, last, unreadable: None }),
             truncations: AtomicU64::new(0),
             activity: Activity::default(),
-            progress,
+            progress: Mutex::new(progress),
             slotted: AtomicBool::new(slots.is_some()),
             attached: OnceLock::new(),
         });
@@ -265,7 +261,7 @@ impl LogStore {
     /// entries under ids that other members hold.
     pub(super) fn forget_leader(&self) {
         if let Some(vote) = &mut self.inner.ends.lock().vote {
-            vote.committed = false;
+            *vote = super::rules::vote_at_start(*vote);
         }
     }
 
@@ -403,7 +399,7 @@ impl Inner {
             _ => io::Error::other(error),
         })?;
         drop(log);
-        self.progress.note_entry(entry);
+        self.progress.lock().note_entry(entry);
         self.ends.lock().last = Some(entry.log_id);
         Ok(())
     }

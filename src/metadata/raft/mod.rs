@@ -21,8 +21,10 @@ mod campaign;
 mod checked_file;
 mod clean_stop;
 mod cold_start;
+mod divergence;
 pub(super) mod dump;
 mod entry;
+mod hearing;
 mod history;
 mod inspect;
 mod log_store;
@@ -47,7 +49,7 @@ mod vote_slots;
 mod voter;
 mod writer;
 
-pub(super) use history::History;
+pub(super) use divergence::History;
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
 #[cfg(test)]
@@ -62,8 +64,7 @@ use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
 use crate::limits::{RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
-use crate::types::mutant::Planted;
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::MetadataVersion;
 use checked_file::FileError;
 use clean_stop::{CleanStop, StopFile};
 use inspect::Inspection;
@@ -197,8 +198,8 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     threads.add(log_thread);
     log.forget_leader();
     let start = choose(&log, ends, newest, store.as_ref(), owner)?;
-    let stop = StopFile::of(options).take(&log.view()).map_err(Error::io(dir))?;
-    let stop = stop.filter(|_| trust != Trust::Lost && !Planted::CleanStopIgnored.is_active());
+    let stop = StopFile::of(options).take().map_err(Error::io(dir))?;
+    let stop = stop.filter(|stop| stop.vouches_for(trust, log.view().vote(), log.view().last()));
     log.view().progress().note_state(&start.state);
     publisher.set_access_logged(access_logged(&log, &start, ends));
     let (writer, thread) = match store {
@@ -272,15 +273,8 @@ fn prepare(options: &MetadataOptions, owner: Owner) -> Result<(Trust, Option<Ope
     } else if lacks_snapshot {
         salvage().and_then(|rest| rest.save_base(disk, dir, owner)).map_err(Error::io(dir))?;
     }
-    let trust = if Planted::RolledBackVoterVotes.is_active() {
-        Trust::Full
-    } else if found.recovering || !faults.is_empty() {
-        Trust::Lost
-    } else if found.has_peers(own) || found.membership.voter_ids().count() > 1 {
-        Trust::Restarted
-    } else {
-        Trust::Full
-    };
+    let has_other_voters = found.has_peers(own) || found.membership.voter_ids().count() > 1;
+    let trust = Trust::at_start(found.recovering || !faults.is_empty(), has_other_voters);
     Ok((trust, if may_refuse { open_store()? } else { store }))
 }
 
@@ -433,7 +427,7 @@ impl Running {
     /// engine runs, and call it once the threads have ended.
     pub(super) fn last_write(&self, version: MetadataVersion) -> Option<impl FnOnce() + use<>> {
         let (voter, file) = (Arc::clone(&self.voter), self.stop_file.clone());
-        (version.supports(Feature::CleanStops) && !voter.is_faulty()).then_some(move || {
+        CleanStop::is_recorded(version, voter.is_faulty()).then_some(move || {
             let stop = voter.cold_start.next_stop(voter.log(), voter.network.clock.now());
             if let Some(Err(error)) = stop.map(|stop| file.write(stop)) {
                 purlin_base::warn!(%error, "after the next start, the quorum may wait for absent nodes");

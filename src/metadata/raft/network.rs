@@ -10,6 +10,7 @@
 use super::super::peers::{Peers, RaftCall};
 use super::super::{Links, RaftTiming, wire};
 use super::log_store::LogView;
+use super::progress;
 use super::room::Room;
 use super::types::{Peer, TypeConfig, Vote, node_id};
 use crate::env::clock::Clock;
@@ -240,6 +241,11 @@ impl Connection {
         self.network.call(self.target, &self.peer.rpc, call, within).await
     }
 
+    /// The member's vote, in response to a call with the vote `sent`: see [`progress::disown`].
+    fn screened(&self, theirs: Vote, sent: Vote) -> Vote {
+        progress::disown(self.target, theirs, sent, self.network.log.vote())
+    }
+
     fn withheld(&self, reason: &str) -> CallError {
         let (address, reason) = (self.peer.rpc.clone(), reason.to_owned());
         call_error(&rpc::Error::Unreachable { address, reason })
@@ -272,19 +278,24 @@ impl RaftNetwork<TypeConfig> for Connection {
         let within = last.map_or(timing.overdue(), |_| Duration::from_millis(RAFT_APPEND_MS_MAX));
         let own_last = log.last();
         let acknowledged = log.progress().acknowledged(self.target, rpc.vote);
-        let response = decode(self.call(RaftCall::Append(wire::pack(&rpc)), within).await)?;
+        let mut response: Appended =
+            decode(self.call(RaftCall::Append(wire::pack(&rpc)), within).await)?;
+        if let Appended::HigherVote(vote) = &mut response {
+            *vote = self.screened(*vote, rpc.vote);
+        }
+        if matches!(response, Appended::Conflict)
+            && let Some(next) =
+                progress::end_of_term(self.target, rpc.vote, rpc.prev_log_id, acknowledged)
+        {
+            purlin_base::error!(
+                node = self.target,
+                "a node's metadata was rolled back; starting a new term to replicate it again"
+            );
+            return Ok(Appended::HigherVote(next));
+        }
         let matched = match response {
             Appended::Success => last.or(rpc.prev_log_id),
             Appended::PartialSuccess(matched) => matched,
-            Appended::Conflict if rpc.prev_log_id <= acknowledged => {
-                // openraft never lowers a member's progress within a term, so end the term.
-                purlin_base::error!(
-                    node = self.target,
-                    "a node's metadata was rolled back; starting a new term to replicate it again"
-                );
-                let next = Vote::new(rpc.vote.leader_id.term + 1, self.target);
-                return Ok(Appended::HigherVote(next));
-            }
             Appended::Conflict | Appended::HigherVote(_) => None,
         };
         if let Some(matched) = matched {
@@ -303,7 +314,8 @@ impl RaftNetwork<TypeConfig> for Connection {
         let answer = decode(self.call(call, option.hard_ttl()).await)?;
         self.network.contacts.note(self.target, self.network.clock.now(), false);
         match answer {
-            SnapshotAnswer::Taken(response) => {
+            SnapshotAnswer::Taken(mut response) => {
+                response.vote = self.screened(response.vote, rpc.vote);
                 let installed = rpc.done && response.vote <= rpc.vote;
                 if let Some(last) = rpc.meta.last_log_id.filter(|_| installed) {
                     self.network.log.progress().note_ack(self.target, rpc.vote, last, Some(last));
@@ -326,17 +338,11 @@ impl RaftNetwork<TypeConfig> for Connection {
         let held = log.progress().held(self.target);
         // Like an append, a vote waits for the other member's disk.
         let within = Duration::from_millis(RAFT_APPEND_MS_MAX);
-        let mut response: VoteResponse<u64> =
-            decode(self.call(RaftCall::Vote(wire::pack(&rpc)), within).await)?;
-        if log.progress().check(self.target, held, response.last_log_id) {
-            response.vote_granted &= switches.count_rolled_back.load(Ordering::Relaxed);
-        }
-        // A vote for this node in a term that it has forgotten. openraft would adopt it, go on
-        // counting the votes of the earlier term, and panic when it wins.
-        let named = response.vote.leader_id;
-        if named.node_id == rpc.vote.leader_id.node_id && named > log.vote().leader_id {
-            response.vote = Vote::new(named.term + 1, self.target);
-        }
+        let response = decode(self.call(RaftCall::Vote(wire::pack(&rpc)), within).await)?;
+        let counts_rolled_back = switches.count_rolled_back.load(Ordering::Relaxed);
+        let mut response =
+            log.progress().screen_vote(self.target, held, counts_rolled_back, response);
+        response.vote = self.screened(response.vote, rpc.vote);
         Ok(response)
     }
 

@@ -7,17 +7,17 @@
 use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
 use super::types::{Entry, LogId, Vote};
-use crate::env::sync::Mutex;
 use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::EntryPayload;
+use openraft::raft::VoteResponse;
 use std::collections::BTreeMap;
 
 /// The known progress of every member.
-#[derive(Debug, Default)]
-pub(super) struct Progress(Mutex<BTreeMap<u64, Member>>);
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Progress(BTreeMap<u64, Member>);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Member {
     /// The highest committed index that it has held.
     held: Option<u64>,
@@ -27,7 +27,7 @@ struct Member {
 }
 
 impl Progress {
-    pub(super) fn note_entry(&self, entry: &Entry) {
+    pub(super) fn note_entry(&mut self, entry: &Entry) {
         if let EntryPayload::Normal(proposal) = &entry.payload
             && let Proposal::Command(Command::ChangeFencing(command)) = proposal.inner()
         {
@@ -39,19 +39,20 @@ impl Progress {
         }
     }
 
-    pub(super) fn note_state(&self, state: &State) {
-        for broker in state.brokers() {
-            let serving = (!broker.fenced).then_some(broker.epoch);
-            if let Some(epoch) = serving.or(state.last_served(broker.id)) {
-                self.note_unfenced(broker.id, epoch);
-            }
+    pub(super) fn note_state(&mut self, state: &State) {
+        last_starts(state).for_each(|(node, epoch)| self.note_unfenced(node, epoch));
+    }
+
+    /// A snapshot stands for entries that this member never sees.
+    pub(super) fn note_snapshot(&mut self, starts: impl Iterator<Item = (NodeId, BrokerEpoch)>) {
+        if !Planted::SnapshotStartsIgnored.is_active() {
+            starts.for_each(|(node, epoch)| self.note_unfenced(node, epoch));
         }
     }
 
-    fn note_unfenced(&self, node: NodeId, epoch: BrokerEpoch) {
+    pub(super) fn note_unfenced(&mut self, node: NodeId, epoch: BrokerEpoch) {
         let (Ok(id), Ok(index)) = (u64::try_from(node.0), u64::try_from(epoch.0)) else { return };
-        let mut members = self.0.lock();
-        let member = members.entry(id).or_default();
+        let member = self.0.entry(id).or_default();
         if Some(index) > member.held {
             member.held = Some(index);
             member.rolled_back = false;
@@ -59,9 +60,8 @@ impl Progress {
     }
 
     /// A member acknowledged everything up to `last` to this node, which leads with `vote`.
-    pub(super) fn note_ack(&self, id: u64, vote: Vote, last: LogId, committed: Option<LogId>) {
-        let mut members = self.0.lock();
-        let member = members.entry(id).or_default();
+    pub(super) fn note_ack(&mut self, id: u64, vote: Vote, last: LogId, committed: Option<LogId>) {
+        let member = self.0.entry(id).or_default();
         member.rolled_back &= Some(last.index) < member.held;
         member.held = member.held.max(committed.map(|committed| committed.index.min(last.index)));
         if member.acknowledged < Some((vote, last)) {
@@ -71,22 +71,23 @@ impl Progress {
 
     /// The last entry that a member acknowledged in this leadership.
     pub(super) fn acknowledged(&self, id: u64, vote: Vote) -> Option<LogId> {
-        let (leadership, last) = self.0.lock().get(&id)?.acknowledged?;
+        let (leadership, last) = self.0.get(&id)?.acknowledged?;
         (leadership == vote).then_some(last)
     }
 
     /// The highest committed index that a member has held. Read it before asking the member, or
     /// progress made after its response would look like a rollback.
     pub(super) fn held(&self, id: u64) -> Option<u64> {
-        self.0.lock().get(&id)?.held
+        self.0.get(&id)?.held
     }
 
     /// Whether a member that held `held` and whose log ends at `last` was rolled back.
-    pub(super) fn check(&self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
+    pub(super) fn check(&mut self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
         let last = last.map(|last| last.index);
-        let rolled_back = last < held && !Planted::RolledBackVoterVotes.is_active();
-        let mut members = self.0.lock();
-        let known = std::mem::replace(&mut members.entry(id).or_default().rolled_back, rolled_back);
+        let rolled_back = last < held
+            && !Planted::RolledBackVoterVotes.is_active()
+            && !Planted::UndoneStartsIgnored.is_active();
+        let known = std::mem::replace(&mut self.0.entry(id).or_default().rolled_back, rolled_back);
         if rolled_back && !known {
             purlin_base::error!(
                 node = id,
@@ -98,9 +99,59 @@ impl Progress {
         rolled_back
     }
 
+    /// The response to a vote request as openraft may see it.
+    pub(super) fn screen_vote(
+        &mut self,
+        id: u64,
+        held: Option<u64>,
+        counts_rolled_back: bool,
+        mut response: VoteResponse<u64>,
+    ) -> VoteResponse<u64> {
+        if self.check(id, held, response.last_log_id) {
+            response.vote_granted &= counts_rolled_back;
+        }
+        response
+    }
+
     /// The members that were found rolled back, and have not caught up since.
     pub(super) fn rolled_back(&self) -> Vec<u64> {
-        self.0.lock().iter().filter(|(_, member)| member.rolled_back).map(|(id, _)| *id).collect()
+        self.0.iter().filter(|(_, member)| member.rolled_back).map(|(id, _)| *id).collect()
+    }
+}
+
+/// The registration with which each broker last served.
+pub(super) fn last_starts(state: &State) -> impl Iterator<Item = (NodeId, BrokerEpoch)> {
+    state.brokers().filter_map(|broker| {
+        let serving = (!broker.fenced).then_some(broker.epoch);
+        Some((broker.id, serving.or(state.last_served(broker.id))?))
+    })
+}
+
+/// The vote that ends a leader's term, if member `id` lacks the entry `previous`, which it has
+/// acknowledged. openraft never lowers a member's progress within a term.
+pub(super) fn end_of_term(
+    id: u64,
+    leader: Vote,
+    previous: Option<LogId>,
+    acknowledged: Option<LogId>,
+) -> Option<Vote> {
+    let is_lost = previous <= acknowledged && !Planted::LostAckIgnored.is_active();
+    is_lost.then(|| Vote::new(leader.leader_id.term + 1, id))
+}
+
+/// The vote of member `id` as openraft may see it on a node that has `sent` its own. A vote for
+/// that node in a term that it has forgotten becomes a later one. openraft would adopt it, and go on as
+/// the candidate or leader of the earlier term.
+pub(super) fn disown(id: u64, theirs: Vote, sent: Vote, present: Vote) -> Vote {
+    let bug = if sent.committed {
+        Planted::ForgottenLeadershipAdopted
+    } else {
+        Planted::ForgottenVoteAdopted
+    };
+    let named = theirs.leader_id;
+    match named.node_id == sent.leader_id.node_id && named > present.leader_id && !bug.is_active() {
+        true => Vote::new(named.term + 1, id),
+        false => theirs,
     }
 }
 
@@ -110,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_member_is_rolled_back_until_it_acknowledges_what_it_had_held() {
-        let (progress, vote) = (Progress::default(), Vote::new_committed(2, 1));
+        let (mut progress, vote) = (Progress::default(), Vote::new_committed(2, 1));
         let at = |index| LogId::new(vote.leader_id, index);
         progress.note_unfenced(NodeId(3), BrokerEpoch(10));
         assert!(progress.check(3, progress.held(3), Some(at(4))));

@@ -4,6 +4,7 @@
 //! they cannot break Raft; they keep it safe when one member did forget.
 
 use super::types::{LogId, Vote};
+use crate::types::mutant::Planted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The voters: one set, or two during a membership change.
@@ -36,22 +37,107 @@ pub(super) fn highest_vote(survey: &Survey) -> Vote {
     Vote { leader_id: highest.unwrap_or_default(), committed: false }
 }
 
+/// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
+pub(super) fn vote_to_adopt(own: Vote, survey: &Survey) -> Option<Vote> {
+    let highest = highest_vote(survey);
+    let is_later = highest.leader_id.term > own.leader_id.term;
+    (is_later && !Planted::SurveyedTermIgnored.is_active()).then_some(highest)
+}
+
+/// Whether a voter has not told its term, and so may know a term that `own` has forgotten.
+pub(super) fn misses_a_term(own: u64, voters: &Voters, survey: &Survey) -> bool {
+    let has_told =
+        |report: &Option<Report>| report.is_some() || Planted::AbstainerHidesTerm.is_active();
+    voters.iter().flatten().any(|id| *id != own && !survey.get(id).is_some_and(has_told))
+}
+
+/// The vote with which a member starts. An older copy of a leader would otherwise go on in its
+/// term, and give the ids of the entries that it has forgotten to other entries.
+pub(super) fn vote_at_start(stored: Vote) -> Vote {
+    Vote { committed: stored.committed && Planted::LeadershipResumed.is_active(), ..stored }
+}
+
+/// Whether the other voters can form a quorum, and so hold everything that was committed. `since`
+/// is the entry that named the voters; a later vote for another node shows that there are more.
+pub(super) fn has_peers(
+    own: u64,
+    voters: &Voters,
+    since: Option<LogId>,
+    vote: Option<Vote>,
+) -> bool {
+    let followed = |vote: Vote| {
+        vote.leader_id.node_id != own && Some(vote.leader_id) > since.map(|id| id.leader_id)
+    };
+    is_quorum(voters, |id| id != own) || vote.is_some_and(followed)
+}
+
+/// Whether a sole voter is an older copy: it would otherwise have every entry of its learner.
+pub(super) fn is_behind_learner(last: Option<LogId>, learner: &Report) -> bool {
+    learner.last > last && !Planted::SoleVoterUnchecked.is_active()
+}
+
 /// How far a member trusts its own files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trust {
     Full,
+    /// They look intact, and too few voters have responded to confirm that.
+    Assumed,
     /// They look intact, but so does an older copy.
     Restarted,
     /// They are known to lack something that was durable.
     Lost,
 }
 
+impl Trust {
+    pub(super) fn at_start(is_damaged: bool, has_other_voters: bool) -> Self {
+        if Planted::RolledBackVoterVotes.is_active() {
+            Self::Full
+        } else if is_damaged && !Planted::DamagedVoterVotes.is_active() {
+            Self::Lost
+        } else if has_other_voters {
+            Self::Restarted
+        } else {
+            Self::Full
+        }
+    }
+
+    /// Whether the member still has to catch up with a target.
+    pub(super) fn is_pending(self) -> bool {
+        matches!(self, Self::Restarted | Self::Lost)
+    }
+
+    /// Whether the wait for the target is bounded. A voter that stays down must not keep the others
+    /// from electing a leader.
+    pub(super) fn may_time_out(self) -> bool {
+        self == Self::Restarted && !Planted::RestartWaitUnbounded.is_active()
+    }
+}
+
 /// An upper bound on everything that a member may have promised before it restarted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Target {
-    pub(super) voters: Voters,
-    pub(super) vote: Vote,
-    pub(super) last: Option<LogId>,
+    voters: Voters,
+    vote: Vote,
+    last: Option<LogId>,
+    /// Whether the respondents are a quorum even without those that abstained.
+    is_complete: bool,
+}
+
+/// What a member accepts from a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Intake {
+    All,
+    /// The sender may have been deposed by a vote that this member forgot. Until the other voters
+    /// rule that out, the member acknowledges only entries that are committed anyway.
+    Committed,
+    /// Nothing: another voter has this higher vote.
+    Deposed(Vote),
+}
+
+impl Intake {
+    pub(super) fn takes(self, entry: LogId, committed: Option<LogId>) -> bool {
+        self == Self::All || Some(entry) <= committed
+    }
 }
 
 /// A member's trust in itself, and what would restore it.
@@ -62,29 +148,77 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    /// The target, if the respondents are a quorum without this member: they then intersect every
-    /// quorum that it was part of.
-    pub(super) fn target_of(&self, voters: &Voters, survey: &Survey) -> Option<Target> {
+    /// Whether the member has to survey these voters.
+    pub(super) fn needs_target(&self, voters: &Voters) -> bool {
+        let is_outdated = |target: &Target| {
+            target.voters != *voters && !Planted::TargetOutlivesVoters.is_active()
+        };
+        self.target.as_ref().is_none_or(is_outdated)
+    }
+
+    /// The target, if the respondents are a quorum without the member `own`: they then intersect every
+    /// quorum that it was part of. They must include the voters that they have voted for, because
+    /// such a leader may still complete a quorum with an acknowledgement that the member has lost.
+    pub(super) fn target_of(&self, own: u64, voters: &Voters, survey: &Survey) -> Option<Target> {
         // If another voter has the one tolerated fault, files that look intact here are intact.
-        let counts = |report: &Option<Report>| report.is_some() || self.trust != Trust::Lost;
-        is_quorum(voters, |id| survey.get(&id).is_some_and(counts)).then(|| Target {
+        let abstentions_count =
+            self.trust != Trust::Lost || Planted::TargetCountsAbstention.is_active();
+        let counts = |id: u64| {
+            survey.get(&id).is_some_and(|report| report.is_some() || abstentions_count)
+                || (id == own && Planted::TargetCountsItself.is_active())
+        };
+        let is_silent_voter = |id: u64| {
+            id != own && !survey.contains_key(&id) && voters.iter().any(|set| set.contains(&id))
+        };
+        let misses_leader = !Planted::TargetWithoutLeader.is_active()
+            && survey
+                .values()
+                .flatten()
+                .any(|report| is_silent_voter(report.vote.leader_id.node_id));
+        (is_quorum(voters, counts) && !misses_leader).then(|| Target {
             voters: voters.clone(),
             vote: highest_vote(survey),
             last: survey.values().flatten().filter_map(|report| report.last).max(),
+            is_complete: is_quorum(voters, |id| survey.get(&id).is_some_and(Option::is_some)),
         })
     }
 
-    /// Whether a member with this vote and log has reached its target.
-    pub(super) fn is_caught_up(&self, vote: Vote, last: Option<LogId>) -> bool {
-        self.target.as_ref().is_some_and(|target| last >= target.last && vote >= target.vote)
+    /// The trust of a member with this vote and log, if it has reached its target.
+    pub(super) fn caught_up(&self, vote: Vote, last: Option<LogId>) -> Option<Trust> {
+        let target = self.target.as_ref()?;
+        let has_log = last >= target.last || Planted::TargetLogIgnored.is_active();
+        let has_vote = vote >= target.vote || Planted::TargetVoteIgnored.is_active();
+        let trust = if target.is_complete { Trust::Full } else { Trust::Assumed };
+        (has_log && has_vote).then_some(trust)
     }
 
     /// Whether the member may vote for a candidate, or for itself, whose log ends at `last`.
     pub(super) fn may_vote_for(&self, last: Option<LogId>) -> bool {
         match self.trust {
-            Trust::Full => true,
-            Trust::Restarted => self.target.as_ref().is_some_and(|target| last >= target.last),
+            Trust::Full | Trust::Assumed => true,
+            Trust::Restarted => {
+                self.target.as_ref().is_some_and(|target| last >= target.last)
+                    || Planted::RestartedVoterVotes.is_active()
+            }
             Trust::Lost => false,
+        }
+    }
+
+    /// What the member accepts from a leader with this vote.
+    pub(super) fn intake(&self, sender: Vote) -> Intake {
+        match (self.trust, &self.target) {
+            (Trust::Full | Trust::Assumed, _) => Intake::All,
+            (_, Some(target))
+                if sender < target.vote && !Planted::DeposedLeaderFollowed.is_active() =>
+            {
+                Intake::Deposed(target.vote)
+            }
+            (_, Some(_)) => Intake::All,
+            (Trust::Lost, None) if Planted::DamagedVoterAcknowledges.is_active() => Intake::All,
+            (Trust::Restarted, None) if Planted::RestartedVoterAcknowledges.is_active() => {
+                Intake::All
+            }
+            (_, None) => Intake::Committed,
         }
     }
 }
@@ -125,11 +259,15 @@ impl Candidate {
         });
         let supporter = |id| report(id).filter(|other| other.leaderless && other.last <= self.last);
         let counts = |id| id == self.id || supporter(id).is_some_and(|other| !other.rolled_back);
-        if outranked {
+        if Planted::PreVoteIgnored.is_active() {
+            Verdict::Stand
+        } else if outranked {
             Verdict::Wait
         } else if is_quorum(voters, counts) {
             Verdict::Stand
-        } else if voters.iter().flatten().all(|id| *id == self.id || supporter(*id).is_some()) {
+        } else if voters.iter().flatten().all(|id| *id == self.id || supporter(*id).is_some())
+            && !Planted::MajorityLossBlocks.is_active()
+        {
             Verdict::StandAfterLoss
         } else {
             Verdict::Wait
@@ -164,16 +302,16 @@ mod tests {
     fn a_member_that_lost_state_needs_reports_from_a_quorum_without_itself() {
         let mut lost = Standing { trust: Trust::Lost, target: None };
         let mut survey = Survey::from([(2, Some(report(5)))]);
-        assert_eq!(lost.target_of(&three(), &survey), None);
+        assert_eq!(lost.target_of(1, &three(), &survey), None);
         survey.insert(3, None);
-        assert_eq!(lost.target_of(&three(), &survey), None);
+        assert_eq!(lost.target_of(1, &three(), &survey), None);
         survey.insert(3, Some(report(9)));
-        assert_eq!(lost.target_of(&vec![[1].into(), [1, 2, 3].into()], &survey), None);
-        lost.target = lost.target_of(&three(), &survey);
+        assert_eq!(lost.target_of(1, &vec![[1].into(), [1, 2, 3].into()], &survey), None);
+        lost.target = lost.target_of(1, &three(), &survey);
         assert!(!lost.may_vote_for(Some(at(2, 9))));
-        assert!(!lost.is_caught_up(Vote::new(2, 1), Some(at(2, 8))));
-        assert!(!lost.is_caught_up(Vote::new(1, 3), Some(at(2, 9))));
-        assert!(lost.is_caught_up(Vote::new(2, 1), Some(at(2, 9))));
+        assert_eq!(lost.caught_up(Vote::new(2, 1), Some(at(2, 8))), None);
+        assert_eq!(lost.caught_up(Vote::new(1, 3), Some(at(2, 9))), None);
+        assert_eq!(lost.caught_up(Vote::new(2, 1), Some(at(2, 9))), Some(Trust::Full));
 
         let restarted = Standing { trust: Trust::Restarted, ..lost };
         assert!(!restarted.may_vote_for(Some(at(2, 5))));

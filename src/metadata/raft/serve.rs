@@ -7,10 +7,10 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::network::SnapshotAnswer;
-use super::rules::Trust;
+use super::rules::Intake;
 use super::types::{Snapshot, SnapshotMeta, TypeConfig};
 use super::voter::Voter;
-use super::{cold_start, snapshots, survey};
+use super::{cold_start, hearing, progress, snapshots, survey};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
@@ -98,36 +98,30 @@ impl Service {
         }
         voter.hear(sender);
         self.require_working_disk()?;
-        let standing = voter.standing().clone();
-        if let Some(target) = &standing.target
-            && standing.trust != Trust::Full
-            && sender < target.vote
-        {
-            return Ok(AppendEntriesResponse::HigherVote(target.vote));
+        let intake = voter.standing().intake(sender);
+        if let Intake::Deposed(vote) = intake {
+            return Ok(AppendEntriesResponse::HigherVote(vote));
         }
         let ids = request.entries.iter().map(|entry| entry.log_id);
         voter
             .check_history(sender, ids.chain(request.prev_log_id).chain(committed))
             .map_err(Declined)?;
         voter.check_earlier_leader(sender, committed).await.map_err(Declined)?;
-        // The sender may have been deposed by a vote that this member forgot. Until the other
-        // voters rule that out, acknowledge only entries that are committed anyway.
-        let unverified = standing.trust == Trust::Lost && standing.target.is_none();
-        if unverified {
-            request.entries.retain(|entry| Some(entry.log_id) <= committed);
-        }
+        request.entries.retain(|entry| intake.takes(entry.log_id, committed));
         let last = request.entries.last().map(|entry| entry.log_id);
         let response = voter.raft.append_entries(request).await.map_err(declined)?;
         if last.is_some() {
             voter.hear(sender);
         }
-        if response.is_success() && committed.is_some() && voter.log().last() >= committed {
+        if response.is_success() && hearing::ends_cold_start(voter.log().last(), committed) {
             voter.cold_start.end();
         }
-        match (unverified && response.is_success(), last) {
+        match (intake == Intake::Committed && response.is_success(), last) {
             (false, _) => Ok(response),
             (true, Some(_)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
-            (true, None) => Err(declined("this node is recovering its metadata")),
+            (true, None) => {
+                Err(declined("this node has not heard the other voters since its start"))
+            }
         }
     }
 
@@ -184,7 +178,9 @@ impl Service {
             (self.cluster_id, Arc::clone(&self.voter), meta.last_log_id);
         let checked = spawn::blocking("snapshot check", move || {
             let state = snapshots::decode(cluster_id, &bytes)?;
-            voter.check_snapshot(last, &state).map(|()| bytes)
+            voter.check_snapshot(last, &state)?;
+            voter.log().progress().note_snapshot(progress::last_starts(&state));
+            Ok::<_, String>(bytes)
         });
         let bytes = match checked.await {
             Some(Ok(bytes)) => bytes,

@@ -7,7 +7,7 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::rules::{Report, Survey};
-use super::types::Vote;
+use super::types::{LogId, Vote};
 use super::voter::Voter;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -25,13 +25,44 @@ pub(super) fn abstention() -> Vote {
     Vote::new_committed(0, 0)
 }
 
+/// A member's response to a survey.
+pub(super) fn response(
+    is_faulty: bool,
+    vote: Vote,
+    last: Option<LogId>,
+    knows_leader: bool,
+) -> VoteResponse<u64> {
+    match is_faulty {
+        true => VoteResponse::new(abstention(), None, false),
+        false => VoteResponse::new(vote, last, !knows_leader),
+    }
+}
+
+/// The report in a response, or `None` for an abstention. A member that is recorded as diverged abstains
+/// too, even before it has noticed that in this run.
+pub(super) fn read(
+    response: &VoteResponse<u64>,
+    is_diverged: bool,
+    is_rolled_back: impl FnOnce() -> bool,
+) -> Option<Report> {
+    (response.vote != abstention() && !is_diverged).then(|| Report {
+        vote: response.vote,
+        last: response.last_log_id,
+        // The first release never sets the flag; it shows a timeout by standing itself.
+        leaderless: response.vote_granted || !response.vote.committed,
+        rolled_back: is_rolled_back(),
+    })
+}
+
 impl Voter {
     /// This member's response to a survey.
     pub(super) fn report(&self) -> VoteResponse<u64> {
-        if self.is_faulty() {
-            return VoteResponse::new(abstention(), None, false);
-        }
-        VoteResponse::new(self.log().vote(), self.log().last(), !self.knows_working_leader())
+        response(
+            self.is_faulty(),
+            self.log().vote(),
+            self.log().last(),
+            self.knows_working_leader(),
+        )
     }
 
     /// Surveys the other voters. Once the responses are `enough`, the rest get `linger` more.
@@ -62,20 +93,11 @@ impl Voter {
 
     /// One member's report, if it responds.
     pub(super) async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
-        let progress = self.log().progress();
-        let held = progress.held(id);
+        let held = self.log().progress().held(id);
         let call = RaftCall::Vote(wire::pack(&request()));
         let payload = self.network.call(id, address, call, self.timing().overdue()).await.ok()?;
         let response: VoteResponse<u64> = wire::unpack(&payload).ok()?;
-        // A member with another history abstains too, even before it has noticed that in this run.
-        let counts = response.vote != abstention() && !self.is_known_as_diverged(id);
-        let report = counts.then(|| Report {
-            vote: response.vote,
-            last: response.last_log_id,
-            // The first release never sets the flag; it shows a timeout by standing itself.
-            leaderless: response.vote_granted || !response.vote.committed,
-            rolled_back: progress.check(id, held, response.last_log_id),
-        });
-        Some((id, report))
+        let is_rolled_back = || self.log().progress().check(id, held, response.last_log_id);
+        Some((id, read(&response, self.is_known_as_diverged(id), is_rolled_back)))
     }
 }

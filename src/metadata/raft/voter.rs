@@ -4,6 +4,7 @@ use super::super::state::State;
 use super::super::{Image, RaftTiming};
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
+use super::divergence::{self, Starts, Witness};
 use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
@@ -12,7 +13,7 @@ use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
-use crate::types::version::Feature;
+use crate::types::version::MetadataVersion;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::raft::VoteRequest;
 use std::fmt;
@@ -192,17 +193,24 @@ impl Voter {
         self.conflicts.nodes()
     }
 
-    /// Whether this member belongs to a quorum that works.
-    fn has_quorum(&self) -> bool {
-        self.cold_start.is_over() && self.knows_working_leader()
+    /// What this member knows of itself, for the rules that tell histories apart.
+    pub(super) fn witness(&self) -> Witness {
+        let applied = self.raft.data_metrics().borrow().last_applied;
+        let image = self.log().image();
+        Witness {
+            vote: self.log().vote(),
+            last: self.log().last(),
+            applied,
+            version: image
+                .map_or(MetadataVersion::INITIAL, |image| image.state().metadata_version()),
+            has_quorum: self.cold_start.is_over() && self.knows_working_leader(),
+            is_recovering: self.is_recovering(),
+        }
     }
 
-    /// Whether `sender` leads another history than this member's working quorum. It was cut off
-    /// during the fork, and stops when it hears that quorum's leader.
+    /// Whether `sender` leads another history than this member's working quorum.
     pub(super) async fn is_stranger(&self, sender: Vote) -> bool {
-        sender.leader_id > self.log().vote().leader_id
-            && self.has_quorum()
-            && self.log().supports(Feature::DivergedNodes)
+        self.witness().doubts_leader(sender)
             && history::conflicts(self, sender.leader_id.node_id).await == Some(true)
     }
 
@@ -221,14 +229,12 @@ impl Voter {
     pub(super) fn check_history(
         &self,
         sender: Vote,
-        mut entries: impl Iterator<Item = LogId>,
+        entries: impl Iterator<Item = LogId>,
     ) -> Result<(), String> {
-        let applied = self.raft.data_metrics().borrow().last_applied;
+        let mut witness = self.witness();
         // The applied state may lag after a crash.
-        if let Some(applied) = applied.max(self.committed.get().copied().flatten())
-            && sender >= self.log().vote()
-            && let Some(other) = entries.find(|entry| rules::diverge(applied, *entry))
-        {
+        witness.applied = witness.applied.max(self.committed.get().copied().flatten());
+        if let Some((applied, other)) = witness.contradiction(sender, entries) {
             return Err(self.diverged(&format!(
                 "this node applied metadata entry {applied}, but the controller has {other}"
             )));
@@ -243,53 +249,38 @@ impl Voter {
         sender: Vote,
         committed: Option<LogId>,
     ) -> Result<(), String> {
-        if sender >= self.log().vote() || self.has_quorum() {
-            return Ok(());
-        }
-        let applied = self.raft.data_metrics().borrow().last_applied;
-        let Some((applied, theirs)) = applied.zip(committed) else { return Ok(()) };
+        let witness = self.witness();
+        let Some(theirs) = committed else { return Ok(()) };
+        let Some(index) = witness.index_to_compare(sender, theirs) else { return Ok(()) };
         let log = self.log().clone();
-        let read = move || log.id_at(theirs.index.min(applied.index));
-        let own = spawn::blocking("metadata history", read).await.flatten().unwrap_or(applied);
-        match rules::diverge(own, theirs) {
-            true => Err(self.diverged(&format!(
+        let found = spawn::blocking("metadata history", move || log.id_at(index)).await.flatten();
+        match witness.contradicted_entry(found, theirs) {
+            Some(own) => Err(self.diverged(&format!(
                 "this node applied metadata entry {own}, but the controller has committed {theirs}"
             ))),
-            false => Ok(()),
+            None => Ok(()),
         }
     }
 
     /// Whether the metadata says that this member holds another history.
     pub(super) fn is_known_as_diverged(&self, id: u64) -> bool {
-        self.log().image().is_some_and(|it| it.state().diverged_nodes().contains(&node_id(id)))
+        let image = self.log().image();
+        divergence::is_barred(
+            image.is_some_and(|image| image.state().diverged_nodes().contains(&node_id(id))),
+        )
     }
 
     /// Rejects a snapshot of another history. The entries that would contradict this member's are
     /// purged, so [`Self::check_history`] cannot tell.
     pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
-        let own = node_id(self.id);
-        if state.diverged_nodes().contains(&own) {
-            return Err(self.diverged("this node has reported another history before"));
-        }
-        let image = self.log().image();
-        if last <= self.raft.data_metrics().borrow().last_applied {
-            return Ok(());
-        }
-        let served = self.served.get().copied().flatten();
-        if let Some((served, known)) = served.zip(state.last_served(own))
-            && known < served
-        {
-            return Err(self.diverged(&format!(
-                "this node served with broker epoch {served}, but the controller knows only {known}"
-            )));
-        }
-        let image = image.filter(|_| !self.is_recovering());
-        match image.and_then(|image| unknown_registration(&image, state)) {
-            Some(epoch) => Err(self.diverged(&format!(
-                "the controller's metadata entry {epoch} is a registration that this node's is not"
-            ))),
-            None => Ok(()),
-        }
+        let node = node_id(self.id);
+        // In this order, the image is not older than what the witness has applied.
+        let witness = self.witness();
+        let own = self.log().image().map(|image| Starts::of(image.state(), node));
+        let own =
+            Starts { served: self.served.get().copied().flatten(), ..own.unwrap_or_default() };
+        let checked = witness.check_snapshot(&own, last, &Starts::of(state, node));
+        checked.map_err(|evidence| self.diverged(&evidence.to_string()))
     }
 
     /// Stops following, and returns the reason.
@@ -320,7 +311,7 @@ impl Voter {
         let is_one_absent = responses.iter().any(|response| !matches!(response, Ok(Some(_))));
         for response in responses {
             if let Ok(Some((node, Some(report)))) = response
-                && report.last > self.log().last()
+                && rules::is_behind_learner(self.log().last(), &report)
             {
                 purlin_base::error!(
                     node,
@@ -337,64 +328,55 @@ impl Voter {
 
     /// Precedes an election that a member misses: see [`ColdStart::fresh_term`].
     pub(super) async fn skip_terms(&self) {
-        let present = self.log().vote().leader_id.term;
-        let fresh = self.cold_start.fresh_term(present, self.network.clock.now());
-        if let Some(term) = fresh.filter(|term| *term > present) {
+        let trust = self.standing().trust;
+        let now = self.network.clock.now();
+        if let Some(term) = self.cold_start.fresh_term(self.id, self.log().vote(), trust, now) {
             // An error means that openraft has stopped.
             let _ = self.raft.vote(VoteRequest::new(Vote::new(term, 0), self.log().last())).await;
         }
     }
 
-    /// Restores full trust after a start.
+    /// Restores trust after a start.
     async fn verify(&self) {
         let trust = self.standing().trust;
-        match trust {
-            Trust::Full => {}
-            Trust::Restarted => {
-                // A voter that stays down must not keep the others from electing a leader.
-                let _ = timeout(self.timing().lease() * RESTART_LEASES, self.catch_up()).await;
-            }
-            Trust::Lost => {
-                self.catch_up().await;
-                let log = self.log().clone();
-                let ended = spawn::blocking("metadata recovery", move || log.end_recovery()).await;
-                if let Some(Err(error)) = ended {
-                    purlin_base::warn!(%error, "the next start repeats the metadata recovery");
-                }
-                purlin_base::info!("metadata recovered from the other nodes; voting again");
-            }
+        if !trust.is_pending() {
+            return;
         }
-        self.standing().trust = Trust::Full;
+        let restored = if trust.may_time_out() {
+            let limit = self.timing().lease() * RESTART_LEASES;
+            timeout(limit, self.catch_up()).await.unwrap_or(Trust::Assumed)
+        } else {
+            self.catch_up().await
+        };
+        if trust == Trust::Lost {
+            let log = self.log().clone();
+            let ended = spawn::blocking("metadata recovery", move || log.end_recovery()).await;
+            if let Some(Err(error)) = ended {
+                purlin_base::warn!(%error, "the next start repeats the metadata recovery");
+            }
+            purlin_base::info!("metadata recovered from the other nodes; voting again");
+        }
+        self.standing().trust = restored;
     }
 
-    async fn catch_up(&self) {
+    async fn catch_up(&self) -> Trust {
         loop {
             let (voters, standing) = (self.voters(), self.standing().clone());
-            if standing.target.as_ref().is_none_or(|target| target.voters != voters) {
+            if standing.needs_target(&voters) {
                 self.standing().target = None;
-                let enough = |survey: &_| standing.target_of(&voters, survey).is_some();
+                let enough = |survey: &_| standing.target_of(self.id, &voters, survey).is_some();
                 let survey = self.survey(Duration::ZERO, enough).await;
-                self.standing().target = standing.target_of(&voters, &survey);
-            } else if standing.is_caught_up(self.log().vote(), self.log().last()) {
+                self.standing().target = standing.target_of(self.id, &voters, &survey);
+            } else if let Some(trust) = standing.caught_up(self.log().vote(), self.log().last()) {
                 // Runs behind the append in flight, so the entries are durable by then.
                 let current = self.raft.with_raft_state(|state| {
                     state.membership_state.effective().membership().get_joint_config().clone()
                 });
                 if current.await.is_ok_and(|current| current == voters) {
-                    return;
+                    return trust;
                 }
             }
             sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
         }
     }
-}
-
-/// A registration in the `later` state that `own` would have applied, if both had one history. A
-/// broker epoch is the index of its entry.
-fn unknown_registration(own: &Image, later: &State) -> Option<BrokerEpoch> {
-    let is_applied = |epoch: BrokerEpoch| epoch.0.unsigned_abs() < own.applied_count();
-    let unknown = later.brokers().filter(|theirs| is_applied(theirs.epoch)).find(|theirs| {
-        own.state().broker(theirs.id).is_none_or(|known| known.incarnation != theirs.incarnation)
-    });
-    unknown.map(|broker| broker.epoch)
 }

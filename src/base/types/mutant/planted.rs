@@ -255,6 +255,120 @@ planted! {
     /// A session is renewed while the registration that ends it is being committed.
     #[doc(hidden)]
     ReplacedSessionRenewed,
+    /// A voter with corrupt files is treated like any that has restarted.
+    #[doc(hidden)]
+    DamagedVoterVotes,
+    /// A voter that has just started votes without hearing the others.
+    #[doc(hidden)]
+    RestartedVoterVotes,
+    /// A voter that has just started waits for the others without limit.
+    #[doc(hidden)]
+    RestartWaitUnbounded,
+    /// A recovering voter counts itself towards the quorum that it must hear.
+    #[doc(hidden)]
+    TargetCountsItself,
+    /// A voter that lost state counts the abstention of another one as a report.
+    #[doc(hidden)]
+    TargetCountsAbstention,
+    /// A recovering voter does not hear the leader that holds its lost acknowledgement.
+    #[doc(hidden)]
+    TargetWithoutLeader,
+    /// A recovering voter keeps its target when the voters change.
+    #[doc(hidden)]
+    TargetOutlivesVoters,
+    /// A recovering voter votes again before it has reached the others' vote.
+    #[doc(hidden)]
+    TargetVoteIgnored,
+    /// A recovering voter votes again before it has reached the others' log end.
+    #[doc(hidden)]
+    TargetLogIgnored,
+    /// A recovering voter follows a leader that the others have deposed.
+    #[doc(hidden)]
+    DeposedLeaderFollowed,
+    /// A voter that lost state acknowledges new entries before it has heard the others.
+    #[doc(hidden)]
+    DamagedVoterAcknowledges,
+    /// A voter that has just started acknowledges new entries before it has heard the others.
+    #[doc(hidden)]
+    RestartedVoterAcknowledges,
+    /// A voter resumes its leadership after a restart.
+    #[doc(hidden)]
+    LeadershipResumed,
+    /// A sole voter leads although a learner has a longer log.
+    #[doc(hidden)]
+    SoleVoterUnchecked,
+    /// A vote counts although the voter's log lacks one of its own starts.
+    #[doc(hidden)]
+    UndoneStartsIgnored,
+    /// The starts in a received snapshot are no evidence of a rollback.
+    #[doc(hidden)]
+    SnapshotStartsIgnored,
+    /// A leader keeps its term although a member has lost an acknowledged entry.
+    #[doc(hidden)]
+    LostAckIgnored,
+    /// A candidate adopts a vote for itself from a term that it has forgotten.
+    #[doc(hidden)]
+    ForgottenVoteAdopted,
+    /// A leader adopts a vote for itself from a term that it has forgotten.
+    #[doc(hidden)]
+    ForgottenLeadershipAdopted,
+    /// A voter stands for election although it cannot win.
+    #[doc(hidden)]
+    PreVoteIgnored,
+    /// Nobody stands for election after a majority was rolled back.
+    #[doc(hidden)]
+    MajorityLossBlocks,
+    /// A candidate goes on from its own term, although another voter has a higher one.
+    #[doc(hidden)]
+    SurveyedTermIgnored,
+    /// A candidate that misses a voter skips no terms.
+    #[doc(hidden)]
+    TermsNotSkipped,
+    /// A voter that never heard the others skips no terms once it has met a leader.
+    #[doc(hidden)]
+    TermsSkippedOnlyWhenCold,
+    /// A candidate skips no terms if its term is beyond the one that its clean stop gives.
+    #[doc(hidden)]
+    OvertakenStopSkipsNothing,
+    /// A candidate skips no terms although a voter has withheld its term.
+    #[doc(hidden)]
+    AbstainerHidesTerm,
+    /// After a cold start, a voter stands although another has a longer log.
+    #[doc(hidden)]
+    LongerLogNotAwaited,
+    /// After a cold start, voters do not wait for a learner that may have replaced one of them.
+    #[doc(hidden)]
+    SilentLearnerNotAwaited,
+    /// After a cold start, voters ignore a learner's newer membership.
+    #[doc(hidden)]
+    NewerMembershipIgnored,
+    /// After a cold start, voters do not wait for one that outlived them.
+    #[doc(hidden)]
+    LastVoterNotAwaited,
+    /// A run that has met no leader records a clean stop of its own.
+    #[doc(hidden)]
+    StopRecordRenewed,
+    /// Voters with different histories support each other.
+    #[doc(hidden)]
+    HistoriesNotCompared,
+    /// A member of a working quorum yields to a leader of another history.
+    #[doc(hidden)]
+    StrangerFollowed,
+    /// A member follows a leader that contradicts its applied entries.
+    #[doc(hidden)]
+    AppliedEntriesUnchecked,
+    /// A member with a lost history and a later term deposes the working leader.
+    #[doc(hidden)]
+    EarlierLeaderDeposed,
+    /// A member installs a snapshot with a registration that its own history lacks.
+    #[doc(hidden)]
+    SnapshotRegistrationsUnchecked,
+    /// A member installs a snapshot that lacks one of its own runs.
+    #[doc(hidden)]
+    SnapshotServiceUnchecked,
+    /// Elections count a node that is recorded as diverged.
+    #[doc(hidden)]
+    DivergedVoterCounted,
     /// A connection speaks for a transactional producer that has moved to a newer one.
     #[doc(hidden)]
     OldConnectionsServed,

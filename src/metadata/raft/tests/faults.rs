@@ -48,13 +48,13 @@ impl Group {
         self.agree().await;
     }
 
-    fn restore(&mut self, id: NodeId, copy: MemoryDisk) {
+    pub(super) fn restore(&mut self, id: NodeId, copy: MemoryDisk) {
         let node = self.node_mut(id);
         node.disk = copy;
         std::fs::remove_dir_all(node.state_dir()).expect("removed");
     }
 
-    async fn elects_nobody(&self) -> bool {
+    pub(super) async fn elects_nobody(&self) -> bool {
         let patience = RaftTiming::default().lease() * (RESTART_LEASES + 4);
         timeout(patience, self.controller()).await.is_err()
     }
@@ -115,7 +115,11 @@ fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
 
 /// Has a member that knows no leader vote in `term`.
 async fn raise_term(group: &Group, id: i32, term: u64) {
-    let vote = Vote::new(term, 0);
+    grant_vote(group, id, Vote::new(term, 0)).await;
+}
+
+pub(super) async fn grant_vote(group: &Group, id: i32, vote: Vote) {
+    let term = vote.leader_id.term;
     let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
     let (member, call) = (group.node(id).handle(), wire::pack(&request));
     wait("the later term", async || {

@@ -7,6 +7,8 @@ mod group;
 mod loopback;
 mod members;
 mod mesh;
+mod model;
+mod rollbacks;
 mod slow_disk;
 mod suite;
 mod sweep;

@@ -1,0 +1,209 @@
+//! Tells two histories of the metadata apart after a fork (decision 021). Pure: `history` and `voter`
+//! act on it.
+//!
+//! openraft assumes that every leader holds all that a member has applied. It would merge two
+//! histories without a sign.
+
+use super::super::state::State;
+use super::rules::{self, Report};
+use super::types::{LogId, Vote};
+use crate::types::mutant::Planted;
+use crate::types::version::{Feature, MetadataVersion};
+use crate::types::{BrokerEpoch, IncarnationId, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Enough of a member's log to tell two histories apart. The order of fields is a format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(super) last: Option<LogId>,
+    pub(super) applied: Option<LogId>,
+    /// The entry at the index that the other member has applied, unless it is purged.
+    pub(super) counterpart: Option<LogId>,
+    /// A broker epoch is the index of a registration, so it is evidence even if that entry is purged.
+    pub(super) epochs: BTreeMap<NodeId, BrokerEpoch>,
+}
+
+impl History {
+    /// Whether two voters must not support each other.
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        self.would_undo(other) || other.would_undo(self)
+    }
+
+    /// Whether Raft would prefer this log, although it lacks an entry that `other` has applied.
+    fn would_undo(&self, other: &Self) -> bool {
+        let contradicts = |own: Option<LogId>| {
+            own.zip(other.applied).is_some_and(|(own, theirs)| rules::diverge(own, theirs))
+        };
+        let has_missed = |(node, epoch): (&NodeId, &BrokerEpoch)| {
+            self.applied.is_some_and(|applied| epoch.0.unsigned_abs() <= applied.index)
+                && self.epochs.get(node).is_some_and(|known| known < epoch)
+        };
+        self.last > other.last
+            && ([self.last, self.applied, self.counterpart].into_iter().any(contradicts)
+                || other.epochs.iter().any(has_missed))
+    }
+}
+
+/// Whether a member that is recorded as diverged is left out of elections.
+pub(super) fn is_barred(is_recorded: bool) -> bool {
+    is_recorded && !Planted::DivergedVoterCounted.is_active()
+}
+
+/// What a member knows of itself when it meets another.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Witness {
+    pub(super) vote: Vote,
+    pub(super) last: Option<LogId>,
+    pub(super) applied: Option<LogId>,
+    pub(super) version: MetadataVersion,
+    /// It belongs to a quorum that works.
+    pub(super) has_quorum: bool,
+    pub(super) is_recovering: bool,
+}
+
+impl Witness {
+    /// Whether to compare histories with a voter before counting its report. Logs that end under one
+    /// leader agree, so an ordinary failover needs no call.
+    pub(super) fn doubts_voter(&self, report: &Report) -> bool {
+        let leader = |last: Option<LogId>| last.map(|id| id.leader_id);
+        !self.is_recovering
+            && self.version.supports(Feature::DivergedNodes)
+            && leader(report.last) != leader(self.last)
+            && !Planted::HistoriesNotCompared.is_active()
+    }
+
+    /// Whether to compare histories with a leader before following it. It may have been cut off during
+    /// a fork, and then stops when it hears the leader of this member's quorum.
+    pub(super) fn doubts_leader(&self, sender: Vote) -> bool {
+        sender.leader_id > self.vote.leader_id
+            && self.has_quorum
+            && self.version.supports(Feature::DivergedNodes)
+            && !Planted::StrangerFollowed.is_active()
+    }
+
+    /// The last applied entry, and one of a current leader that cannot be in the same log.
+    pub(super) fn contradiction(
+        &self,
+        sender: Vote,
+        mut entries: impl Iterator<Item = LogId>,
+    ) -> Option<(LogId, LogId)> {
+        let is_checked = sender >= self.vote && !Planted::AppliedEntriesUnchecked.is_active();
+        let applied = self.applied.filter(|_| is_checked)?;
+        Some((applied, entries.find(|entry| rules::diverge(applied, *entry))?))
+    }
+
+    /// For a leader of an earlier term, the index of the own entry to compare with what it has committed.
+    /// Its quorum may have gone on without this member, which must not depose it then.
+    pub(super) fn index_to_compare(&self, sender: Vote, committed: LogId) -> Option<u64> {
+        let is_checked =
+            sender < self.vote && !self.has_quorum && !Planted::EarlierLeaderDeposed.is_active();
+        Some(self.applied.filter(|_| is_checked)?.index.min(committed.index))
+    }
+
+    /// The own entry that contradicts such a leader. `found` is the one at that index, unless it is purged.
+    pub(super) fn contradicted_entry(
+        &self,
+        found: Option<LogId>,
+        committed: LogId,
+    ) -> Option<LogId> {
+        found.or(self.applied).filter(|own| rules::diverge(*own, committed))
+    }
+
+    /// Why a snapshot up to `last` is of another history. The entries that would show it are purged.
+    pub(super) fn check_snapshot(
+        &self,
+        own: &Starts,
+        last: Option<LogId>,
+        theirs: &Starts,
+    ) -> Result<(), ForeignSnapshot> {
+        if theirs.is_diverged {
+            return Err(ForeignSnapshot::Reported);
+        }
+        if last <= self.applied {
+            return Ok(());
+        }
+        if let Some((served, known)) = own.served.zip(theirs.served)
+            && known < served
+            && !Planted::SnapshotServiceUnchecked.is_active()
+        {
+            return Err(ForeignSnapshot::ForgottenRun { served, known });
+        }
+        if self.is_recovering || Planted::SnapshotRegistrationsUnchecked.is_active() {
+            return Ok(());
+        }
+        // A broker epoch is the index of its entry, so this member would have applied it.
+        let is_applied = |epoch: BrokerEpoch| {
+            self.applied.is_some_and(|applied| epoch.0.unsigned_abs() <= applied.index)
+        };
+        let unknown = theirs.registrations.iter().find(|(node, (epoch, incarnation))| {
+            is_applied(*epoch)
+                && own.registrations.get(*node).is_none_or(|(_, known)| known != incarnation)
+        });
+        unknown.map_or(Ok(()), |(_, (epoch, _))| Err(ForeignSnapshot::UnknownRegistration(*epoch)))
+    }
+}
+
+/// What one applied state says about the starts of nodes, and about the node that gets a snapshot.
+#[derive(Debug, Default)]
+pub(super) struct Starts {
+    pub(super) registrations: BTreeMap<NodeId, (BrokerEpoch, IncarnationId)>,
+    /// The registration with which that node last served.
+    pub(super) served: Option<BrokerEpoch>,
+    /// That node is recorded as diverged.
+    pub(super) is_diverged: bool,
+}
+
+impl Starts {
+    pub(super) fn of(state: &State, node: NodeId) -> Self {
+        let mut registrations = BTreeMap::new();
+        registrations
+            .extend(state.brokers().map(|broker| (broker.id, (broker.epoch, broker.incarnation))));
+        let is_diverged = state.diverged_nodes().contains(&node);
+        Self { registrations, served: state.last_served(node), is_diverged }
+    }
+}
+
+/// The evidence that a snapshot is of another history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ForeignSnapshot {
+    #[error("this node has reported another history before")]
+    Reported,
+    #[error("this node served with broker epoch {served}, but the controller knows only {known}")]
+    ForgottenRun { served: BrokerEpoch, known: BrokerEpoch },
+    #[error("the controller's metadata entry {0} is a registration that this node's is not")]
+    UnknownRegistration(BrokerEpoch),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::wire;
+    use super::*;
+
+    #[test]
+    fn only_a_preferred_log_that_lacks_an_applied_entry_conflicts() {
+        let at = |(term, index)| Some(LogId::new(openraft::CommittedLeaderId::new(term, 1), index));
+        let history = |last, applied, epoch| History {
+            last: at(last),
+            applied: at(applied),
+            counterpart: None,
+            epochs: [(NodeId(1), BrokerEpoch(epoch))].into(),
+        };
+        let present = history((5, 20), (5, 20), 18);
+        assert_eq!(wire::pack(&present).raw().concat(), [1, 1, 5, 1, 20, 1, 5, 1, 20, 0, 1, 2, 36]);
+        let restarted = |counterpart| History { counterpart, ..history((9, 40), (9, 40), 30) };
+        for (case, other, conflicts) in [
+            ("behind", history((2, 9), (2, 9), 3), false),
+            ("a deposed leader's tail", history((2, 30), (2, 9), 3), false),
+            ("ahead", history((9, 40), (9, 40), 18), false),
+            ("ahead, but not applied", history((9, 40), (2, 9), 3), false),
+            ("ahead, with later starts", restarted(at((5, 20))), false),
+            ("a fork with later starts", restarted(at((2, 20))), true),
+            ("a shorter fork", history((9, 15), (2, 9), 3), true),
+            ("a longer fork", history((9, 40), (9, 40), 3), true),
+        ] {
+            assert_eq!(other.would_undo(&present), conflicts, "{case}");
+            assert!(!present.would_undo(&other), "{case}");
+        }
+    }
+}

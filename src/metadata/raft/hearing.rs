@@ -1,0 +1,196 @@
+//! Whom a voter waits for after a start, and which terms it skips. Pure: `cold_start` acts on it.
+//!
+//! A replaced voter does not know that it was replaced, and a rolled-back one has forgotten it.
+//! Together they look like a quorum. Only the other nodes can tell them otherwise.
+//! A quorum of voters that stopped cleanly has forgotten nothing, and need not wait for them.
+
+use super::clean_stop::CleanStop;
+use super::rules::{self, Survey, Trust, Voters};
+use super::types::{LogId, Vote};
+use crate::limits::quorum::RANDOM_TERMS_MAX;
+use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
+use crate::types::TimestampMs;
+use crate::types::mutant::Planted;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Whether an accepted append ends the cold start of a member whose log now ends at `last`.
+pub(super) fn ends_cold_start(last: Option<LogId>, committed: Option<LogId>) -> bool {
+    committed.is_some() && last >= committed
+}
+
+/// The values of `purlin.metadata.cold.start.quorum`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Audience {
+    Majority,
+    #[default]
+    Known,
+    All,
+}
+
+impl Audience {
+    /// Whether a voter must hear the other members before it stands.
+    pub(super) fn is_heard(self, is_cold: bool) -> bool {
+        is_cold && self != Self::Majority && !Planted::ColdStartUnchecked.is_active()
+    }
+}
+
+/// What a voter in its cold start has learned from the other members.
+#[derive(Debug)]
+pub(super) struct Responses<'a> {
+    pub(super) own: u64,
+    pub(super) last: Option<LogId>,
+    pub(super) applied: Option<LogId>,
+    pub(super) voters: &'a Voters,
+    pub(super) survey: &'a Survey,
+    /// The nodes that served when this one stopped.
+    pub(super) serving: &'a BTreeSet<u64>,
+    /// Whether a voter in the survey is past its cold start.
+    pub(super) has_running_voter: bool,
+    /// The last change of members that each responding learner has.
+    pub(super) learners: BTreeMap<u64, Option<LogId>>,
+    pub(super) silent_learners: Vec<u64>,
+    /// The voters whose cold start follows a clean stop, which may include this one.
+    pub(super) stopped_cleanly: BTreeSet<u64>,
+}
+
+impl Responses<'_> {
+    fn silent_voters(&self) -> Vec<u64> {
+        let mut voters = BTreeSet::new();
+        voters.extend(self.voters.iter().flatten().copied());
+        voters.into_iter().filter(|id| *id != self.own && !self.survey.contains_key(id)).collect()
+    }
+
+    /// Whether a replacement could be unknown. One of all voters knows of any, and so does one that
+    /// has kept running.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        !self.has_running_voter && !self.silent_voters().is_empty()
+    }
+
+    /// The members to wait for, when a quorum has supported this voter for `waited`.
+    pub(super) fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
+        self.hearing().awaited(audience, waited)
+    }
+
+    fn hearing(self) -> Hearing {
+        let report = |id: u64| self.survey.get(&id).copied().flatten();
+        let is_longer = |id: &u64| {
+            report(*id).is_some_and(|report| report.last > self.last)
+                && !Planted::LongerLogNotAwaited.is_active()
+        };
+        let longer = self.survey.keys().copied().filter(is_longer).collect();
+        if !self.is_in_doubt() {
+            return Hearing { longer, ..Hearing::default() };
+        }
+        let silent_voters = self.silent_voters();
+        let served = |id: &u64| self.serving.contains(id);
+        let one_left_early = !self.survey.keys().chain([&self.own]).all(served)
+            || self.survey.values().flatten().any(|report| report.last < self.applied);
+        let is_clean = |id: u64| {
+            self.stopped_cleanly.contains(&id)
+                && (id == self.own || report(id).is_some_and(|report| !report.rolled_back))
+        };
+        Hearing {
+            longer,
+            is_clean: is_clean(self.own) && rules::is_quorum(self.voters, is_clean),
+            is_contradicted: self.learners.values().any(|change| *change > self.last)
+                && !Planted::NewerMembershipIgnored.is_active(),
+            is_staggered: one_left_early
+                && silent_voters.iter().any(served)
+                && !Planted::LastVoterNotAwaited.is_active(),
+            silent_voters,
+            silent_learners: self.silent_learners,
+        }
+    }
+}
+
+/// The members that could know of a replacement.
+#[derive(Debug, Default)]
+struct Hearing {
+    /// Voters with a longer log.
+    longer: Vec<u64>,
+    /// Whether a learner has a change of members that this voter lacks.
+    is_contradicted: bool,
+    /// Whether the group went on with a silent voter, and without one of those present.
+    is_staggered: bool,
+    /// Whether a quorum stopped cleanly, and no later run of its voters is known.
+    is_clean: bool,
+    silent_voters: Vec<u64>,
+    silent_learners: Vec<u64>,
+}
+
+impl Hearing {
+    fn awaited(self, audience: Audience, waited: Duration) -> Vec<u64> {
+        if self.is_contradicted || (audience == Audience::All && !self.silent_voters.is_empty()) {
+            [self.silent_voters, self.silent_learners].concat()
+        } else if waited >= Duration::from_millis(WAIT_FOR_WITNESS_MS) {
+            Vec::new()
+        } else if self.is_clean
+            || ((self.silent_learners.is_empty() || Planted::SilentLearnerNotAwaited.is_active())
+                && (!self.is_staggered || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS)))
+        {
+            self.longer
+        } else {
+            [self.silent_voters, self.silent_learners].concat()
+        }
+    }
+}
+
+/// A candidate that misses a member. If its directory is an old copy, the absent member may know a
+/// run with the same terms and leaders, whose entries Raft would take for the new ones.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TermSkip {
+    pub(super) own: u64,
+    pub(super) vote: Vote,
+    pub(super) trust: Trust,
+    pub(super) is_cold: bool,
+    /// How the previous run ended, if cleanly.
+    pub(super) stop: Option<CleanStop>,
+    /// Whether this run has skipped terms before.
+    pub(super) has_skipped: bool,
+}
+
+impl TermSkip {
+    /// The term to go on from, if it is not the present one.
+    pub(super) fn fresh_term(self, now: TimestampMs, random: u64) -> Option<u64> {
+        // The leader that ended the cold start may know nothing of the forgotten run either.
+        let is_unconfirmed =
+            self.trust != Trust::Full && !Planted::TermsSkippedOnlyWhenCold.is_active();
+        if !(self.is_cold || is_unconfirmed) || Planted::TermsNotSkipped.is_active() {
+            return None;
+        }
+        let present = self.vote.leader_id.term;
+        // A repeated election goes on from a fresh term already, and terms are finite.
+        let is_retry = self.has_skipped && self.vote.leader_id.node_id == self.own;
+        match self.stop.filter(|_| self.is_cold).map(|stop| stop.fresh_term(now)) {
+            Some(term) if term > present => Some(term),
+            Some(_) if Planted::OvertakenStopSkipsNothing.is_active() => None,
+            _ => (!is_retry).then_some(present + 1 + random % RANDOM_TERMS_MAX),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clean_stops_end_only_the_waits_that_rest_on_silence() {
+        let hearing = |is_clean| Hearing {
+            is_clean,
+            is_staggered: true,
+            silent_voters: vec![2],
+            silent_learners: vec![4],
+            ..Hearing::default()
+        };
+        for (hearing, audience, awaited) in [
+            (hearing(true), Audience::Known, &[][..]),
+            (hearing(false), Audience::Known, &[2_u64, 4]),
+            (hearing(true), Audience::All, &[2, 4]),
+            (Hearing { is_contradicted: true, ..hearing(true) }, Audience::Known, &[2, 4]),
+            (Hearing { longer: vec![3], ..hearing(true) }, Audience::Known, &[3]),
+        ] {
+            assert_eq!(hearing.awaited(audience, Duration::ZERO), awaited);
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Surveys and elections: Raft's votes, behind the production rules.
+
+use super::disk::{Fact, SLOTS, Set};
+use super::judge::{Invariant, Rare};
+use super::world::{Node, Role, World};
+use crate::metadata::raft::hearing::{Responses, TermSkip};
+use crate::metadata::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
+use crate::metadata::raft::types::Vote;
+use crate::metadata::raft::{progress, survey};
+use openraft::raft::VoteResponse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+impl World {
+    /// The report of `other`, or its abstention.
+    pub(super) fn ask(&mut self, id: u64, other: u64) -> Option<Report> {
+        let Node { disk, process, .. } = self.node(other);
+        let response =
+            survey::response(process.is_faulty(), disk.vote, disk.last(), process.has_lease);
+        let is_barred = self.bars(id, other);
+        let progress = &mut self.process_mut(id).progress;
+        let held = progress.held(other);
+        let report = survey::read(&response, is_barred, || {
+            progress.check(other, held, response.last_log_id)
+        });
+        if report.is_some_and(|report| report.rolled_back) {
+            self.judge.note(Rare::RollbackDetected);
+        }
+        report
+    }
+
+    /// The other voters that a node reaches.
+    pub(super) fn reached_voters(&self, id: u64) -> Set {
+        self.disk(id).members().voting().and(self.reach(id)).minus(Set::of(id))
+    }
+
+    fn survey(&mut self, id: u64) -> Survey {
+        let witness = self.witness(id);
+        let mut survey = Survey::new();
+        for other in self.reached_voters(id) {
+            let mut report = self.ask(id, other);
+            if report.is_some_and(|report| witness.doubts_voter(&report))
+                && self.conflicts(id, other)
+            {
+                self.judge.note(Rare::HistoriesConflict);
+                report = None;
+            }
+            survey.insert(other, report);
+        }
+        survey
+    }
+
+    /// One round of a member that has not caught up since its start.
+    pub(super) fn verify(&mut self, id: u64) {
+        if !self.process(id).standing.trust.is_pending() {
+            return;
+        }
+        let voters = self.disk(id).members().joint_config();
+        if self.process(id).standing.needs_target(&voters) {
+            let survey = self.survey(id);
+            let standing = &mut self.process_mut(id).standing;
+            standing.target = standing.target_of(id, &voters, &survey);
+            if standing.target.is_some() {
+                self.note_target(id);
+            }
+        }
+        let Node { disk, process, .. } = self.node_mut(id);
+        if let Some(trust) = process.standing.caught_up(disk.vote, disk.last()) {
+            process.standing.trust = trust;
+            if std::mem::take(&mut disk.is_damaged) {
+                self.judge.note(Rare::DamageRepaired);
+            }
+        }
+    }
+
+    /// The bounded wait after a start ends.
+    pub(super) fn time_out(&mut self, id: u64) {
+        self.verify(id);
+        let standing = &mut self.process_mut(id).standing;
+        if standing.trust.may_time_out() {
+            standing.trust = Trust::Assumed;
+            self.judge.note_timeout(id);
+        }
+    }
+
+    pub(super) fn may_stand(&self, id: u64) -> bool {
+        let Node { disk, process, .. } = self.node(id);
+        !self.leads(id)
+            && !process.is_faulty()
+            && process.standing.may_vote_for(disk.last())
+            && disk.members().voting().has(id)
+    }
+
+    /// One attempt of a voter that has heard no leader for long. It no longer defers to anybody, which
+    /// only ever withholds a candidacy. `skips_far` chooses the random number of skipped terms.
+    pub(super) fn stand(&mut self, id: u64, skips_far: bool) {
+        self.process_mut(id).has_lease = false;
+        let survey = self.survey(id);
+        let disk = self.disk(id);
+        let voters = disk.members().joint_config();
+        let candidate = Candidate {
+            id,
+            vote: disk.vote,
+            last: disk.last(),
+            believes_leader: false,
+            defers: false,
+        };
+        let verdict = candidate.decide(&voters, &survey);
+        if verdict == Verdict::Wait || !self.is_permitted(id, &survey) {
+            return;
+        }
+        self.note_candidacy(id);
+        if let Some(highest) = rules::vote_to_adopt(candidate.vote, &survey) {
+            self.adopt(id, highest);
+        }
+        if rules::misses_a_term(id, &voters, &survey) {
+            self.skip_terms(id, skips_far);
+        }
+        self.adopt(id, Vote::new(self.disk(id).vote.leader_id.term + 1, id));
+        let counts_rolled_back = verdict == Verdict::StandAfterLoss;
+        self.process_mut(id).role = Role::Candidate { granted: Set::default(), counts_rolled_back };
+        self.count_vote(id, id);
+    }
+
+    fn is_permitted(&mut self, id: u64, survey: &Survey) -> bool {
+        let audience = self.shape.audience;
+        if !audience.is_heard(self.process(id).is_cold) {
+            return true;
+        }
+        let waited = *self.process_mut(id).waited.get_or_insert(Duration::ZERO);
+        let Node { disk, process, .. } = self.node(id);
+        let members = disk.members();
+        let reached = self.reached_voters(id);
+        let learners = members.learners().filter(|learner| !self.bars(id, learner));
+        let mut changes = BTreeMap::new();
+        for learner in learners.and(self.reach(id)) {
+            changes.insert(learner, self.disk(learner).members_id());
+        }
+        let has_record = |voter| self.process(voter).is_cold && self.process(voter).stop.is_some();
+        let heard = Responses {
+            own: id,
+            last: disk.last(),
+            applied: disk.last_applied(),
+            voters: &members.joint_config(),
+            survey,
+            serving: &process.serving.ids(),
+            has_running_voter: reached.into_iter().any(|voter| !self.process(voter).is_cold),
+            learners: changes,
+            silent_learners: learners.minus(self.reach(id)).into_iter().collect(),
+            stopped_cleanly: reached.or(Set::of(id)).filter(has_record).ids(),
+        };
+        let is_permitted = heard.awaited(audience, waited).is_empty();
+        if !is_permitted {
+            self.judge.note(Rare::ColdStartWaits);
+        }
+        is_permitted
+    }
+
+    /// The model assumes that neither chance nor the clock hits a term that is in use, and so tries
+    /// again if they do.
+    pub(super) fn skip_terms(&mut self, id: u64, is_far: bool) {
+        let Node { disk, process, .. } = self.node(id);
+        let skip = TermSkip {
+            own: id,
+            vote: disk.vote,
+            trust: process.standing.trust,
+            is_cold: process.is_cold,
+            stop: process.stop,
+            has_skipped: process.has_skipped,
+        };
+        let mut fresh = None;
+        for attempt in 1..32 {
+            self.now.0 += 10_000;
+            fresh = skip.fresh_term(self.now, 32 * attempt + 1_024 * u64::from(is_far));
+            if fresh.is_none_or(|term| !self.judge.is_near_a_used_term(term)) {
+                break;
+            }
+        }
+        if let Some(term) = fresh {
+            self.process_mut(id).has_skipped = true;
+            self.adopt(id, Vote::new(term, 0));
+        }
+    }
+
+    fn serve_vote(&mut self, id: u64, candidate: u64) -> Option<VoteResponse<u64>> {
+        let vote = self.disk(candidate).vote;
+        let last = self.disk(candidate).last();
+        let Node { disk, process, .. } = self.node(id);
+        if process.is_faulty() || !process.standing.may_vote_for(last) || self.bars(id, candidate) {
+            return None;
+        }
+        // openraft does not renew a leader's lease on itself.
+        let is_leased = disk.vote.committed && process.has_lease && !self.leads(id);
+        let is_granted = !is_leased && last >= disk.last() && vote >= disk.vote;
+        if is_granted {
+            self.adopt(id, vote);
+            self.process_mut(id).has_lease = true;
+            self.note_vote(id, candidate);
+        }
+        Some(VoteResponse::new(self.disk(id).vote, self.disk(id).last(), is_granted))
+    }
+
+    pub(super) fn request_vote(&mut self, id: u64, voter: u64, is_response_lost: bool) {
+        let Role::Candidate { counts_rolled_back, .. } = self.process(id).role else { return };
+        let Some(response) = self.serve_vote(voter, id).filter(|_| !is_response_lost) else {
+            return;
+        };
+        let own = self.disk(id).vote;
+        let progress = &mut self.process_mut(id).progress;
+        let held = progress.held(voter);
+        let response = progress.screen_vote(voter, held, counts_rolled_back, response);
+        if response.vote_granted {
+            self.count_vote(id, voter);
+        } else {
+            let theirs = progress::disown(voter, response.vote, own, own);
+            self.yield_to(id, Vote { committed: false, ..theirs });
+        }
+    }
+
+    /// A candidate or a leader learns another member's vote.
+    pub(super) fn yield_to(&mut self, id: u64, vote: Vote) {
+        if vote.leader_id.node_id == id && vote.leader_id > self.disk(id).vote.leader_id {
+            self.judge
+                .fail(Invariant::OneLeader, "openraft resumes a term that its node has forgotten");
+        }
+        self.adopt(id, vote);
+    }
+
+    fn count_vote(&mut self, id: u64, voter: u64) {
+        let Node { disk, process, .. } = self.node_mut(id);
+        let Role::Candidate { granted, .. } = &mut process.role else { return };
+        *granted = granted.or(Set::of(voter));
+        if disk.members().is_quorum(*granted) {
+            disk.vote.committed = true;
+            process.role = Role::Leader([0; SLOTS]);
+            process.has_lease = true;
+            process.is_cold = false;
+            self.note_election(id);
+            self.write(id, Fact::Other);
+        }
+    }
+
+    /// A whole election without a lost message, after the leases of absent leaders have ended.
+    pub(super) fn elect(&mut self, id: u64, skips_far: bool) {
+        let reach = self.reach(id);
+        for member in reach {
+            let leader = self.disk(member).vote.leader_id.node_id;
+            if !(reach.has(leader) && self.leads(leader)) {
+                self.process_mut(member).has_lease = false;
+            }
+            self.verify(member);
+        }
+        if self.may_stand(id) {
+            self.stand(id, skips_far);
+            for voter in self.reached_voters(id) {
+                self.request_vote(id, voter, false);
+            }
+        }
+    }
+}

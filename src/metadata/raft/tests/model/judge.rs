@@ -1,0 +1,423 @@
+//! The invariants, and the limits of decision 021 within which a committed entry may be lost.
+//!
+//! The judge sees every disk and all of the past. It calls none of the rules.
+
+use super::disk::{Brokers, Disk, Entry, Fact, SLOTS, Set, broker_epoch, last_members};
+use super::world::{Role, World};
+use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
+use crate::metadata::raft::divergence::Witness;
+use crate::metadata::raft::hearing::Audience;
+use crate::metadata::raft::types::Vote;
+use crate::types::version::Feature;
+use std::time::Duration;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Invariant {
+    /// openraft names a leadership by its term and its node. None is held twice.
+    OneLeader,
+    /// A committed entry is lost only within the limits.
+    NoLoss,
+    /// A member never takes another history for its own, nor gives up its own without a report.
+    NoMerge,
+    /// After a fork, the history that has a working quorum goes on, and only then is anything reported.
+    QuorumStays,
+    /// A leader commits again without an operator.
+    Progress,
+}
+
+pub(super) type Violation = (Invariant, &'static str);
+
+macro_rules! rare {
+    ($($name:ident,)*) => {
+        /// States that a search must reach, or its success would mean little.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(super) enum Rare {
+            $($name,)*
+        }
+
+        impl Rare {
+            pub(super) const ALL: &'static [Self] = &[$(Self::$name,)*];
+
+            /// The same, as stateright's properties.
+            pub(super) fn properties<M: stateright::Model<State = World>>() -> Vec<stateright::Property<M>> {
+                vec![$(stateright::Property::sometimes(stringify!($name), |_, world: &World| {
+                    world.judge.has_seen(Self::$name)
+                }),)*]
+            }
+        }
+    };
+}
+
+rare! {
+    VotersChanged,
+    SnapshotInstalled,
+    DamageRepaired,
+    RollbackDetected,
+    SoleCopyDetected,
+    LostAckEndsTerm,
+    DeposedLeaderRefused,
+    ColdStartWaits,
+    PromptAfterCleanStop,
+    ForkAfterTimeout,
+    ForkOfOldVoters,
+    ForkOfSoleVoter,
+    ForkOfPendingQuorum,
+    HistoriesConflict,
+    StrangerIgnored,
+    DivergenceInEntries,
+    DivergenceOfLaterTerm,
+    DivergenceInSnapshot,
+    DivergenceRecorded,
+    DivergenceHiddenByPurge,
+    ProgressAfterFork,
+}
+
+/// The one storage fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fault {
+    pub(super) node: u64,
+    /// The files look intact.
+    pub(super) is_silent: bool,
+    /// They are from a time when the node was the only voter, or the only one of the outgoing voters.
+    pub(super) was_sole: bool,
+    /// They name other voters than another node does.
+    has_old_voters: bool,
+    /// The candidates and leaders that count the node towards a quorum that is not complete yet.
+    creditors: Set,
+    /// The limit that applies since.
+    limit: Option<Rare>,
+}
+
+/// What it means if a candidate wins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Candidacy {
+    Harmless,
+    /// It lacks a committed entry.
+    Forks,
+    /// The same, and it should have waited.
+    Forbidden(&'static str),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Judge {
+    pub(super) violation: Option<Violation>,
+    pub(super) fault: Option<Fault>,
+    /// The committed entries; after a fork, those of the leader that committed last.
+    pub(super) committed: Vec<Entry>,
+    /// One bit for each [`Rare`].
+    pub(super) seen: u32,
+    leaderships: Vec<Vote>,
+    candidacies: [Candidacy; SLOTS],
+    is_forked: bool,
+}
+
+impl Judge {
+    pub(super) fn new(leader: Vote, committed: Vec<Entry>) -> Self {
+        Self {
+            violation: None,
+            fault: None,
+            committed,
+            seen: 0,
+            leaderships: vec![leader],
+            candidacies: [Candidacy::Harmless; SLOTS],
+            is_forked: false,
+        }
+    }
+
+    pub(super) fn fail(&mut self, invariant: Invariant, how: &'static str) {
+        self.violation.get_or_insert((invariant, how));
+    }
+
+    pub(super) fn note(&mut self, rare: Rare) {
+        self.seen |= 1 << rare as u32;
+    }
+
+    pub(super) fn has_seen(&self, rare: Rare) -> bool {
+        self.seen >> rare as u32 & 1 == 1
+    }
+
+    pub(super) fn is_forked(&self) -> bool {
+        self.is_forked
+    }
+
+    pub(super) fn is_near_a_used_term(&self, term: u64) -> bool {
+        self.leaderships.iter().any(|vote| vote.leader_id.term.abs_diff(term) < 16)
+    }
+
+    fn allow(&mut self, id: u64, limit: Rare) {
+        if let Some(fault) = self.fault.as_mut().filter(|fault| fault.node == id) {
+            fault.limit.get_or_insert(limit);
+        }
+    }
+
+    /// Limit: the voters that could expose a rollback are more than 3.2 s late.
+    pub(super) fn note_timeout(&mut self, id: u64) {
+        if self.fault.is_some_and(|fault| fault.is_silent) {
+            self.allow(id, Rare::ForkAfterTimeout);
+        }
+    }
+
+    pub(super) fn note_divergence(&mut self, rare: Rare) {
+        self.note(rare);
+        if !self.is_forked {
+            self.fail(Invariant::QuorumStays, "a member reports a fork that never happened");
+        }
+    }
+
+    fn fork(&mut self, how: &'static str) {
+        if !std::mem::replace(&mut self.is_forked, true) {
+            match self.fault.and_then(|fault| fault.limit) {
+                Some(limit) => self.note(limit),
+                None => self.fail(Invariant::NoLoss, how),
+            }
+        }
+    }
+}
+
+/// The number of entries that two logs have in common.
+fn common(one: &[Entry], other: &[Entry]) -> usize {
+    let end = one.len().min(other.len());
+    let mut count = 0;
+    while count < end && one[count] == other[count] {
+        count += 1;
+    }
+    count
+}
+
+/// Whether `log` holds all of `prefix`.
+pub(super) fn holds(log: &[Entry], prefix: &[Entry]) -> bool {
+    log.len() >= prefix.len() && common(log, prefix) == prefix.len()
+}
+
+impl World {
+    pub(super) fn note_fault(&mut self, id: u64, disk: &Disk) {
+        let is_creditor = |other| match self.process(other).role {
+            Role::Follower => false,
+            Role::Candidate { granted, .. } => granted.has(id),
+            Role::Leader(matched) => matched[id as usize] > self.disk(other).applied,
+        };
+        let members = disk.members();
+        let has_other_voters = |other| {
+            let theirs = self.disk(other).members();
+            (theirs.voters, theirs.successors) != (members.voters, members.successors)
+        };
+        self.judge.fault = Some(Fault {
+            node: id,
+            is_silent: !disk.is_damaged,
+            was_sole: members.voters == Set::of(id),
+            has_old_voters: self.shape.nodes.into_iter().any(has_other_voters),
+            creditors: self.running.filter(is_creditor),
+            limit: None,
+        });
+    }
+
+    /// Limit: no learner with later entries runs when the copy of a sole voter starts.
+    pub(super) fn note_sole_start(&mut self, id: u64, learners: Set) {
+        if learners.into_iter().all(|learner| self.disk(learner).last() <= self.disk(id).last()) {
+            self.judge.allow(id, Rare::ForkOfSoleVoter);
+        }
+    }
+
+    /// Limits: the faulty node has heard a quorum, but of voters that have changed since, or without
+    /// any sign of a node that still counts on it.
+    pub(super) fn note_target(&mut self, id: u64) {
+        let Some(fault) = self.judge.fault.filter(|fault| fault.node == id) else { return };
+        let heard = self.reached_voters(id);
+        let voters = self.disk(id).members().voting();
+        let is_unknown = |creditor| {
+            let names_it = |voter| self.disk(voter).vote.leader_id.node_id == creditor;
+            !(voters.has(creditor) && heard.into_iter().any(names_it))
+        };
+        if fault.creditors.minus(heard).into_iter().any(is_unknown) {
+            self.judge.allow(id, Rare::ForkOfPendingQuorum);
+        } else if fault.is_silent && fault.has_old_voters {
+            self.judge.allow(id, Rare::ForkOfOldVoters);
+        }
+    }
+
+    pub(super) fn note_candidacy(&mut self, id: u64) {
+        let disk = self.disk(id);
+        let candidacy = match self.judge.is_forked || holds(&disk.log, &self.judge.committed) {
+            true => Candidacy::Harmless,
+            false => self.skipped_wait(id).map_or(Candidacy::Forks, Candidacy::Forbidden),
+        };
+        if self.judge.is_forked && self.shape.version.supports(Feature::DivergedNodes) {
+            let loses_nothing = |voter| {
+                let applied = self.disk(voter).applied_entries();
+                holds(&disk.log, applied) || disk.purged >= applied.len()
+            };
+            if !disk
+                .members()
+                .is_quorum(self.reached_voters(id).filter(loses_nothing).or(Set::of(id)))
+            {
+                self.judge
+                    .fail(Invariant::QuorumStays, "a voter needs the votes of another history");
+            }
+        }
+        self.judge.candidacies[id as usize] = candidacy;
+    }
+
+    /// The wait of a cold start that docs/operating/RECOVERY.md promises, and that this voter has left out.
+    fn skipped_wait(&self, id: u64) -> Option<&'static str> {
+        let process = self.process(id);
+        let disk = self.disk(id);
+        let members = disk.members();
+        let committed = &self.judge.committed;
+        let has_waited = |ms| process.waited >= Some(Duration::from_millis(ms));
+        let present = self.reached_voters(id).or(Set::of(id));
+        let silent = members.voting().minus(present);
+        let has_entries =
+            |voter| holds(&self.disk(voter).log, committed) && !self.process(voter).is_faulty();
+        if process.is_cold
+            && present.into_iter().any(has_entries)
+            && !has_waited(WAIT_FOR_WITNESS_MS)
+        {
+            return Some("a cold start ignores a voter that has the committed entries");
+        }
+        if silent.count() == 0 || present.into_iter().any(|voter| !self.process(voter).is_cold) {
+            return None;
+        }
+        let change = &committed[..=last_members(committed).0];
+        let has_change = |node| holds(&self.disk(node).log, change);
+        let learners = members.learners();
+        let is_clean = members.is_quorum(present.filter(|voter| self.process(voter).was_clean));
+        let is_staggered =
+            present.minus(process.serving).count() > 0 && silent.and(process.serving).count() > 0;
+        if self.shape.audience == Audience::All {
+            Some("a cold start does not wait for all voters")
+        } else if !has_change(id) && learners.and(self.reach(id)).into_iter().any(has_change) {
+            Some("a cold start ignores a learner that knows the new members")
+        } else if is_clean || has_waited(WAIT_FOR_WITNESS_MS) {
+            None
+        } else if learners.minus(self.reach(id)).count() > 0 {
+            Some("a cold start does not wait for a silent learner")
+        } else {
+            (is_staggered && !has_waited(WAIT_FOR_VOTER_MS))
+                .then_some("a cold start does not wait for the voter that ran last")
+        }
+    }
+
+    pub(super) fn note_vote(&mut self, id: u64, candidate: u64) {
+        if self.judge.is_forked && self.disk(id).brokers().diverged.has(candidate) {
+            self.judge
+                .fail(Invariant::QuorumStays, "a node that is recorded as diverged gets a vote");
+        }
+    }
+
+    pub(super) fn note_election(&mut self, id: u64) {
+        let vote = self.disk(id).vote;
+        // A sole voter may repeat a term that has left no trace.
+        let has_trace =
+            |node| self.disk(node).log.iter().any(|entry| entry.id.leader_id == vote.leader_id);
+        if self.judge.leaderships.contains(&vote)
+            && (self.disk(id).members().voting() != Set::of(id)
+                || self.shape.nodes.into_iter().any(has_trace))
+        {
+            self.judge.fail(Invariant::OneLeader, "a node is elected twice in one term");
+        }
+        self.judge.leaderships.push(vote);
+        match self.judge.candidacies[id as usize] {
+            _ if self.judge.is_forked => {}
+            Candidacy::Harmless => {}
+            Candidacy::Forbidden(how) => self.judge.fail(Invariant::NoLoss, how),
+            Candidacy::Forks if self.knows_an_undone_start(id) => {
+                self.judge.fail(
+                    Invariant::NoLoss,
+                    "the winner's log shows that its voter was rolled back",
+                );
+            }
+            Candidacy::Forks => self.judge.fork("a leader lacks a committed entry"),
+        }
+    }
+
+    fn knows_an_undone_start(&self, id: u64) -> bool {
+        let Some(Fault { node, .. }) = self.judge.fault else { return false };
+        let served = Brokers::of(&self.disk(id).log).served[node as usize];
+        served.is_some_and(|epoch| epoch >= self.disk(node).log.len())
+    }
+
+    pub(super) fn note_commit(&mut self, id: u64) {
+        let entries = self.disk(id).applied_entries();
+        if holds(&self.judge.committed, entries) {
+            return;
+        }
+        let previous = entries.to_vec();
+        let previous = std::mem::replace(&mut self.judge.committed, previous);
+        if !holds(&self.judge.committed, &previous) {
+            self.judge.fork("a committed entry is replaced");
+        }
+        if last_members(&self.judge.committed).1.voters != self.shape.voters {
+            self.judge.note(Rare::VotersChanged);
+        }
+    }
+
+    /// Member `id` has acknowledged `count` entries. Limit: the leader has purged those that differ.
+    pub(super) fn note_match(&mut self, id: u64, leader: u64, count: usize) {
+        let theirs = self.disk(leader);
+        let equal = common(&self.disk(id).log, &theirs.log[..count]);
+        if equal < count && !(self.judge.is_forked && equal < theirs.purged) {
+            self.judge
+                .fail(Invariant::NoMerge, "a member acknowledges entries that differ from its own");
+        }
+    }
+
+    /// Member `id` is about to install a snapshot of `entries`. Limit: no registration shows the fork.
+    pub(super) fn note_snapshot(&mut self, id: u64, entries: &[Entry]) {
+        self.judge.note(Rare::SnapshotInstalled);
+        let applied = self.disk(id).applied_entries();
+        if holds(entries, applied) {
+            return;
+        }
+        let brokers = Brokers::of(entries);
+        let differs = |(index, _): &(usize, u8)| {
+            let Fact::Register { node, run } = entries[*index].fact else { return false };
+            *index < applied.len()
+                && Brokers::of(applied).registrations[node as usize]
+                    .is_none_or(|(_, own)| own != run)
+        };
+        if brokers.registrations.iter().flatten().any(differs) && !self.process(id).is_recovering()
+        {
+            self.judge.fail(
+                Invariant::NoMerge,
+                "a snapshot with another registration replaces a history",
+            );
+        } else if brokers.served[id as usize].map(broker_epoch) < self.process(id).served {
+            self.judge.fail(
+                Invariant::NoMerge,
+                "a snapshot without the member's last run replaces its history",
+            );
+        } else {
+            self.judge.note(Rare::DivergenceHiddenByPurge);
+        }
+    }
+
+    /// Member `id` stops because of this leader's entries.
+    pub(super) fn note_yielding(&mut self, id: u64, leader: u64, witness: Witness) {
+        let disk = self.disk(id);
+        if witness.has_quorum
+            && witness.version.supports(Feature::DivergedNodes)
+            && disk.vote.leader_id < self.disk(leader).vote.leader_id
+            && disk.members().all.has(leader)
+            && self.disk(leader).purged < disk.applied
+            && holds(&self.judge.committed, disk.applied_entries())
+        {
+            self.judge.fail(
+                Invariant::QuorumStays,
+                "a member of the working quorum yields to a lost history",
+            );
+        }
+    }
+
+    /// Member `id` rejects a leader of an earlier term.
+    pub(super) fn note_deposal(&mut self, id: u64, leader: u64) {
+        let disk = self.disk(id);
+        let committed = self.disk(leader).applied_entries();
+        if !self.witness(id).has_quorum
+            && (disk.purged + 1..=disk.applied).contains(&committed.len())
+            && !holds(&disk.log, committed)
+        {
+            self.judge
+                .fail(Invariant::QuorumStays, "a member with another history deposes a leader");
+        }
+    }
+}

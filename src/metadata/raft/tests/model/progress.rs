@@ -1,0 +1,147 @@
+//! The checks of progress. Each ends a run with a fair schedule, in which no message is lost.
+
+use super::disk::{Fact, Set};
+use super::judge::{Invariant, Rare, holds};
+use super::world::World;
+use crate::limits::recovery::WAIT_FOR_WITNESS_MS;
+use crate::metadata::raft::hearing::Audience;
+use crate::types::version::Feature;
+use std::time::Duration;
+
+/// Rounds of elections and replication that a fair schedule may take.
+const ROUNDS_MAX: u32 = 8;
+
+impl World {
+    /// Whether progress is promised once all nodes run. The copy of a sole voter needs an operator, and
+    /// so does a fork that the metadata version cannot record.
+    pub(super) fn can_heal(&self) -> bool {
+        !self.judge.fault.is_some_and(|fault| fault.was_sole)
+            && (!self.judge.is_forked() || self.shape.version.supports(Feature::DivergedNodes))
+    }
+
+    /// The faults end. A leader must commit, and each member must have its log or report a divergence.
+    pub(super) fn heal(&mut self) {
+        self.side = Set::default();
+        self.shape.nodes.minus(self.running).into_iter().for_each(|id| self.start(id));
+        if !self.run_fairly(true) {
+            self.judge
+                .fail(Invariant::Progress, "the cluster does not recover although all nodes run");
+        } else if self.judge.is_forked() {
+            self.judge.note(Rare::ProgressAfterFork);
+        }
+    }
+
+    /// Whether these nodes are a quorum, agree on the members, and have had no storage fault.
+    pub(super) fn can_return(&self, returning: Set) -> bool {
+        let Some(first) = returning.into_iter().next() else { return false };
+        let members = self.disk(first).members();
+        self.judge.fault.is_none()
+            && members.is_quorum(returning)
+            && (self.shape.audience != Audience::All
+                || members.voting().minus(returning).count() == 0)
+            && returning
+                .into_iter()
+                .all(|id| self.disk(id).members_id() == self.disk(first).members_id())
+    }
+
+    /// All nodes stop cleanly, and some start again. They wait for the others only if one had crashed.
+    pub(super) fn restart_cluster(&mut self, returning: Set) {
+        self.side = Set::default();
+        self.running.into_iter().for_each(|id| self.stop(id));
+        let is_clean = returning.into_iter().all(|id| self.disk(id).is_clean);
+        returning.into_iter().for_each(|id| self.start(id));
+        if !self.run_fairly(!is_clean) {
+            self.judge.fail(
+                Invariant::Progress,
+                "a majority that returns after a clean stop has no leader",
+            );
+        } else if is_clean && returning != self.shape.nodes {
+            self.judge.note(Rare::PromptAfterCleanStop);
+        }
+    }
+
+    fn run_fairly(&mut self, may_wait: bool) -> bool {
+        for round in 0..ROUNDS_MAX {
+            for id in self.running {
+                if round > 0 {
+                    self.time_out(id);
+                }
+                let process = self.process_mut(id);
+                process.has_lease = false;
+                if may_wait && round > 2 {
+                    process.waited =
+                        process.waited.map(|_| Duration::from_millis(WAIT_FOR_WITNESS_MS));
+                }
+            }
+            let mut has_leader = false;
+            for id in self.running {
+                if self.running.has(id) && self.leads(id) {
+                    has_leader |= self.lead(id);
+                }
+            }
+            for id in self.running {
+                if !has_leader && !self.leads(id) {
+                    self.elect(id, false);
+                    has_leader = self.leads(id) && self.lead(id);
+                }
+            }
+            if self.judge.violation.is_some()
+                || self.running.into_iter().any(|id| self.is_followed(id))
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether a leader commits a new entry. Members that have diverged report to it then.
+    fn lead(&mut self, id: u64) -> bool {
+        self.write(id, Fact::Other);
+        let count = self.disk(id).log.len();
+        self.running.into_iter().for_each(|member| self.verify(member));
+        self.broadcast(id);
+        self.running.into_iter().for_each(|member| self.verify(member));
+        let has_committed = self.leads(id) && self.disk(id).applied >= count;
+        for member in self.running {
+            if has_committed && self.can_report(member, id) {
+                self.report(member, id);
+            }
+        }
+        has_committed
+    }
+
+    fn is_followed(&self, id: u64) -> bool {
+        let disk = self.disk(id);
+        let follows = |member| {
+            let process = self.process(member);
+            process.is_diverged
+                || (!process.is_recovering()
+                    && holds(&self.disk(member).log, disk.applied_entries()))
+        };
+        self.leads(id)
+            && !self.process(id).is_diverged
+            && disk.applied == disk.log.len()
+            && disk
+                .members()
+                .is_quorum(self.running.filter(|member| self.disk(member).vote == disk.vote))
+            && self.reached_members(id).into_iter().all(follows)
+    }
+
+    pub(super) fn can_report(&self, id: u64, leader: u64) -> bool {
+        self.process(id).is_diverged
+            && id != leader
+            && self.leads(leader)
+            && self.reach(id).has(leader)
+            && self.shape.version.supports(Feature::DivergedNodes)
+    }
+
+    /// A member that has diverged has the leader record that, and exits if the leader can.
+    pub(super) fn report(&mut self, id: u64, leader: u64) {
+        self.write(leader, Fact::Diverged(id));
+        self.broadcast(leader);
+        if self.disk(leader).brokers().diverged.has(id) {
+            self.judge.note(Rare::DivergenceRecorded);
+            self.stop(id);
+        }
+    }
+}
