@@ -6,6 +6,7 @@
 
 mod findings;
 mod manifests;
+mod protocol;
 mod scan;
 
 use scan::{Source, sources};
