@@ -6,12 +6,16 @@ use std::collections::BTreeSet;
 const PAGE: &str = "docs/contributing/PROTOCOL.md";
 
 /// Every planted bug below these paths removes a rule of the protocol.
-const RULES_IN: [&str; 5] = [
+const RULES_IN: [&str; 9] = [
     "src/replication/replica",
     "src/metadata/state/election.rs",
     "src/metadata/state/isr.rs",
     "src/metadata/state/recovery",
+    "src/metadata/state/handover",
+    "src/metadata/ownership",
     "src/metadata/raft/rules.rs",
+    "src/metadata/raft/hearing.rs",
+    "src/metadata/raft/divergence.rs",
 ];
 
 struct Rule {
@@ -19,7 +23,8 @@ struct Rule {
     number: usize,
     /// Each name with its file, relative to the page.
     functions: Vec<(String, String)>,
-    bugs: Vec<String>,
+    /// Planted bugs, or tests.
+    checks: Vec<String>,
 }
 
 fn read(path: &str) -> String {
@@ -27,7 +32,7 @@ fn read(path: &str) -> String {
 }
 
 fn rule(line: usize, text: &str) -> Option<Rule> {
-    let [_, number, _, functions, bugs, _] = Vec::from_iter(text.split('|'))[..] else {
+    let [_, number, _, functions, checks, _] = Vec::from_iter(text.split('|'))[..] else {
         return None;
     };
     let link = |link: &str| {
@@ -38,7 +43,7 @@ fn rule(line: usize, text: &str) -> Option<Rule> {
         line,
         number: number.trim().parse().ok()?,
         functions: functions.split("[`").filter_map(link).collect(),
-        bugs: bugs.split('`').skip(1).step_by(2).map(str::to_owned).collect(),
+        checks: checks.split('`').skip(1).step_by(2).map(str::to_owned).collect(),
     })
 }
 
@@ -50,14 +55,19 @@ fn rules() -> Vec<Rule> {
 fn every_rule_has_its_function_and_a_check() {
     let catchers = read("tests/mutants/catchers.txt");
     let caught = BTreeSet::from_iter(catchers.lines().filter_map(|row| row.split(' ').next()));
+    let mut files = Vec::new();
+    files_below(&root().join("src/metadata/state"), &mut files);
+    let tests =
+        String::from_iter(files.iter().filter_map(|file| std::fs::read_to_string(file).ok()));
+    let exists = |check: &str| caught.contains(check) || tests.contains(&format!("fn {check}("));
     let mut complaints = Vec::new();
-    for (expected, Rule { line, number, functions, bugs }) in (1..).zip(rules()) {
+    for (expected, Rule { line, number, functions, checks }) in (1..).zip(rules()) {
         let mut complain = |what: String| complaints.push(format!("{PAGE}:{line}: {what}"));
         if number != expected {
             complain(format!("this is rule {expected}"));
         }
-        if functions.is_empty() || bugs.is_empty() {
-            complain("the function or the planted bug is missing".to_owned());
+        if functions.is_empty() || checks.is_empty() {
+            complain("the function or the check is missing".to_owned());
         }
         for (name, file) in functions {
             let source = read(&format!("docs/contributing/{file}"));
@@ -65,16 +75,16 @@ fn every_rule_has_its_function_and_a_check() {
                 complain(format!("{file} has no function {name}"));
             }
         }
-        for bug in bugs.iter().filter(|bug| !caught.contains(bug.as_str())) {
-            complain(format!("nothing catches {bug}"));
+        for check in checks.iter().filter(|check| !exists(check)) {
+            complain(format!("{check} is neither a planted bug that is caught, nor a test"));
         }
     }
-    report(&complaints, "A rule links to its function, and names a planted bug that is caught.");
+    report(&complaints, "A rule links to its function, and names its check.");
 }
 
 #[test]
 fn every_planted_bug_of_the_protocol_has_a_rule() {
-    let named = BTreeSet::from_iter(rules().into_iter().flat_map(|rule| rule.bugs));
+    let named = BTreeSet::from_iter(rules().into_iter().flat_map(|rule| rule.checks));
     let mut files = Vec::from(RULES_IN.map(|path| root().join(path)));
     RULES_IN.iter().for_each(|path| files_below(&root().join(path), &mut files));
     let mut complaints = Vec::new();
