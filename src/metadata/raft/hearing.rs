@@ -193,4 +193,30 @@ mod tests {
             assert_eq!(hearing.awaited(audience, Duration::ZERO), awaited);
         }
     }
+
+    #[test]
+    fn only_a_run_that_may_have_forgotten_terms_skips_some() {
+        let vote = Vote::new(50, 2);
+        let cold = TermSkip {
+            own: 1,
+            vote,
+            trust: Trust::Full,
+            is_cold: true,
+            stop: None,
+            has_skipped: false,
+        };
+        let stopped_in =
+            |term| CleanStop::next(None, false, Vote::new(term, 2), None, TimestampMs(0));
+        for (skip, fresh) in [
+            (cold, Some(58)),
+            (TermSkip { stop: stopped_in(50), ..cold }, Some(70)),
+            (TermSkip { stop: stopped_in(3), ..cold }, Some(58)),
+            (TermSkip { has_skipped: true, ..cold }, Some(58)),
+            (TermSkip { has_skipped: true, own: 2, ..cold }, None),
+            (TermSkip { is_cold: false, trust: Trust::Assumed, ..cold }, Some(58)),
+            (TermSkip { is_cold: false, ..cold }, None),
+        ] {
+            assert_eq!(skip.fresh_term(TimestampMs(10_000), 7), fresh, "{skip:?}");
+        }
+    }
 }

@@ -32,16 +32,16 @@ pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
 }
 
 /// The highest vote in a survey, uncommitted.
-pub(super) fn highest_vote(survey: &Survey) -> Vote {
+fn highest_vote(survey: &Survey) -> Vote {
     let highest = survey.values().flatten().map(|report| report.vote.leader_id).max();
     Vote { leader_id: highest.unwrap_or_default(), committed: false }
 }
 
 /// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
 pub(super) fn vote_to_adopt(own: Vote, survey: &Survey) -> Option<Vote> {
-    let highest = highest_vote(survey);
-    let is_later = highest.leader_id.term > own.leader_id.term;
-    (is_later && !Planted::SurveyedTermIgnored.is_active()).then_some(highest)
+    let term = highest_vote(survey).leader_id.term;
+    (term > own.leader_id.term && !Planted::SurveyedTermIgnored.is_active())
+        .then(|| Vote::new(term, 0))
 }
 
 /// Whether a voter has not told its term, and so may know a term that `own` has forgotten.
@@ -363,5 +363,30 @@ mod tests {
         for other in [at(3, 5), at(1, 5), at(3, 4), at(1, 6)] {
             assert!(diverge(at(2, 5), other));
         }
+    }
+
+    #[test]
+    fn a_target_needs_the_leader_and_the_present_voters() {
+        let five: Voters = vec![[1, 2, 3, 4, 5].into()];
+        let follower = Some(Report { vote: Vote::new_committed(2, 5), ..report(5) });
+        let mut lost = Standing { trust: Trust::Lost, target: None };
+        let mut survey = Survey::from([(2, follower), (3, follower), (4, follower)]);
+        assert_eq!(lost.target_of(1, &five, &survey), None);
+        survey.remove(&4);
+        survey.insert(5, follower);
+        lost.target = lost.target_of(1, &five, &survey);
+        assert!(!lost.needs_target(&five));
+        assert!(lost.needs_target(&three()));
+    }
+
+    #[test]
+    fn a_voter_that_abstains_leaves_the_terms_in_doubt() {
+        let survey = Survey::from([(2, Some(report(5))), (3, None)]);
+        assert!(misses_a_term(1, &three(), &survey));
+        let mut restarted = Standing { trust: Trust::Restarted, target: None };
+        restarted.target = restarted.target_of(1, &three(), &survey);
+        assert_eq!(restarted.caught_up(Vote::new(2, 1), Some(at(2, 5))), Some(Trust::Assumed));
+        let survey = Survey::from([(2, Some(report(5))), (3, Some(report(5)))]);
+        assert!(!misses_a_term(1, &three(), &survey));
     }
 }

@@ -260,6 +260,11 @@ impl Disk {
         (id.index as usize) < self.applied || self.id_at(id.index) == Some(id)
     }
 
+    /// Whether the log or the snapshot has this entry.
+    pub(super) fn includes(&self, id: LogId) -> bool {
+        self.log.get(id.index as usize).is_some_and(|entry| entry.id == id)
+    }
+
     pub(super) fn applied_entries(&self) -> &[Entry] {
         &self.log[..self.applied]
     }

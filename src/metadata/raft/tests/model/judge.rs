@@ -70,6 +70,7 @@ rare! {
     DivergenceRecorded,
     DivergenceHiddenByPurge,
     ProgressAfterFork,
+    ChangeIsStuck,
 }
 
 /// The one storage fault.
@@ -106,7 +107,7 @@ pub(super) struct Judge {
     pub(super) committed: Vec<Entry>,
     /// One bit for each [`Rare`].
     pub(super) seen: u32,
-    leaderships: Vec<Vote>,
+    pub(super) leaderships: Vec<Vote>,
     candidacies: [Candidacy; SLOTS],
     is_forked: bool,
 }
@@ -154,13 +155,6 @@ impl Judge {
     pub(super) fn note_timeout(&mut self, id: u64) {
         if self.fault.is_some_and(|fault| fault.is_silent) {
             self.allow(id, Rare::ForkAfterTimeout);
-        }
-    }
-
-    pub(super) fn note_divergence(&mut self, rare: Rare) {
-        self.note(rare);
-        if !self.is_forked {
-            self.fail(Invariant::QuorumStays, "a member reports a fork that never happened");
         }
     }
 
@@ -341,8 +335,8 @@ impl World {
         if holds(&self.judge.committed, entries) {
             return;
         }
-        let previous = entries.to_vec();
-        let previous = std::mem::replace(&mut self.judge.committed, previous);
+        let entries = entries.to_vec();
+        let previous = std::mem::replace(&mut self.judge.committed, entries);
         if !holds(&self.judge.committed, &previous) {
             self.judge.fork("a committed entry is replaced");
         }
@@ -355,7 +349,9 @@ impl World {
     pub(super) fn note_match(&mut self, id: u64, leader: u64, count: usize) {
         let theirs = self.disk(leader);
         let equal = common(&self.disk(id).log, &theirs.log[..count]);
-        if equal < count && !(self.judge.is_forked && equal < theirs.purged) {
+        if equal < theirs.purged.min(count) {
+            self.judge.fork("a member acknowledges a snapshot of another history");
+        } else if equal < count {
             self.judge
                 .fail(Invariant::NoMerge, "a member acknowledges entries that differ from its own");
         }
@@ -387,7 +383,18 @@ impl World {
                 "a snapshot without the member's last run replaces its history",
             );
         } else {
+            self.judge.fork("a snapshot replaces an applied entry");
             self.judge.note(Rare::DivergenceHiddenByPurge);
+        }
+    }
+
+    /// Member `id` reports that this leader has another history.
+    pub(super) fn note_divergence(&mut self, id: u64, leader: u64, rare: Rare) {
+        self.judge.note(rare);
+        if !holds(&self.disk(leader).log, self.disk(id).applied_entries()) {
+            self.judge.fork("a leader contradicts an applied entry");
+        } else if !self.judge.is_forked {
+            self.judge.fail(Invariant::QuorumStays, "a member reports a fork that never happened");
         }
     }
 

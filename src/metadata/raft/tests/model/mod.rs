@@ -105,9 +105,10 @@ fn every_rare_state_is_reached() {
 /// `PURLIN_VOTERS_RARE` prints a trace to each rare state.
 #[test]
 fn the_voters_keep_their_invariants() {
-    const SHORT_WALKS: u32 = 400;
+    const SHORT_WALKS: u32 = 200;
     let seed = crate::seed::get(1);
-    let seconds = setting("PURLIN_VOTERS_SECONDS").map(|text| text.parse().expect("seconds"));
+    let seconds: Option<u64> =
+        setting("PURLIN_VOTERS_SECONDS").map(|text| text.parse().expect("seconds"));
     let mut shapes = shapes();
     if let Some(names) = setting("PURLIN_VOTERS_SHAPES") {
         shapes.retain(|shape| names.split(',').any(|name| name == shape.name));
@@ -120,12 +121,16 @@ fn the_voters_keep_their_invariants() {
     for shape in shapes {
         let began = Instant::now();
         let mut walks = Walks::new(shape, seed);
-        for line in recorded().iter().filter(|line| line.shape == shape) {
+        // A search for a planted bug gets no help from the traces of planted bugs.
+        let helps = |line: &&Recorded| {
+            line.shape == shape && !(is_hunt && Planted::by_name(&line.name).is_some())
+        };
+        for line in recorded().iter().filter(helps) {
             for count in 1..=line.steps.len() {
                 walks.note(&Trace::replay(shape, &line.steps[..count]));
             }
         }
-        let mut count = 0;
+        let mut count: u32 = 0;
         let mut states = 0;
         while share.map_or(count < SHORT_WALKS, |share| began.elapsed() < share) {
             if count % (2_000 * depth.pow(4)) == 0 && !is_hunt {

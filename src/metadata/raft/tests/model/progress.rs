@@ -1,6 +1,6 @@
 //! The checks of progress. Each ends a run with a fair schedule, in which no message is lost.
 
-use super::disk::{Fact, Set};
+use super::disk::{Fact, Set, last_members};
 use super::judge::{Invariant, Rare, holds};
 use super::world::World;
 use crate::limits::recovery::WAIT_FOR_WITNESS_MS;
@@ -13,22 +13,44 @@ const ROUNDS_MAX: u32 = 8;
 
 impl World {
     /// Whether progress is promised once all nodes run. The copy of a sole voter needs an operator, and
-    /// so does a fork that the metadata version cannot record.
+    /// so may a fork that the metadata version cannot record, or that purged logs hide.
     pub(super) fn can_heal(&self) -> bool {
-        !self.judge.fault.is_some_and(|fault| fault.was_sole)
-            && (!self.judge.is_forked() || self.shape.version.supports(Feature::DivergedNodes))
+        let is_visible = self.shape.version.supports(Feature::DivergedNodes)
+            && self.shape.nodes.into_iter().all(|id| self.disk(id).purged == 0);
+        self.judge.fault.is_none_or(|fault| !fault.was_sole)
+            && (!self.judge.is_forked() || is_visible)
     }
 
     /// The faults end. A leader must commit, and each member must have its log or report a divergence.
+    /// After a fork, that is promised if all nodes start together.
     pub(super) fn heal(&mut self) {
+        if self.judge.is_forked() {
+            self.running = Set::default();
+        }
         self.side = Set::default();
         self.shape.nodes.minus(self.running).into_iter().for_each(|id| self.start(id));
-        if !self.run_fairly(true) {
+        let was_forked = self.judge.is_forked();
+        let has_recovered = self.run_fairly(true);
+        if !has_recovered && self.is_change_stuck() {
+            self.judge.note(Rare::ChangeIsStuck);
+        } else if !has_recovered {
             self.judge
                 .fail(Invariant::Progress, "the cluster does not recover although all nodes run");
-        } else if self.judge.is_forked() {
+        } else if was_forked {
             self.judge.note(Rare::ProgressAfterFork);
         }
+    }
+
+    /// Limit: openraft lets no node stand whose log takes its vote away, even by an uncommitted entry.
+    /// The others still need that node if one of them is faulty.
+    fn is_change_stuck(&self) -> bool {
+        let has_left_early = |id| {
+            let log = &self.disk(id).log;
+            let (index, members) = last_members(log);
+            self.shape.voters.minus(members.voting()).has(id)
+                && !holds(&self.judge.committed, &log[..=index])
+        };
+        self.judge.fault.is_some() && self.running.into_iter().any(has_left_early)
     }
 
     /// Whether these nodes are a quorum, agree on the members, and have had no storage fault.
@@ -61,6 +83,7 @@ impl World {
     }
 
     fn run_fairly(&mut self, may_wait: bool) -> bool {
+        let was_forked = self.judge.is_forked();
         for round in 0..ROUNDS_MAX {
             for id in self.running {
                 if round > 0 {
@@ -85,7 +108,9 @@ impl World {
                     has_leader = self.leads(id) && self.lead(id);
                 }
             }
+            // A fork that was under way has happened only now.
             if self.judge.violation.is_some()
+                || self.judge.is_forked() != was_forked
                 || self.running.into_iter().any(|id| self.is_followed(id))
             {
                 return true;

@@ -109,11 +109,11 @@ impl World {
         node.process.has_lease |= sender >= node.disk.vote;
     }
 
-    fn diverge(&mut self, id: u64, rare: Rare) -> Response {
+    fn diverge(&mut self, id: u64, leader: u64, rare: Rare) -> Response {
         // A member that forgot its vote may be hearing from a deposed leader.
         if !self.process(id).is_recovering() {
             self.process_mut(id).is_diverged = true;
-            self.judge.note_divergence(rare);
+            self.note_divergence(id, leader, rare);
         }
         Response::Declined
     }
@@ -136,7 +136,7 @@ impl World {
         let ids = self.disk(leader).log[from - 1..upto].iter().map(|entry| entry.id);
         if witness.contradiction(sender, ids.chain(committed)).is_some() {
             self.note_yielding(id, leader, witness);
-            return self.diverge(id, Rare::DivergenceInEntries);
+            return self.diverge(id, leader, Rare::DivergenceInEntries);
         }
         if self.process(id).is_diverged {
             return Response::Declined;
@@ -145,7 +145,7 @@ impl World {
             && let Some(index) = witness.index_to_compare(sender, theirs)
             && witness.contradicted_entry(self.disk(id).id_at(index), theirs).is_some()
         {
-            return self.diverge(id, Rare::DivergenceOfLaterTerm);
+            return self.diverge(id, leader, Rare::DivergenceOfLaterTerm);
         }
         while upto > from && !intake.takes(self.disk(leader).log[upto - 1].id, committed) {
             upto -= 1;
@@ -198,7 +198,7 @@ impl World {
         let witness = self.witness(id);
         self.hear(id, sender);
         if witness.contradiction(sender, last.into_iter()).is_some() {
-            return self.diverge(id, Rare::DivergenceInSnapshot);
+            return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }
         if self.process(id).is_diverged {
             return Response::Declined;
@@ -210,7 +210,7 @@ impl World {
         let brokers = Brokers::of(&entries);
         let own = Starts { served: self.process(id).served, ..self.disk(id).brokers().starts(id) };
         if witness.check_snapshot(&own, last, &brokers.starts(id)).is_err() {
-            return self.diverge(id, Rare::DivergenceInSnapshot);
+            return self.diverge(id, leader, Rare::DivergenceInSnapshot);
         }
         self.process_mut(id).progress.note_snapshot(brokers.last_starts());
         self.adopt(id, sender);

@@ -5,8 +5,10 @@
 
 use super::super::Dice;
 use super::action::{Action, Kind};
+use super::disk::last_members;
 use super::judge::{Rare, Violation, holds};
 use super::world::{Role, Shape, World};
+use crate::metadata::raft::types::Vote;
 use stateright::{Checker as _, Model, Property};
 use std::collections::BTreeMap;
 
@@ -127,38 +129,69 @@ pub(super) fn breadth_first(start: &Trace, depth: usize) -> (usize, Option<Trace
     (checker.unique_state_count(), broken)
 }
 
-/// The kind of a state: how far the run has come, and the condition of its nodes in any order.
+fn bits(flags: &[bool]) -> u32 {
+    flags.iter().fold(0, |bits: u32, is_set| bits << 1 | u32::from(*is_set))
+}
+
+/// How far a run has come. Before a fork, that is what its fault has put at stake, or would.
+fn stage_of(world: &World) -> u32 {
+    let judge = &world.judge;
+    let nodes = world.shape.nodes;
+    if judge.is_forked() {
+        let has_other = |id| !holds(&judge.committed, world.disk(id).applied_entries());
+        return bits(&[
+            true,
+            nodes.into_iter().any(has_other),
+            judge.has_seen(Rare::DivergenceRecorded),
+        ]);
+    }
+    let suspect = match (&world.image, judge.fault) {
+        (Some((id, image)), _) => Some((*id, image)),
+        (None, fault) => fault.map(|fault| (fault.node, world.disk(fault.node))),
+    };
+    let is_deposed = |id| world.leads(id) && judge.leaderships.last() != Some(&world.disk(id).vote);
+    let has_deposed_leader = nodes.into_iter().any(is_deposed);
+    let Some((suspect, disk)) = suspect else { return u32::from(has_deposed_leader) };
+    let end = judge.committed[judge.committed.len() - 1].id;
+    let holders = nodes.filter(|id| match id == suspect {
+        true => disk.includes(end),
+        false => world.disk(id).includes(end),
+    });
+    let is_forgotten =
+        |vote: &Vote| vote.leader_id.node_id == suspect && vote.leader_id > disk.vote.leader_id;
+    bits(&[
+        true,
+        judge.fault.is_some(),
+        disk.is_damaged,
+        !last_members(&judge.committed).1.is_quorum(holders),
+        judge.leaderships.iter().any(is_forgotten),
+        has_deposed_leader,
+    ])
+}
+
+/// The kind of a state: its stage, and the condition of its nodes in any order.
 fn kind_of(world: &World) -> (u32, Vec<u32>) {
     let judge = &world.judge;
-    let last_committed = judge.committed[judge.committed.len() - 1].id;
+    let end = judge.committed[judge.committed.len() - 1].id;
     let mut nodes = Vec::new();
     for id in world.shape.nodes {
         let disk = world.disk(id);
         let process = world.process(id);
         let is_running = world.running.has(id);
-        let traits = [
+        nodes.push(bits(&[
             judge.fault.is_some_and(|fault| fault.node == id),
             world.image.as_ref().is_some_and(|(owner, _)| *owner == id),
-            world
-                .image
-                .as_ref()
-                .is_some_and(|(owner, image)| *owner == id && image.last() != disk.last()),
-            disk.last() < Some(last_committed),
-            judge.is_forked() && !holds(&judge.committed, disk.applied_entries()),
+            !disk.includes(end),
             disk.members().voters == world.shape.voters,
             is_running,
+            is_running && world.reach(id).count() == 1,
             is_running && matches!(process.role, Role::Leader(_)),
             is_running && process.is_cold,
             is_running && process.standing.trust.is_pending(),
-        ];
-        nodes.push(traits.into_iter().fold(0, |bits, is_set| bits << 1 | u32::from(is_set)));
+        ]));
     }
     nodes.sort_unstable();
-    let fault = judge.fault.map_or(0, |fault| 1 + u32::from(fault.is_silent));
-    let has_two_histories = nodes.iter().any(|traits| traits >> 5 & 1 == 1);
-    let is_recorded = judge.has_seen(Rare::DivergenceRecorded);
-    let flags = [world.image.is_some(), judge.is_forked(), has_two_histories, is_recorded];
-    (flags.into_iter().fold(fault, |bits, is_set| bits << 1 | u32::from(is_set)), nodes)
+    (stage_of(world), nodes)
 }
 
 /// Random walks in one shape.
@@ -249,7 +282,7 @@ impl Walks {
 
     fn choose(&mut self, world: &World) -> Action {
         let nodes = world.shape.nodes;
-        let total = Kind::WEIGHTS.iter().map(|(_, weight)| weight).sum();
+        let total: u64 = Kind::WEIGHTS.iter().map(|(_, weight)| weight).sum();
         loop {
             let mut drawn = self.dice.below(total);
             let mut position = 0;
