@@ -1,7 +1,8 @@
 //! Checks who owns a node id, with the decisions of `metadata::ownership`.
 //!
-//! Each scenario is searched exhaustively. Restarts, lost messages and changes of controller are
-//! not limited in number. `PURLIN_OWNERSHIP_SCENARIO` selects scenarios by a part of their name.
+//! Restarts, lost messages and changes of controller are not limited in number, and yet each scenario
+//! has finitely many states. `cargo test` searches the nearest ones, and `PURLIN_OWNERSHIP_EXHAUSTIVE=1`
+//! all of them, in about half a minute.
 
 mod world;
 
@@ -46,6 +47,9 @@ const REPLACEMENT: Scenario = Scenario {
     asked: &[Peer, Seed],
 };
 
+/// The steps of a scenario's short search.
+const SHORT_STEPS_MAX: usize = 60_000;
+
 const SAFE: &str = "no violation";
 const CAN_START: &str = "the node starts once the faults end";
 const SERVES_ELSEWHERE: &str = "a directory serves at a new address";
@@ -84,7 +88,7 @@ impl Model for Ownership {
             Some(bug) => bug.with(|| next.act(self.scenario, action)),
             None => next.act(self.scenario, action),
         }
-        (next != *world).then_some(next)
+        Some(next)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -102,8 +106,13 @@ impl Model for Ownership {
     }
 }
 
-fn search(scenario: &'static Scenario, bug: Option<Planted>) -> impl Checker<Ownership> {
-    let checker = Ownership { scenario, bug }.checker();
+/// Searches breadth first, until nothing is left or about `steps_max` steps were taken.
+fn search(
+    scenario: &'static Scenario,
+    bug: Option<Planted>,
+    steps_max: usize,
+) -> impl Checker<Ownership> {
+    let checker = Ownership { scenario, bug }.checker().target_state_count(steps_max);
     checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join()
 }
 
@@ -114,15 +123,17 @@ fn violation(checker: &impl Checker<Ownership>) -> Option<(&'static str, Vec<Act
 }
 
 #[test]
-fn one_process_owns_an_id_in_every_reachable_state() {
-    let wanted = std::env::var("PURLIN_OWNERSHIP_SCENARIO").unwrap_or_default();
-    let scenarios = [&STAGING, &TAKEOVER, &ORIGINAL_DOWN, &MOVES, &REPLACEMENT];
-    for scenario in scenarios.into_iter().filter(|scenario| scenario.name.contains(&wanted)) {
+fn one_process_owns_an_id_however_often_copies_restart() {
+    let is_exhaustive = crate::number("PURLIN_OWNERSHIP_EXHAUSTIVE") == Some(1);
+    let steps_max = if is_exhaustive { usize::MAX } else { SHORT_STEPS_MAX };
+    for scenario in [&STAGING, &TAKEOVER, &ORIGINAL_DOWN, &MOVES, &REPLACEMENT] {
         let name = scenario.name;
         let begun = Instant::now();
-        let checker = search(scenario, None);
+        let checker = search(scenario, None, steps_max);
         let states = checker.unique_state_count();
-        println!("{name}: {states} states in {:.1?}", begun.elapsed());
+        let steps = checker.state_count();
+        let extent = if steps < steps_max { "all" } else { "the first" };
+        println!("{name}: {extent} {states} states, by {steps} steps in {:.1?}", begun.elapsed());
         assert_eq!(violation(&checker), None, "{name}");
         let stuck = checker.discovery(CAN_START).map(Path::into_actions);
         assert_eq!(stuck, None, "{name}: the node cannot start");
@@ -148,7 +159,7 @@ fn every_planted_ownership_bug_is_found() {
     ];
     let mut missed = Vec::new();
     for (bug, scenario, expected) in rows {
-        let found = violation(&search(scenario, Some(bug)));
+        let found = violation(&search(scenario, Some(bug), usize::MAX));
         println!("{}: {found:?}", bug.name());
         if found.is_none_or(|(what, _)| what != expected) {
             missed.push(bug);

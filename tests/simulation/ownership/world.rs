@@ -10,6 +10,7 @@ use purlin_metadata::metadata::ownership::{
     Start, Verdict,
 };
 use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
 
 pub const TWO_SERVE: &str = "two processes serve under one id";
 pub const COPY_SERVES: &str = "a copy serves after it has seen a duplicate";
@@ -124,13 +125,13 @@ enum Stage {
 }
 
 /// A registration that the controller works on. It may outlive its process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Request {
     applicant: Placed,
     stage: Stage,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct World {
     directories: Vec<Directory>,
     neighbours: Vec<Option<Placed>>,
@@ -140,6 +141,48 @@ pub struct World {
     /// Sorted, so that equal sets are equal states.
     requests: Vec<Request>,
     pub violation: Option<&'static str>,
+}
+
+/// States that differ only in the names of their incarnations hash alike, and are searched once.
+impl Hash for World {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let Self {
+            directories,
+            neighbours,
+            holder,
+            has_session,
+            registrations,
+            requests,
+            violation,
+        } = self;
+        let mut renaming = Renaming { names: Vec::new(), bytes: Vec::with_capacity(128) };
+        (directories, neighbours, holder, has_session).hash(&mut renaming);
+        (registrations, requests, violation).hash(&mut renaming);
+        hasher.write(&renaming.bytes);
+    }
+}
+
+/// Collects what is hashed, and numbers the incarnations in the order of their appearance.
+struct Renaming {
+    names: Vec<u8>,
+    bytes: Vec<u8>,
+}
+
+impl Hasher for Renaming {
+    fn write(&mut self, bytes: &[u8]) {
+        if bytes.len() != size_of::<IncarnationId>() {
+            return self.bytes.extend_from_slice(bytes);
+        }
+        if !self.names.contains(&bytes[0]) {
+            self.names.push(bytes[0]);
+        }
+        let number = self.names.iter().position(|name| *name == bytes[0]).expect("just added");
+        self.bytes.push(u8::try_from(number).expect("few are known"));
+    }
+
+    fn finish(&self) -> u64 {
+        unreachable!("only the bytes are used")
+    }
 }
 
 fn process(node: NodeId, number: u8) -> Process {
@@ -233,7 +276,7 @@ impl World {
             }
             Action::CrashNeighbour(neighbour) => self.neighbours[neighbour] = None,
         }
-        self.requests.sort_unstable();
+        self.requests.sort_by_key(|request| (request.applicant.address, request.stage));
     }
 
     /// The address at which a directory's process holds a lease.
@@ -321,7 +364,10 @@ impl World {
             known.extend(search.previous.iter().chain(&responders(&search.round)));
         }
         let mut candidates = (0..=u8::MAX).map(|number| process(node, number));
-        candidates.find(|candidate| !known.contains(candidate)).expect("few are known")
+        let is_new = |candidate: &Process| {
+            known.iter().all(|other| other.incarnation != candidate.incarnation)
+        };
+        candidates.find(is_new).expect("few are known")
     }
 
     fn start(&mut self, directory: usize, address: Address) {
