@@ -127,6 +127,8 @@ pub(super) struct Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Intake {
     All,
+    /// The entries up to the next change of members. The target says nothing about later voters.
+    UpToChange,
     /// The sender may have been deposed by a vote that this member forgot. Until the other voters
     /// rule that out, the member acknowledges only entries that are committed anyway.
     Committed,
@@ -135,8 +137,21 @@ pub(super) enum Intake {
 }
 
 impl Intake {
-    pub(super) fn takes(self, entry: LogId, committed: Option<LogId>) -> bool {
-        self == Self::All || Some(entry) <= committed
+    /// How many of a request's entries the member takes. Each comes with whether it changes the members.
+    pub(super) fn count(
+        self,
+        mut entries: impl ExactSizeIterator<Item = (LogId, bool)>,
+        committed: Option<LogId>,
+    ) -> usize {
+        let all = entries.len();
+        match self {
+            Self::All => all,
+            Self::UpToChange => {
+                entries.position(|(_, is_change)| is_change).map_or(all, |at| at + 1)
+            }
+            Self::Committed => entries.take_while(|(id, _)| Some(*id) <= committed).count(),
+            Self::Deposed(_) => 0,
+        }
     }
 }
 
@@ -204,16 +219,17 @@ impl Standing {
         }
     }
 
-    /// What the member accepts from a leader with this vote.
-    pub(super) fn intake(&self, sender: Vote) -> Intake {
-        match (self.trust, &self.target) {
+    /// What the member accepts from a leader with this vote, while its log names these voters.
+    pub(super) fn intake(&self, sender: Vote, voters: &Voters) -> Intake {
+        match (self.trust, self.target.as_ref().filter(|_| !self.needs_target(voters))) {
             (Trust::Full | Trust::Assumed, _) => Intake::All,
             (_, Some(target))
                 if sender < target.vote && !Planted::DeposedLeaderFollowed.is_active() =>
             {
                 Intake::Deposed(target.vote)
             }
-            (_, Some(_)) => Intake::All,
+            (_, Some(_)) if Planted::TargetOutlivesVoters.is_active() => Intake::All,
+            (_, Some(_)) => Intake::UpToChange,
             (Trust::Lost, None) if Planted::DamagedVoterAcknowledges.is_active() => Intake::All,
             (Trust::Restarted, None) if Planted::RestartedVoterAcknowledges.is_active() => {
                 Intake::All

@@ -8,7 +8,7 @@ use super::super::peers::RaftCall;
 use super::super::wire;
 use super::network::SnapshotAnswer;
 use super::rules::Intake;
-use super::types::{Snapshot, SnapshotMeta, TypeConfig};
+use super::types::{Entry, Snapshot, SnapshotMeta, TypeConfig};
 use super::voter::Voter;
 use super::{cold_start, hearing, progress, snapshots, survey};
 use crate::env::spawn;
@@ -16,12 +16,12 @@ use crate::env::sync::Mutex;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
 use crate::rpc::{Declined, Payload};
 use crate::types::ClusterId;
-use openraft::SnapshotSegmentId;
 use openraft::error::SnapshotMismatch;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
+use openraft::{EntryPayload, SnapshotSegmentId};
 use std::fmt;
 use std::io::Cursor;
 use std::sync::{Arc, Once};
@@ -98,7 +98,8 @@ impl Service {
         }
         voter.hear(sender);
         self.require_working_disk()?;
-        let intake = voter.standing().intake(sender);
+        let voters = voter.voters();
+        let intake = voter.standing().intake(sender, &voters);
         if let Intake::Deposed(vote) = intake {
             return Ok(AppendEntriesResponse::HigherVote(vote));
         }
@@ -107,7 +108,11 @@ impl Service {
             .check_history(sender, ids.chain(request.prev_log_id).chain(committed))
             .map_err(Declined)?;
         voter.check_earlier_leader(sender, committed).await.map_err(Declined)?;
-        request.entries.retain(|entry| intake.takes(entry.log_id, committed));
+        let is_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
+        let count = intake
+            .count(request.entries.iter().map(|entry| (entry.log_id, is_change(entry))), committed);
+        let is_partial = count < request.entries.len() || intake == Intake::Committed;
+        request.entries.truncate(count);
         let last = request.entries.last().map(|entry| entry.log_id);
         let response = voter.raft.append_entries(request).await.map_err(declined)?;
         if last.is_some() {
@@ -116,7 +121,7 @@ impl Service {
         if response.is_success() && hearing::ends_cold_start(voter.log().last(), committed) {
             voter.cold_start.end();
         }
-        match (intake == Intake::Committed && response.is_success(), last) {
+        match (is_partial && response.is_success(), last) {
             (false, _) => Ok(response),
             (true, Some(_)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
             (true, None) => {

@@ -312,7 +312,15 @@ impl World {
         self.judge.leaderships.push(vote);
         match self.judge.candidacies[id as usize] {
             _ if self.judge.is_forked => {}
-            Candidacy::Harmless => {}
+            Candidacy::Harmless => {
+                let committed = &self.judge.committed;
+                if committed[committed.len() - 1].id.leader_id < vote.leader_id
+                    && !holds(&self.disk(id).log, committed)
+                {
+                    self.judge
+                        .fork("a leader lacks an entry that was committed during its election");
+                }
+            }
             Candidacy::Forbidden(how) => self.judge.fail(Invariant::NoLoss, how),
             Candidacy::Forks if self.knows_an_undone_start(id) => {
                 self.judge.fail(
@@ -339,6 +347,13 @@ impl World {
         let previous = std::mem::replace(&mut self.judge.committed, entries);
         if !holds(&self.judge.committed, &previous) {
             self.judge.fork("a committed entry is replaced");
+        }
+        let end = self.disk(id).last_applied();
+        let outranks = |other| {
+            self.disk(other).last() > end && !holds(&self.disk(other).log, &self.judge.committed)
+        };
+        if self.shape.nodes.into_iter().any(outranks) {
+            self.judge.fork("a leader commits although a later one has been elected");
         }
         if last_members(&self.judge.committed).1.voters != self.shape.voters {
             self.judge.note(Rare::VotersChanged);

@@ -105,7 +105,7 @@ fn every_rare_state_is_reached() {
 /// `PURLIN_VOTERS_RARE` prints a trace to each rare state.
 #[test]
 fn the_voters_keep_their_invariants() {
-    const SHORT_WALKS: u32 = 200;
+    const SHORT_WALKS: u32 = 300;
     let seed = crate::seed::get(1);
     let seconds: Option<u64> =
         setting("PURLIN_VOTERS_SECONDS").map(|text| text.parse().expect("seconds"));

@@ -41,16 +41,14 @@ impl World {
         }
     }
 
-    /// Limit: openraft lets no node stand whose log takes its vote away, even by an uncommitted entry.
-    /// The others still need that node if one of them is faulty.
+    /// Limit: openraft lets a node stand only if its own log makes it a voter. While a change of voters
+    /// is uncommitted and one voter is faulty, the others may need a longer log that does not.
     fn is_change_stuck(&self) -> bool {
-        let has_left_early = |id| {
+        let has_open_change = |id| {
             let log = &self.disk(id).log;
-            let (index, members) = last_members(log);
-            self.shape.voters.minus(members.voting()).has(id)
-                && !holds(&self.judge.committed, &log[..=index])
+            !holds(&self.judge.committed, &log[..=last_members(log).0])
         };
-        self.judge.fault.is_some() && self.running.into_iter().any(has_left_early)
+        self.judge.fault.is_some() && self.running.into_iter().any(has_open_change)
     }
 
     /// Whether these nodes are a quorum, agree on the members, and have had no storage fault.

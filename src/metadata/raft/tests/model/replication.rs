@@ -119,7 +119,7 @@ impl World {
     }
 
     /// Member `id` gets the leader's entries from index `from` up to `upto`.
-    fn serve_append(&mut self, id: u64, leader: u64, from: usize, mut upto: usize) -> Response {
+    fn serve_append(&mut self, id: u64, leader: u64, from: usize, upto: usize) -> Response {
         let sender = self.disk(leader).vote;
         let committed = self.disk(leader).last_applied();
         let witness = self.witness(id);
@@ -128,7 +128,8 @@ impl World {
             return Response::Declined;
         }
         self.hear(id, sender);
-        let intake = self.process(id).standing.intake(sender);
+        let intake =
+            self.process(id).standing.intake(sender, &self.disk(id).members().joint_config());
         if let Intake::Deposed(vote) = intake {
             self.judge.note(Rare::DeposedLeaderRefused);
             return Response::HigherVote(vote);
@@ -147,9 +148,9 @@ impl World {
         {
             return self.diverge(id, leader, Rare::DivergenceOfLaterTerm);
         }
-        while upto > from && !intake.takes(self.disk(leader).log[upto - 1].id, committed) {
-            upto -= 1;
-        }
+        let entries = self.disk(leader).log[from..upto].iter();
+        let entries = entries.map(|entry| (entry.id, matches!(entry.fact, Fact::Members(_))));
+        let upto = from + intake.count(entries, committed);
         let response = self.append(id, leader, from, upto);
         if matches!(response, Response::Matched(_)) {
             if hearing::ends_cold_start(self.disk(id).last(), committed) {
