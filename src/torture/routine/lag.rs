@@ -3,11 +3,16 @@
 use super::{Chore, Halt, Operator, Service};
 use crate::torture::workload::REPLICAS;
 use crate::torture::workload::applications::burst;
-use std::time::Instant;
+use std::io;
+use std::time::{Duration, Instant};
 use tokio::time::sleep_until;
 
 /// What a slow follower receives from each leader. Heartbeats need far less.
 const BYTES_PER_SECOND: u32 = 25_000;
+
+/// However long the burst takes, followers must catch up before they leave the ISR, and before a
+/// stop gives up on them. Both happen after 30 s.
+const SLOW_MAX: Duration = Duration::from_secs(25);
 
 impl Operator<'_> {
     pub(super) async fn work_with_lag(&mut self, chore: Chore) -> Result<(), Halt> {
@@ -39,9 +44,16 @@ impl Operator<'_> {
                 self.site.all_ready().await?;
             }
         }
-        sleep_until(until.into()).await;
-        self.expect(Service::Full);
+        self.await_speed(until).await;
         Ok(())
+    }
+
+    /// Waits until the followers are fast again, which restores the full service.
+    async fn await_speed(&mut self, until: Instant) {
+        sleep_until(until.into()).await;
+        if self.service != Service::Full {
+            self.expect(Service::Full);
+        }
     }
 
     /// Slows these nodes' copying, and writes more than they can copy. Returns when that ends.
@@ -49,19 +61,26 @@ impl Operator<'_> {
         let lag = self.routine.follower_lag;
         (self.tell)(&format!("  {numbers:?} copy slowly for {} s", lag.as_secs()));
         self.expect(Service::Appends);
-        let until = Instant::now() + lag;
-        for number in numbers {
-            self.site.links.slow_peers(*number, BYTES_PER_SECOND, until)?;
-        }
+        let latest = Instant::now() + SLOW_MAX;
+        self.slow_until(numbers, latest)?;
         burst(&self.world, u64::from(BYTES_PER_SECOND) * lag.as_secs()).await;
+        let until = latest.min(Instant::now() + lag);
+        self.slow_until(numbers, until)?;
         Ok(until)
+    }
+
+    fn slow_until(&self, numbers: &[usize], until: Instant) -> io::Result<()> {
+        let slow = |number: &usize| self.site.links.slow_peers(*number, BYTES_PER_SECOND, until);
+        numbers.iter().try_for_each(slow)
     }
 
     /// The command may give up while followers are slow, but must work afterwards.
     async fn insist(&mut self, command: &str, until: Instant) -> Result<(), Halt> {
         if let Err(refusal) = self.attempt(command).await {
             self.say_refused(&refusal);
-            sleep_until(until.into()).await;
+            self.await_speed(until).await;
+            // Commits show that the followers have caught up.
+            self.wait_served().await;
             self.command(command).await?;
         }
         Ok(())

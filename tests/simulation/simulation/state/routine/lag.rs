@@ -70,6 +70,7 @@ pub struct Receipt {
 pub struct Lag {
     since_ms: Cell<i64>,
     until_ms: Cell<i64>,
+    has_seen_a_stop: Cell<bool>,
     /// Set until the chore ends. The model cannot forget an acknowledgement, so it hears of these
     /// only once it is known which were rightly cut.
     withheld: RefCell<Option<Vec<Receipt>>>,
@@ -88,9 +89,13 @@ impl Lag {
         now_ms < self.until_ms.get()
     }
 
+    pub fn has_seen_a_stop(&self) -> bool {
+        self.has_seen_a_stop.get()
+    }
+
     /// Whether the followers are still behind after the time that a stop has. By default, that is
     /// also when they leave the ISR, and a stop no longer waits for them.
-    pub fn is_overlong(&self, now_ms: i64) -> bool {
+    fn is_overlong(&self, now_ms: i64) -> bool {
         self.is_slow(now_ms) && now_ms - self.since_ms.get() >= STOP_MS_MAX as i64
     }
 
@@ -112,6 +117,7 @@ impl Sim {
         let world = self.world();
         world.lag.since_ms.set(self.now_ms);
         world.lag.until_ms.set(until_ms);
+        world.lag.has_seen_a_stop.set(false);
         world.lag.withheld.replace(Some(Vec::new()));
         for node in self.nodes.iter_mut().filter(|node| nodes.contains(&node.id)) {
             node.downlink.slow_until_ms = until_ms;
@@ -145,6 +151,7 @@ impl Sim {
                 decided.replicas.contains(&id) && !followers.any(is_fast)
             })
         };
+        world.lag.has_seen_a_stop.set(true);
         let exposed = world.data_places().into_iter().filter(is_exposed).collect();
         world.lag.exposed.borrow_mut().insert(id, exposed);
     }

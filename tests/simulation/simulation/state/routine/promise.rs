@@ -81,10 +81,15 @@ impl Sim {
         if !self.world().lag.is_slow(self.now_ms) {
             return by_replicas;
         }
-        // Commits wait for a slow follower. A leader acknowledges only commits while it stops, or
-        // if a stop and the lag together have left it in the minority.
-        let is_overlong = self.world().lag.is_overlong(self.now_ms);
-        let needs_commits = away.iter().any(|id| self.node(*id).up || is_overlong);
+        // Commits wait for a slow follower. A leader acknowledges only commits while it stops, while
+        // it is sealed, or if a stop and the lag together have left it in the minority.
+        let is_minority = self
+            .decided(place)
+            .is_some_and(|decided| 2 * decided.isr.len() < decided.replicas.len());
+        let is_stopping = away.iter().any(|id| self.node(*id).up);
+        let needs_commits = is_stopping
+            || self.is_still_sealed(place)
+            || (is_minority && self.world().lag.has_seen_a_stop());
         by_replicas.min(if needs_commits { Promise::Nothing } else { Promise::Appends })
     }
 
