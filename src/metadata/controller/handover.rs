@@ -14,7 +14,9 @@ use super::super::state::handover::preparation::{
 use super::super::state::handover::stop::Collection;
 use super::super::state::handover::{Clearance, Due, PlannedChange, Transfer};
 use super::super::state::proposal::Proposal;
-use super::super::state::{Command, ElectLeaders, ElectionKind, Response};
+use super::super::state::{
+    Command, ElectLeaders, ElectionKind, ElectionResult, RefusalKind, Response, State,
+};
 use super::super::{Error, Handle, wire};
 use super::LocalNode;
 use super::messages::{ControlAnswer, ControlCall};
@@ -22,7 +24,7 @@ use super::validator::while_leading;
 use crate::env::{pulse, spawn};
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::rpc::Alive;
-use crate::types::{BrokerEpoch, NodeId};
+use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use futures::future::{BoxFuture, join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError};
@@ -239,10 +241,7 @@ pub(super) async fn elect_preferred(
     let began = Instant::now();
     let mut written = proposer.write(Command::ElectLeaders(elect), within).await?;
     while let Response::ElectLeaders(results) = &mut written.response {
-        let refused = results.iter().filter(|result| result.outcome.is_err());
-        let mut stayed: Vec<_> =
-            refused.map(|result| (result.topic.clone(), result.partition)).collect();
-        proposer.publisher.image().state().retain_electable(&mut stayed);
+        let stayed = still_electable(proposer.publisher.image().state(), results);
         if stayed.is_empty() {
             break;
         }
@@ -257,22 +256,35 @@ pub(super) async fn elect_preferred(
         sleep(ATTEMPT_PAUSE).await;
         let elect = ElectLeaders { kind: ElectionKind::Preferred, partitions: Some(stayed) };
         // Whatever happens to this attempt, the caller must learn the results of the earlier ones.
-        let Ok(Written { response: Response::ElectLeaders(newer), applied_count }) =
+        let Ok(Written { applied_count, .. }) =
             proposer.write(Command::ElectLeaders(elect), within).await
         else {
             break;
         };
-        let mut elected = BTreeSet::new();
-        let newer = newer.iter().filter(|result| result.outcome.is_ok());
-        elected.extend(newer.map(|result| (result.topic.as_str(), result.partition)));
-        for result in results {
-            if elected.contains(&(result.topic.as_str(), result.partition)) {
-                result.outcome = Ok(());
-            }
-        }
+        let _ = timeout(CALL_TIMEOUT, proposer.publisher.wait_applied(applied_count)).await;
         written.applied_count = applied_count;
     }
     Ok(written)
+}
+
+/// The refused partitions that are worth another attempt. Those whose preferred replica leads by now
+/// count as elected, whichever election did that.
+fn still_electable(state: &State, results: &mut [ElectionResult]) -> Vec<(String, PartitionIndex)> {
+    let mut stayed = Vec::new();
+    for ElectionResult { topic, partition, outcome } in results {
+        let kind = outcome.as_ref().err().map(|refusal| refusal.kind);
+        if kind != Some(RefusalKind::PreferredLeaderNotAvailable) {
+            continue;
+        }
+        let now = state.topic_by_name(topic).and_then(|found| found.partition(*partition));
+        if now.is_some_and(|now| now.leader == now.replicas.first().copied()) {
+            *outcome = Ok(());
+        } else {
+            stayed.push((topic.clone(), *partition));
+        }
+    }
+    state.retain_electable(&mut stayed);
+    stayed
 }
 
 /// Moves the leaders that a drain or a reassignment had to leave in place, once their successors are

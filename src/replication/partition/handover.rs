@@ -35,8 +35,11 @@ impl Partition {
     /// leads no others.
     #[doc(hidden)]
     pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
-        let stop = |handover: &mut Handover, state: &State, now_ms| {
-            Some((state.leader_epoch(), handover.stop(state, now_ms)?))
+        let stop = |handover: &mut Handover, state: &mut State, now_ms| {
+            let missing = handover.stop(state, now_ms)?;
+            // Their lag counts from before the stop, and would end the wait for them early.
+            state.keep_followers(missing.iter().all(|(_, count)| *count > 0));
+            Some((state.leader_epoch(), missing))
         };
         self.poll_handover(stop).map(Option::flatten)
     }
@@ -93,7 +96,7 @@ impl Partition {
     }
 
     fn poll_drain(&self, poll: impl FnOnce(&mut Handover, &State, i64) -> Drain) -> Drain {
-        match self.poll_handover(poll) {
+        match self.poll_handover(|handover, state, now_ms| poll(handover, state, now_ms)) {
             Poll::Pending => Drain::Pending,
             // A stopped replica supplies no records.
             Poll::Ready(drain) => drain.unwrap_or(Drain::Done),
@@ -103,7 +106,7 @@ impl Partition {
     /// It is pending while the lock is held, and `None` for a replica that has stopped.
     fn poll_handover<T>(
         &self,
-        poll: impl FnOnce(&mut Handover, &State, i64) -> T,
+        poll: impl FnOnce(&mut Handover, &mut State, i64) -> T,
     ) -> Poll<Option<T>> {
         match spawn::lock_briefly(&self.inner) {
             None => Poll::Pending,
@@ -126,7 +129,7 @@ pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: 
 pub(super) fn warn_of_loss(log: &Log, from: Offset) {
     purlin_base::error!(
         dir = %log.dir().display(), %from, end = %log.log_end_offset(),
-        "quarantining records that were acknowledged with acks=1: the next leader took over without them"
+        "quarantining records that may have been acknowledged with acks=1: the next leader took over without them"
     );
 }
 

@@ -138,6 +138,7 @@ pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut V
 pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     tick_chases(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
+    let keeps_followers = state.keeps_followers;
     let (log_end, high_watermark) = (state.log.end, state.high_watermark);
     let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
@@ -155,7 +156,8 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     }
     let late = |node: &NodeId| {
         leader.followers.get(node).is_some_and(|progress| {
-            let behind = progress.end != Some(log_end)
+            let behind = !keeps_followers
+                && progress.end != Some(log_end)
                 && now_ms.saturating_sub(progress.caught_up_ms) > lag_ms_max;
             (behind && !Planted::LaggardKept.is_active()) || progress.flush_overdue
         })

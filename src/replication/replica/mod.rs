@@ -103,6 +103,8 @@ pub struct State {
     role: Role,
     barrier: Barrier,
     markers: Markers,
+    /// The leader is stopping, and needs one of its in-sync followers to succeed it.
+    keeps_followers: bool,
 }
 
 impl State {
@@ -116,7 +118,7 @@ impl State {
         let high_watermark = checkpointed.min(log.end).max(log.start);
         let role = Role::Idle { epoch: LeaderEpoch::NONE };
         let (barrier, markers) = (Barrier::default(), Markers::NONE);
-        Self { node, settings, log, high_watermark, role, barrier, markers }
+        Self { node, settings, log, high_watermark, role, barrier, markers, keeps_followers: false }
     }
 
     /// The best known high watermark.
@@ -196,6 +198,11 @@ impl State {
     #[doc(hidden)]
     pub fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
         self.barrier = Barrier::over(unrecorded);
+    }
+
+    /// While this is set, no follower leaves the ISR for being behind.
+    pub(crate) fn keep_followers(&mut self, keeps_followers: bool) {
+        self.keeps_followers = keeps_followers;
     }
 
     /// Announces that the next [`Input::Appended`] has transaction markers, the last of which ends

@@ -140,16 +140,29 @@ impl Handover {
         })
     }
 
-    /// Seals until the process ends. Returns how many offsets each in-sync follower lacks below the
-    /// seal, unless this replica leads no others.
+    /// Seals until the process ends. Returns how many offsets each follower that may lead next lacks
+    /// below the seal, unless this replica leads no others.
     pub fn stop(&mut self, state: &State, now_ms: i64) -> Option<Vec<(NodeId, i64)>> {
         let lacking = state.leader().filter(|leader| leader.replica_count() > 1).map(|leader| {
             let end = self.seal(state, now_ms);
             let followers = leader.followers().map(|(node, _)| node);
             let in_sync = followers.filter(|node| leader.waits_for(*node));
-            let lacking: Vec<_> =
+            let mut lacking: Vec<_> =
                 in_sync.map(|node| (node, missing(state, leader, node, end))).collect();
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
+            // An eligible replica may lead next. One that has left this leader in the minority may still
+            // be collecting its last records, and its clean stop will vouch for them.
+            let is_collected = self.is_in_minority && !Planted::LastRecordsNotCollected.is_active();
+            let must_rejoin = lacking.is_empty() && !self.is_in_minority;
+            let has_tail = (is_collected || must_rejoin) && state.high_watermark < end;
+            let eligible = leader.followers().filter(|(node, progress)| {
+                has_tail && leader.isr.elr.contains(node) && progress.broker_epoch.is_some()
+            });
+            // One that fell behind can take over only once it is in sync again.
+            let lacks = |node| missing(state, leader, node, end).max(i64::from(must_rejoin));
+            lacking.extend(eligible.map(|(node, _)| (node, lacks(node))));
+            // The previous leader may have acknowledged records that are still not committed.
+            self.promised = self.promised.max(Some((leader.epoch, leader.epoch_start)));
             lacking
         });
         self.is_stopping = true;

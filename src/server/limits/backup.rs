@@ -22,8 +22,9 @@ pub(crate) const COMMIT_PAUSE_FREE_MS: u64 = 100;
 /// Cuts in a row that are given up because a group's next records were deleted before their upload.
 pub(crate) const OVERTAKEN_CUTS_MAX: u32 = 2;
 
-/// How long a failing restore point is tried again for a node that stops.
-pub(crate) const FLUSH_RETRY_MS: u64 = 2_000;
+/// How long a failing restore point is tried again for a node that stops. Its leaderships have just
+/// moved, so the coordinators may still be loading.
+pub(crate) const FLUSH_RETRY_MS: u64 = 6_000;
 
 /// Time between two probes of a bucket that fails, and after one that found no fault of this node.
 pub(crate) const PROBE_MS: u64 = 3_000;

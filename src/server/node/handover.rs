@@ -156,8 +156,8 @@ fn warn_of_losses(facts: &StopFacts<'_>, began: Instant) {
         if let Some((offsets, topic)) = offsets.zip(facts.state.topic_by_id(backlog.topic_id)) {
             purlin_base::warn!(
                 topic = %topic.name, partition = %backlog.partition, offsets,
-                "no follower caught up before the stop; if one of them leads, this node quarantines \
-                 the acknowledged records that it lacks"
+                "no follower caught up before the stop; if one of them leads, it lacks the last records \
+                 written with acks=1"
             );
         }
     }

@@ -8,16 +8,17 @@ use purlin::protocol::messages::produce::ProduceRequest;
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Nobody is fenced or leaves an ISR, however slow it is.
-const PATIENT: [&str; 4] =
-    ["--set", "broker.session.timeout.ms=60000", "--set", "replica.lag.time.max.ms=300000"];
+/// No follower leaves an ISR, however slow it is.
+const LONG_LAG: &str = "replica.lag.time.max.ms=300000";
 const RECORD_BYTES: usize = 10_000;
 /// Followers would need minutes for a burst.
 const CRAWL: u64 = 20_000;
 
-/// Node 1 leads every partition of topic `t`.
-fn cluster(partitions: i32, extra: &[&str]) -> (Cluster, Links) {
-    let (cluster, links) = Cluster::start_linked(3, &[&PATIENT, extra].concat());
+/// Node 1 leads every partition of topic `t`. No frozen or overloaded node is fenced.
+fn cluster(partitions: i32, settings: &[&str]) -> (Cluster, Links) {
+    let settings = settings.iter().chain(&["broker.session.timeout.ms=60000"]);
+    let flags: Vec<&str> = settings.flat_map(|setting| ["--set", *setting]).collect();
+    let (cluster, links) = Cluster::start_linked(3, &flags);
     cluster.create_topic("t", partitions, 3, &[]);
     cluster.output("partition reassign t --to 1,2,3");
     cluster.elect_preferred(LIMIT);
@@ -57,7 +58,7 @@ fn wait_for_log(cluster: &mut Cluster, id: i32, text: &str) {
 
 #[test]
 fn an_election_gives_up_while_the_successor_is_behind_and_succeeds_later() {
-    let (mut cluster, links) = cluster(2, &["--set", "leader.imbalance.check.interval.seconds=1"]);
+    let (mut cluster, links) = cluster(2, &[LONG_LAG, "leader.imbalance.check.interval.seconds=1"]);
     links.set_rate(Some(CRAWL));
     burst(&mut cluster, 400);
     cluster.output("partition reassign t --to 2,1,3");
@@ -77,7 +78,7 @@ fn an_election_gives_up_while_the_successor_is_behind_and_succeeds_later() {
 
 #[test]
 fn a_busy_partition_gets_its_election() {
-    let (mut cluster, links) = cluster(1, &[]);
+    let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_round_trip(std::time::Duration::from_millis(30));
     cluster.output("partition reassign t --to 2,1,3");
     let mut old = cluster.node(1).direct();
@@ -102,7 +103,8 @@ fn a_busy_partition_gets_its_election() {
 
 #[test]
 fn a_stop_waits_for_the_furthest_follower_which_then_leads() {
-    let (mut cluster, links) = cluster(1, &[]);
+    // The lag limit runs out during the stop.
+    let (mut cluster, links) = cluster(1, &["replica.lag.time.max.ms=8000"]);
     // An election by the order of the replicas would choose this one.
     cluster.node(2).signal(Signal::STOP);
     links.set_rate(Some(250_000));
@@ -136,7 +138,7 @@ fn assert_saved(cluster: &mut Cluster, links: &Links) {
 
 #[test]
 fn what_a_kill_during_the_stop_leaves_behind_is_saved_and_reported() {
-    let (mut cluster, links) = cluster(1, &[]);
+    let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_rate(Some(CRAWL));
     burst(&mut cluster, 400);
     cluster.node(1).signal(Signal::TERM);
@@ -145,13 +147,13 @@ fn what_a_kill_during_the_stop_leaves_behind_is_saved_and_reported() {
     cluster.node(1).kill_nine();
     cluster.restart(1);
     assert_saved(&mut cluster, &links);
-    wait_for_log(&mut cluster, 1, "quarantining records that were acknowledged");
+    wait_for_log(&mut cluster, 1, "quarantining records that may have been acknowledged");
 }
 
 #[test]
 #[ignore = "tests/tier long"]
 fn what_a_stop_cannot_hand_over_in_time_is_saved_and_reported() {
-    let (mut cluster, links) = cluster(1, &[]);
+    let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_rate(Some(CRAWL));
     burst(&mut cluster, 400);
     cluster.node(1).signal(Signal::TERM);
@@ -164,7 +166,7 @@ fn what_a_stop_cannot_hand_over_in_time_is_saved_and_reported() {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_reassignment_keeps_its_leader_until_a_successor_has_caught_up() {
-    let (mut cluster, links) = cluster(1, &[]);
+    let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_rate(Some(CRAWL));
     burst(&mut cluster, 400);
     cluster.output("partition reassign t --to 2,3 --no-wait");
@@ -175,4 +177,25 @@ fn a_reassignment_keeps_its_leader_until_a_successor_has_caught_up() {
     assert_eq!(log_end(&mut cluster, new), 400);
     cluster
         .wait_until("the move ends", LIMIT, |view| view.values().all(|one| one.replicas == [2, 3]));
+}
+
+/// One response then takes longer than a call may.
+#[test]
+#[ignore = "tests/tier long"]
+fn followers_copy_a_backlog_of_many_partitions_over_a_slow_link() {
+    const RECORDS: i64 = 100;
+    let (mut cluster, links) = cluster(4, &[]);
+    [2, 3].into_iter().for_each(|id| cluster.node(id).signal(Signal::STOP));
+    let mut leader = cluster.node(1).direct();
+    for partition in 0..4 {
+        while eventually("a write", || write(&mut leader, partition)) < RECORDS - 1 {}
+    }
+    links.set_rate(Some(250_000));
+    [2, 3].into_iter().for_each(|id| cluster.node(id).signal(Signal::CONT));
+    eventually("the commit of every record", || {
+        let described = cluster.command(&["topic", "describe", "t", "-o", "json"]).ok()?;
+        let described: serde_json::Value = serde_json::from_str(&described).ok()?;
+        let mut partitions = described[0]["partitions"].as_array()?.iter();
+        partitions.all(|partition| partition["log_end_offset"] == RECORDS).then_some(())
+    });
 }

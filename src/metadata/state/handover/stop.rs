@@ -18,8 +18,9 @@ use std::collections::BTreeMap;
 pub const PASS_AFTER_MS: u64 = 250;
 /// How long the controller may take to move leaders, or to show that the node has left.
 const COMMIT_MS: u64 = 2_000;
-/// How long the node stays in its ISRs for the last upload, once its leaderships have moved.
-const SAVE_MS: u64 = 5_000;
+/// How long the node stays in its ISRs for the last upload, once its leaderships have moved. It
+/// leaves them before the 10 s after which `docker stop` kills.
+const SAVE_MS: u64 = 8_000;
 /// Without a quorum, the ISRs may list followers that have stopped.
 const WITHOUT_QUORUM_MS: u64 = 1_000;
 /// Without a quorum, followers that made progress this recently are still awaited.
