@@ -1,6 +1,6 @@
 //! Checks the model of the protocol, within bounds, on one thread.
 //!
-//! One round searches every configuration breadth first and by random walks. With
+//! The first round searches the races breadth first, and every configuration by random walks. With
 //! `PURLIN_MODEL_SECONDS`, rounds of walks with new seeds follow until that time is over.
 //!
 //! `PURLIN_MODEL_STATES` sets the states of one configuration's walks in a round, `PURLIN_TEST_SEED`
@@ -8,7 +8,7 @@
 //! it could take. `PURLIN_MODEL_CASE` selects the configurations whose names begin with it, and
 //! `PURLIN_TEST_MUTANT` plants a bug.
 
-use crate::model::cases::{Config, configs};
+use crate::model::cases::{Config, Pace, configs};
 use crate::model::{Cluster, counterexample};
 use crate::mutants::catchers::Bug;
 use crate::number;
@@ -16,9 +16,7 @@ use stateright::{Checker, Expectation, Model as _};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-const WALK_STATES: u64 = 16_000;
-/// A search breadth first gets this fraction of the states of the walks.
-const SEARCH_SHARE: usize = 4;
+const WALK_STATES: u64 = 12_000;
 /// How often the walks of each round take a fault, in turn.
 const FAULT_PERCENTS: [u64; 4] = [20, 10, 40, 5];
 
@@ -26,6 +24,7 @@ const FAULT_PERCENTS: [u64; 4] = [20, 10, 40, 5];
 struct Case {
     cluster: Cluster,
     name: String,
+    pace: Pace,
     /// The `sometimes` properties that no run has met yet.
     unseen: BTreeSet<&'static str>,
     states: usize,
@@ -36,11 +35,12 @@ struct Case {
 impl Case {
     fn new(config: Config, bug: Option<Bug>) -> Self {
         let name = config.name.clone();
+        let pace = config.pace;
         let cluster = Cluster::new(config, bug);
         let properties = cluster.properties().into_iter();
         let wanted = properties.filter(|property| property.expectation == Expectation::Sometimes);
         let unseen = wanted.map(|property| property.name).collect();
-        Self { cluster, name, unseen, states: 0, spent: Duration::ZERO, failure: None }
+        Self { cluster, name, pace, unseen, states: 0, spent: Duration::ZERO, failure: None }
     }
 
     /// Runs one checker, and keeps its counterexample with the settings that repeat it.
@@ -78,9 +78,9 @@ fn replication_keeps_the_catalogue_in_every_reachable_state_within_bounds() {
     let chosen = configs().into_iter().filter(|config| config.name.starts_with(&prefix));
     let mut cases: Vec<Case> = chosen.map(|config| Case::new(config, bug)).collect();
     assert!(!cases.is_empty(), "no configuration begins with {prefix}");
-    for case in &mut cases {
+    for case in cases.iter_mut().filter(|case| case.pace == Pace::Fine) {
         let settings = format!("PURLIN_MODEL_STATES={states}");
-        case.check(&settings, |cluster| cluster.search(states / SEARCH_SHARE));
+        case.check(&settings, |cluster| cluster.search(states));
     }
     let first_seed = crate::seed::get(1);
     for (round, percent) in (0..).zip(FAULT_PERCENTS.into_iter().cycle()) {

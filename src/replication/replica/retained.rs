@@ -123,4 +123,15 @@ mod tests {
         assert_eq!(handover.drain_to(&state, LeaderEpoch(0), TWO, 0), Drain::Pending);
         assert_eq!(handover.intake(&state, || 0), Intake::CommitFirst);
     }
+
+    #[test]
+    fn a_stopping_leader_waits_for_a_replica_that_still_collects() {
+        for (two_runs, awaited) in [(true, vec![(TWO, 2)]), (false, Vec::new())] {
+            let mut state = retaining(3, two_runs);
+            step(&mut state, Input::Appended { end: Offset(1) });
+            let mut handover = Handover::default();
+            handover.set_in_minority(true);
+            assert_eq!(handover.stop(&state, 0), Some(awaited));
+        }
+    }
 }

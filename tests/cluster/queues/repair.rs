@@ -40,8 +40,8 @@ fn segment(cluster: &mut Cluster, id: i32, topic: &str) -> PathBuf {
     cluster.node(id).data().join(format!("logs/{topic}-0/00000000000000000000.log"))
 }
 
-/// Changes the last byte of each batch whose number is chosen. Returns the intact file.
-fn corrupt(segment: &Path, is_chosen: impl Fn(i32) -> bool) -> Vec<u8> {
+/// Changes the last byte of each batch whose number is chosen.
+fn corrupt(segment: &Path, is_chosen: impl Fn(i32) -> bool) {
     let intact = fs::read(segment).expect("a segment");
     let (mut bytes, mut end) = (intact.clone(), 0);
     for (number, (_, batch)) in (0..).zip(BatchIter::new(&intact).map_while(Result::ok)) {
@@ -50,7 +50,6 @@ fn corrupt(segment: &Path, is_chosen: impl Fn(i32) -> bool) -> Vec<u8> {
     }
     assert_ne!(bytes, intact, "{} has too few batches", segment.display());
     fs::write(segment, bytes).expect("written");
-    intact
 }
 
 fn dead_letters(cluster: &Cluster) -> String {
@@ -91,10 +90,14 @@ fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_
         cluster.node(*id).terminate();
     }
     for topic in ["jobs", STATE, "dlq.jobs"] {
-        for id in &ids {
-            let path = segment(&mut cluster, *id, topic);
-            let bytes = corrupt(&path, |number| number % 3 == id % 3);
-            intact.push((path, bytes));
+        let paths: Vec<_> = ids.iter().map(|id| segment(&mut cluster, *id, topic)).collect();
+        // The first node to stop may lack a committed record, and the last may have one that is not.
+        let read = |path| fs::read(path).expect("a segment");
+        let mut files: Vec<_> = paths.iter().map(read).collect();
+        files.sort_by_key(Vec::len);
+        for (id, path) in ids.iter().zip(paths) {
+            corrupt(&path, |number| number % 3 == id % 3);
+            intact.push((path, files[1].clone()));
         }
     }
     cluster.restart_all();

@@ -84,8 +84,10 @@ pub enum Action {
 
 impl Action {
     /// Faults and operators' commands, which a random walk takes less often than progress.
-    pub fn is_fault(&self) -> bool {
+    pub fn is_fault(&self, pace: Pace) -> bool {
         match self {
+            // Among few actions, an outage would otherwise end before the next begins.
+            Self::Restart(_) | Self::Reopen(_) => pace != Pace::Fine,
             Self::Decide(waited_ms) => *waited_ms > BRIEF_WAIT_MS,
             Self::Submit(request) => *request != Request::Postponed,
             Self::Deliver { again, .. } => *again,
@@ -162,8 +164,7 @@ pub fn possible(world: &World, config: &Config, actions: &mut Vec<Action>) {
     if world.spent.elapses < config.elapses_max && is_waited_for {
         actions.push(Action::Elapse(MOMENT_MS));
         // A seal outlasts the commit of its change, and the way of that entry to every node.
-        let is_current =
-            |node: &Node| !node.is_registered() || node.image + 1 == world.images.len();
+        let is_current = |node: &Node| !node.is_registered() || world.is_current(node);
         if world.nodes.iter().all(is_current)
             && world.changes.iter().all(|one| one.cleared.is_none())
         {
@@ -305,7 +306,12 @@ fn of_controller(world: &World, config: &Config, actions: &mut Vec<Action>) {
 
 fn of_process(world: &World, config: &Config, node: &Node, actions: &mut Vec<Action>) {
     let id = node.id;
-    if node.life == Life::Down {
+    let is_early = || {
+        config.shuts_down
+            && world.nodes.iter().all(|node| node.incarnation == 0)
+            && world.nodes.iter().any(|node| node.life != Life::Down)
+    };
+    if node.life == Life::Down && !is_early() {
         actions.push(Action::Restart(id));
     }
     if !node.is_registered() || !has_space(world, config) {

@@ -46,6 +46,8 @@ pub struct Config {
     pub losses_max: u8,
     pub repeats_max: u8,
     pub stops_max: u8,
+    /// Whether the first restart waits until all nodes are down.
+    pub shuts_down: bool,
     /// Replicas that step aside, and are reopened.
     pub failures_max: u8,
     pub preferred_max: u8,
@@ -102,6 +104,7 @@ impl Config {
             losses_max: 0,
             repeats_max: 0,
             stops_max: 0,
+            shuts_down: false,
             failures_max: 0,
             preferred_max: 0,
             elapses_max: 0,
@@ -126,8 +129,18 @@ impl Config {
     /// The steps of one random walk.
     pub fn depth(&self) -> usize {
         match self.pace {
-            Pace::Fine | Pace::Mixed => 100,
-            Pace::Coarse => 45,
+            Pace::Fine => 100,
+            Pace::Mixed => 120,
+            Pace::Coarse => 40,
+        }
+    }
+
+    /// How many of this configuration's steps cost about as much as so many fine ones.
+    pub fn share_of(&self, states: usize) -> usize {
+        match self.pace {
+            Pace::Fine => states,
+            Pace::Mixed => states * 2 / 3,
+            Pace::Coarse => states / 3,
         }
     }
 }
@@ -138,10 +151,11 @@ pub fn configs() -> Vec<Config> {
     all.extend(PAIRS.map(faults));
     all.extend(PAIRS.map(shutdown));
     let replicated = PAIRS.into_iter().filter(|(factor, _)| *factor > 1);
+    all.extend(replicated.clone().map(stop_orders));
     all.extend(replicated.clone().map(bad_disk));
     all.extend(replicated.clone().map(reopening));
     all.extend(replicated.map(handovers));
-    all.extend([stale_epoch(), stopped_copy(), moves()]);
+    all.extend([stale_epoch(), stopped_copy(), lone_witness(), moves(), late_joiner()]);
     all.extend([upgrade(1, (3, 2)), upgrade(9, (3, 2)), upgrade(10, (3, 1))]);
     all
 }
@@ -193,25 +207,39 @@ fn shutdown(pair: (i32, usize)) -> Config {
     if pair.0 > 1 {
         sights.push(Sight::CleanStopReported);
     }
-    if pair.0 == 3 || pair == (2, 1) {
-        sights.push(Sight::ResumedWithoutOne);
-    }
-    if pair.0 > 1 && pair.1 == 1 {
-        sights.extend([Sight::Retained, Sight::Released]);
-    }
+    sights.extend((pair.0 > 1 && pair.1 == 1).then_some(Sight::Retained));
+    sights.extend((pair == (2, 1)).then_some(Sight::Released));
     Config {
         nodes: 3,
         are_voters: true,
         acks_one: true,
         values_max: 3,
         stops_max: 4,
+        shuts_down: true,
         elapses_max: 4,
         sights,
         ..Config::pair("shutdown", pair)
     }
 }
 
+/// The same in large steps, which try the orders of stops and starts.
+fn stop_orders(pair: (i32, usize)) -> Config {
+    // Each of two replicas that must both be in sync waits for the one that led last.
+    let sights = if pair == (2, 2) { Sight::CleanStopReported } else { Sight::ResumedWithoutOne };
+    Config {
+        name: format!("orders-{}-{}", pair.0, pair.1),
+        pace: Pace::Coarse,
+        values_max: 2,
+        stops_max: 6,
+        sights: vec![sights],
+        ..shutdown(pair)
+    }
+}
+
 fn bad_disk(pair: (i32, usize)) -> Config {
+    let mut sights = vec![Sight::RollbackNoticed, Sight::BadWitnessOutvoted];
+    // With three witnesses, a loss needs both of the good ones to stay away.
+    sights.extend((pair.1 < 3).then_some(Sight::RiskRecorded));
     Config {
         pace: Pace::Coarse,
         has_bad_disk: true,
@@ -219,26 +247,31 @@ fn bad_disk(pair: (i32, usize)) -> Config {
         fences_max: 1,
         stops_max: 3,
         elapses_max: 2,
-        sights: vec![Sight::RollbackNoticed, Sight::BadWitnessOutvoted, Sight::RiskRecorded],
+        sights,
         ..Config::pair("bad-disk", pair)
     }
 }
 
+/// Replicas step aside. Only with a bad disk as well can an election do without the longest log.
 fn reopening(pair: (i32, usize)) -> Config {
+    let mut prelude = vec![Action::Produce(NodeId(1))];
+    prelude.extend((2..=pair.0).map(|id| Action::Fetch(NodeId(id))));
     Config {
         pace: Pace::Coarse,
+        has_bad_disk: true,
         crashes_max: 3,
         failures_max: 3,
+        prelude,
         sights: vec![Sight::ReopenedElected],
         ..Config::pair("reopening", pair)
     }
 }
 
-/// Node 2 leads, and node 1 is preferred.
+/// Node 2 leads and has acknowledged a record. Node 1 is preferred.
 fn handovers(pair: (i32, usize)) -> Config {
     let one = NodeId(1);
     let mut prelude = vec![Action::Fence(one), Action::Unfence(one), Action::Settle];
-    prelude.extend([Action::Fetch(one), Action::Settle]);
+    prelude.extend([Action::Fetch(one), Action::Settle, Action::Produce(NodeId(2))]);
     Config {
         acks_one: true,
         fences_max: 1,
@@ -260,6 +293,21 @@ fn moves() -> Config {
         elapses_max: 4,
         sights: vec![Sight::HandedOver],
         ..Config::calm("handover-move")
+    }
+}
+
+/// Node 1 has acknowledged a record alone, and begins to stop just as node 2 returns.
+fn late_joiner() -> Config {
+    let [one, two] = [1, 2].map(NodeId);
+    let mut prelude = vec![Action::Stop(two), Action::Settle, Action::Produce(one)];
+    prelude.extend([Action::Restart(two), Action::Settle, Action::Stop(one)]);
+    Config {
+        name: "handover-joiner".to_owned(),
+        acks_one: true,
+        stops_max: 2,
+        elapses_max: 1,
+        prelude,
+        ..Config::pair("handover", (2, 2))
     }
 }
 
@@ -296,6 +344,20 @@ fn stopped_copy() -> Config {
         prelude,
         sights: vec![Sight::RollbackNoticed, Sight::BadWitnessOutvoted],
         ..Config::calm("stopped-copy")
+    }
+}
+
+/// Node 2 has every committed record, but has left the ISR. Node 1 is the only witness.
+fn lone_witness() -> Config {
+    let [one, two] = [1, 2].map(NodeId);
+    let crash = |node| Action::Crash { node, kept: 0, is_checkpointed: false };
+    let mut prelude = vec![Action::Produce(one), Action::Fetch(two)];
+    prelude.extend([crash(two), Action::Miss(two), crash(one)]);
+    Config {
+        name: "lone-witness".to_owned(),
+        prelude,
+        sights: vec![Sight::BadWitnessOutvoted],
+        ..bad_disk((2, 1))
     }
 }
 

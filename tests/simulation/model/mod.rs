@@ -18,7 +18,7 @@ pub mod world;
 
 use crate::mutants::catchers::Bug;
 use actions::Action;
-use cases::Config;
+use cases::{Config, Pace};
 use purlin::env::rng::Seeded;
 use purlin::types::invariant::{Invariant, Violation};
 use stateright::{Checker, Chooser, HasDiscoveries, Model, Path, Property};
@@ -49,12 +49,14 @@ impl Cluster {
         checker.target_state_count(states).spawn_bfs().join()
     }
 
-    /// Visits about this many states in random walks, which depend on the seed alone.
+    /// Takes random walks that cost about as much as so many fine steps. They depend on the seed alone.
     pub fn walk(self, states: usize, seed: u64, fault_percent: u64) -> impl Checker<Self> {
         let depth = self.config.depth();
+        let states = self.config.share_of(states);
+        let walk = Walk { fault_percent, pace: self.config.pace };
         let checker = Self { walks: true, ..self }.checker();
         let checker = checker.finish_when(HasDiscoveries::AnyFailures).target_max_depth(depth);
-        checker.target_state_count(states).spawn_simulation(seed, Walk { fault_percent }).join()
+        checker.target_state_count(states).spawn_simulation(seed, walk).join()
     }
 
     fn under<T>(&self, work: impl FnOnce() -> T) -> T {
@@ -121,6 +123,7 @@ impl Model for Cluster {
 struct Walk {
     /// In how many of a hundred cases a fault is taken.
     fault_percent: u64,
+    pace: Pace,
 }
 
 impl Chooser<Cluster> for Walk {
@@ -138,7 +141,7 @@ impl Chooser<Cluster> for Walk {
         let count = actions.len() as u64;
         for _ in 0..8 {
             let pick = usize::try_from(rng.below(count)).expect("small");
-            if !actions[pick].is_fault() || rng.chance(self.fault_percent) {
+            if !actions[pick].is_fault(self.pace) || rng.chance(self.fault_percent) {
                 return pick;
             }
         }

@@ -3,7 +3,7 @@
 //! A call to a leader and its response are one step. The leader's metadata may be behind.
 
 use super::cases::Config;
-use super::node::Life;
+use super::node::{Life, Node};
 use super::recovery::Shutdown;
 use super::replication;
 use super::sights::Sight;
@@ -13,7 +13,6 @@ use purlin::metadata::state::{
 };
 use purlin::replica::seal::{Drain, PAUSE_MS, SEAL_MS};
 use purlin::types::{BrokerEpoch, NodeId};
-use purlin_base::types::version::Feature;
 use purlin_metadata::metadata::state::handover::preparation::{
     Next, Preparation, Question, Readiness,
 };
@@ -111,10 +110,9 @@ pub fn prepare(world: &mut World, at: usize) -> bool {
     world.changes.remove(at);
     let leader = world.partition().leader;
     let response = world.apply_cleared(planned, change.cleared.unwrap_or_default());
-    let promises = &world.promises;
-    let has_tail = promises.acknowledged.iter().any(|value| !promises.committed.contains(value));
+    let has_writes = !world.promises.acknowledged.is_empty();
     let has_moved = world.partition().leader != leader;
-    world.seen.note(Sight::HandedOver, has_tail && has_moved);
+    world.seen.note(Sight::HandedOver, has_writes && has_moved);
     if let Request::Alter(alter) = change.request {
         alter.respond(world, &response);
     }
@@ -169,18 +167,14 @@ fn respond(world: &mut World, question: Question, transfer: Transfer) -> Readine
 /// fetched by then. The stopping node saves and reports those records, outside this model.
 pub fn elapse(world: &mut World, config: &Config, ms: u32) {
     world.planned_ms += ms;
-    let is_stopping = world.nodes.iter().any(|node| node.process.stop.is_some());
-    let is_overdue = ms == AGE_MS || !world.has_quorum(config);
-    // Before version 11, every change goes on after its timeout.
-    let is_forced =
-        is_stopping || !world.metadata.metadata_version().supports(Feature::HandoverRefusals);
-    if is_overdue && is_forced {
+    let is_long = ms == AGE_MS || !world.has_quorum(config);
+    let is_overdue =
+        |node: &Node| node.process.stop.is_some() && (is_long || !world.is_current(node));
+    if world.nodes.iter().any(is_overdue) {
+        world.spent.has_timed_out = true;
         let running: Vec<_> = world.nodes.iter().filter(|node| node.replica().is_some()).collect();
         let acknowledged = &mut world.promises.acknowledged;
         acknowledged.retain(|value| running.iter().all(|node| node.storage.contains(*value)));
-    }
-    if ms == AGE_MS && is_stopping {
-        world.promises.shutdown = Shutdown::Over;
     }
 }
 
@@ -205,6 +199,11 @@ pub fn go_on_stopping(world: &mut World, config: &Config, id: NodeId) -> bool {
     let mut stop = before.clone();
     match &mut stop.collecting {
         Some((due, preparation)) => {
+            // A leader responds once it has applied what the caller has.
+            let is_behind = |node: &Node| node.is_registered() && node.image < world.node(id).image;
+            if due.forced.iter().any(|transfer| is_behind(world.node(transfer.leader))) {
+                return false;
+            }
             stop.is_done = ask_leaders(world, preparation, &image.state, due).is_some();
         }
         None => hand_over(world, config, id, &mut stop),

@@ -23,8 +23,9 @@ const WITNESS_WAIT_MS: u64 = 300_000;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Decision {
     command: ElectRecovered,
-    /// A replica with every committed record, for which the controller should have waited longer.
-    overlooked: Option<NodeId>,
+    waited_ms: u64,
+    /// The longest wait that is due to a replica which has every committed record, and no report.
+    deserved_ms: u64,
 }
 
 /// How far the run is a planned stop of all nodes, after which a majority must resume at once.
@@ -142,16 +143,21 @@ pub fn shortest_wait(world: &World) -> Option<u64> {
 
 pub fn decide(world: &mut World, waited_ms: u64) {
     let image = world.newest();
-    let deserved_ms = |id: NodeId| match world.node(id).is_registered() {
-        _ if image.insync_min > 1 && image.partition.elr.contains(&id) => WITNESS_WAIT_MS,
-        true if image.state.is_active(id) => REPLICA_WAIT_MS,
-        _ => 0,
+    let wait_for = |id: &NodeId| {
+        let is_witness = image.partition.elr.contains(id) && world.spent.bad_node != Some(*id);
+        if is_witness && image.insync_min > 1 {
+            WITNESS_WAIT_MS
+        } else if world.node(*id).is_registered() && image.state.is_active(*id) {
+            REPLICA_WAIT_MS
+        } else {
+            0
+        }
     };
-    let overlooked = image.partition.replicas.iter().copied().find(|id| {
-        is_complete(world, *id) && !has_reported(world, *id) && waited_ms < deserved_ms(*id)
-    });
+    let is_overlooked = |id: &&NodeId| is_complete(world, **id) && !has_reported(world, **id);
+    let overlooked = image.partition.replicas.iter().filter(is_overlooked);
+    let deserved_ms = overlooked.map(wait_for).max().unwrap_or(0);
     let command = due_after(world, waited_ms).expect("an election is due");
-    world.network.push(Message::Elect(Decision { command, overlooked }));
+    world.network.push(Message::Elect(Decision { command, waited_ms, deserved_ms }));
 }
 
 fn is_complete(world: &World, id: NodeId) -> bool {
@@ -171,28 +177,41 @@ pub fn elect(world: &mut World, config: &Config, decision: Decision) {
         election.filter(|one| one.leader_epoch == image.partition.leader_epoch).map(|one| one.risk);
     let loses = !is_complete(world, leader);
     let is_damaged = world.spent.is_damaged;
-    // With a minimum of one, nothing can contradict a sole witness that looks intact.
-    let is_beyond_model = loses && is_damaged && image.insync_min == 1 && risk.is_none();
-    let is_hasty = loses && risk.is_some() && decision.overlooked.is_some();
+    // Nothing can contradict a sole witness that looks intact.
+    let may_be_sole = image.insync_min == 1 || world.spent.failures > 0;
+    let is_beyond_model = loses && is_damaged && may_be_sole && risk.is_none();
+    let Decision { waited_ms, deserved_ms, .. } = decision;
+    let owed_ms = if risk.is_some() { deserved_ms } else { deserved_ms.min(BRIEF_WAIT_MS) };
+    let is_hasty = loses && waited_ms < owed_ms;
     let patience = catalogue::check(Invariant::LeaderCompleteness, !is_hasty, || {
-        format!("node {leader} was elected without waiting for {:?}", decision.overlooked)
+        format!("node {leader} was elected after {waited_ms} ms, without a more complete replica")
     });
     let is_needless =
         risk == Some(Risk::NoEligibleLog) && !is_damaged && check::keeps_eligibility(world, config);
     let alarm = catalogue::check(Invariant::MinIsrRecoveryQuorum, !is_needless, || {
         format!("no disk has failed, but node {leader} was elected without an eligible log")
     });
-    check::note(world, patience.and(alarm));
+    let extends = |id: &&NodeId| {
+        world.node(**id).storage.records.starts_with(&world.node(leader).storage.records)
+            && is_complete(world, **id)
+            && has_reported(world, **id)
+            && image.state.is_active(**id)
+    };
+    let better = before.replicas.iter().find(extends).filter(|_| loses && is_damaged);
+    let ranking = catalogue::check(Invariant::LeaderCompleteness, better.is_none(), || {
+        format!("node {leader} was elected, although {better:?} has the same records and more")
+    });
+    check::note(world, patience.and(alarm).and(ranking));
 
-    let others_lack = before.replicas.iter().all(|id| *id == leader || !is_complete(world, *id));
+    let has_commits = !world.promises.committed.is_empty();
     let was_reopened = world.node(leader).process.was_reopened;
     let has_bad_witness = before.elr.iter().any(|id| !is_complete(world, *id));
     let is_resumed = world.promises.shutdown == Shutdown::Complete
         && before.leader_last_known.is_some_and(|id| world.node(id).life == Life::Down);
-    world.seen.note(Sight::RecoveryElection, !world.promises.committed.is_empty());
+    world.seen.note(Sight::RecoveryElection, has_commits);
     world.seen.note(Sight::RiskRecorded, loses && risk.is_some());
     world.seen.note(Sight::BadWitnessOutvoted, !loses && has_bad_witness);
-    world.seen.note(Sight::ReopenedElected, !loses && others_lack && was_reopened);
+    world.seen.note(Sight::ReopenedElected, has_commits && was_reopened);
     world.seen.note(Sight::ResumedWithoutOne, is_resumed);
 
     let promises = &mut world.promises;

@@ -176,6 +176,8 @@ pub struct Spent {
     pub failures: u8,
     pub preferred: u8,
     pub elapses: u8,
+    /// Whether a stop has waited in vain.
+    pub has_timed_out: bool,
     /// The one node whose disk was copied or damaged.
     pub bad_node: Option<NodeId>,
     pub is_damaged: bool,
@@ -184,7 +186,9 @@ pub struct Spent {
 impl Spent {
     /// Whether a node has failed, or seemed to.
     pub fn has_faults(&self) -> bool {
-        self.crashes + self.fences + self.shrinks + self.failures > 0 || self.is_damaged
+        self.crashes + self.fences + self.shrinks + self.failures > 0
+            || self.is_damaged
+            || self.has_timed_out
     }
 }
 
@@ -331,6 +335,11 @@ impl World {
     /// What a node has applied.
     pub fn image_of(&self, id: NodeId) -> Arc<Image> {
         Arc::clone(&self.images[self.node(id).image])
+    }
+
+    /// Whether a node has applied all that the controller has.
+    pub fn is_current(&self, node: &Node) -> bool {
+        node.image + 1 == self.images.len()
     }
 
     pub fn partition(&self) -> &Partition {

@@ -216,10 +216,13 @@ impl<'a> Ballot<'a> {
             Some(_) if is_sole => (Wait::ForWitness, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
-        let is_certain = (confirmed || is_vouched) && !is_damaged;
-        let wait = match self.expected().next() {
-            None => wait,
-            Some(_) => wait.max(if is_certain { Wait::ForAll } else { Wait::ForSecond }),
+        let (wait, risk) = match self.expected().next() {
+            None => (wait, risk),
+            Some(_) if !confirmed && !is_vouched => {
+                (wait.max(Wait::ForSecond), Some(Risk::Unconfirmed))
+            }
+            Some(_) if is_damaged => (wait.max(Wait::ForSecond), risk),
+            Some(_) => (wait.max(Wait::ForAll), risk),
         };
         self.choice(leader, wait, if elr.is_empty() { Some(Risk::NoEligibleLog) } else { risk })
     }
@@ -266,7 +269,7 @@ impl<'a> Ballot<'a> {
 
     fn choice(&self, leader: Candidate<'_>, wait: Wait, risk: Option<Risk>) -> Choice {
         let mut absent: Vec<NodeId> = self.absent().collect();
-        if risk == Some(Risk::NoEligibleLog) {
+        if risk.is_some() {
             // When they return, they must save what they truncate.
             absent.extend(self.expected().filter(|id| self.partition.offline.contains(id)));
         }

@@ -1,7 +1,9 @@
 //! Recovery elections: who wins, and after which wait.
 
 use super::super::bounds::{self, Advance, Bound};
-use super::super::recovery::{Inspection, LogReport, LogReports, Recovery, Risk, Trust};
+use super::super::recovery::{
+    Departures, Inspection, LogReport, LogReports, Recovery, Risk, Trust,
+};
 use super::*;
 use crate::limits::recovery::{
     WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
@@ -458,14 +460,13 @@ fn before_version_11_no_replica_is_retained() {
     assert_eq!(outage.script.partition("t", 0).elr, []);
 }
 
-/// Node 3 has led last, and both eligible replicas have stepped aside. Node 1 has a shorter log.
+/// Node 2 has stepped aside with the longest log, and the other witness has lost its tail.
 fn reopening() -> Outage {
     let mut outage = Outage::new(&[1, 2, 3]);
-    for id in [2, 3] {
-        outage.restart(id);
-        outage.set_usable(id, false);
-    }
-    assert_eq!(outage.returns(1, &upto(9)), None);
+    outage.restart(2);
+    outage.set_usable(2, false);
+    outage.returns(1, &upto(9));
+    outage.returns(3, &LogReport { trust: Trust::Incomplete, ..upto(9) });
     outage
 }
 
@@ -473,30 +474,38 @@ fn reopening() -> Outage {
 fn an_election_waits_for_a_replica_that_is_being_reopened() {
     let mut outage = reopening();
     assert_eq!(outage.after(WAIT_FOR_SECOND_MS - 1), None);
-    outage.set_usable(3, true);
+    outage.set_usable(2, true);
     assert_eq!(outage.after(0), None, "its report is yet to come");
-    outage.report(3, &upto(10));
-    assert_eq!(outage.after(WAIT_FOR_SECOND_MS), Some(3));
+    outage.report(2, &upto(10));
+    assert_eq!(outage.after(0), Some(2));
 }
 
 #[test]
 fn a_replica_that_stays_offline_delays_an_election_only_for_a_while() {
+    let mut outage = reopening();
+    assert_eq!(outage.after(WAIT_FOR_SECOND_MS), Some(1));
+    let (_, _, election) = outage.script.state.risky_elections(NOW).next().expect("recorded");
+    assert_eq!((election.risk, &election.absent[..]), (Risk::NoEligibleLog, &[NodeId(2)][..]));
+
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.restart(1);
     outage.set_usable(1, false);
     outage.returns(2, &upto(10));
     outage.returns(3, &upto(10));
     assert_eq!((outage.after(WAIT_FOR_ALL_MS), outage.risk()), (Some(2), None));
+}
 
+#[test]
+fn a_log_that_an_offline_replica_did_not_confirm_is_a_risk_until_that_is_in_sync() {
     let mut outage = Outage::new(&[1, 2]);
-    outage.restart(2);
-    outage.set_usable(2, false);
-    outage.report(2, &upto(10));
-    assert_eq!(outage.returns(1, &upto(0)), None);
-    assert_eq!(
-        (outage.after(WAIT_FOR_SECOND_MS), outage.risk()),
-        (Some(1), Some(Risk::NoEligibleLog))
-    );
+    outage.restart(1);
+    outage.set_usable(1, false);
+    outage.returns(2, &upto(10));
+    assert_eq!(outage.after(WAIT_FOR_SECOND_MS), Some(2));
+    assert_eq!(outage.risk(), Some(Risk::Unconfirmed));
+    outage.set_usable(1, true);
+    outage.script.isr("t", 0, &[1, 2]);
+    assert_eq!(outage.risk(), None);
 }
 
 #[test]
@@ -530,4 +539,34 @@ fn a_log_is_reported_only_once_it_is_flushed() {
     };
     assert_eq!(report(9), None);
     assert_eq!(report(10), Some(LogReport { leader_epoch: LeaderEpoch(1), ..upto(10) }));
+}
+
+#[test]
+fn an_announced_stop_holds_back_acknowledgements_and_a_crash_does_not() {
+    for is_announced in [true, false] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        (1..=3).for_each(|id| _ = outage.returns(id, &upto(10)));
+        outage.script.isr("t", 0, &[1, 2, 3]);
+        let mut departures = Departures::default();
+        if is_announced {
+            departures.note_stop(NodeId(2), outage.script.epoch(2));
+        }
+        for id in [3, 2] {
+            outage.script.fence(id);
+            let state = &outage.script.state;
+            let topic = state.topic_by_name("t").expect("there");
+            assert_eq!(departures.review(state, NodeId(1), topic, PartitionIndex(0)), is_announced);
+        }
+    }
+}
+
+#[test]
+fn two_logs_that_were_never_created_outvote_a_corrupt_one() {
+    for (corrupt, high_watermark, leader) in [(1, 0, 2), (0, 0, 3), (1, 1, 3)] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        let written = LogReport { corrupt, high_watermark: Offset(high_watermark), ..upto(4) };
+        outage.returns(1, &wiped());
+        outage.returns(2, &wiped());
+        assert_eq!(outage.returns(3, &written), Some(leader));
+    }
 }
