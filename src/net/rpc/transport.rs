@@ -97,6 +97,11 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         Self { turnstile, ..self }
     }
 
+    /// Whether a part of a large frame has arrived.
+    pub(super) fn is_receiving(&self) -> bool {
+        self.reader.arriving_bytes() > 0
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX
     }

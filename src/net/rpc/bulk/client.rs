@@ -1,4 +1,7 @@
 //! The calling side: a caller writes its own request, and the connection's task reads the responses.
+//!
+//! The time in which a large response trickles in does not count against any call. Otherwise a follower
+//! on a slow link would give up responses that are on their way, and its retries would queue behind them.
 
 use crate::env::alarm::Alarm;
 use crate::env::sync::Mutex;
@@ -12,6 +15,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use tarpc::client::RpcError;
 use tarpc::{ClientMessage, Request, Response, context};
 use tokio::sync::{Semaphore, oneshot};
@@ -19,9 +23,17 @@ use tokio::time::{Instant, timeout_at};
 
 type Wire<Req, Resp> = Transport<Socket, Response<Resp>, ClientMessage<Req>>;
 
+/// A response that arrives faster than this extends no deadline, so a busy link hides no lost call.
+const SLOW_RESPONSE: Duration = Duration::from_millis(250);
+
+/// How much longer slow responses let a call take.
+const EXTENSION_MAX: Duration = Duration::from_secs(120);
+
 struct Call<Resp> {
     id: u64,
     deadline: Instant,
+    /// No extension goes beyond this.
+    deadline_max: Instant,
     caller: oneshot::Sender<Result<Resp, RpcError>>,
 }
 
@@ -32,6 +44,8 @@ struct State<Req, Resp> {
     task: Waker,
     calls: Vec<Call<Resp>>,
     next_id: u64,
+    /// When the large response began to arrive that is still incomplete.
+    receiving_since: Option<Instant>,
     alarm: Alarm,
     end: End,
 }
@@ -67,6 +81,7 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
             task,
             calls,
             next_id,
+            receiving_since: None,
             alarm,
             end: end.clone(),
         }));
@@ -117,7 +132,8 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     ) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
-        self.calls.push(Call { id, deadline: context.deadline.into(), caller });
+        let deadline = Instant::from(context.deadline);
+        self.calls.push(Call { id, deadline, deadline_max: deadline + EXTENSION_MAX, caller });
         let Ok(()) = self.transport.start_send_unpin(ClientMessage::Request(Request {
             context,
             id,
@@ -149,7 +165,12 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
     /// Writes what is queued, and ends the overdue calls.
     fn advance(&mut self, cx: &mut Context<'_>) {
         let _ = self.transport.poll_flush_unpin(cx);
-        while let Some((deadline, id)) = self.calls.iter().map(|it| (it.deadline, it.id)).min()
+        // If the response stops arriving, the transport ends the connection.
+        let is_receiving = self.receiving_since.is_some();
+        let due = |call: &Call<Resp>| {
+            (if is_receiving { call.deadline_max } else { call.deadline }, call.id)
+        };
+        while let Some((deadline, id)) = self.calls.iter().map(due).min()
             && self.alarm.has_passed(deadline, cx)
         {
             self.give_up(id);
@@ -161,6 +182,15 @@ impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
         while let Poll::Ready(next) = self.transport.poll_next_unpin(cx) {
             let Some(Ok(response)) = next else { return Poll::Ready(()) };
             self.finish(response.request_id, response.message.map_err(RpcError::Server));
+            let took = self.receiving_since.take().map(|since| since.elapsed());
+            if let Some(took) = took.filter(|took| *took >= SLOW_RESPONSE) {
+                for call in &mut self.calls {
+                    call.deadline = call.deadline_max.min(call.deadline + took);
+                }
+            }
+        }
+        if self.transport.is_receiving() {
+            self.receiving_since.get_or_insert_with(Instant::now);
         }
         self.advance(cx);
         Poll::Pending
