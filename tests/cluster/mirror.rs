@@ -203,7 +203,8 @@ fn s07_running_members_commit_after_a_failover_but_skip_nothing() {
         let codes = Vec::from_iter(
             client.call(&request, 8).topics.iter().map(|it| it.partitions[0].error_code),
         );
-        assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownMemberId], "{group}");
+        let code = if stored == offset { ErrorCode::None } else { ErrorCode::UnknownMemberId };
+        assert_eq!(codes, [code, ErrorCode::UnknownMemberId], "{group}");
         pair.run(&format!("is {stored} position b {group}"));
     }
 }

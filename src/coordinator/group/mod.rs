@@ -42,8 +42,8 @@ mod timers;
 
 pub use api::{Call, Caller, FetchOffsets, Request, Response, Ticket};
 pub use config::GroupConfig;
-#[doc(hidden)]
 pub(super) use offsets::OF_DELETED_TOPIC;
+#[doc(hidden)]
 pub use offsets::{CopyMode, GroupType};
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};

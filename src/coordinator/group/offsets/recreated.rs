@@ -124,6 +124,14 @@ impl Offsets {
         {
             return false;
         }
+        // Java's consumer returns to offset 0, but keeps the old epoch until it has read a record.
+        let stored = self.store.get(&key.group, &key.topic, key.partition);
+        let is_at_start = stored.is_none_or(|stored| {
+            stored.offset == Offset::ZERO || !may_be_same(stored.topic_id(), value.topic_id)
+        });
+        if value.offset == Offset::ZERO && is_at_start {
+            return false;
+        }
         value.leader_epoch != LeaderEpoch::ZERO
             || self.recreated.is_continued_by(step.now, committer, key, value.offset)
     }
@@ -214,9 +222,9 @@ mod tests {
         script.create_topic("t", 1);
         assert_eq!(committed(&mut script, None, 40, 2), 40);
         recreate(&mut script, 3);
-        let found = [(50, 2), (7, 3), (50, 2), (9, -1)]
+        let found = [(50, 2), (0, 2), (7, 3), (50, 2), (0, 2), (9, -1)]
             .map(|(offset, epoch)| committed(&mut script, None, offset, epoch));
-        assert_eq!(found, [0, 7, 7, 9]);
+        assert_eq!(found, [0, 0, 7, 7, 7, 9]);
     }
 
     /// Otherwise a client that always sends epoch 0 would read the new topic again and again.
