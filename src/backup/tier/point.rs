@@ -140,6 +140,15 @@ impl Point {
             .then(|| partitions.get(index.0 as usize).copied().unwrap_or_default())
     }
 
+    /// Whether a later point can keep the topic at its state of this one. That needs its cut, or else
+    /// the proof that it was empty, and the position from which to read its transactions.
+    pub fn can_hold_back(&self, topic: TopicId) -> bool {
+        match self.topics.get(&topic.to_string()) {
+            Some(topic) => !topic.partitions.is_empty(),
+            None => self.saved_topics().next().is_some(),
+        }
+    }
+
     pub fn set_saved(
         &mut self,
         topic: TopicId,

@@ -7,6 +7,12 @@ const MIB: u64 = 1024 * 1024;
 /// Record bytes at which an object is complete.
 pub(crate) const OBJECT_BYTES: u64 = 16 * MIB;
 
+/// Under an upload quota, an object holds about so many seconds of it, because other topics wait for it.
+pub(crate) const OBJECT_QUOTA_SECONDS: u64 = 4;
+
+/// No quota makes an object smaller than this.
+pub(crate) const OBJECT_BYTES_MIN: u64 = MIB / 4;
+
 /// Record bytes at which a block is complete: the unit of downloads, checksums and expiry.
 pub(crate) const BLOCK_BYTES: u64 = 4 * MIB;
 

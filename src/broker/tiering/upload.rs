@@ -5,7 +5,8 @@ use super::change::{Change, Target};
 use super::policy::Upload;
 use crate::env::spawn;
 use crate::limits::remote::{
-    OBJECT_BLOCKS_MAX, OBJECT_BYTES, PARTITION_UPLOADS_MAX, READ_BYTES, ROUND_OBJECTS_MAX,
+    OBJECT_BLOCKS_MAX, OBJECT_BYTES, OBJECT_BYTES_MIN, OBJECT_QUOTA_SECONDS, PARTITION_UPLOADS_MAX,
+    READ_BYTES, ROUND_OBJECTS_MAX,
 };
 use crate::log::Queueing;
 use crate::partition::{LocalLog, Partition};
@@ -36,6 +37,7 @@ struct Packer {
     now: TimestampMs,
     /// What is left of the round.
     plan: Upload,
+    object_bytes: u64,
     /// Whether the last read found no memory for its batch.
     lacks_memory: bool,
 }
@@ -43,7 +45,9 @@ struct Packer {
 impl Packer {
     fn object(&mut self) -> Result<Object, Error> {
         let mut object = Object::default();
-        while u64::from(object.length) < OBJECT_BYTES && object.blocks.len() < OBJECT_BLOCKS_MAX {
+        while u64::from(object.length) < self.object_bytes
+            && object.blocks.len() < OBJECT_BLOCKS_MAX
+        {
             let (block, chunks) = match self.block(object.length) {
                 Ok(Some(block)) => block,
                 Err(error) if object.blocks.is_empty() => return Err(error),
@@ -92,12 +96,18 @@ impl<'a> Target<'a> {
     async fn pack(
         &self,
         id: ObjectId,
-        plan: Upload,
+        mut plan: Upload,
     ) -> Result<Option<((Object, SemaphorePermit<'a>), Upload)>, Error> {
         if plan.offsets.is_empty() || plan.bytes < plan.rest_bytes {
             return Ok(None);
         }
-        let bytes = plan.bytes.min(OBJECT_BYTES).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);
+        let quota = self.tiering.settings(&self.tiering.metadata.image()).copy_rate_max;
+        let object_bytes =
+            quota.saturating_mul(OBJECT_QUOTA_SECONDS).clamp(OBJECT_BYTES_MIN, OBJECT_BYTES);
+        // Whole blocks must fill it, or it would exceed what the quota has admitted.
+        plan.block_bytes = plan.block_bytes.min(object_bytes);
+        let object_bytes = object_bytes - object_bytes % plan.block_bytes;
+        let bytes = plan.bytes.min(object_bytes).min(plan.block_bytes * OBJECT_BLOCKS_MAX as u64);
         let admitted = async {
             self.store.admit_upload(bytes).await;
             self.tiering.upload_memory.acquire_many(bytes as u32).await
@@ -105,8 +115,15 @@ impl<'a> Target<'a> {
         let memory = self.tiering.object_turns.wait(self.home.topic, admitted).await;
         let memory = memory.map_err(|_| Error::Superseded)?;
         let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
-        let mut packer =
-            Packer { partition, epoch: self.epoch, id, now, plan, lacks_memory: false };
+        let mut packer = Packer {
+            partition,
+            epoch: self.epoch,
+            id,
+            now,
+            plan,
+            object_bytes,
+            lacks_memory: false,
+        };
         for _ in 0..MEMORY_ATTEMPTS_MAX {
             let pack = move || packer.object().map(|object| (object, packer));
             let object;

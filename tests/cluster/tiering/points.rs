@@ -123,7 +123,8 @@ fn a_file_source_continues_exactly_after_a_loss_and_after_a_clean_stop_of_three_
         site.cluster.nodes_mut().iter_mut().all(|node| !node.runs()).then_some(())
     });
     let (stopped, report) = site.restored("");
-    assert_eq!((values(&stopped, "t").len(), &report["aborted_transactions"]), (30, &1.into()));
+    let restored = (values(&stopped, "t").len(), &report["aborted_transactions"]);
+    assert_eq!(restored, (30, &1.into()), "{}", site.cluster.logs());
     import(&stopped, 40);
 }
 
@@ -577,27 +578,24 @@ fn points_go_on_while_large_topics_upload_over_a_slow_link() {
     const QUOTA: &str = "remote.log.manager.copy.max.bytes.per.second";
     const LINES: usize = 2_000;
     let site = Site::start(1, "offsets.topic.num.partitions=1");
-    let large = [
-        ("history", 70, "remote.storage.enable=true"),
-        ("table", 20, "purlin.remote.snapshot.enable=true"),
-    ];
-    for (topic, partitions, _) in large {
-        site.cluster.create_topic(topic, partitions, 1, &[]);
+    let fill = |topic: &str| {
         let input = tempfile::NamedTempFile::new().unwrap();
         let lines = (0..LINES).map(|number| format!("{number},<<{number:08}>>{:990}\n", ""));
         std::fs::write(&input, lines.collect::<String>()).unwrap();
         site.cluster.output(&format!("produce {topic} -K , {}", input.path().display()));
-    }
+    };
+    // Points have had the table while it was empty, but never the history.
+    site.cluster.create_topic("history", 70, 1, &[]);
+    site.cluster.create_topic("table", 20, 1, &[("purlin.remote.snapshot.enable", "true")]);
     site.cluster.create_topic("small", 1, 1, &TIERED);
+    fill("history");
     site.cluster.produce("small", "first\n");
     wait_for_point(&site, "small", 1);
     site.cluster.output(&format!("cluster config set {QUOTA}=30000"));
-    for (topic, _, config) in large {
-        site.cluster.output(&format!("topic alter {topic} -c {config}"));
-    }
+    site.cluster.output("topic alter history -c remote.storage.enable=true");
+    fill("table");
     // A point may have begun between the two changes, so each topic can take one wait.
-    let lagging = || site.point()["lag"]["topics"].as_object().map_or(0, |topics| topics.len());
-    Wait::up_to(2 * LIMIT).eventually("a point without both", || (lagging() == 2).then_some(()));
+    Wait::up_to(2 * LIMIT).until("a point without the table", || site.point()["lag"].is_object());
     site.cluster.produce("small", "second\n");
     site.cluster.output("group seek readers --topic small --to 1");
     eventually("the group", || site.point()["groups"][0].as_object().map(drop));
@@ -610,10 +608,13 @@ fn points_go_on_while_large_topics_upload_over_a_slow_link() {
     site.cluster.output(&format!("cluster config set {QUOTA}=1000000000"));
     eventually("a point with all", || {
         let point = site.point();
-        (point.is_object() && point["lag"].is_null()).then_some(())
+        let is_saved = |topic: &Value| topic["partitions"][0].is_object();
+        (point["topics"].as_object()?.values().filter(|topic| is_saved(topic)).count() == 3
+            && point["lag"].is_null())
+        .then_some(())
     });
     let (restored, _) = site.restored("");
-    assert_eq!(large.map(|(topic, ..)| values(&restored, topic).len()), [LINES; 2]);
+    assert_eq!(["history", "table"].map(|topic| values(&restored, topic).len()), [LINES; 2]);
     // The topic snapshot was neither begun again, nor swept as an orphan.
     assert_eq!(site.stored().len(), 2 * LINES);
     let kept = site.s3.objects();

@@ -14,7 +14,7 @@ use crate::metadata::Image;
 use crate::metadata::state::Topic;
 use crate::tiering::{Led, Surveyed};
 use crate::types::positions::Positions;
-use crate::types::{NodeId, Offset};
+use crate::types::{NodeId, Offset, TopicId};
 use futures::future::{join_all, try_join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub(super) struct Leaders {
     groups: ByLeader,
     /// Its topics are left out.
     lag: Lag,
+    /// These are left out as if they were not saved, because no point has had them yet.
+    unsaved: BTreeSet<TopicId>,
 }
 
 /// The topics whose records belong in a restore point.
@@ -66,14 +68,16 @@ fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<ByLeader
 }
 
 impl Leaders {
-    pub(super) fn of(image: &Image, lag: Lag) -> Result<Self, String> {
-        let partitions = by_leader(saved_topics(image).filter(|it| !lag.has_topic(it.id)))?;
+    pub(super) fn of(image: &Image, lag: Lag, unsaved: BTreeSet<TopicId>) -> Result<Self, String> {
+        let is_taken = |topic: &&Topic| !lag.has_topic(topic.id) && !unsaved.contains(&topic.id);
+        let partitions = by_leader(saved_topics(image).filter(is_taken))?;
         let shards = |name| by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
         Ok(Self {
             transactions: shards(TRANSACTIONS_TOPIC)?,
             groups: shards(OFFSETS_TOPIC)?,
             partitions,
             lag,
+            unsaved,
         })
     }
 
@@ -169,7 +173,7 @@ impl Leaders {
     /// Fails unless those who responded were the leaders throughout.
     pub(super) async fn confirm(&self, services: &Services) -> Result<(), String> {
         let image = super::current_image(services).await?;
-        (Self::of(&image, self.lag.clone())? == *self)
+        (Self::of(&image, self.lag.clone(), self.unsaved.clone())? == *self)
             .then_some(())
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
     }

@@ -64,6 +64,8 @@ pub(super) struct Taker {
     early: Option<Instant>,
     laggards: Laggards,
     slow: SlowTopics,
+    /// Names the slow topics that the points go on without.
+    backlog: Option<String>,
     /// The id of the last point that is known to be in the bucket.
     stored: u64,
     /// What the next point has to leave out.
@@ -118,10 +120,7 @@ impl Basis<'_> {
         let mut point = Point::new(id, catalog, cuts, |id| {
             self.image.topic_by_id(id).is_some_and(|it| self.image.has_snapshots(it))
         });
-        if let Some(lag) = self.lag.clone() {
-            // Before the first point, no topic was saved.
-            let nothing = Point::new(0, catalog, std::iter::empty(), |_| false);
-            let last = self.last.as_ref().unwrap_or(&nothing);
+        if let Some((lag, last)) = self.lag.clone().zip(self.last.as_ref()) {
             let shard_of = |group: &str| self.services.coordinators.partition_of(group);
             point.hold_back(lag, last, catalog, ties, &shard_of);
         }
@@ -191,7 +190,7 @@ impl Taker {
 
     /// Why the points leave out some topics.
     pub(super) fn lag(&self) -> Option<String> {
-        self.lag.as_ref().map(Lag::describe)
+        self.lag.as_ref().map(Lag::describe).or_else(|| self.backlog.clone())
     }
 
     /// Whether the bucket may have snapshots that only a later point will name.
@@ -263,15 +262,15 @@ impl Taker {
         pending: &Pending,
     ) -> bool {
         let Pending { point, orders, begun, allows_lag, .. } = pending;
-        let (age, interval) = (begun.elapsed(), upload_interval(services, image));
-        if !(*allows_lag && SlowTopics::may_be_overdue(age, interval)) {
+        let interval = upload_interval(services, image);
+        if !*allows_lag || begun.elapsed() < SlowTopics::usual_wait(interval) {
             return false;
         }
         let ask = |node: &NodeId| call(services, *node, |reply| Call::Uploading(point.id, reply));
         // The next step notices a leader that fails.
         let Ok(running) = try_join_all(orders.keys().map(ask)).await else { return false };
         let running = running.into_iter().flatten().collect();
-        if !self.slow.set_aside(point.id, orders, &running, age, interval) {
+        if !self.slow.set_aside(point.id, orders, &running, *begun..Instant::now(), interval) {
             return false;
         }
         // The leaders must hear of it before the point is abandoned.
@@ -296,7 +295,7 @@ impl Taker {
         for ((node, jobs), outcomes) in jobs.iter().zip(join_all(calls).await) {
             for ((_, topic), outcome) in jobs.iter().zip(outcomes.unwrap_or_default()) {
                 if let Some(outcome) = outcome {
-                    self.slow.note_outcome(*node, *topic, outcome);
+                    self.slow.note_outcome(*node, *topic, outcome, Instant::now());
                 }
             }
         }
@@ -335,13 +334,27 @@ impl Taker {
             .as_ref()
             .filter(|_| super::keeps_history(image))
             .and_then(|_| self.laggards.lag(image));
+        let mut unsaved = BTreeSet::new();
+        self.backlog = None;
         let slow = BTreeSet::from_iter(self.slow.topics().filter(|_| allows_lag));
-        for topic in saved_topics(image).filter(|topic| slow.contains(&topic.id)) {
-            let cause = format!("{} is still uploading a backlog", topic.name);
-            lag.get_or_insert_default().add(topic.id, topic.name.as_str(), &cause);
+        let slow = Vec::from_iter(saved_topics(image).filter(|topic| slow.contains(&topic.id)));
+        if let Some(first) = slow.first() {
+            let others = match slow.len() - 1 {
+                0 => "is".to_owned(),
+                count => format!("and {count} more are"),
+            };
+            let cause =
+                self.backlog.insert(format!("{} {others} still uploading a backlog", first.name));
+            for topic in slow {
+                if last.as_ref().is_some_and(|last| last.can_hold_back(topic.id)) {
+                    lag.get_or_insert_default().add(topic.id, topic.name.as_str(), cause);
+                } else {
+                    unsaved.insert(topic.id);
+                }
+            }
         }
 
-        let leaders = Leaders::of(image, lag.clone().unwrap_or_default())?;
+        let leaders = Leaders::of(image, lag.clone().unwrap_or_default(), unsaved)?;
         let basis = Basis { services, image, leaders, last, lag, slow: &self.slow };
         let (leaders, survey) = (&basis.leaders, basis.leaders.survey(services, None).await?);
         if let Some(last) = basis.last.as_ref().filter(|it| !self.is_owed && it.id == committed) {

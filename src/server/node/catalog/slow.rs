@@ -7,22 +7,24 @@
 use crate::tiering::{Copied, Led, Order, Outcome};
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a point waits for a topic, beyond the upload interval.
 const WAIT: Duration = Duration::from_secs(20);
 
-/// That wait doubles so often for a topic that is set aside again. One that is always slow therefore
-/// still gets into points.
-const DOUBLINGS_MAX: u32 = 4;
+/// A topic whose last uploads took at most this many waits gets twice their time for the next. One that
+/// is always a little slow therefore gets into points, and a long backlog costs the others no more.
+const WAITS_MAX: u32 = 4;
 
 pub(super) type Orders = BTreeMap<NodeId, Vec<Order>>;
 
 /// One leader's uploads of a topic, for a point that has been given up.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Job {
-    pub(super) point: u64,
-    pub(super) partitions: Vec<Led>,
+struct Job {
+    point: u64,
+    begun: Instant,
+    partitions: Vec<Led>,
 }
 
 #[derive(Default)]
@@ -31,14 +33,14 @@ pub(super) struct SlowTopics {
     jobs: BTreeMap<(NodeId, TopicId), Job>,
     /// What has ended, but is in no point yet.
     uploaded: BTreeMap<(TopicId, PartitionIndex), Copied>,
-    /// How often each topic was set aside since a point last had it.
-    attempts: BTreeMap<TopicId, u32>,
+    /// How long each topic's last job took, until a point has the topic.
+    durations: BTreeMap<TopicId, Duration>,
 }
 
 impl SlowTopics {
-    /// Whether a point of this age may have waited too long for some topic.
-    pub(super) fn may_be_overdue(age: Duration, interval: Duration) -> bool {
-        age >= interval.saturating_add(WAIT)
+    /// The least time that a point waits for a topic.
+    pub(super) fn usual_wait(interval: Duration) -> Duration {
+        interval.saturating_add(WAIT)
     }
 
     /// Sets the `running` topics of a point aside, and returns whether it did. It does not while one of
@@ -48,12 +50,13 @@ impl SlowTopics {
         point: u64,
         orders: &Orders,
         running: &BTreeSet<TopicId>,
-        age: Duration,
+        waited: Range<Instant>,
         interval: Duration,
     ) -> bool {
+        let usual = Self::usual_wait(interval);
         let is_overdue = |topic| {
-            let doublings = self.attempts.get(topic).map_or(0, |count| DOUBLINGS_MAX.min(*count));
-            Self::may_be_overdue(age / (1 << doublings), interval)
+            let last = self.durations.get(topic).filter(|last| **last / WAITS_MAX <= usual);
+            waited.end - waited.start >= last.map_or(usual, |last| usual.max(*last * 2))
         };
         let is_slow = |order: &Order| running.contains(&order.led.topic);
         if running.is_empty()
@@ -64,12 +67,9 @@ impl SlowTopics {
         }
         for (node, orders) in orders {
             for Order { led, .. } in orders.iter().filter(|order| is_slow(order)) {
-                let new = Job { point, partitions: Vec::new() };
+                let new = Job { point, begun: waited.start, partitions: Vec::new() };
                 self.jobs.entry((*node, led.topic)).or_insert(new).partitions.push(*led);
             }
-        }
-        for topic in running {
-            *self.attempts.entry(*topic).or_default() += 1;
         }
         true
     }
@@ -89,8 +89,15 @@ impl SlowTopics {
     }
 
     /// After a failure, the next point orders the uploads again, and reports it if it recurs.
-    pub(super) fn note_outcome(&mut self, node: NodeId, topic: TopicId, outcome: Outcome) {
+    pub(super) fn note_outcome(
+        &mut self,
+        node: NodeId,
+        topic: TopicId,
+        outcome: Outcome,
+        now: Instant,
+    ) {
         let Some(job) = self.jobs.remove(&(node, topic)) else { return };
+        self.durations.insert(topic, now - job.begun);
         for (led, mut copied) in job.partitions.iter().zip(outcome.unwrap_or_default()) {
             self.carry_over(*led, &mut copied);
             self.uploaded.insert((topic, led.index), copied);
@@ -107,7 +114,7 @@ impl SlowTopics {
             is_saved(*topic) && job.partitions.iter().all(|led| is_led(*led))
         });
         self.uploaded.retain(|(topic, _), _| is_saved(*topic));
-        self.attempts.retain(|topic, _| is_saved(*topic));
+        self.durations.retain(|topic, _| is_saved(*topic));
     }
 
     /// What has been uploaded of a partition since a point last had it.
@@ -127,7 +134,7 @@ impl SlowTopics {
     pub(super) fn note_point(&mut self, orders: &Orders) {
         for Order { led, .. } in orders.values().flatten() {
             self.uploaded.remove(&(led.topic, led.index));
-            self.attempts.remove(&led.topic);
+            self.durations.remove(&led.topic);
         }
     }
 
@@ -159,7 +166,12 @@ mod tests {
     fn set_aside(slow: &mut SlowTopics, running: &[TopicId], seconds: u64) -> bool {
         let running = running.iter().copied().collect();
         let interval = Duration::from_secs(60);
-        slow.set_aside(7, &orders(), &running, Duration::from_secs(seconds), interval)
+        slow.set_aside(7, &orders(), &running, at(0)..at(seconds), interval)
+    }
+
+    fn at(seconds: u64) -> Instant {
+        static START: std::sync::LazyLock<Instant> = std::sync::LazyLock::new(Instant::now);
+        *START + Duration::from_secs(seconds)
     }
 
     #[test]
@@ -172,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_always_slow_gets_more_time_until_a_point_has_it() {
+    fn a_topic_gets_more_time_only_once_its_uploads_are_nearly_quick_enough() {
         let mut slow = SlowTopics::default();
-        for seconds in [80, 160, 320, 640, 1_280, 1_280] {
+        for (seconds, took) in [(80, 28_000), (80, 321), (80, 100), (200, 320), (640, 700)] {
             assert!(!set_aside(&mut slow, &[LARGE], seconds - 1));
             assert!(set_aside(&mut slow, &[LARGE], seconds));
             assert_eq!(Vec::from_iter(slow.topics()), [LARGE]);
-            slow.note_outcome(NODE, LARGE, Ok(vec![Saved::default().into()]));
+            slow.note_outcome(NODE, LARGE, Ok(vec![Saved::default().into()]), at(took));
             assert_eq!(slow.topics().count(), 0);
         }
         slow.note_point(&orders());
@@ -191,7 +203,7 @@ mod tests {
         let mut slow = SlowTopics::default();
         assert!(set_aside(&mut slow, &[LARGE], 80));
         let saved = Saved { follows_loss: true, ..Saved::default() };
-        slow.note_outcome(NODE, LARGE, Ok(vec![Copied { saved, has_gaps: true }]));
+        slow.note_outcome(NODE, LARGE, Ok(vec![Copied { saved, has_gaps: true }]), at(90));
         let mut next = Copied::from(Saved::default());
         slow.carry_over(led(LARGE), &mut next);
         assert!(next.has_gaps && next.saved.follows_loss && slow.has_uploads());
