@@ -187,6 +187,33 @@ fn a_secure_copy_is_barred_until_the_move_is_confirmed_or_it_has_the_stored_addr
 }
 
 #[test]
+fn a_copy_that_advertises_its_originals_addresses_never_sends_clients_there() {
+    let home = scratch("advertised-");
+    let ports = Ports::reserve();
+    let [kafka, advertised_rpc, _] = ports.addresses(IP);
+    let flags = ["--advertise", &kafka, "--advertise-rpc", &advertised_rpc].map(str::to_owned);
+    let place = Place::loopback(&home.path().join("original"));
+    let mut original = Node::start_on(&binary(), ports, place, &["init"], flags.to_vec());
+    let copy = image(&original);
+    let ports = Ports::reserve();
+    let seed = rpc(&ports);
+    assert_barred(&copy, &ports, &seed);
+    original.kill_nine();
+    let refusal = assert_barred(&copy, &ports, &seed);
+    original.restart();
+
+    assert!(refusal.contains("purlin node separate"), "{refusal}");
+    decide("separate", &copy, &["--yes"]);
+    let [own_kafka, own_rpc, admin] = ports.addresses(IP);
+    let own = ["--kafka", &own_kafka, "--rpc", &own_rpc, "--admin", &admin];
+    let kept = attempt("start", &copy, &[&own[..], &["--advertise-rpc", &advertised_rpc]].concat());
+    assert!(kept.code == 2 && kept.all().contains("its own --advertise"), "{}", kept.all());
+    let staging = Node::start_on(&binary(), ports, Place::loopback(&copy), &["start"], Vec::new());
+    let nodes = well_text(&mut purlin_at(staging.bootstrap(), &["node", "list"]));
+    assert!(nodes.contains(&own_kafka) && !nodes.contains(&kafka), "{nodes}");
+}
+
+#[test]
 fn a_separated_copy_of_a_standby_leaves_the_source_alone() {
     let small = ["--set=offsets.topic.num.partitions=1"];
     let source = Node::init(&small);

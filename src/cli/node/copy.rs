@@ -11,7 +11,8 @@ use crate::types::text::shell_word;
 use serde_json::json;
 use std::path::PathBuf;
 
-const START: &str = "Start the node with its own addresses, not with those of its original.";
+const START: &str = "Start the node with its own addresses, not with those of its original. The advertised \
+    addresses are removed from node.toml; change them in your variables and config file too.";
 
 /// Flags of `node separate`.
 #[derive(Debug, clap::Args)]

@@ -28,11 +28,16 @@ use tokio::net::TcpListener;
 /// about the same time can then see it, which matters if their own originals are down.
 const LINGER: Duration = Duration::from_secs(2);
 
+/// How long a node waits for a response at its own advertised address, which it may be unable to reach.
+const OWN_ADDRESS_WAIT: Duration = Duration::from_millis(500);
+
 /// The process that wants to start.
 pub(super) struct Applicant {
     pub(super) incarnation: IncarnationId,
     /// The rpc address that it advertises.
     pub(super) address: String,
+    /// Whether a setting names that address, which may then lead to another machine.
+    pub(super) is_address_given: bool,
     pub(super) seeds: Vec<String>,
     pub(super) trust: Option<Arc<Trust>>,
 }
@@ -59,8 +64,8 @@ impl Ownership {
         let address = applicant.address.clone();
         let record = AddressRecord::new(None, false);
         let mut this = Self { disk, root, address, record, search: None };
-        // Such a node has just been given its id, or is about to get it.
-        if dir.is_initialising() || dir.joining().is_some() {
+        // Such a node has just been given its id.
+        if dir.is_initialising() {
             return Ok(this);
         }
         let own = Identity {
@@ -69,6 +74,12 @@ impl Ownership {
             incarnation: applicant.incarnation,
             version: env!("CARGO_PKG_VERSION").to_owned(),
         };
+        if applicant.is_address_given {
+            this.check_own_address(&own, applicant.trust.as_ref(), listener).await?;
+        }
+        if dir.joining().is_some() {
+            return Ok(this);
+        }
         let bar = address::read_bar(&*this.disk, &this.root)
             .map_err(|error| Error::DirNotUsable { dir: this.root.clone(), error })?;
         let mut stored = address::read(&*this.disk, &this.root);
@@ -77,7 +88,8 @@ impl Ownership {
             members = stored_members(dir, Arc::clone(&this.disk)).await;
             stored = stored.or_else(|| members.get(&own.node_id).cloned());
         }
-        let peers = members.into_values().chain(stored.clone()).collect();
+        let own_former = stored.clone().filter(|stored| !stored.is_empty());
+        let peers = members.into_values().chain(own_former).collect();
         this.record = AddressRecord::new(stored, bar.is_some());
         let trust = applicant.trust.clone();
         let search = match this.record.start_at(&this.address) {
@@ -102,6 +114,36 @@ impl Ownership {
             }
         }
         Ok(this)
+    }
+
+    /// A copy that keeps its original's settings advertises the stored address without being there.
+    async fn check_own_address(
+        &mut self,
+        own: &Identity,
+        trust: Option<&Arc<Trust>>,
+        listener: &TcpListener,
+    ) -> Result<(), Error> {
+        let asking = rpc::who_responds(&self.address, trust.map(|trust| &**trust));
+        let found = tokio::select! {
+            found = tokio::time::timeout(OWN_ADDRESS_WAIT, asking) => found.ok().flatten(),
+            () = rpc::respond_while_starting(listener, own, trust) => None,
+        };
+        let Some(other) = found.filter(|found| found.incarnation != own.incarnation) else {
+            return Ok(());
+        };
+        if own.cluster_id.is_separated_from(other.cluster_id) {
+            return Err(Error::NotAMember(format!(
+                "it advertises {}, where a node of its original cluster runs, so its clients could \
+                 write to that cluster. Give it its own --advertise and --advertise-rpc",
+                self.address
+            )));
+        }
+        if (other.cluster_id, other.node_id) != (own.cluster_id, own.node_id) {
+            return Ok(());
+        }
+        // Without a stored address, the bar holds wherever the directory starts.
+        self.record = AddressRecord::new(Some(String::new()), false);
+        Err(self.bar(&format!("node {} also ran at {}", own.node_id, self.address)))
     }
 
     async fn begin(&mut self, mut search: Search) -> Result<(), Error> {
@@ -166,7 +208,8 @@ impl Ownership {
 
     fn refusal(&self, evidence: &str) -> Error {
         let dir = shell_word(self.root.display());
-        let stored = self.record.stored().map_or("another address", String::as_str);
+        let stored = self.record.stored().filter(|stored| !stored.is_empty());
+        let stored = stored.map_or("its original's machine", String::as_str);
         Error::NotAMember(format!(
             "its data directory is barred as a copy. It belongs at {stored}, and a start at \
              another address found two processes with one id: {evidence}. To make the copy a \

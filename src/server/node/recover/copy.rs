@@ -4,15 +4,20 @@
 //! Invariant: nothing here contacts an address in the copy's metadata.
 
 use super::{Plan, Refused, Stopped, refused, unwritable};
-use crate::config::HostPort;
+use crate::config::{HostPort, KEPT_SETTINGS_FILE};
 use crate::env::rng;
+use crate::log::{read_small, replace_small};
 use crate::metadata::Survivor;
 use crate::metadata::state::forced;
 use crate::node::data_dir::address;
 use crate::types::{ClusterId, NodeId};
 use std::collections::BTreeSet;
+use std::io;
 
 const START_IT: &str = "start it with its own addresses";
+
+/// The saved settings that would send a separated copy's clients and peers to its original.
+const ADVERTISING: [&str; 3] = ["advertise", "advertise-rpc", "advertised.listeners"];
 
 impl Stopped {
     /// Lifts the bar, so that the next start checks for duplicates anew. Returns whether there was one.
@@ -39,6 +44,7 @@ impl Stopped {
         let cluster_id = self.identity.cluster_id.separated(rng::id_bytes());
         let state = forced::separate(found.state(), plan.node, &survivors, cluster_id);
         let version = self.version.max(state.metadata_version());
+        self.forget_advertised_addresses()?;
         self.switch(cluster_id, version, None, |dir| {
             found.write_generation(&self.disk, dir, cluster_id, state)
         })?;
@@ -70,8 +76,25 @@ impl Stopped {
         seed: &HostPort,
         cluster_id: ClusterId,
     ) -> Result<(), Refused> {
+        self.forget_advertised_addresses()?;
         // The address in this copy's metadata is the original's.
         self.move_to(seed, cluster_id, String::new()).await
+    }
+
+    fn forget_advertised_addresses(&self) -> Result<(), Refused> {
+        let path = self.root.join(KEPT_SETTINGS_FILE);
+        let saved = read_small(&*self.disk, &path);
+        let saved = saved.map_err(|error| unwritable(&self.root, &io::Error::other(error)))?;
+        let Some(saved) = saved else { return Ok(()) };
+        let is_advertising = |line: &str| {
+            let key = line.split('=').next().unwrap_or_default();
+            ADVERTISING.contains(&key.trim_start_matches("#+").trim().trim_matches(['"', '\'']))
+        };
+        let saved = String::from_utf8_lossy(&saved);
+        let kept =
+            String::from_iter(saved.split_inclusive('\n').filter(|line| !is_advertising(line)));
+        replace_small(&*self.disk, &path, kept.as_bytes())
+            .map_err(|error| unwritable(&self.root, &error))
     }
 
     /// A separation leaves the node without an address, until it registers.
