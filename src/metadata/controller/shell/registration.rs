@@ -1,7 +1,7 @@
 //! Carries out what `ownership::Registrations` decides about a broker's request to register.
 
 use super::{Done, Registered, Reply, Work};
-use crate::limits::{CONTROL_CALL_MS_MAX, CONTROLLER_QUEUE_MAX};
+use crate::limits::CONTROLLER_QUEUE_MAX;
 use crate::metadata::Error;
 use crate::metadata::ownership::{Decision, Holder, Presence, Probe, Process};
 use crate::metadata::proposer::Proposer;
@@ -13,6 +13,9 @@ use std::time::Duration;
 
 /// The pause before a registration that has to wait is decided again.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// An entry may commit after its caller has given up. Until then, the id's holder must get no new lease.
+const COMMIT_MAX: Duration = Duration::from_secs(600);
 
 /// A request to register that has no response yet.
 pub(super) struct Application {
@@ -63,10 +66,12 @@ impl Work {
         }
     }
 
-    /// A controller without a way to others keeps no sessions.
+    /// A controller without a way to others keeps no sessions. The only node is the controller itself, so
+    /// its earlier process has no lease that could matter.
     fn has_session(&self, node: NodeId) -> bool {
         let ages = self.liveness.ages_ms(self.now_ms());
         self.peers.disconnections().is_some()
+            && self.image.brokers().nth(1).is_some()
             && ages.iter().any(|(id, age_ms)| *id == node && *age_ms < self.session_ms)
     }
 
@@ -101,8 +106,7 @@ async fn write_registration(
     proposer: &Proposer,
     command: RegisterBroker,
 ) -> Result<Registered, Error> {
-    let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-    let written = proposer.write(Command::RegisterBroker(command), within).await?;
+    let written = proposer.write(Command::RegisterBroker(command), COMMIT_MAX).await?;
     match written.response {
         // A binary that is too old cannot apply the log, so it must not wait for that.
         Response::RegisterBroker(Err(refusal))
