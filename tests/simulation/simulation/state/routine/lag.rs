@@ -99,6 +99,13 @@ impl Lag {
         self.is_slow(now_ms) && now_ms - self.since_ms.get() >= STOP_MS_MAX as i64
     }
 
+    /// Notes the stops whose time has run out. Such a node may truncate before it exits.
+    pub fn review_stops(&self, now_ms: i64) {
+        if self.is_overlong(now_ms) {
+            self.overdue.borrow_mut().extend(self.exposed.borrow().values().flatten().copied());
+        }
+    }
+
     /// Whether health may report a loss.
     pub fn may_have_cut(&self) -> bool {
         !self.overdue.borrow().is_empty()
@@ -158,10 +165,10 @@ impl Sim {
 
     pub(super) fn note_stop_ended(&self, id: NodeId) {
         let world = self.world();
+        world.lag.review_stops(self.now_ms);
         let exposed = world.lag.exposed.borrow_mut().remove(&id);
-        if world.lag.is_overlong(self.now_ms) {
+        if exposed.is_some() && world.lag.is_overlong(self.now_ms) {
             self.count(Rare::StopOverdue);
-            world.lag.overdue.borrow_mut().extend(exposed.into_iter().flatten());
         }
     }
 

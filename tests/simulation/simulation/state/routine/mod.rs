@@ -88,6 +88,7 @@ impl Sim {
             let partitions = self.layout().partitions;
             format!("Stall: {client} has waited {STALL_MS} ms for {need:?} in {partitions:?}")
         });
+        world.lag.review_stops(self.now_ms);
         // The end of the chore looks at what a stop has cut. What it leaves is a false warning.
         let warning = self.warning().filter(|_| !world.lag.may_have_cut());
         let warning = warning.map(|what| format!("FalseWarning: {what}"));
