@@ -56,7 +56,9 @@ fn every_rule_has_its_function_and_a_check() {
     let catchers = read("tests/mutants/catchers.txt");
     let caught = BTreeSet::from_iter(catchers.lines().filter_map(|row| row.split(' ').next()));
     let mut files = Vec::new();
-    files_below(&root().join("src/metadata/state"), &mut files);
+    for folder in ["src/metadata", "src/replication", "tests/cluster", "tests/property"] {
+        files_below(&root().join(folder), &mut files);
+    }
     let tests =
         String::from_iter(files.iter().filter_map(|file| std::fs::read_to_string(file).ok()));
     let exists = |check: &str| caught.contains(check) || tests.contains(&format!("fn {check}("));

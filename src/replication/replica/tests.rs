@@ -403,6 +403,34 @@ fn a_log_that_has_matched_is_not_truncated_in_that_epoch() {
 }
 
 #[test]
+fn a_fetch_outside_the_leaders_range_is_not_served_and_the_follower_moves_into_it() {
+    let mut leader = Script::new(9);
+    leader.lead(1, 0, &[ME, TWO], &[ME]);
+    leader.step(Input::StartRaised { start: Offset(5) });
+    let verdicts = [4, 5, 9, 10].map(|end| {
+        let claim = FetchClaim {
+            follower: TWO,
+            broker_epoch: BrokerEpoch(20),
+            leader_epoch: LeaderEpoch(1),
+            end: Offset(end),
+            last_epoch: LeaderEpoch::NONE,
+        };
+        leader.state.judge(&claim, (LeaderEpoch::NONE, Offset::NONE))
+    });
+    let (out, served) = (Verdict::OutOfRange, Verdict::Serve);
+    assert_eq!(verdicts, [out, served, served, out]);
+
+    let restart = Effect::Restart { at: Offset(5), unclean: false };
+    for (end, effect) in [(4, restart), (10, Effect::Truncate { to: Offset(9), unclean: false })] {
+        let mut follower = Script::new(end);
+        follower.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(1) });
+        let answer = Answer::OutOfRange { start: Offset(5), end: Offset(9) };
+        let response = Input::Answered { leader_epoch: LeaderEpoch(1), asked: Offset(end), answer };
+        assert_eq!(follower.step(response), [effect]);
+    }
+}
+
+#[test]
 fn losing_the_leadership_is_told_once_and_old_news_is_ignored() {
     let mut script = Script::new(0);
     script.lead(4, 0, &[ME, TWO], &[ME]);
