@@ -167,6 +167,8 @@ fn is_complete(world: &World, id: NodeId) -> bool {
 /// Applies an election, and judges it.
 pub fn elect(world: &mut World, config: &Config, decision: Decision) {
     let before = world.partition().clone();
+    let mut reporters = before.replicas.clone();
+    reporters.retain(|id| has_reported(world, *id));
     if world.write(|state, delta| recovery::elect(state, decision.command, delta)).is_empty() {
         return;
     }
@@ -194,10 +196,9 @@ pub fn elect(world: &mut World, config: &Config, decision: Decision) {
     let extends = |id: &&NodeId| {
         world.node(**id).storage.records.starts_with(&world.node(leader).storage.records)
             && is_complete(world, **id)
-            && has_reported(world, **id)
             && image.state.is_active(**id)
     };
-    let better = before.replicas.iter().find(extends).filter(|_| loses && is_damaged);
+    let better = reporters.iter().find(extends).filter(|_| loses && is_damaged);
     let ranking = catalogue::check(Invariant::LeaderCompleteness, better.is_none(), || {
         format!("node {leader} was elected, although {better:?} has the same records and more")
     });
