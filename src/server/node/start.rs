@@ -392,7 +392,8 @@ impl Startup {
         let applicant = Applicant {
             incarnation: self.incarnation,
             address: self.advertised_rpc.clone(),
-            is_address_given: self.config.advertise_rpc.is_some() || self.config.advertise.is_some(),
+            is_address_given: self.config.advertise_rpc.is_some()
+                || self.config.advertise.is_some(),
             seeds: self.config.seeds.iter().map(HostPort::to_string).collect(),
             trust: self.trust(),
         };
