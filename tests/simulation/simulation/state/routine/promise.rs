@@ -57,6 +57,10 @@ pub(super) struct Seal {
     until_ms: i64,
 }
 
+fn is_minority(partition: &Partition) -> bool {
+    2 * partition.isr.len() < partition.replicas.len()
+}
+
 impl Sim {
     pub(super) fn is_owed(&self, need: Need) -> bool {
         match need {
@@ -83,9 +87,7 @@ impl Sim {
         }
         // Commits wait for a slow follower. A leader acknowledges only commits while it stops, while
         // it is sealed, or if a stop and the lag together have left it in the minority.
-        let is_minority = self
-            .decided(place)
-            .is_some_and(|decided| 2 * decided.isr.len() < decided.replicas.len());
+        let is_minority = self.decided(place).is_some_and(is_minority);
         let is_stopping = away.iter().any(|id| self.node(*id).up);
         let needs_commits = is_stopping
             || self.is_still_sealed(place)
@@ -111,13 +113,13 @@ impl Sim {
         }
     }
 
-    /// A stop that ends the quorum seals the remaining leaders.
+    /// A stop seals the remaining leaders if it ends the quorum, or leaves them in the minority.
     pub(super) fn note_seals(&mut self, stopped: NodeId) {
-        if self.members().into_iter().filter(|id| !self.node(*id).up).count() < 2 {
-            return;
-        }
+        let ends_quorum = self.members().into_iter().filter(|id| !self.node(*id).up).count() > 1;
         for place in self.world().data_places() {
-            let decided = self.decided(place).filter(|decided| decided.replicas.contains(&stopped));
+            let decided = self.decided(place).filter(|decided| {
+                decided.replicas.contains(&stopped) && (ends_quorum || is_minority(decided))
+            });
             let Some(epoch) = decided.map(|decided| decided.leader_epoch) else {
                 continue;
             };
