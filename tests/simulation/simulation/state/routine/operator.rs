@@ -310,5 +310,9 @@ impl Sim {
         self.now_ms += span_ms;
         self.workload().set_time(self.now_ms);
         self.world().complaints.excuse(self.now_ms, |_| true);
+        // Running nodes would have compared their clocks all along.
+        for id in self.members() {
+            self.compare_clocks(id);
+        }
     }
 }

@@ -117,8 +117,12 @@ impl Sim {
     pub(super) fn note_seals(&mut self, stopped: NodeId) {
         let ends_quorum = self.members().into_iter().filter(|id| !self.node(*id).up).count() > 1;
         for place in self.world().data_places() {
+            // With a minimum of one, the metadata retains the stopped one of two replicas.
+            let retains =
+                self.world().swarm.topics[place.topic].replication == Replication::new(2, 1);
             let decided = self.decided(place).filter(|decided| {
-                decided.replicas.contains(&stopped) && (ends_quorum || is_minority(decided))
+                decided.replicas.contains(&stopped)
+                    && (ends_quorum || retains || is_minority(decided))
             });
             let Some(epoch) = decided.map(|decided| decided.leader_epoch) else {
                 continue;
