@@ -135,9 +135,12 @@ impl Handovers {
         if *leader == self.node_id {
             return self.serve(applied_count, *question, transfers).await;
         }
-        let call = match (question, transfers.clone()) {
+        let call = match (*question, transfers.clone()) {
             (Question::Approach, transfers) => ControlCall::Approach { applied_count, transfers },
             (Question::Drain, transfers) => ControlCall::HandOver { applied_count, transfers },
+            (Question::Collect(registration), transfers) => {
+                ControlCall::Collect { applied_count, registration, transfers }
+            }
         };
         let calling = self.peers.control(*leader, &broker.rpc, wire::pack(&call), CALL_TIMEOUT);
         match calling.await.and_then(|payload| wire::unpack(&payload)) {
@@ -356,7 +359,7 @@ impl Handle {
             let drain = async {
                 let began = Instant::now();
                 let due = Due { optional: Vec::new(), forced: transfers };
-                let mut preparation = Preparation::within(within_ms);
+                let mut preparation = Preparation::collecting(within_ms);
                 loop {
                     let next = preparation.next(elapsed_ms(began), self.image().state(), &due);
                     let Next::Ask(inquiries) = next else { break };

@@ -152,6 +152,13 @@ pub(crate) enum ControlCall {
     },
     /// Needs `Feature::HandoverRefusals`. A proposal of a stopping leader, with the response of one.
     PassOn(Vec<Transfer>),
+    /// Needs `Feature::HandoverRefusals`. As `HandOver`, from the successor, which stops with this
+    /// registration. It has the response of `Approach`.
+    Collect {
+        applied_count: u64,
+        registration: BrokerEpoch,
+        transfers: Vec<Transfer>,
+    },
 }
 
 /// The answer to a [`ControlCall`], in kind.

@@ -172,6 +172,11 @@ impl Service {
                 let serving = self.handovers().serve(applied_count, Question::Approach, &transfers);
                 Ok(ControlAnswer::Approaching(serving.await))
             }
+            ControlCall::Collect { applied_count, registration, transfers } => {
+                let question = Question::Collect(registration);
+                let serving = self.handovers().serve(applied_count, question, &transfers);
+                Ok(ControlAnswer::Approaching(serving.await))
+            }
             ControlCall::HandOver { applied_count, mut transfers } => {
                 let serving = self.handovers().serve(applied_count, Question::Drain, &transfers);
                 let mut responses = serving.await.into_iter();

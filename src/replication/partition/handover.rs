@@ -6,7 +6,7 @@ use crate::log::{Log, Reason};
 use crate::replica::seal::Acknowledged;
 use crate::replica::{Drain, Handover, Intake, State};
 use crate::types::mutant::Planted;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -29,6 +29,12 @@ impl Partition {
         self.poll_drain(|handover, state, now_ms| {
             handover.drain_to(state, epoch, successor, now_ms)
         })
+    }
+
+    /// As [`Self::hand_over`], for a replica that stops with this registration.
+    #[doc(hidden)]
+    pub fn collect(&self, epoch: LeaderEpoch, collector: (NodeId, BrokerEpoch)) -> Drain {
+        self.poll_drain(|handover, state, now_ms| handover.collect(state, epoch, collector, now_ms))
     }
 
     /// Seals until the process ends. It is pending while the replica is busy, and `None` if that

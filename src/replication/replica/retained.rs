@@ -120,7 +120,10 @@ mod tests {
     fn a_retained_replica_collects_the_last_records_without_a_pause_of_writes() {
         let state = retaining(2, true);
         let mut handover = Handover::default();
-        assert_eq!(handover.drain_to(&state, LeaderEpoch(0), TWO, 0), Drain::Pending);
+        assert_eq!(
+            handover.collect(&state, LeaderEpoch(0), (TWO, BrokerEpoch(1)), 0),
+            Drain::Pending
+        );
         assert_eq!(handover.intake(&state, || 0), Intake::CommitFirst);
     }
 

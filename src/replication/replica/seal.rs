@@ -9,7 +9,8 @@
 
 use super::{Leader, State};
 use crate::types::mutant::Planted;
-use crate::types::{LeaderEpoch, NodeId, Offset};
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use std::collections::BTreeMap;
 
 /// A successor is close if it fetches in this time what the log held at its beginning.
 pub const CLOSE_MS: i64 = 1_000;
@@ -53,6 +54,7 @@ pub struct Handover {
     /// The log end that a successor must reach to count as close.
     target: Option<Position>,
     seal: Option<Position>,
+    collection: Option<Collection>,
     closure: Option<Closure>,
     acknowledged: Option<Acknowledged>,
     /// What was acknowledged when a planned change began. To truncate below it is a loss.
@@ -71,6 +73,26 @@ struct Position {
     epoch: LeaderEpoch,
     end: Offset,
     at_ms: i64,
+}
+
+/// The seal for replicas that stop, and copy the last records first. No change of leader rests on it, so
+/// it ends once they are all back in sync.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Collection {
+    seal: Position,
+    /// The registration with which each of them stopped.
+    collectors: BTreeMap<NodeId, BrokerEpoch>,
+}
+
+impl Collection {
+    fn is_over(&self, state: &State) -> bool {
+        state.leader().is_some_and(|leader| {
+            self.collectors.iter().all(|(node, stopped)| {
+                let registered = leader.progress(*node).and_then(|progress| progress.broker_epoch);
+                registered > Some(*stopped) && leader.isr().contains(node)
+            })
+        })
+    }
 }
 
 /// Refuses writes while the log is uploaded ahead of its topic's deletion.
@@ -127,16 +149,39 @@ impl Handover {
         now_ms: i64,
     ) -> Drain {
         ask_leader(state, epoch, |leader| {
-            // A retained replica only collects the last records. No other leader would take the
-            // writes of a pause, so its seal begins after that.
-            let is_collecting = state.has_enough_replicas() && !leader.waits_for(successor);
-            let end = self.seal(state, if is_collecting { now_ms - PAUSE_MS } else { now_ms });
-            let is_behind = missing(state, leader, successor, end) > 0;
-            if is_behind && !Planted::SealNotAwaited.is_active() {
-                Drain::Pending
-            } else {
-                Drain::Done
-            }
+            let end = self.seal(state, now_ms);
+            reaches(state, leader, successor, end)
+        })
+    }
+
+    /// As [`Self::drain_to`], for a `collector` that stops with this registration.
+    pub fn collect(
+        &mut self,
+        state: &State,
+        epoch: LeaderEpoch,
+        collector: (NodeId, BrokerEpoch),
+        now_ms: i64,
+    ) -> Drain {
+        let (node, registration) = collector;
+        ask_leader(state, epoch, |leader| {
+            let known = self.collection.take().filter(|known| known.seal.epoch == epoch);
+            let is_retry = |known: &&Collection| {
+                known.collectors.get(&node) >= Some(&registration)
+                    && now_ms - known.seal.at_ms < RETRY_MS
+            };
+            // No other leader would take the writes of a pause while this one can commit without the
+            // collector, so the seal begins after that.
+            let goes_on = state.has_enough_replicas() && !leader.waits_for(node);
+            let at_ms = if goes_on { now_ms - PAUSE_MS } else { now_ms };
+            let new = Position { epoch, end: state.log.end, at_ms };
+            let seal = known.as_ref().filter(is_retry).map_or(new, |known| known.seal);
+            let current = known.filter(|known| now_ms - known.seal.at_ms < SEAL_MS);
+            let mut collectors = current.map(|known| known.collectors).unwrap_or_default();
+            let stopped = collectors.entry(node).or_insert(registration);
+            *stopped = registration.max(*stopped);
+            self.collection = Some(Collection { seal, collectors });
+            self.promised = self.promised.max(self.acknowledged);
+            reaches(state, leader, node, seal.end)
         })
     }
 
@@ -200,7 +245,10 @@ impl Handover {
         if self.closure.is_some_and(|it| now_ms() < it.until_ms) {
             return Intake::Paused;
         }
-        let seal = self.seal.filter(|seal| seal.epoch == state.leader_epoch());
+        let collection = self.collection.as_ref().filter(|collection| !collection.is_over(state));
+        let seals = self.seal.into_iter().chain(collection.map(|collection| collection.seal));
+        let seal =
+            seals.filter(|seal| seal.epoch == state.leader_epoch()).max_by_key(|seal| seal.at_ms);
         match seal.map(|seal| now_ms() - seal.at_ms) {
             Some(..PAUSE_MS) => Intake::Paused,
             Some(PAUSE_MS..SEAL_MS) if !Planted::SealEndsWithPause.is_active() => {
@@ -217,7 +265,8 @@ impl Handover {
 
     /// The sealed leader epoch, which may be over already, and the milliseconds left of its pause.
     pub(crate) fn pause(&self, now_ms: i64) -> Option<(LeaderEpoch, u64)> {
-        let seal = self.seal?;
+        let collected = self.collection.as_ref().map(|collection| collection.seal);
+        let seal = self.seal.into_iter().chain(collected).max_by_key(|seal| seal.at_ms)?;
         Some((seal.epoch, u64::try_from(seal.at_ms + PAUSE_MS - now_ms).ok()?))
     }
 
@@ -238,6 +287,11 @@ fn ask_leader(state: &State, epoch: LeaderEpoch, ask: impl FnOnce(&Leader) -> Dr
         Some(leader) if leader.epoch == epoch => ask(leader),
         _ => Drain::Done,
     }
+}
+
+fn reaches(state: &State, leader: &Leader, node: NodeId, end: Offset) -> Drain {
+    let is_behind = missing(state, leader, node, end) > 0;
+    if is_behind && !Planted::SealNotAwaited.is_active() { Drain::Pending } else { Drain::Done }
 }
 
 /// How many offsets below `end` a follower may lack.

@@ -543,6 +543,30 @@ fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
 }
 
 #[test]
+fn the_seal_of_a_collection_ends_when_its_collector_is_back_in_sync() {
+    let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
+    let intake = |handover: &Handover, script: &Script| handover.intake(&script.state, || 2_000);
+    // The script's registration of this follower is 20.
+    let [earlier, current] = [19, 20].map(|epoch| (TWO, BrokerEpoch(epoch)));
+    script.lead(1, 2, &[ME, TWO, THREE], &[ME]);
+    assert_eq!(handover.collect(&script.state, LeaderEpoch(1), earlier, 0), Drain::Pending);
+    assert_eq!(intake(&handover, &script), Intake::CommitFirst);
+    script.fetch(TWO, 1, 9, 9);
+    script.lead(1, 3, &[ME, TWO, THREE], &[ME, TWO]);
+    assert_eq!(intake(&handover, &script), Intake::Open);
+
+    script.append(12);
+    assert_eq!(handover.collect(&script.state, LeaderEpoch(1), current, 1), Drain::Pending);
+    handover.collect(&script.state, LeaderEpoch(1), earlier, 2);
+    assert_eq!(intake(&handover, &script), Intake::CommitFirst, "a late call ends no seal");
+
+    let mut handover = Handover::default();
+    handover.drain_to(&script.state, LeaderEpoch(1), TWO, 0);
+    handover.collect(&script.state, LeaderEpoch(1), earlier, 0);
+    assert_eq!(intake(&handover, &script), Intake::CommitFirst, "a change may rest on that seal");
+}
+
+#[test]
 fn a_successor_is_close_once_it_fetches_a_backlog_in_time() {
     use seal::CLOSE_MS;
     let mut script = ahead_of_its_followers();

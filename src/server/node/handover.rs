@@ -39,6 +39,7 @@ pub fn readiness(table: &Table, question: Question, transfer: &Transfer) -> Opti
     let drain = match question {
         Question::Approach => replica.approach(leader_epoch, successor),
         Question::Drain => replica.hand_over(leader_epoch, successor),
+        Question::Collect(registration) => replica.collect(leader_epoch, (successor, registration)),
     };
     Some(match drain {
         Drain::Done => Readiness::Ready,

@@ -15,8 +15,6 @@ pub(super) struct Promises {
     node_count: usize,
     /// Each stopped node, and the nodes that were not running when it stopped.
     away: BTreeMap<i32, BTreeSet<i32>>,
-    /// A second stop has sealed the remaining leaders. For a while, they acknowledge only commits.
-    is_sealed: bool,
 }
 
 impl Promises {
@@ -33,7 +31,6 @@ impl Promises {
     pub(super) fn stop(&mut self, ids: &[i32]) {
         let stopped: BTreeSet<i32> = self.away.keys().chain(ids).copied().collect();
         self.away.extend(ids.iter().map(|id| (*id, stopped.clone())));
-        self.is_sealed = (2..self.node_count).contains(&self.away.len());
     }
 
     pub(super) fn start(&mut self, ids: &[i32]) {
@@ -45,8 +42,8 @@ impl Promises {
         let replicas = self.replicas.get(&lane.key).map_or(&[][..], Vec::as_slice);
         let absent: Vec<_> = replicas.iter().filter_map(|id| self.away.get(id)).collect();
         let needed = match lane.acks {
-            Acks::Leader if !self.is_sealed => 1,
-            Acks::Leader | Acks::All => lane.pair.insync_min,
+            Acks::Leader => 1,
+            Acks::All => lane.pair.insync_min,
         };
         // A replica that stopped last may have acknowledged writes that the others lack. One of
         // three may do so only if it can commit alone, and if the quorum outlasts the other two.
@@ -90,7 +87,7 @@ mod tests {
         assert_eq!(owed(3, &[&[1]], &[]), "-a1aa1");
         assert_eq!(owed(3, &[&[3]], &[]), "aaaaa1");
         assert_eq!(owed(3, &[&[1]], &[1]), "aaaaaa");
-        assert_eq!(owed(3, &[&[3], &[2]], &[2]), "aaaaa-");
+        assert_eq!(owed(3, &[&[3], &[2]], &[2]), "aaaaa1");
     }
 
     #[test]

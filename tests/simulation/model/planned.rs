@@ -155,6 +155,9 @@ fn respond(world: &mut World, question: Question, transfer: Transfer) -> Readine
     let drain = match question {
         Question::Approach => handover.approach(replica, leader_epoch, successor, now_ms),
         Question::Drain => handover.drain_to(replica, leader_epoch, successor, now_ms),
+        Question::Collect(registration) => {
+            handover.collect(replica, leader_epoch, (successor, registration), now_ms)
+        }
     };
     match drain {
         Drain::Done => Readiness::Ready,
@@ -250,7 +253,7 @@ fn hand_over(world: &mut World, config: &Config, id: NodeId, stop: &mut Stop) {
                 announce_stop(world, id, &image.state);
             }
             let due = Due { optional: Vec::new(), forced: collection.transfers };
-            stop.collecting = Some((due, Preparation::within(collection.within_ms)));
+            stop.collecting = Some((due, Preparation::collecting(collection.within_ms)));
         }
     }
 }

@@ -115,7 +115,7 @@ impl Sim {
         let if_absent = if node.applied >= index { Readiness::Ready } else { Readiness::Pending };
         let response = readiness(&node.table, question, transfer).unwrap_or(if_absent);
         match (question, response) {
-            (Question::Drain, Readiness::Ready) => self.count(Rare::Drained),
+            (Question::Drain | Question::Collect(_), Readiness::Ready) => self.count(Rare::Drained),
             (Question::Approach, Readiness::Ready) => {}
             _ => self.count(Rare::SuccessorBehind),
         }

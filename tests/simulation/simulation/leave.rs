@@ -88,7 +88,7 @@ impl Sim {
             StopStep::Ask => leave.has_asked = true,
             StopStep::Collect(collection) => {
                 let due = Due { optional: Vec::new(), forced: collection.transfers };
-                leave.stage = Stage::Collecting(Preparation::within(collection.within_ms), due);
+                leave.stage = Stage::Collecting(Preparation::collecting(collection.within_ms), due);
             }
         }
         self.node_mut(id).leave = Some(leave);

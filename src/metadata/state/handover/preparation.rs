@@ -11,8 +11,8 @@
 use super::super::State;
 use super::{Clearance, Due, Transfer};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::NodeId;
 use crate::types::mutant::Planted;
+use crate::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
 /// How long successors may take to come close. A leader that responds decides a little sooner.
@@ -31,6 +31,8 @@ pub enum Question {
     Approach,
     /// To seal its log, and whether the successor has reached the seal.
     Drain,
+    /// The same, from a successor that stops with this registration. The seal ends when it is back.
+    Collect(BrokerEpoch),
 }
 
 /// A leader's response for one transfer. It travels in a control call, so the order is a format.
@@ -76,6 +78,7 @@ enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Preparation {
     forced_ms_max: u64,
+    is_collecting: bool,
     began_ms: Option<u64>,
     /// When leaders were first asked to seal.
     sealed_ms: Option<u64>,
@@ -84,15 +87,22 @@ pub struct Preparation {
 
 impl Default for Preparation {
     fn default() -> Self {
-        Self::within(FORCED_MS)
+        Self { is_collecting: false, ..Self::collecting(FORCED_MS) }
     }
 }
 
 impl Preparation {
-    /// Gives forced transfers this long, while their leaders respond.
+    /// For a stopping node, which is the successor of every transfer. They get this long, while their
+    /// leaders respond.
     #[must_use]
-    pub fn within(forced_ms_max: u64) -> Self {
-        Self { forced_ms_max, began_ms: None, sealed_ms: None, stages: BTreeMap::new() }
+    pub fn collecting(forced_ms_max: u64) -> Self {
+        Self {
+            forced_ms_max,
+            is_collecting: true,
+            began_ms: None,
+            sealed_ms: None,
+            stages: BTreeMap::new(),
+        }
     }
 
     /// Decides the next step, given the transfers that the change would make in `state`.
@@ -133,7 +143,12 @@ impl Preparation {
         let optional = optional.filter(|transfer| is_awaited(transfer, DRAIN_MS));
         let forced = due.forced.iter().filter(can_drain);
         let forced = forced.filter(|transfer| is_awaited(transfer, self.forced_ms_max));
-        let calls = inquiries(Question::Drain, optional.chain(forced));
+        let collector = due.forced.first().and_then(|transfer| state.broker(transfer.successor));
+        let question = match collector.filter(|_| self.is_collecting && state.clears_transfers()) {
+            Some(collector) => Question::Collect(collector.epoch),
+            None => Question::Drain,
+        };
+        let calls = inquiries(question, optional.chain(forced));
         if !calls.is_empty() {
             return Next::Ask(calls);
         }
@@ -155,10 +170,10 @@ impl Preparation {
         let stage = match (question, response) {
             (_, Readiness::Unready) => Stage::GivenUp,
             (Question::Approach, Readiness::Pending) => Stage::Approaching,
-            (Question::Approach, Readiness::Ready) | (Question::Drain, Readiness::Pending) => {
+            (Question::Approach, Readiness::Ready) | (_, Readiness::Pending) => {
                 Stage::Draining { heard_ms: now_ms }
             }
-            (Question::Drain, Readiness::Ready) => Stage::Drained { at_ms: now_ms },
+            (_, Readiness::Ready) => Stage::Drained { at_ms: now_ms },
         };
         self.stages.insert(transfer, stage);
     }

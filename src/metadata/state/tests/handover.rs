@@ -209,11 +209,12 @@ fn a_leader_stays_if_it_does_not_respond_or_its_successor_misses_the_seal() {
 fn a_forced_transfer_gets_its_time_only_while_its_leader_responds() {
     let script = cluster();
     let due = due(&script, &fencing(&script, 1, false));
-    let mut preparation = Preparation::within(STOP_MS);
-    assert_eq!(question(&preparation.next(0, &script.state, &due)), Some((Question::Drain, 2)));
-    preparation.heard(FORCED_MS, Question::Drain, due.forced[0], Readiness::Pending);
+    let mut preparation = Preparation::collecting(STOP_MS);
+    let collect = Question::Collect(script.epoch(due.forced[0].successor.0));
+    assert_eq!(question(&preparation.next(0, &script.state, &due)), Some((collect, 2)));
+    preparation.heard(FORCED_MS, collect, due.forced[0], Readiness::Pending);
     let next = preparation.next(FORCED_MS, &script.state, &due);
-    assert_eq!(question(&next), Some((Question::Drain, 1)));
+    assert_eq!(question(&next), Some((collect, 1)));
 }
 
 /// The step of node 1, whose followers 2 and 3 lack so many offsets of each partition.

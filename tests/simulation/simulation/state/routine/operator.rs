@@ -4,12 +4,11 @@ use super::super::super::group::admission;
 use super::super::super::node::Node;
 use super::super::super::plan::FaultKind;
 use super::super::super::{Event, Sim};
-use super::super::port::Place;
 use super::super::rare::Rare;
 use super::super::{Client, Step};
 use super::chores::Chore;
 use super::clients::{outrun_followers, visitor};
-use super::promise::{Promise, Seal};
+use super::promise::Promise;
 use purlin::env::clock::ManualClock;
 use purlin::metadata::state::configs::{ConfigResource, DRAIN};
 use purlin::metadata::state::plan::{Layout, LayoutPartition, plan_removal};
@@ -19,7 +18,7 @@ use purlin::metadata::state::{
 };
 use purlin::types::invariant::Invariant;
 use purlin::types::{NodeId, TopicName};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Longer than a command takes to commit.
 const REPEAT_MS: i64 = 30;
@@ -85,7 +84,6 @@ pub struct Operator {
     actions: VecDeque<Action>,
     /// When the first action began.
     since_ms: i64,
-    pub(super) seals: BTreeMap<Place, Seal>,
 }
 
 impl Operator {
@@ -141,7 +139,6 @@ impl Sim {
             Action::AwaitExit(id) if self.node(id).up => return false,
             Action::AwaitExit(id) => {
                 self.note_stop_ended(id);
-                self.note_seals(id);
             }
             Action::Start(id) => self.boot(id),
             Action::Wait(span_ms) => return waited_ms >= span_ms,

@@ -3,8 +3,7 @@
 use super::super::super::Sim;
 use super::super::port::Place;
 use purlin::metadata::state::{Partition, State};
-use purlin::types::{LeaderEpoch, NodeId};
-use purlin_replication::replica::seal::SEAL_MS;
+use purlin::types::NodeId;
 
 /// A topic's replication factor and `min.insync.replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,13 +49,6 @@ pub enum Need {
     Everything,
 }
 
-/// A leadership that a stopping node has sealed.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Seal {
-    epoch: LeaderEpoch,
-    until_ms: i64,
-}
-
 fn is_minority(partition: &Partition) -> bool {
     2 * partition.isr.len() < partition.replicas.len()
 }
@@ -85,13 +77,11 @@ impl Sim {
         if !self.world().lag.is_slow(self.now_ms) {
             return by_replicas;
         }
-        // Commits wait for a slow follower. A leader acknowledges only commits while it stops, while
-        // it is sealed, or if a stop and the lag together have left it in the minority.
+        // Commits wait for a slow follower. A leader acknowledges only commits while it stops,
+        // or if a stop and the lag together have left it in the minority.
         let is_minority = self.decided(place).is_some_and(is_minority);
         let is_stopping = away.iter().any(|id| self.node(*id).up);
-        let needs_commits = is_stopping
-            || self.is_still_sealed(place)
-            || (is_minority && self.world().lag.has_seen_a_stop());
+        let needs_commits = is_stopping || (is_minority && self.world().lag.has_seen_a_stop());
         by_replicas.min(if needs_commits { Promise::Nothing } else { Promise::Appends })
     }
 
@@ -107,39 +97,10 @@ impl Sim {
         } else if replication.factor == 1 || self.went_on_alone(place, absent, replication) {
             Promise::Nothing
         } else if replication.insync_min == replication.factor {
-            if self.is_still_sealed(place) { Promise::Nothing } else { Promise::Appends }
+            Promise::Appends
         } else {
             Promise::Commits
         }
-    }
-
-    /// A stop seals the remaining leaders if it ends the quorum, or leaves them in the minority.
-    pub(super) fn note_seals(&mut self, stopped: NodeId) {
-        let ends_quorum = self.members().into_iter().filter(|id| !self.node(*id).up).count() > 1;
-        for place in self.world().data_places() {
-            // With a minimum of one, the metadata retains the stopped one of two replicas.
-            let retains =
-                self.world().swarm.topics[place.topic].replication == Replication::new(2, 1);
-            let decided = self.decided(place).filter(|decided| {
-                decided.replicas.contains(&stopped)
-                    && (ends_quorum || retains || is_minority(decided))
-            });
-            let Some(epoch) = decided.map(|decided| decided.leader_epoch) else {
-                continue;
-            };
-            let seal = Seal { epoch, until_ms: self.now_ms + SEAL_MS };
-            self.workload_mut().operator.seals.insert(place, seal);
-        }
-    }
-
-    /// Such a leader acknowledges only commits, even after the node has returned.
-    fn is_still_sealed(&self, place: Place) -> bool {
-        let seal = self.workload().operator.seals.get(&place);
-        seal.zip(self.decided(place)).is_some_and(|(seal, decided)| {
-            decided.leader.is_some()
-                && decided.leader_epoch == seal.epoch
-                && self.now_ms < seal.until_ms
-        })
     }
 
     /// Whether `node` was the last replica in sync, at a time when it had to accept writes. The
