@@ -17,6 +17,7 @@ use crate::security::trust::Trust;
 use crate::types::text::shell_word;
 use crate::types::version::{Feature, VersionGate};
 use crate::types::{IncarnationId, NodeId};
+use futures::future::LocalBoxFuture;
 use search::Search;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -164,7 +165,7 @@ impl Ownership {
     pub(super) async fn guard(
         &mut self,
         peers: &PoolPeers,
-        registering: impl Future<Output = Result<(), Error>>,
+        registering: LocalBoxFuture<'_, Result<(), Error>>,
     ) -> Result<(), Error> {
         let Some(mut search) = self.search.take() else { return registering.await };
         let mut reports = peers.duplicate();

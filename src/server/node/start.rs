@@ -751,7 +751,7 @@ impl Launched {
         let Self { startup, ownership, parts, .. } = self;
         let mut interrupt = std::pin::pin!(interrupt);
         let registered = startup.control.block_on(async {
-            let registering = startup.register(&parts.metadata, &parts.broker);
+            let registering = Box::pin(startup.register(&parts.metadata, &parts.broker));
             tokio::select! {
                 () = &mut interrupt => Ok(false),
                 result = ownership.guard(&parts.broker.peers, registering) => result.map(|()| true),
