@@ -148,7 +148,7 @@ fn with_a_minimum_of_one_an_idle_cluster_resumes_without_the_last_node_to_stop()
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", PARTITIONS, 3, &[("min.insync.replicas", "1")]);
     cluster.create_topic("pairs", 3, 2, &[]);
-    ["t", "pairs"].iter().for_each(|topic| _ = cluster.produce(topic, "first\n"));
+    ["t", "pairs"].iter().for_each(|topic| cluster.produce(topic, "first\n"));
     stop(&mut cluster, &[&[3], &[2], &[1]]);
     resume(&mut cluster, &[2, 3]);
     cluster.wait_until("all leaders", LIMIT, |view| view.values().all(|one| one.leader.is_some()));

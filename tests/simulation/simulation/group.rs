@@ -273,27 +273,20 @@ impl Sim {
     }
 
     /// A call of a node reaches the node that it takes for the controller.
-    pub fn asked_of(
-        &mut self,
-        to: NodeId,
-        from: NodeId,
-        boot: u32,
-        id: u64,
-        command: Box<Command>,
-    ) {
+    pub fn asked_of(&mut self, to: NodeId, from: NodeId, boot: u32, id: u64, command: Command) {
         if self.group.controller != Some(to) {
             return;
         }
         let delay = 1 + self.below(self.plan.delay_ms_max);
         let term = self.group.term;
-        let pending = Box::new(Pending::from(*command));
+        let pending = Box::new(Pending::from(command));
         self.after(delay, Event::Commit { controller: to, term, from, boot, id, pending });
     }
 
     /// What the controller, or an administrator at it, proposes.
     pub fn administer(&mut self, command: Command) {
         let Some(controller) = self.group.controller else { return };
-        self.asked_of(controller, controller, 0, NO_CALL, Box::new(command));
+        self.asked_of(controller, controller, 0, NO_CALL, command);
     }
 
     pub fn commit(

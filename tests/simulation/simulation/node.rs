@@ -528,7 +528,7 @@ impl Sim {
                     node.broker_epoch = None;
                 }
             }
-            Message::Propose { boot, id, command } => self.asked_of(to, from, boot, id, command),
+            Message::Propose { boot, id, command } => self.asked_of(to, from, boot, id, *command),
             Message::Proposed { boot, id, outcome } => {
                 if node.boot == boot
                     && let Some((index, response)) = outcome

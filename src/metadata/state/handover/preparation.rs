@@ -87,7 +87,13 @@ pub struct Preparation {
 
 impl Default for Preparation {
     fn default() -> Self {
-        Self { is_collecting: false, ..Self::collecting(FORCED_MS) }
+        Self {
+            forced_ms_max: FORCED_MS,
+            is_collecting: false,
+            began_ms: None,
+            sealed_ms: None,
+            stages: BTreeMap::new(),
+        }
     }
 }
 
@@ -96,13 +102,7 @@ impl Preparation {
     /// leaders respond.
     #[must_use]
     pub fn collecting(forced_ms_max: u64) -> Self {
-        Self {
-            forced_ms_max,
-            is_collecting: true,
-            began_ms: None,
-            sealed_ms: None,
-            stages: BTreeMap::new(),
-        }
+        Self { forced_ms_max, is_collecting: true, ..Self::default() }
     }
 
     /// Decides the next step, given the transfers that the change would make in `state`.

@@ -133,7 +133,7 @@ fn the_voters_keep_their_invariants() {
         let mut count: u32 = 0;
         let mut states = 0;
         while share.map_or(count < SHORT_WALKS, |share| began.elapsed() < share) {
-            if count % (2_000 * depth.pow(4)) == 0 && !is_hunt {
+            if count.is_multiple_of(2_000 * depth.pow(4)) && !is_hunt {
                 let start = if count == 0 { Trace::replay(shape, &[]) } else { walks.pick() };
                 let (searched, broken) = search::breadth_first(&start, depth as usize);
                 states += searched;
