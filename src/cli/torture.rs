@@ -11,7 +11,7 @@ use crate::env::{rng, spawn};
 use crate::node;
 use crate::torture::{
     Bounds, Chore, Error, Extras, FaultKind, FileSystem, Options, Own, Routine, Scenario, Target,
-    Verdict, Who, Workload, check, history, network, report, run_with,
+    Verdict, Who, Workload, check, history, network, page, report, run_with,
 };
 use crate::types::text::shell_word;
 use clap::ValueEnum as _;
@@ -238,12 +238,15 @@ enum TortureCommand {
         /// The history, as JSON lines
         #[arg(value_name = "HISTORY")]
         history: PathBuf,
+        /// Also write the HTML report to this file
+        #[arg(long, value_name = "FILE")]
+        report: Option<PathBuf>,
     },
 }
 
 pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
     let done = match &args.command {
-        Some(TortureCommand::Check { history }) => judge(history),
+        Some(TortureCommand::Check { history, report }) => judge(history, report.as_deref()),
         None => run_or_enter(&args),
     };
     match done {
@@ -255,13 +258,29 @@ pub(super) fn run(args: TortureArgs) -> Result<u8, Failure> {
 }
 
 /// Judges a saved history.
-fn judge(path: &Path) -> Result<u8, Failure> {
+fn judge(path: &Path, page_path: Option<&Path>) -> Result<u8, Failure> {
     let shown = path.display();
+    let is_history =
+        |other: &Path| other.canonicalize().is_ok_and(|it| path.canonicalize().ok() == Some(it));
+    if page_path.is_some_and(is_history) {
+        return Err(Failure::Usage(
+            "--report would overwrite the history; name another file".to_owned(),
+        ));
+    }
     let file = File::open(path).map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
     let ops = history::parse(BufReader::new(file));
     let ops = ops.map_err(|error| Failure::plain(format!("{shown}: {error}")))?;
     let verdict = check::check(&ops, Bounds::default());
     tell(format!("{}{}", check::rare_states(&ops), report::summary(&verdict)).trim_end());
+    if let Some(page_path) = page_path
+        && let Err(error) = std::fs::write(page_path, page(&ops, &verdict))
+    {
+        let code = cannot_tell(&Failure::plain(format!("{}: {error}", page_path.display())));
+        // An anomaly stays proven without its report.
+        if verdict.is_good() {
+            return Ok(code);
+        }
+    }
     Ok(code_of(&verdict))
 }
 
@@ -472,10 +491,7 @@ impl TortureArgs {
 
     /// The flag that a composed fault needs, unless it is given.
     fn missing_flag(&self, scenario: Scenario) -> Option<String> {
-        if scenario == Scenario::Bucket && !self.tiered {
-            return Some("--tiered".to_owned());
-        }
-        (scenario.needs_state() && !self.has_state()).then(|| format!("--workload {STATE}"))
+        scenario.missing_flag(self.tiered, self.has_state())
     }
 
     /// The usual faults that a run did not have, for whatever reason: it says nothing about them.

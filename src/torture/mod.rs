@@ -13,7 +13,9 @@
 //! | `routine` | planned work, in which nothing goes wrong |
 //! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
 //! | `s3` | the bucket of a run with tiered storage |
-//! | `report` | the summary and the page |
+//! | `cpu_probe` | how long the run waits for a CPU |
+//! | `note` | what a history records only for its page |
+//! | [`report`], `page` | the summary, and the HTML report |
 //!
 //! Invariants:
 //! - `history` and `check` know nothing of clusters: they judge any history of that form.
@@ -22,11 +24,14 @@
 //! Must never: touch anything outside of its own directory, namespaces and topics.
 
 pub mod check;
+mod cpu_probe;
 pub mod disk;
 pub mod history;
 pub mod model;
 mod nemesis;
 pub mod network;
+mod note;
+mod page;
 mod relay;
 pub mod report;
 mod routine;
@@ -38,16 +43,21 @@ pub use check::{Anomaly, Bounds, Finding, Verdict};
 pub use disk::FileSystem;
 pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
+pub use page::page;
 pub use routine::{Chore, Routine};
 pub use site::Error as SiteError;
 pub use workload::Workload;
 
 use crate::client::{Address, Error as ClientError};
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::shutdown::Shutdown;
 use crate::types::NodeId;
+use clap::ValueEnum as _;
+use cpu_probe::CpuProbe;
 use futures::future::LocalBoxFuture;
 use history::Op;
 use nemesis::Nemesis;
+use note::{Note, Setup};
 use site::Site;
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -222,12 +232,13 @@ async fn run_unboxed(
 ) -> Result<(Verdict, String), Error> {
     check_room(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
+    let cpu_probe = CpuProbe::start(Arc::clone(&recorder)).map_err(SiteError::from)?;
     let (mut site, mut security) = (None, extras.security.clone());
     let bootstrap = match &options.target {
         Target::Own(own) => {
             make_room(options)?;
             tell(&format!("starting {} nodes", own.nodes));
-            let started = Site::start(site_plan(options, extras, own)?).await?;
+            let started = Site::start(site_plan(options, extras, own, &recorder)?).await?;
             let addresses = started.addresses();
             security = started.prepare_clients().map_err(SiteError::from)?;
             site = Some(started);
@@ -292,6 +303,7 @@ async fn run_unboxed(
         };
         Nemesis::new(site, world.clone(), options.seed, plan)
     });
+    recorder.annotate(&Note::Setup(setup(options, extras, &world)));
     let note = |name, begins| recorder.fault(name, format!("seed {}", options.seed), begins);
     note(check::RUN, true);
     if !is_standing {
@@ -303,12 +315,14 @@ async fn run_unboxed(
         Err(error) => recorder.fault(check::DOUBT, format!("the run broke off: {error}"), true),
     }
 
+    drop(cpu_probe);
     let ops = recorder.take();
     // First of all: whatever goes wrong from here on, it can be judged again.
     let saved = write_history(&options.folder, &ops);
     tell(&format!("judging {} entries", ops.len()));
     let mut verdict = check::check(&ops, options.bounds);
-    if let Err(error) = saved.and_then(|()| write_page(options, extras, &world, &ops, &verdict)) {
+    let write_page = |()| std::fs::write(options.folder.join(PAGE), page(&ops, &verdict));
+    if let Err(error) = saved.and_then(write_page) {
         verdict.doubts.push(format!("the results cannot be written: {error}"));
     }
     match nemesis {
@@ -380,7 +394,12 @@ fn make_room(options: &Options) -> Result<(), Error> {
     std::fs::write(folder.join(MARK), format!("{MARK_LINE}\n{}\n", options.again)).map_err(failed)
 }
 
-fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan, SiteError> {
+fn site_plan(
+    options: &Options,
+    extras: &Extras,
+    own: &Own,
+    recorder: &Arc<Recorder>,
+) -> Result<site::Plan, SiteError> {
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
         || extras.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
@@ -420,6 +439,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
                 || options.faults.iter().any(|fault| fault.needs_disks())),
         file_system: own.file_system,
         clock_library,
+        recorder: Arc::clone(recorder),
     })
 }
 
@@ -442,7 +462,8 @@ async fn drive(
     stop: Shutdown,
     tell: &mut impl FnMut(&str),
 ) -> Result<(), Error> {
-    let running = world.start();
+    let mut running = world.start();
+    running.push(world.watch_leaders(nemesis.is_some()));
     let until = Instant::now() + options.time;
     match nemesis {
         Some(nemesis) if nemesis.has_faults() => {
@@ -546,23 +567,31 @@ fn write_history(folder: &Path, ops: &[Op]) -> io::Result<()> {
     edn.flush()
 }
 
-fn write_page(
-    options: &Options,
-    extras: &Extras,
-    world: &World,
-    ops: &[Op],
-    verdict: &Verdict,
-) -> io::Result<()> {
-    let words = |names: Vec<String>| names.join(", ");
-    let scenarios = extras.scenarios.iter().map(|one| one.name());
-    let faults = options.faults.iter().map(|one| one.name()).chain(scenarios);
-    let faults = faults.chain(extras.routine.as_ref().map(|_| check::routine::ROUTINE));
-    let about = [
-        options.again.clone(),
-        format!("workloads: {}", words(world.workload_names())),
-        world.layout(),
-        format!("faults: {}", words(faults.map(str::to_owned).collect())),
-        check::rare_states(ops),
-    ];
-    std::fs::write(options.folder.join(PAGE), report::page(ops, verdict, &about))
+fn setup(options: &Options, extras: &Extras, world: &World) -> Setup {
+    let faults = options.faults.iter().map(|fault| fault.name());
+    let faults = faults.chain(extras.scenarios.iter().map(|scenario| scenario.name()));
+    let chores = extras.routine.iter().flat_map(|routine| &routine.chores);
+    let mut setup = Setup {
+        command: options.again.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        started_ms: SystemClock.now().0 - world.recorder.elapsed_ms(),
+        workloads: world.workload_names(),
+        topics: world.layout(),
+        is_standing: matches!(options.target, Target::Standing(_)),
+        is_routine: extras.routine.is_some(),
+        selected: faults.map(str::to_owned).chain(chores.map(|chore| chore.name())).collect(),
+        ..Setup::default()
+    };
+    if let Target::Own(own) = &options.target
+        && !setup.is_routine
+    {
+        let kinds = FaultKind::ALL.iter().map(|kind| (kind.name(), kind.lacks(own)));
+        let scenarios = Scenario::value_variants().iter().map(|scenario| {
+            let flag = scenario.missing_flag(extras.is_tiered, extras.has_state);
+            (scenario.name(), scenario.lacks(own).or(flag))
+        });
+        let all = kinds.chain(scenarios);
+        setup.lacks.extend(all.filter_map(|(name, lacks)| Some((name.to_owned(), lacks?))));
+    }
+    setup
 }

@@ -1,5 +1,6 @@
 //! During a minority fault every partition accepts writes, and health agrees with the clients.
 
+use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, Verdict};
 use crate::torture::history::{Action, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
@@ -37,14 +38,14 @@ fn time(op: &Op) -> Duration {
     Duration::from_nanos(op.time_ns)
 }
 
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
+pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) {
     let mut start = None;
     for (at, op) in ops.iter().enumerate() {
         match &op.action {
             Action::Fault(mark) if mark.name == SERVING && mark.begins => start = Some(at),
             Action::Fault(mark) if mark.name == SERVING => {
                 if let Some(start) = start.take() {
-                    check_window(&ops[start..=at], &mark.what, verdict);
+                    check_window(&ops[start..=at], &mark.what, starvation, verdict);
                 }
             }
             _ => {}
@@ -52,7 +53,7 @@ pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
     }
 }
 
-fn check_window(window: &[Op], fault: &str, verdict: &mut Verdict) {
+fn check_window(window: &[Op], fault: &str, starvation: &Starvation, verdict: &mut Verdict) {
     let [first, .., last] = window else { return };
     let mut acks: BTreeMap<Key, Vec<&Op>> = BTreeMap::new();
     let mut samples: Vec<(&Op, HealthSample)> = Vec::new();
@@ -74,9 +75,9 @@ fn check_window(window: &[Op], fault: &str, verdict: &mut Verdict) {
     for (key, acks) in acks {
         let edges = [&[first][..], &acks, &[last]].concat();
         for gap in edges.windows(2) {
-            check_gap(key, [gap[0], gap[1]], &samples, fault, verdict);
+            check_gap(key, [gap[0], gap[1]], &samples, fault, starvation, verdict);
         }
-        check_false_alarms(key, &acks, &samples, verdict);
+        check_false_alarms(key, &acks, &samples, starvation, verdict);
     }
 }
 
@@ -85,15 +86,18 @@ fn check_gap(
     [from, to]: [&Op; 2],
     samples: &[(&Op, HealthSample)],
     fault: &str,
+    starvation: &Starvation,
     verdict: &mut Verdict,
 ) {
     let gap = time(to).saturating_sub(time(from));
     if gap <= STALL_MAX {
         return;
     }
-    verdict.found(Anomaly::Unavailable, &[from.index, to.index], || {
-        format!("key {key} accepted no writes for {} ms during {fault}", gap.as_millis())
-    });
+    let what = format!("key {key} accepted no writes for {} ms during {fault}", gap.as_millis());
+    if starvation.excuses(&Overdue::between(from, to, STALL_MAX), &what, verdict) {
+        return;
+    }
+    verdict.found(Anomaly::Unavailable, &[from.index, to.index], || what);
     let missed = samples.iter().find(|(op, sample)| {
         let asked = time(op).saturating_sub(Duration::from_millis(sample.took_ms));
         sample.healthy && asked >= time(from) + REACTION && time(op) + CLIENT_LAG <= time(to)
@@ -110,6 +114,7 @@ fn check_false_alarms(
     key: Key,
     acks: &[&Op],
     samples: &[(&Op, HealthSample)],
+    starvation: &Starvation,
     verdict: &mut Verdict,
 ) {
     for alarm in samples.split(|(_, sample)| !sample.unwritable.contains(&key.0)) {
@@ -118,9 +123,12 @@ fn check_false_alarms(
         let span = time(from) + CLIENT_LAG
             ..time(to).saturating_sub(Duration::from_millis(last.took_ms) + REPORT_LAG);
         if let Some(ack) = acks.iter().find(|ack| span.contains(&time(ack))) {
-            verdict.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || {
-                format!("cluster health reported key {key} unwritable while it accepted writes")
-            });
+            let what =
+                format!("cluster health reported key {key} unwritable while it accepted writes");
+            let wait = Overdue::between(from, to, CLIENT_LAG + REPORT_LAG);
+            if !starvation.excuses(&wait, &what, verdict) {
+                verdict.found(Anomaly::Unavailable, &[from.index, ack.index, to.index], || what);
+            }
         }
     }
 }
@@ -151,7 +159,11 @@ mod tests {
             Op { index, time_ns, process: Process::Nemesis, kind, action, error: None }
         };
         let mut verdict = Verdict::default();
-        check(&entries.into_iter().zip(0..).map(op).collect::<Vec<_>>(), &mut verdict);
+        check(
+            &entries.into_iter().zip(0..).map(op).collect::<Vec<_>>(),
+            &Starvation::default(),
+            &mut verdict,
+        );
         verdict.findings.into_iter().map(|finding| finding.what).collect()
     }
 

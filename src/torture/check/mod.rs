@@ -8,6 +8,7 @@
 //! - A finding names the entries of the history that contradict one another.
 //! - What a history does not say is not held against the cluster: an operation that may or may not have
 //!   taken effect fits with both.
+//! - A deadline that was missed on a starved machine is a doubt. Nothing excuses any other finding.
 //!
 //! Must never: know how the history came about.
 
@@ -26,14 +27,17 @@ pub(super) mod routine;
 mod scope;
 mod service;
 pub(super) mod share;
+mod starvation;
 mod state;
 
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
 pub(super) use events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED, TierOffsets};
 pub(super) use service::{
-    ALL, AUDIT_ALARM, BAD_BACKUP, BAD_MIRROR, CORRUPT_READ, DOUBT, DOWN, EXPIRED, RESET, RUN,
-    STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
+    ALL, AUDIT_ALARM, BAD_BACKUP, BAD_MIRROR, CORRUPT_READ, DOUBT, DOWN, EXPIRED, NOT_READY,
+    NOT_STOPPED, NOTE, RESET, RUN, STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED,
+    WATCHED, injection, is_done,
 };
+pub(super) use starvation::{CPU_WAIT, CpuWait, Starvation};
 pub use state::rare_states;
 
 use super::history::Op;
@@ -237,9 +241,10 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     cycles::check(ops, &records, &mut verdict);
     groups::check(ops, &records, &mut verdict);
     registers::check(ops, &mut verdict);
-    service::check(ops, bounds, &mut verdict);
-    availability::check(ops, &mut verdict);
-    routine::check(ops, &mut verdict);
+    let starvation = Starvation::of(ops);
+    service::check(ops, bounds, &starvation, &mut verdict);
+    availability::check(ops, &starvation, &mut verdict);
+    routine::check(ops, &starvation, &mut verdict);
     // What was found was looked for.
     verdict.unchecked.retain(|it| !verdict.counts.contains_key(it) && !covered.contains(it));
     for finding in &mut verdict.findings {

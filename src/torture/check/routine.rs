@@ -1,5 +1,6 @@
 //! Planned work costs no error, no stall and no alarm. Lost records are found as in every history.
 
+use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, FINDINGS_KEPT, Finding, Verdict, injection};
 use crate::torture::history::{Action, Key, Kind, Op, Step};
 use crate::types::findings::Code;
@@ -12,6 +13,9 @@ pub(in crate::torture) const ROUTINE: &str = "routine";
 
 /// What a group may take beyond the bound of writers: three heartbeats of a rebalance.
 pub(in crate::torture) const REBALANCE_MAX: Duration = Duration::from_secs(15);
+
+/// The cause of a stall of the group.
+const READERS: &str = "readers";
 
 /// The words by which a warning in a log speaks of loss, corruption, a bad disk or a wrong clock.
 const ALARM_WORDS: [&str; 10] = [
@@ -116,20 +120,43 @@ struct Judge<'a> {
     latest: BTreeMap<Flow, &'a Op>,
     /// The same for the writes that [`Event::Owed`] names.
     owed: BTreeMap<Flow, &'a Op>,
-    /// Each cause is reported once for each chore.
-    reported: BTreeSet<(&'a str, String)>,
-    /// By kind, so that many of one kind hide no other.
-    found: BTreeMap<&'static str, Vec<Finding>>,
+    complaints: Vec<Complaint<'a>>,
+}
+
+/// A finding, unless starvation explains it or it repeats another.
+struct Complaint<'a> {
+    chore: &'a str,
+    kind: &'static str,
+    cause: String,
+    ops: Vec<u64>,
+    text: String,
+    /// Set if a timeout may be all that went wrong.
+    wait: Option<Overdue>,
+}
+
+/// Whether an alarm is one that a node raises by a timer, and so also when it gets no CPU.
+fn is_timed(alarm: &str) -> bool {
+    ["disk_hung", "disk_slow", "the disk cannot take writes"].contains(&alarm)
 }
 
 impl<'a> Judge<'a> {
-    fn report(&mut self, kind: &'static str, cause: &str, ops: Vec<u64>, text: &str) {
-        if self.reported.insert((self.chore, format!("{kind} {cause}"))) {
-            let (anomaly, what) =
-                (Anomaly::Unavailable, format!("{kind} in {}: {text}", self.chore));
-            let finding = Finding { anomaly, what, ops, shown: Vec::new(), time_ns: 0 };
-            self.found.entry(kind).or_default().push(finding);
-        }
+    fn report(&mut self, kind: &'static str, cause: &str, ops: &[&Op], text: &str) {
+        let wait = match ops {
+            _ if ["alarm", "warning"].contains(&kind) && !is_timed(cause) => None,
+            [from, to] if cause == READERS => {
+                Some(Overdue::between(from, to, self.stall_max + REBALANCE_MAX))
+            }
+            [from, to] => Some(Overdue::between(from, to, self.stall_max)),
+            _ => ops.last().map(|op| Overdue::until(op)),
+        };
+        self.complaints.push(Complaint {
+            chore: self.chore,
+            kind,
+            cause: cause.to_owned(),
+            ops: ops.iter().map(|op| op.index).collect(),
+            text: format!("{kind} in {}: {text}", self.chore),
+            wait,
+        });
     }
 
     /// Whether a majority runs, and everything has recovered from the last time that none did.
@@ -142,7 +169,7 @@ impl<'a> Judge<'a> {
         let gap = Duration::from_nanos(to.time_ns.saturating_sub(from.time_ns));
         let (who, grace) = match flow {
             Flow::Writes(_) | Flow::Transactions => ("writers", Duration::ZERO),
-            Flow::Reads(_) | Flow::Commits => ("readers", REBALANCE_MAX),
+            Flow::Reads(_) | Flow::Commits => (READERS, REBALANCE_MAX),
         };
         if gap <= self.stall_max + grace {
             return;
@@ -154,11 +181,11 @@ impl<'a> Judge<'a> {
             Flow::Commits => "the group committed no offset".to_owned(),
         };
         let text = format!("{what} for {} ms while a majority ran", gap.as_millis());
-        self.report("stall", who, vec![from.index, to.index], &text);
+        self.report("stall", who, &[from, to], &text);
     }
 
     fn observe(&mut self, op: &'a Op, event: Event) {
-        let ops = vec![op.index];
+        let ops = &[op];
         match event {
             Event::Open { keys, stall_ms_max } => {
                 self.stall_max = Duration::from_millis(stall_ms_max);
@@ -209,7 +236,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
+pub(super) fn check(ops: &[Op], starvation: &Starvation, verdict: &mut Verdict) {
     let mut judge = Judge { chore: "the setup", ..Judge::default() };
     for op in ops {
         if let Some(chore) = injection(op) {
@@ -230,7 +257,18 @@ pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
             }
         }
     }
-    for found in judge.found.into_values() {
+    // Each cause is reported once for each chore, and by kind, so that many of one kind hide no other.
+    let mut reported = BTreeSet::new();
+    let mut by_kind: BTreeMap<&str, Vec<Finding>> = BTreeMap::new();
+    for Complaint { chore, kind, cause, ops, text: what, wait } in judge.complaints {
+        let is_excused = wait.is_some_and(|wait| starvation.excuses(&wait, &what, verdict));
+        if !is_excused && reported.insert((chore, kind, cause)) {
+            let anomaly = Anomaly::Unavailable;
+            let finding = Finding { anomaly, what, ops, shown: Vec::new(), time_ns: 0 };
+            by_kind.entry(kind).or_default().push(finding);
+        }
+    }
+    for found in by_kind.into_values() {
         *verdict.counts.entry(Anomaly::Unavailable).or_default() += found.len();
         verdict.findings.extend(found.into_iter().take(FINDINGS_KEPT));
     }
@@ -270,7 +308,7 @@ mod tests {
 
     fn findings(entries: Vec<(u64, Action)>) -> Vec<String> {
         let mut verdict = Verdict::default();
-        check(&history(entries), &mut verdict);
+        check(&history(entries), &Starvation::default(), &mut verdict);
         assert_eq!(verdict.is_good(), verdict.findings.is_empty());
         verdict.findings.into_iter().map(|finding| finding.what).collect()
     }

@@ -2,9 +2,11 @@
 
 use super::routine::ROUTINE;
 use super::share::SHARE;
-use super::{Anomaly, Bounds, HEALTH, REACHED, SERVING, STATE, Totals, Verdict};
+use super::starvation::{Overdue, Starvation};
+use super::{Anomaly, Bounds, CPU_WAIT, HEALTH, REACHED, SERVING, STATE, Totals, Verdict};
 use crate::torture::history::{Action, Fault, Key, Kind, Op, Step};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The name of the fault whose end is the end of all faults.
 pub(in crate::torture) const ALL: &str = "all";
@@ -64,6 +66,24 @@ fn observed(fault: &Fault) -> Option<Anomaly> {
     OBSERVED.iter().find(|(name, _)| *name == fault.name).map(|(_, anomaly)| *anomaly)
 }
 
+/// What a [`DOWN`] says of a node that was only late.
+pub(in crate::torture) const NOT_READY: &str = "was not ready in time";
+pub(in crate::torture) const NOT_STOPPED: &str = "did not stop in time after SIGTERM";
+
+/// Whether a mark says only that something took too long.
+fn is_timeout(mark: &Fault) -> bool {
+    // The other lines quote the node's log.
+    let claim = mark.what.lines().next().unwrap_or_default();
+    match mark.name.as_str() {
+        UNREADABLE | UNSYNCED | UNHEALTHY | STRANDED => true,
+        DOWN => claim.contains(NOT_READY) || claim.contains(NOT_STOPPED),
+        _ => false,
+    }
+}
+
+/// An entry that only the report reads.
+pub(in crate::torture) const NOTE: &str = "note";
+
 /// Not a fault either: what could not be read back in the end, so that nothing follows from its absence.
 pub(in crate::torture) const UNREAD: &str = "unread";
 
@@ -79,8 +99,11 @@ pub(in crate::torture) const WATCHED: &str = "watched";
 /// Whether something was done to the cluster, and not only told of it.
 pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
-        && ![UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE]
-            .contains(&fault.name.as_str())
+        && ![
+            UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
+            CPU_WAIT,
+        ]
+        .contains(&fault.name.as_str())
 }
 
 /// What an entry begins to do to the cluster, if it does.
@@ -134,7 +157,7 @@ pub(super) fn last_reader(ops: &[Op]) -> Option<&Op> {
     ops.iter().any(is_ended).then(|| ops.iter().rev().find(is_it)).flatten()
 }
 
-pub(super) fn check(ops: &[Op], bounds: Bounds, verdict: &mut Verdict) {
+pub(super) fn check(ops: &[Op], bounds: Bounds, starvation: &Starvation, verdict: &mut Verdict) {
     let mut mended: Option<&Op> = None;
     // Every key that was written to, with its first write after the end of all faults.
     let mut served: BTreeMap<Key, Option<&Op>> = BTreeMap::new();
@@ -145,7 +168,10 @@ pub(super) fn check(ops: &[Op], bounds: Bounds, verdict: &mut Verdict) {
                 served.values_mut().for_each(|first| *first = None);
             }
             Action::Fault(fault) => {
-                if let Some(anomaly) = observed(fault) {
+                if let Some(anomaly) = observed(fault)
+                    && !(is_timeout(fault)
+                        && starvation.excuses(&Overdue::until(op), &fault.what, verdict))
+                {
                     verdict.found(anomaly, &[op.index], || fault.what.clone());
                 }
             }
@@ -170,12 +196,20 @@ pub(super) fn check(ops: &[Op], bounds: Bounds, verdict: &mut Verdict) {
         let took_ms = first.map(|first| first.time_ns.saturating_sub(mended.time_ns) / 1_000_000);
         if took_ms.is_none_or(|took_ms| took_ms > bounds.recovery_ms_max) {
             let ops: Vec<u64> = [Some(mended), first].iter().flatten().map(|op| op.index).collect();
-            verdict.found(Anomaly::Unavailable, &ops, || match took_ms {
+            let what = match took_ms {
                 Some(took_ms) => {
                     format!("key {key} took no writes for {took_ms} ms after the last fault")
                 }
                 None => format!("key {key} took no writes after the last fault"),
-            });
+            };
+            let bound = Duration::from_millis(bounds.recovery_ms_max);
+            let wait = match first {
+                Some(first) => Overdue::between(mended, first, bound),
+                None => Overdue::after(mended, bound),
+            };
+            if !starvation.excuses(&wait, &what, verdict) {
+                verdict.found(Anomaly::Unavailable, &ops, || what);
+            }
         }
     }
 }

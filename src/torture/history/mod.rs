@@ -17,6 +17,7 @@ mod words;
 
 pub use edn::write as write_edn;
 pub use json::{Error, parse, write as write_json};
+pub(super) use words::words;
 
 use std::collections::BTreeMap;
 use std::fmt;

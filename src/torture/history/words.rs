@@ -23,7 +23,7 @@ impl fmt::Display for Op {
     }
 }
 
-fn words(action: &Action) -> String {
+pub(in crate::torture) fn words(action: &Action) -> String {
     let keys = |keys: &[Key]| keys.iter().map(Key::to_string).collect::<Vec<_>>().join(" ");
     match action {
         Action::Steps(steps) => self::steps(steps),

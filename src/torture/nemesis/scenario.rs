@@ -115,7 +115,7 @@ impl Scenario {
     }
 
     /// Whether it is aimed at the topics of the workload `state`, and so needs that workload.
-    pub fn needs_state(self) -> bool {
+    fn needs_state(self) -> bool {
         matches!(
             self,
             Self::LiveCorrupt
@@ -140,6 +140,14 @@ impl Scenario {
                 | Self::BootClock
                 | Self::NodeRemoval
         )
+    }
+
+    /// The flag that it needs, unless the run has it.
+    pub fn missing_flag(self, is_tiered: bool, has_state: bool) -> Option<String> {
+        if self == Self::Bucket && !is_tiered {
+            return Some("--tiered".to_owned());
+        }
+        (self.needs_state() && !has_state).then(|| "--workload state".to_owned())
     }
 
     /// The requirement that this cluster does not meet, if any.

@@ -14,8 +14,8 @@ mod watch;
 
 pub use chores::Chore;
 
-use super::check::DOWN;
 use super::check::routine::{Event, REBALANCE_MAX, is_all_served, is_all_written};
+use super::check::{DOWN, NOT_STOPPED};
 use super::history::{Key, Op};
 use super::nemesis::take;
 use super::site::{Error, Site};
@@ -309,7 +309,7 @@ impl<'a> Operator<'a> {
         for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
             node.terminate()?;
         }
-        Ok(self.wait_ended(numbers, "did not stop in time after SIGTERM").await?)
+        Ok(self.wait_ended(numbers, NOT_STOPPED).await?)
     }
 
     async fn wait_ended(&mut self, numbers: &[usize], otherwise: &str) -> Result<(), Error> {

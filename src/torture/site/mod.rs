@@ -17,10 +17,12 @@ pub(super) use links::Links;
 pub(super) use process::{Node, State};
 pub(super) use secure::Secrets;
 
+use super::check::NOT_STOPPED;
 use super::disk::{Cut, FileSystem, PowerDisk};
 use super::network::{self, Network};
 use super::relay::Relays;
 use super::s3;
+use super::workload::Recorder;
 use super::workload::state::FOLDERS;
 use std::fs;
 use std::io;
@@ -75,6 +77,8 @@ pub(super) struct Plan {
     pub(super) file_system: Option<FileSystem>,
     /// Whether clocks can be set: the library that does it.
     pub(super) clock_library: Option<PathBuf>,
+    /// Gets a note whenever a process starts, pauses or ends.
+    pub(super) recorder: std::sync::Arc<Recorder>,
 }
 
 /// The cluster.
@@ -265,7 +269,7 @@ impl Site {
         let down = |node: &&mut Node| numbers.contains(&node.number) && node.state == State::Down;
         for node in self.nodes.iter_mut().filter(down) {
             if !node.wait().await? {
-                stuck.push(node.last_words("did not stop in time after SIGTERM"));
+                stuck.push(node.last_words(NOT_STOPPED));
             }
             node.launch(&["start"])?;
         }

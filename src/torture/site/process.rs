@@ -1,12 +1,16 @@
 //! One node: a process of its own.
 
 use super::{Error, Links, Plan};
+use crate::torture::check::NOT_READY;
 use crate::torture::network::{self, Network};
+use crate::torture::note::Note;
+use crate::torture::workload::Recorder;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long a node may take to be ready.
@@ -22,7 +26,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const LOG_SHOWN: usize = 2_000;
 
 /// Whether a process runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(in crate::torture) enum State {
     /// It runs.
     Up,
@@ -59,6 +64,7 @@ pub(in crate::torture) struct Node {
     /// Variables of every start.
     variables: Vec<(String, String)>,
     child: Option<Child>,
+    recorder: Arc<Recorder>,
 }
 
 impl Node {
@@ -84,6 +90,7 @@ impl Node {
             overridden: None,
             variables: Vec::new(),
             child: None,
+            recorder: Arc::clone(&plan.recorder),
         }
     }
 
@@ -152,8 +159,14 @@ impl Node {
             .stdout(File::create(self.said())?)
             .stderr(log)
             .spawn()?;
-        (self.child, self.state) = (Some(child), State::Up);
+        self.child = Some(child);
+        self.enter(State::Up);
         Ok(())
+    }
+
+    fn enter(&mut self, state: State) {
+        self.state = state;
+        self.recorder.annotate(&Note::Process { node: self.number, state });
     }
 
     /// Waits until the node serves, and learns its id.
@@ -168,7 +181,7 @@ impl Node {
                 return Err(self.failed("ended before it was ready"));
             }
             if begun.elapsed() > READY_MAX {
-                return Err(self.failed("was not ready in time"));
+                return Err(self.failed(NOT_READY));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -180,7 +193,10 @@ impl Node {
             fields.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
         };
         let id = field("node").and_then(|id| id.parse().ok());
-        self.id = id.ok_or_else(|| self.failed("said something else than ready"))?;
+        let id = id.ok_or_else(|| self.failed("said something else than ready"))?;
+        if std::mem::replace(&mut self.id, id) != id {
+            self.recorder.annotate(&Note::Id { node: self.number, id });
+        }
         Ok(())
     }
 
@@ -218,28 +234,28 @@ impl Node {
         if let Some(child) = &mut self.child {
             child.kill()?;
         }
-        self.state = State::Down;
+        self.enter(State::Down);
         Ok(())
     }
 
     /// SIGSTOP.
     pub(in crate::torture) fn pause(&mut self) -> Result<(), Error> {
         self.signal(Signal::STOP)?;
-        self.state = State::Paused;
+        self.enter(State::Paused);
         Ok(())
     }
 
     /// SIGCONT.
     pub(in crate::torture) fn resume(&mut self) -> Result<(), Error> {
         self.signal(Signal::CONT)?;
-        self.state = State::Up;
+        self.enter(State::Up);
         Ok(())
     }
 
     /// SIGTERM.
     pub(in crate::torture) fn terminate(&mut self) -> Result<(), Error> {
         self.signal(Signal::TERM)?;
-        self.state = State::Down;
+        self.enter(State::Down);
         Ok(())
     }
 

@@ -20,7 +20,7 @@
 //! | `compact` | the last value of each key of a compacted topic |
 //! | `metadata`, `topics` | settings are written, topics made and deleted, and every node is asked |
 //! | `tier` | limits and offsets of tiered topics, for all workloads |
-//! | `watch` | questions beside: high watermarks, committed offsets |
+//! | `watch` | questions beside: high watermarks, committed offsets, leaders |
 //! | `probe` | writes to every partition during a minority fault |
 //! | `minority` | clients and direct reads of nodes that are isolated from the majority |
 //! | `end` | after all faults: everything takes writes, and everything is read |
@@ -458,6 +458,11 @@ impl World {
 
     fn is_over(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
+    }
+
+    /// Records who leads, until [`Self::stop`]. Only Purlin's metadata names the real controller.
+    pub(super) fn watch_leaders(self: &Arc<Self>, with_controller: bool) -> JoinHandle<Option<()>> {
+        spawn::spawn("torture leaders", watch::leaders(self.clone(), with_controller))
     }
 
     /// Starts the processes. They end after [`Self::stop`], each after what it is doing.

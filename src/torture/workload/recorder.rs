@@ -3,7 +3,9 @@
 use crate::client::Error;
 use crate::env::sync::Mutex;
 use crate::env::usage;
+use crate::torture::check::NOTE;
 use crate::torture::history::{Action, Fault, Kind, Op, Process, Register, Step};
+use crate::torture::note::Note;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
@@ -105,6 +107,17 @@ impl Recorder {
     /// Notes an event for the checker that reads the mark `name`.
     pub(in crate::torture) fn event(&self, name: &str, event: &impl serde::Serialize) {
         self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), true);
+    }
+
+    /// As [`Self::event`], but written as the end of a fault, which earlier releases ignore.
+    /// They would count an unknown beginning as an injected fault.
+    pub(in crate::torture) fn aside(&self, name: &str, event: &impl serde::Serialize) {
+        self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), false);
+    }
+
+    /// Records something that only the report shows.
+    pub(in crate::torture) fn annotate(&self, note: &Note) {
+        self.aside(NOTE, note);
     }
 
     /// The time of an entry that is taken down now.

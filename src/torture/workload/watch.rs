@@ -1,16 +1,67 @@
-//! Questions beside the load, whose answers must not go back.
+//! Questions beside the load, whose answers must not go back, or are drawn in the report.
 
 use super::tier::LATEST;
 use super::{REST, World, by_key};
 use crate::client::{Cluster, Error, requests};
 use crate::protocol::ErrorCode;
 use crate::torture::history::{Action, Key, LogOffset, Offsets, Watermark};
-use crate::types::LeaderEpoch;
+use crate::torture::note::Note;
+use crate::types::{LeaderEpoch, NodeId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two questions.
 const ASK_EVERY: Duration = Duration::from_millis(20);
+
+/// Between two looks at who leads.
+const LEADERS_EVERY: Duration = Duration::from_millis(250);
+
+/// Notes each change of the controller, or of a leader of the main topics.
+pub(super) async fn leaders(world: Arc<World>, with_controller: bool) {
+    let mut client = None;
+    let mut newest = BTreeMap::new();
+    let mut noted = None;
+    while !world.is_over() {
+        let note = match ask_leaders(&world, &mut client, &mut newest).await {
+            Ok(controller) => Note::Leaders {
+                controller: controller.filter(|_| with_controller).map(|id| id.0),
+                leaders: newest.values().filter_map(|(_, leader)| Some((*leader)?.0)).collect(),
+            },
+            Err(_) => Note::Leaders { controller: None, leaders: Vec::new() },
+        };
+        if noted.as_ref() != Some(&note) {
+            world.recorder.annotate(noted.insert(note));
+        }
+        tokio::time::sleep(LEADERS_EVERY).await;
+    }
+}
+
+/// Updates each key's leader, and returns the controller. A client that fails is dropped.
+async fn ask_leaders(
+    world: &World,
+    client: &mut Option<Arc<Cluster>>,
+    newest: &mut BTreeMap<Key, (LeaderEpoch, Option<NodeId>)>,
+) -> Result<Option<NodeId>, Error> {
+    let cluster = match client.take() {
+        Some(cluster) => cluster,
+        None => world.cluster("torture-leaders").await?,
+    };
+    let topics = world.topics();
+    cluster.refresh(Some(&topics.iter().map(String::as_str).collect::<Vec<_>>())).await?;
+    let snapshot = client.insert(cluster).snapshot();
+    for key in world.keys() {
+        let (topic, index) = world.place(key);
+        // A node that is cut off reports leaders that have been replaced.
+        if let Some(partition) =
+            snapshot.topics.get(&topic).and_then(|topic| topic.partition(index))
+            && newest.get(&key).is_none_or(|(epoch, _)| *epoch <= partition.leader_epoch)
+        {
+            newest.insert(key, (partition.leader_epoch, partition.leader));
+        }
+    }
+    Ok(snapshot.controller)
+}
 
 /// Asks leaders for high watermarks, in turn.
 pub(super) async fn watermarks(world: Arc<World>) {

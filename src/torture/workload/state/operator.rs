@@ -6,7 +6,7 @@ use crate::client::admin::Move;
 use crate::client::{Admin, Error};
 use crate::env::rng::Seeded;
 use crate::protocol::ErrorCode;
-use crate::torture::check::{AUDIT_ALARM, Event};
+use crate::torture::check::{AUDIT_ALARM, Event, UNHEALTHY};
 use crate::torture::nemesis::take;
 use crate::types::{NodeId, Offset};
 use std::collections::BTreeMap;
@@ -174,7 +174,11 @@ impl Run {
             match self.audit().await {
                 Audit::Passed | Audit::Unsupported => return,
                 Audit::Incomplete(_) if Instant::now() < until => {}
-                Audit::Alarm(said) | Audit::Incomplete(said) => {
+                Audit::Incomplete(said) => {
+                    let what = format!("`cluster verify` does not finish after all faults: {said}");
+                    return self.world.recorder.fault(UNHEALTHY, what, true);
+                }
+                Audit::Alarm(said) => {
                     let what = format!("`cluster verify` fails after all faults: {said}");
                     return self.world.recorder.fault(AUDIT_ALARM, what, true);
                 }

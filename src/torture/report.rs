@@ -1,11 +1,6 @@
-//! What came of a run, for people: a few lines, and a page with pictures.
+//! What came of a run, for people: the lines that it ends with.
 //!
 //! Must never: say "good" of what was not checked.
-
-mod page;
-mod series;
-
-pub(super) use page::page;
 
 use super::check::Verdict;
 use std::fmt::Write as _;

@@ -1,0 +1,70 @@
+//! Measures how long the run waits for a CPU. `check::starvation` judges the samples.
+//!
+//! A thread of its own sleeps and then computes briefly. It takes no lock and makes no request
+//! while it measures, so a cluster that hangs cannot delay it. It needs the computation because
+//! a scheduler wakes a sleeper promptly even on a machine that is far overloaded.
+
+use super::check::{CPU_WAIT, CpuWait};
+use super::workload::Recorder;
+use crate::env::{spawn, usage};
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+const SLEEP: Duration = Duration::from_millis(500);
+const WORK: Duration = Duration::from_millis(5);
+
+/// Shorter waits are usual, and stay out of the history.
+const WAIT_MIN: Duration = Duration::from_millis(25);
+
+/// Samples until it is dropped.
+#[derive(Debug)]
+pub(super) struct CpuProbe {
+    stop: SyncSender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl CpuProbe {
+    pub(super) fn start(recorder: Arc<Recorder>) -> io::Result<Self> {
+        let (stop, stopped) = sync_channel(1);
+        let sample = move || {
+            loop {
+                let begun = Instant::now();
+                let is_last = stopped.recv_timeout(SLEEP) != Err(RecvTimeoutError::Timeout);
+                compute();
+                let span = begun.elapsed();
+                let wait = span.saturating_sub(SLEEP + WORK);
+                if wait >= WAIT_MIN {
+                    recorder.aside(CPU_WAIT, &CpuWait { span_ms: ms(span), wait_ms: ms(wait) });
+                }
+                if is_last {
+                    return;
+                }
+            }
+        };
+        Ok(Self { stop, thread: Some(spawn::thread("torture-cpu", sample)?) })
+    }
+}
+
+impl Drop for CpuProbe {
+    /// Waits for the last sample, which may cover the moment of a finding.
+    fn drop(&mut self) {
+        // Both fail only if the thread has ended already.
+        let _ = self.stop.try_send(());
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+fn compute() {
+    let begun = usage::thread_time();
+    // A system without a clock for threads reports zero.
+    while (Duration::from_nanos(1)..begun + WORK).contains(&usage::thread_time()) {
+        std::hint::spin_loop();
+    }
+}
+
+fn ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

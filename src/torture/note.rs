@@ -1,0 +1,60 @@
+//! What a history records only for its report: how the run was set up, and what each node did.
+//!
+//! No check reads these notes, and histories of earlier releases have none.
+
+use super::check::NOTE;
+use super::history::{Action, Op};
+use super::site::State;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Note {
+    Setup(Setup),
+    /// The run has started, ended, paused or resumed the process of a node.
+    Process {
+        node: usize,
+        state: State,
+    },
+    /// A node has a new id. Its number stays the same when it is replaced.
+    Id {
+        node: usize,
+        id: i32,
+    },
+    /// The ids of the controller, and of the leaders of the main partitions. Both are empty
+    /// while no node responds.
+    Leaders {
+        controller: Option<i32>,
+        leaders: Vec<i32>,
+    },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Setup {
+    /// The command that repeats the run.
+    pub(super) command: String,
+    pub(super) version: String,
+    /// The wall clock at time 0 of the history, in milliseconds since 1970.
+    pub(super) started_ms: i64,
+    pub(super) workloads: Vec<String>,
+    pub(super) topics: String,
+    /// Whether somebody else started the cluster, and injected its faults.
+    pub(super) is_standing: bool,
+    pub(super) is_routine: bool,
+    /// The faults or chores from which the run drew.
+    pub(super) selected: Vec<String>,
+    /// What the machine or the cluster lacked for a fault, by its name.
+    pub(super) lacks: BTreeMap<String, String>,
+}
+
+impl Note {
+    /// The note in an entry. One that only a later release knows is skipped.
+    pub(super) fn of(op: &Op) -> Option<Self> {
+        match &op.action {
+            Action::Fault(mark) if mark.name == NOTE => serde_json::from_str(&mark.what).ok(),
+            _ => None,
+        }
+    }
+}

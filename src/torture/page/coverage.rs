@@ -1,0 +1,118 @@
+//! What a run did not test: the faults that it did not inject, and the anomalies that it could not show.
+
+use super::words::{count, meaning, text};
+use super::{card, folded, table};
+use crate::torture::check::{Anomaly, Verdict};
+use crate::torture::note::Setup;
+use crate::torture::{Chore, FaultKind, Scenario};
+use clap::ValueEnum;
+use clap::builder::PossibleValue;
+use std::collections::BTreeMap;
+
+fn values<T: ValueEnum>(all: &[T]) -> impl Iterator<Item = PossibleValue> {
+    all.iter().filter_map(T::to_possible_value)
+}
+
+fn help(value: &PossibleValue) -> String {
+    value.get_help().map(ToString::to_string).unwrap_or_default()
+}
+
+/// What the fault or chore of this name does, in the words of `--help`.
+pub(super) fn effect(name: &str) -> String {
+    let faults = values(&FaultKind::ALL).chain(values(Scenario::value_variants()));
+    let mut all = faults.chain(values(Chore::value_variants()));
+    all.find(|value| value.get_name() == name).map(|value| help(&value)).unwrap_or_default()
+}
+
+/// Why a fault was not injected. The order is that of the page.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reason<'a> {
+    NotDrawn,
+    Lacks(&'a str),
+    NotSelected,
+    /// Histories of earlier releases do not say why.
+    Unknown,
+}
+
+pub(super) fn faults_not_run(setup: Option<&Setup>, verdict: &Verdict) -> String {
+    const TITLE: &str = "Faults that did not run";
+    if setup.is_some_and(|setup| setup.is_standing) {
+        let note = "<p class=\"note\">A run with --cluster injects no faults, and does not know of yours.</p>";
+        return card(TITLE, "", note);
+    }
+    let was_injected = |value: &PossibleValue| verdict.injected.contains_key(value.get_name());
+    let is_selected =
+        |name: &str| setup.is_some_and(|it| it.selected.iter().any(|one| one == name));
+    let chores: Vec<PossibleValue> = values(Chore::value_variants()).collect();
+    // `drain` and `moves` are both faults and chores.
+    let is_only_chore = |name: &str| FaultKind::from_str(name, false).is_err();
+    let did_chores = chores.iter().any(|it| was_injected(it) && is_only_chore(it.get_name()));
+    let is_routine = setup.map_or(did_chores, |setup| setup.is_routine);
+    // `partition` stands for its five forms, unless one was selected by name.
+    let kinds = FaultKind::ALL.iter().filter(|kind| {
+        !kind.splits() || **kind == FaultKind::Partition || is_selected(kind.name())
+    });
+    let faults = kinds.filter_map(FaultKind::to_possible_value);
+    let faults = faults.chain(values(Scenario::value_variants()));
+    let mut missing: Vec<PossibleValue> = if is_routine { chores } else { faults.collect() };
+    missing.retain(|value| !was_injected(value));
+
+    let mut groups: BTreeMap<Reason, Vec<PossibleValue>> = BTreeMap::new();
+    for value in missing {
+        let reason = match setup.map(|setup| setup.lacks.get(value.get_name())) {
+            None => Reason::Unknown,
+            Some(_) if is_selected(value.get_name()) => Reason::NotDrawn,
+            Some(Some(lacks)) => Reason::Lacks(lacks),
+            Some(None) => Reason::NotSelected,
+        };
+        groups.entry(reason).or_default().push(value);
+    }
+    let flag = if is_routine { "--chores" } else { "--faults" };
+    let mut html: String = groups.iter().map(|(reason, all)| group(reason, flag, all)).collect();
+    if is_routine {
+        html += "<footer>A routine run does only planned work, so it injects no faults at all.</footer>";
+    }
+    card(TITLE, "<span class=\"muted\">This run says nothing about them</span>", &html)
+}
+
+fn group(reason: &Reason, flag: &str, faults: &[PossibleValue]) -> String {
+    let reason = match reason {
+        Reason::NotDrawn => "Not reached: raise --time".to_owned(),
+        Reason::Lacks(lacks) => format!("Need {}", text(lacks)),
+        Reason::NotSelected => format!("Not selected: name them in {flag}"),
+        Reason::Unknown => "Not in the history".to_owned(),
+    };
+    let mut tags = String::new();
+    let mut rows = String::new();
+    for fault in faults {
+        let name = fault.get_name();
+        tags += &format!(" <span class=\"tag plain\">{name}</span>");
+        rows += &format!("<tr><td>{name}</td><td class=\"wrap\">{}</td></tr>", text(&help(fault)));
+    }
+    folded(&format!("<strong>{reason}</strong>{tags}"), &table(&["Fault", "What it does"], &rows))
+}
+
+/// Every anomaly, with its meaning and what the run found of it.
+pub(super) fn checks(verdict: &Verdict) -> String {
+    let mut rows = String::new();
+    for anomaly in Anomaly::ALL {
+        let (tone, result) = match verdict.counts.get(anomaly).map(|found| count(*found as u64)) {
+            Some(found) if anomaly.is_fault() => ("bad", format!("{found} found")),
+            Some(found) => ("info", format!("{found}, which Kafka allows")),
+            None if verdict.unchecked.contains(anomaly) => ("plain", "Not checked".to_owned()),
+            None if verdict.doubts.is_empty() => ("good", "None".to_owned()),
+            None => ("warn", "None proven".to_owned()),
+        };
+        rows += &format!(
+            "<tr><td class=\"mono\">{}</td><td class=\"wrap\">{}</td>\
+             <td><span class=\"status {tone}\">{result}</span></td></tr>\n",
+            anomaly.name(),
+            meaning(*anomaly)
+        );
+    }
+    let mut html = table(&["Anomaly", "Meaning", "Result"], &rows);
+    if !verdict.unchecked.is_empty() {
+        html += "<footer>An anomaly is not checked if no operation of this run could have shown it.</footer>";
+    }
+    card("Checks", "", &html)
+}

@@ -1,0 +1,222 @@
+//! What happened when, and to which node, as a history tells it.
+
+use super::words::{leading_numbers, numbers_after};
+use crate::torture::check::{ALL, Starvation, is_done};
+use crate::torture::history::{Action, Fault, Kind, Op, Process, Step};
+use crate::torture::note::{Note, Setup};
+use crate::torture::site::State;
+use std::collections::BTreeMap;
+
+/// A run has up to ten nodes. Of a larger `--cluster`, the first that lead are shown.
+const LANES_MAX: usize = 12;
+
+/// A stretch of the run, in seconds since its start.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Span {
+    pub(super) from_s: f64,
+    pub(super) to_s: f64,
+}
+
+impl Span {
+    pub(super) fn length_s(self) -> f64 {
+        self.to_s - self.from_s
+    }
+
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        self.from_s <= other.to_s && other.from_s <= self.to_s
+    }
+}
+
+/// A value that changes over time. Each entry holds from its second until the next entry.
+#[derive(Debug)]
+pub(super) struct Track<T>(Vec<(f64, T)>);
+
+impl<T> Default for Track<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: Copy + PartialEq> Track<T> {
+    fn set(&mut self, second: f64, value: T) {
+        if self.0.last().is_none_or(|(_, last)| *last != value) {
+            self.0.push((second, value));
+        }
+    }
+
+    pub(super) fn spans(&self, end_s: f64) -> impl Iterator<Item = (Span, T)> {
+        let ends = self.0.iter().skip(1).map(|(second, _)| *second).chain([end_s]);
+        self.0.iter().zip(ends).map(|(&(from_s, value), to_s)| (Span { from_s, to_s }, value))
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lane {
+    pub(super) process: Track<State>,
+    /// How many of the main partitions the node leads.
+    pub(super) leads: Track<usize>,
+    pub(super) is_controller: Track<bool>,
+}
+
+/// A fault, until the cluster had recovered from it.
+#[derive(Debug)]
+pub(super) struct Injected {
+    pub(super) name: String,
+    pub(super) what: String,
+    pub(super) span: Span,
+    /// Empty if it concerns the cluster as a whole.
+    pub(super) nodes: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Ack {
+    pub(super) second: f64,
+    pub(super) records: usize,
+    pub(super) took_ms: f64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Timeline {
+    pub(super) setup: Option<Setup>,
+    pub(super) end_s: f64,
+    /// When the last fault was healed.
+    pub(super) healed_s: Option<f64>,
+    /// By the number in the name of the node's log, or by id in a `--cluster`.
+    pub(super) lanes: BTreeMap<u64, Lane>,
+    pub(super) has_leaders: bool,
+    pub(super) faults: Vec<Injected>,
+    pub(super) starved: Vec<Span>,
+    /// In the order of time.
+    pub(super) acks: Vec<Ack>,
+}
+
+pub(super) fn seconds(time_ns: u64) -> f64 {
+    time_ns as f64 / 1e9
+}
+
+impl Timeline {
+    pub(super) fn of(ops: &[Op]) -> Self {
+        let end_s = ops.last().map_or(0.0, |op| seconds(op.time_ns)).max(1.0);
+        let mut reader = Reader::default();
+        reader.timeline.end_s = end_s;
+        ops.iter().for_each(|op| reader.read(op));
+        let mut timeline = reader.timeline;
+        for span in Starvation::of(ops).spans_ns() {
+            let span = Span { from_s: seconds(span.start), to_s: seconds(span.end) };
+            match timeline.starved.last_mut() {
+                // Samples that follow each other are a few milliseconds apart.
+                Some(last) if span.from_s - last.to_s < 0.1 => last.to_s = span.to_s,
+                _ => timeline.starved.push(span),
+            }
+        }
+        timeline
+    }
+
+    pub(super) fn faults_in(&self, span: Span) -> impl Iterator<Item = &Injected> + Clone {
+        self.faults.iter().filter(move |fault| fault.span.overlaps(span))
+    }
+
+    pub(super) fn acks_in(&self, span: Span) -> &[Ack] {
+        let before = |second| self.acks.partition_point(|ack| ack.second < second);
+        self.acks.get(before(span.from_s)..before(span.to_s)).unwrap_or_default()
+    }
+
+    fn lane(&mut self, node: u64) -> Option<&mut Lane> {
+        let fits = self.lanes.len() < LANES_MAX || self.lanes.contains_key(&node);
+        fits.then(|| self.lanes.entry(node).or_default())
+    }
+}
+
+/// Builds a timeline, entry by entry.
+#[derive(Default)]
+struct Reader<'a> {
+    timeline: Timeline,
+    /// When each client began its current operation.
+    invoked_s: BTreeMap<Process, f64>,
+    /// The index of the fault of each name that has not ended.
+    open: BTreeMap<&'a str, usize>,
+    nodes_by_id: BTreeMap<i32, u64>,
+}
+
+impl<'a> Reader<'a> {
+    fn read(&mut self, op: &'a Op) {
+        let second = seconds(op.time_ns);
+        match &op.action {
+            Action::Fault(fault) if is_done(fault) => self.fault(second, fault),
+            Action::Fault(_) => Note::of(op).into_iter().for_each(|note| self.note(second, note)),
+            Action::Steps(_) | Action::Txn(_) if op.kind == Kind::Invoke => {
+                self.invoked_s.insert(op.process, second);
+            }
+            Action::Steps(steps) | Action::Txn(steps) => {
+                let records = steps.iter().filter_map(Step::sent).count();
+                if let Some(invoked_s) = self.invoked_s.remove(&op.process)
+                    && op.kind == Kind::Ok
+                    && records > 0
+                {
+                    let took_ms = (second - invoked_s) * 1e3;
+                    self.timeline.acks.push(Ack { second, records, took_ms });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn fault(&mut self, second: f64, fault: &'a Fault) {
+        let timeline = &mut self.timeline;
+        if fault.begins {
+            let mut nodes = targets(&fault.what);
+            nodes.retain(|node| timeline.lane(*node).is_some());
+            self.open.insert(&fault.name, timeline.faults.len());
+            let span = Span { from_s: second, to_s: timeline.end_s };
+            let (name, what) = (fault.name.clone(), fault.what.clone());
+            timeline.faults.push(Injected { name, what, span, nodes });
+        } else if fault.name == ALL {
+            timeline.healed_s = Some(second);
+            for index in std::mem::take(&mut self.open).into_values() {
+                timeline.faults[index].span.to_s = second;
+            }
+        } else if let Some(index) = self.open.remove(fault.name.as_str()) {
+            timeline.faults[index].span.to_s = second;
+        }
+    }
+
+    fn note(&mut self, second: f64, note: Note) {
+        match note {
+            Note::Setup(setup) => self.timeline.setup = Some(setup),
+            Note::Id { node, id } => {
+                self.nodes_by_id.insert(id, node as u64);
+            }
+            Note::Process { node, state } => {
+                if let Some(lane) = self.timeline.lane(node as u64) {
+                    lane.process.set(second, state);
+                }
+            }
+            Note::Leaders { controller, leaders } => {
+                let node = |id: i32| self.nodes_by_id.get(&id).copied().or(id.try_into().ok());
+                let controller = controller.and_then(node);
+                let leaders: Vec<u64> = leaders.into_iter().filter_map(node).collect();
+                for leader in &leaders {
+                    self.timeline.lane(*leader);
+                }
+                for (node, lane) in &mut self.timeline.lanes {
+                    lane.leads.set(second, leaders.iter().filter(|leader| *leader == node).count());
+                    lane.is_controller.set(second, controller == Some(*node));
+                }
+                self.timeline.has_leaders = true;
+            }
+        }
+    }
+}
+
+/// The nodes that the text of a fault names. Histories have no other record of them.
+pub(super) fn targets(what: &str) -> Vec<u64> {
+    // The node that a bridge names is the only one that it spares.
+    if what.starts_with("two halves") {
+        return Vec::new();
+    }
+    let (subject, rest) = what.split_once(": ").unwrap_or((what, ""));
+    match numbers_after(subject, "node") {
+        named if named.is_empty() => leading_numbers(rest).collect(),
+        named => named,
+    }
+}
