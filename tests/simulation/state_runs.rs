@@ -144,6 +144,19 @@ fn explore(test: &str, always: &str, seeds: u64) {
     assert!(tally.reached.contains_key(&Rare::Acknowledged), "no run wrote anything");
 }
 
+/// In both runs, a log knows a transactional producer only from a marker.
+#[test]
+#[ignore = "tests/tier long"]
+fn routine_seeds_that_once_failed_pass() {
+    let mode = Mode::State(Focus { with: Features::parse("Routine"), ..Focus::default() });
+    for (seed, case) in [
+        (1_157_400_149_029, "a marker is written again after its producer has expired"),
+        (1_157_400_149_172, "a new replica begins above the producer's batches"),
+    ] {
+        assert_eq!(wrong(seed, mode, &BTreeSet::new()).0, None, "seed {seed}: {case}");
+    }
+}
+
 /// Found by soaks. A change to the draws turns them into ordinary seeds.
 #[test]
 fn seeds_that_once_failed_pass() {

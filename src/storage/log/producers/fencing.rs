@@ -21,7 +21,7 @@ impl Producers {
 
     /// Whether the producer's sequences are checked here. A new one may begin with any.
     pub fn knows(&self, id: ProducerId) -> bool {
-        self.by_id.contains_key(&id)
+        self.by_id.get(&id).is_some_and(|producer| producer.has_known_sequence())
     }
 
     /// The sequence that continues the producer's batches of this epoch, and the offset of the oldest
@@ -71,7 +71,7 @@ impl Producers {
     /// Remembers a batch that awaits verification, so that a later one cannot overtake it. A known
     /// producer's sequence does that by itself.
     pub fn await_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, first: Sequence) {
-        if self.by_id.contains_key(&id) {
+        if self.knows(id) {
             return;
         }
         if self.awaited.len() >= AWAITED_PRODUCERS_MAX && !self.awaited.contains_key(&id) {
@@ -108,7 +108,7 @@ impl Producers {
         sequence: Sequence,
         starts_at_zero: bool,
     ) -> Result<(), AppendError> {
-        if self.by_id.contains_key(&id) {
+        if self.knows(id) {
             return Ok(());
         }
         let awaited = self.awaited.get(&id).filter(|awaited| awaited.0 == epoch);

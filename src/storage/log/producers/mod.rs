@@ -51,6 +51,8 @@ pub(super) struct Producer {
     pub(super) transaction_start: Option<Offset>,
     /// The last batches of this epoch, oldest first.
     pub(super) batches: VecDeque<Seen>,
+    /// This log has seen the epoch begin, so its first sequence is 0. Files do not record this.
+    saw_epoch_begin: bool,
     /// What lies below was aborted: never answer a retry with it. `NONE` if only a snapshot knows
     /// of the last marker, since that does not record its kind.
     pub(super) aborted_upto: Offset,
@@ -70,6 +72,7 @@ impl Producer {
             timestamp: TimestampMs::NONE,
             transaction_start: None,
             batches: VecDeque::new(),
+            saw_epoch_begin: false,
             aborted_upto: Offset::ZERO,
             heard: now,
             opened: now,
@@ -91,8 +94,15 @@ impl Producer {
         if self.epoch != epoch {
             self.epoch = epoch;
             self.batches.clear();
+            self.saw_epoch_begin = true;
             self.aborted_upto = Offset::ZERO;
         }
+    }
+
+    /// A marker says nothing about sequences. If it is all that the log has, the producer's batches
+    /// may have expired, or lie below the offset at which this replica began.
+    fn has_known_sequence(&self) -> bool {
+        self.saw_epoch_begin || !self.batches.is_empty()
     }
 
     fn last_sequence(&self) -> Sequence {
@@ -194,7 +204,8 @@ impl Producers {
                 header.producer_epoch, header.base_sequence
             )));
         }
-        if origin == Origin::Client && same_epoch && !producer.continues(header) {
+        let is_checked = origin == Origin::Client && same_epoch && producer.has_known_sequence();
+        if is_checked && !producer.continues(header) {
             return Err(AppendError::OutOfOrderSequence(format!(
                 "producer {id} sent sequence {}, but its last one here is {}",
                 header.base_sequence,

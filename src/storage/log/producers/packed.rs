@@ -21,6 +21,7 @@ pub(super) fn pack(producer: &Producer, out: &mut Vec<u8>) {
         timestamp,
         transaction_start,
         batches,
+        saw_epoch_begin,
         aborted_upto,
         heard,
         opened,
@@ -34,6 +35,7 @@ pub(super) fn pack(producer: &Producer, out: &mut Vec<u8>) {
     put(transaction_start.unwrap_or(Offset::NONE).0, 0);
     put(aborted_upto.0, 0);
     put(ended_at.0, 0);
+    put((*saw_epoch_begin).into(), 0);
     put(batches.len() as i64, 0);
     let (mut sequence, mut offset) = (0, 0);
     for seen in batches {
@@ -71,6 +73,7 @@ pub(super) fn unpack(bytes: &[u8]) -> Producer {
         transaction_start: Some(Offset(take(0))).filter(|it| *it != Offset::NONE),
         aborted_upto: Offset(take(0)),
         ended_at: Offset(take(0)),
+        saw_epoch_begin: take(0) != 0,
         batches: (0..take(0))
             .map(|_| {
                 let (first_sequence, first_offset) = (take(sequence), take(offset));

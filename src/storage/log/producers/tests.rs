@@ -76,6 +76,39 @@ fn trap_4_sequence_unknown_producer_is_accepted() {
 }
 
 #[test]
+fn a_producer_that_only_a_marker_names_continues_its_sequence() {
+    for kind in [ControlKind::Commit, ControlKind::Abort] {
+        let mut producers = Producers::default();
+        end(&mut producers, 1, 10, kind);
+        let rows = decode(&encode(&producers)).expect("a snapshot");
+        for mut producers in [Producers::restored(rows, NOW), producers] {
+            let (id, epoch) = (ProducerId(1), ProducerEpoch(0));
+            let batch = |sequence| transactional(header(1, 0, sequence, 1, 11));
+            assert_eq!(check(&producers, &batch(40)).expect("as a new producer"), None);
+            producers.await_batch(id, epoch, Sequence(40));
+            let overtakes = producers.check_first_sequence(id, epoch, Sequence(41), false);
+            assert!(overtakes.is_err(), "40 awaits its verification");
+            let skips_zero = producers.check_first_sequence(id, epoch, Sequence(40), true);
+            assert!(skips_zero.is_err(), "version 2 begins each epoch at 0");
+            apply(&mut producers, &batch(40));
+            assert!(check(&producers, &batch(42)).is_err());
+        }
+    }
+}
+
+#[test]
+fn a_marker_that_raises_the_epoch_makes_sequences_begin_at_zero() {
+    let mut producers = Producers::default();
+    apply(&mut producers, &transactional(header(1, 0, 0, 5, 0)));
+    let mut marker = transactional(header(1, 1, -1, 1, 5));
+    marker.attributes |= 1 << 5;
+    let abort = ControlRecord { kind: ControlKind::Abort, coordinator_epoch: 3 };
+    producers.apply(&marker, Some((abort, NOW)), NOW);
+    assert!(check(&producers, &transactional(header(1, 1, 5, 1, 6))).is_err());
+    assert_eq!(check(&producers, &transactional(header(1, 1, 0, 1, 6))).expect("from 0"), None);
+}
+
+#[test]
 fn trap_4_sequence_codes() {
     let mut producers = Producers::default();
     apply(&mut producers, &header(1, 4, 0, 5, 0));
@@ -230,6 +263,7 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
             timestamp: TimestampMs(any(10)),
             transaction_start: (any(11) >= 0).then_some(Offset(any(11))),
             batches: (0..step % 6).map(batch).collect(),
+            saw_epoch_begin: any(7) >= 0,
             aborted_upto: Offset(any(12)),
             heard: TimestampMs(any(13)),
             opened: TimestampMs(any(14)),
