@@ -5,6 +5,7 @@
 use super::member::{EPOCH_AWAY, Member, State, wish_bytes};
 use super::partitions::{Partitions, from_wire, to_wire};
 use super::pattern::Pattern;
+use super::reminders::Evidence;
 use super::state::ConsumerGroup;
 use crate::coordinator::group::api::{Caller, Response};
 use crate::coordinator::group::record::MemberValue;
@@ -121,16 +122,29 @@ impl Groups {
                 && (request.subscribed_topic_names.is_some()
                     || request.subscribed_topic_regex.is_some())
                 && request.topic_partitions.is_some());
+        let heartbeat_interval_ms = self.config.consumer_heartbeat_ms(step.topics, &name);
+        let is_sent = is_full || is_reassigned;
+        let is_due = self.consumer_group_mut(&name).is_some_and(|group| {
+            let current = group.members.get(&id).and_then(|member| member.current.as_ref());
+            let evidence = match current {
+                Some(current) if owned.as_ref() == Some(&current.assigned) => Evidence::Confirmed,
+                _ if is_sent => Evidence::Sent,
+                _ => Evidence::None,
+            };
+            // Half of the interval, because the next heartbeat may come a little early.
+            let pause_ms = i64::from(heartbeat_interval_ms) / 2;
+            group.reminders.is_due(&id, evidence, step.now.monotonic_ms, pause_ms)
+        });
         let member = self.consumer_member(&name, &id);
         let current = member.and_then(|member| member.current.as_ref());
-        let assignment = current.filter(|_| is_full || is_reassigned).map(|current| {
+        let assignment = current.filter(|_| is_sent || is_due).map(|current| {
             let topic_partitions = to_wire(&current.assigned);
             MemberAssignment { topic_partitions, ..Default::default() }
         });
         Ok(ConsumerGroupHeartbeatResponse {
             member_epoch: member.map_or(0, Member::epoch),
             member_id: Some(id),
-            heartbeat_interval_ms: self.config.consumer_heartbeat_ms(step.topics, &name),
+            heartbeat_interval_ms,
             assignment,
             ..Default::default()
         })

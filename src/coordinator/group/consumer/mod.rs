@@ -31,6 +31,7 @@ mod partitions;
 mod pattern;
 mod patterns;
 mod reconcile;
+mod reminders;
 mod state;
 mod target;
 #[cfg(test)]

@@ -8,6 +8,7 @@
 use super::member::{Current, Member, State, wish_bytes};
 use super::partitions::{Partition, Partitions, from_record};
 use super::patterns::Scan;
+use super::reminders::Reminders;
 use crate::coordinator::group::Groups;
 use crate::coordinator::group::offsets::Claim;
 use crate::coordinator::group::record::{
@@ -54,6 +55,7 @@ pub(in crate::coordinator::group) struct ConsumerGroup {
     pub(super) scan: Option<Scan>,
     /// For each pattern that ACLs limit: the member whose rights apply, and those rights.
     pub(super) viewers: BTreeMap<Str, (Str, super::Viewer)>,
+    pub(super) reminders: Reminders,
 }
 
 impl Default for ConsumerGroup {
@@ -72,6 +74,7 @@ impl Default for ConsumerGroup {
             is_stale: true,
             scan: None,
             viewers: BTreeMap::new(),
+            reminders: Reminders::default(),
         }
     }
 }
@@ -225,6 +228,7 @@ impl ConsumerGroup {
     fn drop_if_gone(&mut self, id: &Str) {
         if self.members.get(id).is_some_and(Member::is_gone) {
             self.members.remove(id);
+            self.reminders.forget(id);
             free_if_empty(&mut self.members);
             free_if_empty(&mut self.statics);
             free_if_empty(&mut self.holders);

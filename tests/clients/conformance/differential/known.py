@@ -40,6 +40,9 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     "Classic members after another member leaves a KIP-848 group": lambda one: (
         one.request.get("GroupId", "").startswith("Mixed") and codes(one, "Heartbeat", {0}, {27})
     ),
+    "An assignment that a KIP-848 member has not confirmed": lambda one: (
+        one.api == "ConsumerGroupHeartbeat" and one.path == ".Assignment" and one.kafka is None
+    ),
     "Assignments of a group that has just become classic": lambda one: (
         one.path.startswith(".Groups[Mixed")
         and one.path.endswith(".MemberAssignment")

@@ -44,6 +44,36 @@ fn partitions_go_from_one_member_to_the_next() {
     script.fail_over();
 }
 
+/// librdkafka repeats a heartbeat that timed out, and does not make it a full one.
+#[test]
+fn an_assignment_whose_response_was_lost_is_sent_again() {
+    for fails_over in [false, true] {
+        let mut script = Script::default();
+        let t = script.create_topic("t", 2);
+        script.beat(join("a", &["t"]));
+        script.beat(owning(beat("a", 1), &[(t, &[0, 1])]));
+        script.beat(join("b", &["t"]));
+        let lose_then_repeat = |script: &mut Script, request: ConsumerGroupHeartbeatRequest| {
+            let lost = script.beat(request.clone()).assignment.expect("a change");
+            if fails_over {
+                script.fail_over();
+            }
+            assert_eq!(script.beat(request.clone()).assignment, None);
+            script.advance(5_000);
+            assert_eq!(script.beat(request).assignment.as_ref(), Some(&lost));
+            numbers(&lost)
+        };
+        let kept = lose_then_repeat(&mut script, beat("a", 1));
+        script.beat(owning(beat("a", 1), &[(t, &kept)]));
+        let gained = lose_then_repeat(&mut script, beat("b", 2));
+        assert_eq!((kept.len(), gained.len()), (1, 1));
+
+        script.beat(owning(beat("b", 2), &[(t, &gained)]));
+        script.advance(5_000);
+        assert_eq!(script.beat(beat("b", 2)).assignment, None, "it has confirmed");
+    }
+}
+
 #[test]
 fn a_heartbeat_that_changes_nothing_writes_nothing() {
     let mut script = Script::default();

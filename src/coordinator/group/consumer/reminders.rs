@@ -1,0 +1,59 @@
+//! Repeats a member's assignment until the member reports that it has it.
+//!
+//! The protocol expects a full heartbeat after a lost response. But librdkafka sends a heartbeat that
+//! timed out again as it was, also to a new coordinator, and would then never learn of the change.
+
+use crate::coordinator::group::free_if_empty;
+use crate::protocol::Str;
+use std::collections::BTreeMap;
+
+/// What one heartbeat shows of a member's assignment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The member reports exactly that assignment.
+    Confirmed,
+    /// The response has the assignment anyway, and the member has yet to report it.
+    Sent,
+    None,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Standing {
+    Confirmed,
+    AwaitedSince(i64),
+}
+
+/// Which members have confirmed their assignments. A coordinator that has just loaded knows of none.
+#[derive(Debug, Default)]
+pub(super) struct Reminders {
+    by_member: BTreeMap<Str, Standing>,
+}
+
+impl Reminders {
+    /// Notes a heartbeat. Returns whether its response should repeat the assignment, which it does at
+    /// most once in `pause_ms`.
+    pub(super) fn is_due(
+        &mut self,
+        member: &Str,
+        evidence: Evidence,
+        now_ms: i64,
+        pause_ms: i64,
+    ) -> bool {
+        let awaited = Standing::AwaitedSince(now_ms);
+        let (next, is_due) = match (evidence, self.by_member.get(member)) {
+            (Evidence::Confirmed, _) => (Standing::Confirmed, false),
+            (Evidence::Sent, _) | (Evidence::None, None) => (awaited, false),
+            (Evidence::None, Some(Standing::AwaitedSince(since))) if now_ms - since >= pause_ms => {
+                (awaited, true)
+            }
+            (Evidence::None, Some(_)) => return false,
+        };
+        self.by_member.insert(member.clone(), next);
+        is_due
+    }
+
+    pub(super) fn forget(&mut self, member: &Str) {
+        self.by_member.remove(member);
+        free_if_empty(&mut self.by_member);
+    }
+}
