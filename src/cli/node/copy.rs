@@ -1,6 +1,6 @@
 //! `purlin node separate` and `purlin node confirm-move`: the two decisions about a copied directory.
 
-use super::recover::{DRY_RUN, Outcome, address, fates, or_none};
+use super::recover::{DRY_RUN, Moved, Outcome, address, fates, or_none};
 use crate::cli::failure::Failure;
 use crate::cli::log::hold_stopped;
 use crate::cli::output::Output;
@@ -82,17 +82,8 @@ async fn join(args: &SeparateArgs, node: &Stopped, seed: &HostPort) -> Result<()
     if args.yes {
         node.join_separated(seed, separated).await?;
     }
-    let id = node.identity().node_id;
-    let old = node.identity().cluster_id.to_string();
-    let text = format!(
-        "This copy of node {id} moves from cluster {old} to the separated cluster {separated}.\n\
-         It keeps its records, and takes the metadata from there.\n\n{}\n",
-        if args.yes { START } else { DRY_RUN }
-    );
-    let outcome = json!({
-        "node": id, "cluster": old, "new_cluster": separated.to_string(), "applied": args.yes,
-    });
-    args.output.one(&outcome, |_| Ok(text))
+    let moved = Moved::new(node, separated, args.yes);
+    args.output.one(&moved, |moved| Ok(moved.describe("This copy of node", "separated", START)))
 }
 
 fn describe(plan: &Plan) -> Result<String, Failure> {

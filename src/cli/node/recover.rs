@@ -7,7 +7,7 @@ use super::super::progress::StatusLine;
 use crate::config::HostPort;
 use crate::node::recover::{Plan, Refused, Stopped, TopicPlan, list};
 use crate::types::text::shell_word;
-use crate::types::{NodeId, TopicPartition};
+use crate::types::{ClusterId, NodeId, TopicPartition};
 use serde::Serialize;
 use serde_json::json;
 use std::path::PathBuf;
@@ -80,16 +80,35 @@ async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(
     if args.yes {
         node.rejoin(seed, recovered).await?;
     }
-    let (id, old) = (node.identity().node_id, node.identity().cluster_id.to_string());
-    let text = format!(
-        "Node {id} moves from cluster {old} to the recovered cluster {recovered}.\n\
-         It keeps its records, and takes the metadata from there.\n\n{}\n",
-        if args.yes { start_command(args) } else { DRY_RUN.to_owned() }
-    );
-    let outcome = json!({
-        "node": id, "cluster": old, "new_cluster": recovered.to_string(), "applied": args.yes,
-    });
-    args.output.one(&outcome, |_| Ok(text))
+    let moved = Moved::new(node, recovered, args.yes);
+    args.output.one(&moved, |moved| Ok(moved.describe("Node", "recovered", &start_command(args))))
+}
+
+/// A stopped node's change to a cluster that descends from its own.
+#[derive(Serialize)]
+pub(super) struct Moved {
+    node: NodeId,
+    cluster: String,
+    new_cluster: String,
+    applied: bool,
+}
+
+impl Moved {
+    pub(super) fn new(node: &Stopped, new_cluster: ClusterId, applied: bool) -> Self {
+        let cluster = node.identity().cluster_id.to_string();
+        let new_cluster = new_cluster.to_string();
+        Self { node: node.identity().node_id, cluster, new_cluster, applied }
+    }
+
+    /// `subject` precedes the node's id, and `kind` says how the new cluster was made.
+    pub(super) fn describe(&self, subject: &str, kind: &str, next_step: &str) -> String {
+        let Self { node, cluster, new_cluster, applied } = self;
+        format!(
+            "{subject} {node} moves from cluster {cluster} to the {kind} cluster {new_cluster}.\n\
+             It keeps its records, and takes the metadata from there.\n\n{}\n",
+            if *applied { next_step } else { DRY_RUN }
+        )
+    }
 }
 
 pub(super) const DRY_RUN: &str = "Nothing was changed. Add --yes to proceed; it cannot be undone.";
