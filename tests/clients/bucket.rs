@@ -178,9 +178,10 @@ impl Drop for Script {
 
 #[test]
 fn the_walk_through_destroys_three_nodes_and_resumes_a_group_on_a_new_cluster() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/TIER_RESTORE.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operating/TIERING.md");
     let page = std::fs::read_to_string(page).expect("the page");
-    let blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    let (_, restore) = page.split_once("### Walk-through").expect("the heading");
+    let blocks = restore.split("```").filter_map(|block| block.strip_prefix("sh\n"));
     // Only the ports are replaced, by free ones.
     let ports: [Ports; 4] = std::array::from_fn(|_| Ports::reserve());
     let written = (0..4).flat_map(|node| [9092, 9192, 9644].map(|it| (it + node).to_string()));

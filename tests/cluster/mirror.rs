@@ -1,4 +1,4 @@
-//! Mirrors between Purlin clusters. The numbers are those of docs/contributing/TESTING.md.
+//! Mirrors between Purlin clusters. The numbers are those of tests/support/mirror/README.md.
 
 mod gaps;
 mod repointed;
@@ -425,6 +425,7 @@ fn s22_many_partitions_share_connections_and_a_rate_limit() {
 fn the_standby_drill_runs_as_written() {
     let (pair, _nodes) = single_nodes();
     let page = include_str!("../../docs/operating/MIRRORS.md");
+    let (_, page) = page.split_once("## Practise a failover").unwrap();
     let blocks: Vec<_> = page.split("```").filter_map(|it| it.strip_prefix("sh\n")).collect();
     let [drill, clean_up] = blocks[..] else { panic!("{blocks:?}") };
     pair.run(&format!(

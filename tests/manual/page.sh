@@ -51,9 +51,16 @@ run_console() {
     done
 }
 
+# open_page FILE [HEADING] starts at the top of the page, or below that heading.
 open_page() {
+    local line
     page=$1
     exec 3<"$page"
+    (($# > 1)) || return 0
+    while IFS= read -r line <&3; do
+        [[ $line != "## $2" ]] || return 0
+    done
+    fail "$page has no heading \"$2\""
 }
 
 # follow [HEADING] runs the page up to that heading, or to its end. The next call continues there, so no

@@ -25,7 +25,7 @@ mount -t tmpfs -o size=8g runbooks /mnt
 mkdir -p /mnt/{bin,ops,tmp,backups,bucket}
 touch /mnt/bin/purlin
 mount --no-canonicalize --bind /proc/self/fd/4 /mnt/bin/purlin
-cp docs/operating/{CHECKLIST,LOST_SITE,UNDO}.md deploy/purlin.service /mnt
+cp docs/operating/{INSTALL,MIRRORS,BACKUP}.md deploy/purlin.service /mnt
 echo "127.0.0.1 localhost $HOSTNAME" >/mnt/hosts
 mount --bind /mnt/hosts /etc/hosts
 ip link set lo up
@@ -49,15 +49,15 @@ for number in 1 2 3; do
     add_machine "standby$number" "127.0.2.$number"
 done
 
-open_page /mnt/CHECKLIST.md
-follow
+open_page /mnt/INSTALL.md 'Size the cluster'
+follow 'On Kubernetes'
 
 # The standby is set up by the same page, with other names.
-sed -E 's/node([123])/standby\1/g; s/\bmain\b/standby/g' /mnt/CHECKLIST.md >/mnt/STANDBY.md
-open_page /mnt/STANDBY.md
+sed -E 's/node([123])/standby\1/g; s/\bmain\b/standby/g' /mnt/INSTALL.md >/mnt/STANDBY.md
+open_page /mnt/STANDBY.md 'Size the cluster'
 follow '6. Add a topic and an application'
 
-open_page /mnt/LOST_SITE.md
+open_page /mnt/MIRRORS.md
 follow 'Fail over'
 # The standby is down for the main site's last ten records, so that it cannot copy them whatever the timing.
 on_site standby signal_unit KILL
@@ -72,12 +72,12 @@ on_site node signal_unit KILL
 on_site standby signal_unit KILL
 start_node new purlin node init --secure --data-dir new
 stage 'purlin context add new --command-config new/admin.properties'
-follow
+follow 'Practise a failover'
 { kill -9 $! && wait $!; } 2>/dev/null || true
 
 start_node undo purlin node init --data-dir undo --set purlin.remote.url=file:///mnt/bucket/prod \
     --set purlin.remote.upload.interval.ms=1000
 stage 'purlin context use --none'
-open_page /mnt/UNDO.md
+open_page /mnt/BACKUP.md 'Undo a mistake'
 follow
 echo "the runbooks passed in $SECONDS s"

@@ -1,4 +1,4 @@
-# docs/operating/KUBERNETES.md explains these values.
+# docs/reference/HELM.md explains these values.
 
 # Remove a node with `purlin node remove` before you lower this.
 replicas: 3

@@ -1,4 +1,4 @@
-//! Mirrors of Apache Kafka. The numbers are those of docs/contributing/TESTING.md.
+//! Mirrors of Apache Kafka. The numbers are those of tests/support/mirror/README.md.
 
 mod moving;
 mod protocol;

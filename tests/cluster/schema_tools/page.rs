@@ -14,8 +14,10 @@ fn follow(text: &str, shell: &Shell) -> usize {
                 for step in format!("\n{session}").replace("\n> ", " ").split("\n$ ").skip(1) {
                     let (line, expected) = step.split_once('\n').unwrap_or((step, ""));
                     let output = shell.output(line);
-                    assert!(output.success, "{line}\n{}", output.all());
-                    assert_eq!(output.text().trim_end(), expected.trim_end(), "{line}");
+                    let fails = expected.lines().any(|it| it.starts_with("error: "));
+                    assert_eq!(output.success, !fails, "{line}\n{}", output.all());
+                    let printed = if fails { output.all() } else { output.text() };
+                    assert_eq!(printed.trim_end(), expected.trim_end(), "{line}");
                 }
             }
             _ => continue,

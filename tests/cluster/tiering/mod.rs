@@ -1,5 +1,5 @@
 //! Tiered storage against a store in memory that injects faults. The numbers of the scenarios are
-//! those of docs/contributing/TESTING.md#tiered-storage.
+//! those of tests/cluster/tiering/README.md.
 
 mod copies;
 mod deletions;

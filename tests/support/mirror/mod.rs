@@ -1,4 +1,4 @@
-//! Scenarios of mirrors that hold for any source, numbered as in docs/contributing/SCENARIOS.md.
+//! Scenarios of mirrors that hold for any source, numbered as in the README beside this file.
 
 use crate::script::Shell;
 use crate::wire::{self, Client, Topic};
