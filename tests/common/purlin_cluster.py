@@ -1,4 +1,4 @@
-"""Nodes, commands and pipelines on loopback, for the pytest suites. As a plugin, it also has their common fixtures."""
+"""Nodes, commands and pipelines on loopback. The pytest suites and tests/peers start their nodes through this file."""
 
 import itertools
 import json
@@ -8,13 +8,15 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-
-import pytest
+from typing import Any, TypeVar
 
 ROOT = Path(__file__).resolve().parents[2]
-BINARY = os.environ["PURLIN_TEST_BINARY"]
+BINARY = os.environ.get("PURLIN_TEST_BINARY", str(ROOT / "target/debug/purlin"))
 ADMIN_PASSWORD = "the-password-of-the-tests"
+# A node prints this once it serves.
+READY = "ready kafka="
 
 # Few internal partitions start quickly, and long timeouts keep a busy machine from fencing nodes.
 SETTINGS = {
@@ -26,8 +28,10 @@ SETTINGS = {
     "purlin.disk.timeout.ms": 60000,
 }
 
+T = TypeVar("T")
 
-def _ports():
+
+def _ports() -> Iterator[int]:
     """Locks blocks of three ports as tests/support/ports.rs does, until this process ends."""
     locks = []
     for step in range(3000):
@@ -47,12 +51,12 @@ def _ports():
 _PORTS, _SERIAL = _ports(), itertools.count(1)
 
 
-def free_port():
+def free_port() -> int:
     """A port that stays free while its server is down."""
     return next(_PORTS)
 
 
-def eventually(check, what="a condition", seconds=90):
+def eventually(check: Callable[[], T], what: str = "a condition", seconds: float = 90) -> T:
     """Returns the first true result of `check`, which may fail assertions until then."""
     deadline, pause = time.monotonic() + seconds, 0.02
     while True:
@@ -67,80 +71,96 @@ def eventually(check, what="a condition", seconds=90):
         pause = min(pause * 1.5, 0.5)
 
 
-class Process(subprocess.Popen):
-    """A program in the background, which is killed at the end of a `with` block or of this process."""
+class Process(subprocess.Popen[bytes]):
+    """A program in the background, which is killed at the end of a `with` block or of the thread that started it."""
 
-    def __init__(self, command, log, **options):
+    def __init__(self, command: Iterable[object], log: str | Path, **options: Any) -> None:
         self.log = Path(log)
         with self.log.open("wb") as file:
-            options = {"stdin": subprocess.DEVNULL, "stdout": file, "stderr": file} | options
+            options = {"stdin": subprocess.DEVNULL, "stdout": file, "stderr": file, **options}
             super().__init__(["setpriv", "--pdeathsig", "KILL", *map(str, command)], **options)
 
     @property
-    def output(self):
+    def output(self) -> str:
         return self.log.read_text(errors="replace")
 
-    def wait_for(self, text):
-        def is_there():
+    def wait_for(self, text: str) -> None:
+        def is_there() -> bool:
             has_ended = self.poll() is not None
             if has_ended and text not in self.output:
-                pytest.fail(f"exit {self.returncode} before {text!r}:\n{self.output[-4000:]}")
+                raise RuntimeError(f"exit {self.returncode} before {text!r}:\n{self.output[-4000:]}")
             assert text in self.output, self.output[-4000:]
             return True
 
         eventually(is_there)
 
-    def end(self, how=signal.SIGTERM):
+    def end(self, how: int = signal.SIGTERM) -> int:
         """Returns the exit code."""
         self.send_signal(how)
         return self.wait(90)
 
-    def memory(self, field="RssAnon"):
+    def memory(self, field: str = "RssAnon") -> int:
         """In bytes. `VmHWM` is the peak, with the mapped binary."""
-        return 1024 * int(re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{self.pid}/status").read_text())[1])
+        return 1024 * int(re.findall(rf"{field}:\s+(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0])
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         self.end(signal.SIGKILL)
 
 
 class Node:
-    def __init__(self, cluster, number, flags, has_http):
-        self.cluster, self.id, self.process = cluster, number, None
+    def __init__(self, cluster: "Cluster", number: int, flags: list[str], has_http: bool, has_registry: bool) -> None:
+        self.cluster, self.id = cluster, number
+        self.process: Process | None = None
         self.data = cluster.folder / f"node-{number}"
         self.kafka, self.rpc, self.admin, self.registry, self.http = (f"127.0.0.1:{free_port()}" for _ in range(5))
         self.url, self.admin_url, self.registry_url = (
             f"{cluster.scheme}://{address}" for address in (self.http, self.admin, self.registry)
         )
-        self.flags = ["--rpc", self.rpc, "--admin", self.admin, "--schema-registry", self.registry, *flags]
+        self.flags = ["--rpc", self.rpc, "--admin", self.admin, *flags]
+        if has_registry:
+            self.flags += ["--schema-registry", self.registry]
         if not any(flag.startswith("listeners=") for flag in flags):
             self.flags += ["--kafka", self.kafka]
         if has_http:
             self.flags += ["--http", self.http]
 
-    def start(self, *flags):
-        """Creates the node, or starts it again on its ports."""
+    def launch(self, *flags: object) -> Process:
+        """Creates the node, or starts it again on its ports, without waiting for it."""
         how = ["start"] if self.process else ["init"] if self.id == 1 else ["join", "--seed", self.cluster.node(1).rpc]
         self.process = Process(
-            [BINARY, "node", *how, "--data-dir", self.data, *self.flags, *flags],
+            [*self.cluster.wrapper, self.cluster.binary, "node", *how, "--data-dir", self.data, *self.flags, *flags],
             self.cluster.folder / f"node-{self.id}-{next(_SERIAL)}.log", env=self.cluster.node_environment,
         )
-        self.process.wait_for("ready kafka=")
+        return self.process
 
-    def kill(self):
-        self.process.end(signal.SIGKILL)
+    def start(self, *flags: object) -> None:
+        self.launch(*flags).wait_for(READY)
 
-    def stop(self):
+    def kill(self) -> None:
+        if self.process:
+            self.process.end(signal.SIGKILL)
+
+    def stop(self) -> None:
+        assert self.process, "the node has never started"
         assert self.process.end() == 0, self.process.output[-4000:]
 
 
 class Cluster:
-    """Runs within a `with` block. Before it, a test may change each node's `flags`."""
+    """Runs within a `with` block. Before it, a test may change each node's `flags`.
 
-    def __init__(self, folder, nodes=1, settings=None, secure=False, http=True):
+    `settings` are added to `defaults`. `wrapper` is a command that runs each node, such as `taskset`.
+    """
+
+    def __init__(
+        self, folder: str | Path, nodes: int = 1, settings: Mapping[str, object] | None = None, secure: bool = False,
+        http: bool = True, *, registry: bool = True, binary: str = BINARY, wrapper: Sequence[str] = (),
+        defaults: Mapping[str, object] = SETTINGS,
+    ) -> None:
+        self.binary, self.wrapper = binary, wrapper
         self.folder, self.scheme = Path(folder), "https" if secure else "http"
         self.folder.mkdir(parents=True, exist_ok=True)
-        flags = [word for key, value in (SETTINGS | (settings or {})).items() for word in ("--set", f"{key}={value}")]
-        self.nodes = [Node(self, number, flags, http) for number in range(1, nodes + 1)]
+        flags = [word for key, value in {**defaults, **(settings or {})}.items() for word in ("--set", f"{key}={value}")]
+        self.nodes = [Node(self, number, flags, http, registry) for number in range(1, nodes + 1)]
         self.bootstrap, self.url = ",".join(node.kafka for node in self.nodes), self.nodes[0].url
         self.ca_file = self.nodes[0].data / "tls/ca.pem"
         self.node_environment = {
@@ -154,18 +174,18 @@ class Cluster:
             }
             self.environment["PURLIN_COMMAND_CONFIG"] = str(self.nodes[0].data / "admin.properties")
 
-    def __enter__(self):
+    def __enter__(self) -> "Cluster":
         self.heal()
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, *_: object) -> None:
         for node in self.nodes:
             node.kill()
 
-    def node(self, number):
+    def node(self, number: int) -> Node:
         return self.nodes[number - 1]
 
-    def heal(self):
+    def heal(self) -> None:
         """Starts the nodes that are down, and then waits until every replica is in sync."""
         down = [node for node in self.nodes if not node.process or node.process.poll() is not None]
         for node in down:
@@ -173,24 +193,29 @@ class Cluster:
         if len(self.nodes) > 1:
             eventually(lambda: self.run("cluster", "health"))
 
-    def run(self, *words, input="", status=0, env=None, cwd=None):
+    def run(
+        self, *words: object, input: str | bytes = "", status: int | None = 0, env: dict[str, str] | None = None,
+        cwd: Path | None = None,
+    ) -> subprocess.CompletedProcess[Any]:
         """Runs `purlin WORDS`, and expects `status` unless that is None. The output is text if `input` is."""
         done = subprocess.run(
-            [BINARY, *map(str, words)], input=input, text=isinstance(input, str), capture_output=True,
+            [self.binary, *map(str, words)], input=input, text=isinstance(input, str), capture_output=True,
             env=self.environment | (env or {}), cwd=cwd or self.folder, timeout=600,
         )
         assert status in (None, done.returncode), f"{words}: exit {done.returncode}\n{done.stdout}\n{done.stderr}"
         return done
 
-    def json(self, *words, **options):
+    def json(self, *words: object, **options: Any) -> Any:
         return json.loads(self.run(*words, "-o", "json", **options).stdout)
 
-    def spawn(self, *words, env=None, **options):
+    def spawn(self, *words: object, env: dict[str, str] | None = None, **options: Any) -> Process:
         """Starts `purlin WORDS` in the background."""
         log, env = self.folder / f"{words[0]}-{next(_SERIAL)}.log", self.environment | (env or {})
-        return Process([BINARY, *words], log, env=env, **({"cwd": self.folder} | options))
+        return Process([self.binary, *words], log, env=env, **({"cwd": self.folder} | options))
 
-    def create_topic(self, name, partitions=1, configs=None, replicas=None):
+    def create_topic(
+        self, name: str, partitions: int = 1, configs: Mapping[str, object] | None = None, replicas: int | None = None
+    ) -> str:
         flags = [word for key, value in (configs or {}).items() for word in ("-c", f"{key}={value}")]
         self.run("topic", "create", name, "-p", partitions, "-r", replicas or len(self.nodes), *flags)
         # That has waited only for the leaders, and the next command may ask another node.
@@ -198,20 +223,14 @@ class Cluster:
             eventually(lambda: self.run("topic", "describe", name))
         return name
 
-    def leader(self, topic, partition=0):
+    def leader(self, topic: str, partition: int = 0) -> Node:
         return self.node(self.json("topic", "describe", topic)[0]["partitions"][partition]["leader"])
 
-    def produce(self, topic, records, *flags):
+    def produce(self, topic: str, records: Iterable[object], *flags: object) -> None:
         """Writes records in the form of `consume -o jsonl`."""
         self.run("produce", topic, "-q", "-i", "jsonl", *flags, input="".join(f"{json.dumps(it)}\n" for it in records))
 
-    def consume(self, topic, *flags):
+    def consume(self, topic: str, *flags: object) -> list[Any]:
         """All records so far."""
         lines = self.run("consume", topic, "--offset", "earliest", "--exit-at-end", "-o", "jsonl", *flags).stdout
         return [json.loads(line) for line in lines.split("\n") if line]
-
-
-@pytest.fixture
-def name(request):
-    """A name for this test's topic, group or pipeline, which no other test uses."""
-    return f"{request.node.originalname.removeprefix('test_')[:30].strip('_')}_{next(_SERIAL)}"

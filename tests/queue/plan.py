@@ -48,7 +48,7 @@ LOAD_MIN = 0.3
 # For builds and idle jobs.
 LONG_LIMIT = 5400
 
-BEFORE_A_RELEASE = ("peers", "release")
+BEFORE_A_RELEASE = ("release",)
 
 
 class Plan:
@@ -114,9 +114,9 @@ class Plan:
             script("tables", needs=("build", "tables-tools")),
             step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
+            step("peers", needs=("build", "clients-tools"), after=("test", "downloads"), load=BUSY_LOAD, group="busy", limit=1200),
             # It writes gigabytes, which would slow the syncs of tests.
             step("cache", after=compilers, alone=True),
-            step("peers", needs=("build",), alone=True, shown=True),
             build("release", after=compilers, alone=True, shown=True),
         ]
 

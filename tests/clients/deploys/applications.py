@@ -101,7 +101,7 @@ class Hosts:
                     cwd=cluster.folder, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True,
                 )
             self.processes[client] = process
-            cluster.clients.append(process)
+            cluster.helpers.append(process)
             threading.Thread(target=self.collect, args=(process.stdout,), daemon=True).start()
 
     def collect(self, lines):

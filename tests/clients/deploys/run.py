@@ -1,6 +1,7 @@
 """Runs the same applications through deploys and a rolling restart on Apache Kafka and on Purlin, and compares them."""
 
 import argparse
+import functools
 import hashlib
 import json
 import os
@@ -9,16 +10,14 @@ import shutil
 import sys
 
 import applications
-import machine
 import verdict
-from brokers import kafka, purlin
+from benchmarks import machine
+from benchmarks.brokers import kafka
+from benchmarks.brokers.base import Setup
+from benchmarks.brokers.purlin import Purlin
 from scenario import NODES, Scenario
 
 RESULTS = machine.TARGET / "deploys"
-
-
-class Kafka(kafka.Broker):
-    jvm = applications.QUICK_JVM
 
 
 def recipe():
@@ -29,21 +28,21 @@ def recipe():
     return hashlib.sha256(kafka.VERSION.encode() + b"".join(it.read_bytes() for it in files)).hexdigest()
 
 
-def record(side, broker):
+def record(side, broker, binary):
     """Runs one side, and keeps its events and logs."""
     programs, folder = applications.commands(), RESULTS / side
     machine.go_tool("relay")
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
     with machine.scratch() as scratch:
-        cluster = broker(NODES, pathlib.Path(scratch) / side)
+        cluster = broker(pathlib.Path(scratch) / side, binary, Setup(NODES))
         try:
             run = Scenario(cluster, programs).run()
         finally:
             for log in cluster.folder.glob("*.log"):
                 shutil.copy(log, folder)
             cluster.stop()
-    (folder / "run.json").write_text(json.dumps(run | {"recipe": recipe(), "version": broker.version()}))
+    (folder / "run.json").write_text(json.dumps(run | {"recipe": recipe(), "version": cluster.version()}))
 
 
 def kept(side):
@@ -56,18 +55,18 @@ def kept(side):
 
 
 def main():
-    sides = {"purlin": purlin.Broker, "kafka": Kafka}
+    sides = {"purlin": Purlin, "kafka": functools.partial(kafka.Kafka, jvm=applications.QUICK_JVM)}
     parser = argparse.ArgumentParser(prog="tests/tier deploys", description=__doc__)
     parser.add_argument("--run", choices=[*sides, "both", "none"], default="purlin",
                         help="the sides to run even if their last run was kept (default: purlin)")
     asked = parser.parse_args().run
-    purlin.Broker.binary = machine.purlin(os.environ.get("PURLIN_TEST_BINARY"))
+    binary = machine.purlin(os.environ.get("PURLIN_TEST_BINARY"))
     for name in [it for it in os.environ if it.startswith(("PURLIN_", "KAFKA_"))]:
         del os.environ[name]
-    machine.end_well()
+    machine.exit_on_signals()
     for side, broker in sides.items():
         if asked in (side, "both") or not kept(side):
-            record(side, broker)
+            record(side, broker, binary)
     runs = {side: kept(side) for side in sides}
     print(f"Apache Kafka {runs['kafka']['version']}\nPurlin {runs['purlin']['version']}\nEvents and logs: {RESULTS}")
     worse = verdict.compare(**runs)

@@ -5,9 +5,9 @@ import subprocess
 import sys
 import time
 
-import machine
 from applications import GROUPS, PARTITIONS, PRODUCERS, Event, Hosts
-from cluster import free_ports
+from benchmarks import machine
+from benchmarks.brokers.base import free_ports
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -39,8 +39,7 @@ def wait_for(condition, limit_s):
 class Scenario:
     def __init__(self, cluster, programs):
         self.cluster, self.programs = cluster, programs
-        ports = free_ports(2 * NODES)
-        cluster.ports, cluster.relay_ports = ports[:NODES], ports[NODES:]
+        cluster.relay_ports = free_ports(NODES)
         self.relays = {}
         self.instances = set()
         self.steps = []
@@ -120,7 +119,7 @@ class Scenario:
     def open_relay(self, node):
         ports = f"{self.cluster.ports[node - 1]}:{self.cluster.relay_ports[node - 1]}"
         relay = subprocess.Popen([machine.go_tool("relay"), f"{ROUND_TRIP_MS}ms", ports], stdout=subprocess.PIPE)
-        self.cluster.clients.append(relay)
+        self.cluster.helpers.append(relay)
         self.relays[node] = relay
         with relay.stdout:
             if not relay.stdout.readline():

@@ -1,5 +1,5 @@
-// The librdkafka client of tests/peers/run: an unthrottled producer of keyed 1 KiB records, with its default
-// settings. It takes the flags of Keyed.java, except for -read, and answers in the same way.
+// The librdkafka client of `tests/peers/run loads`: an unthrottled producer of keyed 1 KiB records, with its
+// default settings. It takes the flags of keyed/main.go that apply to one producer, and prints the same.
 
 #include <librdkafka/rdkafka.h>
 #include <limits.h>
@@ -8,12 +8,13 @@
 #include <string.h>
 #include <time.h>
 
-enum { RECORD_BYTES = 1024, TIMEOUT_S = 600, POLL_EVERY = 64 };
+enum { RECORD_BYTES = 1024, TIMEOUT_S = 600, POLL_EVERY = 64, PRODUCE = 0 };
 
 static rd_kafka_t *producer;
 static rd_kafka_topic_t *topic;
 static char value[RECORD_BYTES];
 static long sent, acknowledged;
+static _Atomic long requests;
 
 static void fail(const char *why) {
     fprintf(stderr, "%s\n", why);
@@ -42,6 +43,17 @@ static void count(rd_kafka_t *client, const rd_kafka_message_t *message, void *o
     acknowledged++;
 }
 
+static rd_kafka_resp_err_t count_request(rd_kafka_t *client, int socket, const char *broker, int32_t id, int16_t key,
+                                         int16_t version, int32_t correlation, size_t size, void *opaque) {
+    if (key == PRODUCE) requests++;
+    return RD_KAFKA_RESP_ERR_NO_ERROR;
+}
+
+static rd_kafka_resp_err_t intercept(rd_kafka_t *client, const rd_kafka_conf_t *settings, void *opaque, char *error,
+                                     size_t error_size) {
+    return rd_kafka_interceptor_add_on_request_sent(client, "count", count_request, NULL);
+}
+
 static void send_to(int partition) {
     char key[24];
     int length = snprintf(key, sizeof key, "%ld", sent++);
@@ -52,7 +64,7 @@ static void send_to(int partition) {
     if (sent % POLL_EVERY == 0) rd_kafka_poll(producer, 0);
 }
 
-static void produce(int seconds, long records) {
+static void produce(double seconds, long records) {
     for (double end = now() + seconds; records > 0 && now() < end; records--) send_to(RD_KAFKA_PARTITION_UA);
 }
 
@@ -66,6 +78,7 @@ int main(int argc, char **argv) {
     for (int at = 0; at < RECORD_BYTES; at++) value[at] = rand();
     rd_kafka_conf_t *settings = rd_kafka_conf_new();
     rd_kafka_conf_set_dr_msg_cb(settings, count);
+    check(rd_kafka_conf_interceptor_add_on_new(settings, "count", intercept, NULL));
     if (rd_kafka_conf_set(settings, "bootstrap.servers", flag(argv, "-bootstrap="), error, sizeof error)) fail(error);
     if (!(producer = rd_kafka_new(RD_KAFKA_PRODUCER, settings, error, sizeof error))) fail(error);
     if (!(topic = rd_kafka_topic_new(producer, flag(argv, "-topic="), NULL))) check(rd_kafka_last_error());
@@ -74,20 +87,20 @@ int main(int argc, char **argv) {
     for (int partition = 0; partition < atoi(flag(argv, "-partitions=")); partition++) send_to(partition);
     flush();
     long wanted = atol(flag(argv, "-write="));
-    if (!wanted) produce(atoi(flag(argv, "-warm-up=")), LONG_MAX);
+    if (!wanted) produce(atof(flag(argv, "-warm-up=")), LONG_MAX);
     puts("start");
     double began = now();
-    long before = acknowledged;
+    long before = acknowledged, requests_before = requests;
     if (wanted) {
         produce(TIMEOUT_S, wanted);
         flush();
     } else {
-        produce(atoi(flag(argv, "-time=")), LONG_MAX);
+        produce(atof(flag(argv, "-time=")), LONG_MAX);
     }
-    long records = acknowledged - before;
+    long records = acknowledged - before, own_requests = requests - requests_before;
     double seconds = now() - began;
     puts("end");
     if (!records) fail("nothing was acknowledged during the measurement");
     flush();
-    printf("{\"records\": %ld, \"mb_per_s\": %f, \"sent\": %ld}\n", records, records * RECORD_BYTES / 1e6 / seconds, sent);
+    printf("{\"records\": %ld, \"seconds\": %f, \"requests\": %ld, \"sent\": %ld}\n", records, seconds, own_requests, sent);
 }

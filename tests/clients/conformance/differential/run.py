@@ -13,15 +13,16 @@ sys.path.append(os.fspath(pathlib.Path(__file__).resolve().parents[3] / "peers")
 
 import access  # noqa: E402
 import known  # noqa: E402
-import machine  # noqa: E402
 import members  # noqa: E402
 import refusals  # noqa: E402
 import sequences  # noqa: E402
 import sessions  # noqa: E402
 import shares  # noqa: E402
 import streams  # noqa: E402
-from brokers import kafka, purlin  # noqa: E402
-from cluster import free_ports  # noqa: E402
+from benchmarks import machine  # noqa: E402
+from benchmarks.brokers import kafka  # noqa: E402
+from benchmarks.brokers.base import Cluster, Setup, addresses  # noqa: E402
+from benchmarks.brokers.purlin import Purlin  # noqa: E402
 from pair import Diverged, Pair, Parted  # noqa: E402
 from sequences import Sequence  # noqa: E402
 from wire import Client, load_schemas  # noqa: E402
@@ -51,43 +52,20 @@ SETTINGS = {
     "transaction.state.log.min.isr": 1,
 }
 
-
-class Kafka(kafka.Broker):
+KAFKA_SETTINGS = {
     # Assignments are computed at once, and so do not depend on timing.
-    settings = SETTINGS | {
-        "group.consumer.assignment.interval.ms": 0,
-        "group.consumer.assignor.offload.enable": "false",
-        "group.share.assignor.offload.enable": "false",
-        "group.streams.assignor.offload.enable": "false",
-    }
+    "group.consumer.assignment.interval.ms": 0,
+    "group.consumer.assignor.offload.enable": "false",
+    "group.share.assignor.offload.enable": "false",
+    "group.streams.assignor.offload.enable": "false",
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config":
+        f'org.apache.kafka.common.security.plain.PlainLoginModule required user_{access.USER}="{access.PASSWORD}";',
+}
+PURLIN_SETTINGS = {"purlin.sasl.plain.without.tls.enable": "true"}
+
+
+class Kafka(kafka.Kafka):
     prompt_deletion = {}
-
-    def prepare(self) -> None:
-        super().prepare()
-        self.sasl_address = f"127.0.0.1:{free_ports(1)[0]}"
-        file = self.folder / "1.properties"
-        text = file.read_text().replace("\nlisteners=", f"\nlisteners=SASL_PLAINTEXT://{self.sasl_address},")
-        text = text.replace("protocol.map=", "protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,")
-        module = "org.apache.kafka.common.security.plain.PlainLoginModule"
-        users = f'{module} required user_{access.USER}="{access.PASSWORD}";'
-        file.write_text(f"{text}listener.name.sasl_plaintext.plain.sasl.jaas.config={users}\n")
-
-    def command(self, node: int) -> list[str]:
-        java, *arguments = super().command(node)
-        return [java, "-XX:TieredStopAtLevel=1", *arguments]
-
-
-class Purlin(purlin.Broker):
-    def prepare(self) -> None:
-        super().prepare()
-        self.sasl_address = f"127.0.0.1:{free_ports(1)[0]}"
-
-    def command(self, node: int) -> list[str]:
-        settings = SETTINGS | {
-            "listeners": f"PLAINTEXT://{self.address},SASL_PLAINTEXT://{self.sasl_address}",
-            "purlin.sasl.plain.without.tls.enable": "true",
-        }
-        return [*super().command(node), *(f"--set={key}={value}" for key, value in settings.items())]
 
 
 def run_sequence(pair: Pair, kind: type[Sequence], seed: int) -> str | None:
@@ -107,11 +85,11 @@ def run_sequence(pair: Pair, kind: type[Sequence], seed: int) -> str | None:
     return None
 
 
-def compare(brokers: tuple[Kafka, Purlin], jar: str, kinds: list[type[Sequence]], seeds: range) -> int:
+def compare(brokers: tuple[Cluster, Cluster], jar: str, kinds: list[type[Sequence]], seeds: range) -> int:
     """Returns the number of sequences that differ."""
     schemas = load_schemas(jar)
     admin = [Client(broker.address, schemas) for broker in brokers]
-    user = [Client(broker.sasl_address, schemas, access.USER, (access.USER, access.PASSWORD)) for broker in brokers]
+    user = [Client(addresses(broker.second_ports), schemas, access.USER, (access.USER, access.PASSWORD)) for broker in brokers]
     pair = Pair((admin[0], admin[1]), (user[0], user[1]), known.explain)
     pair.await_coordinators(0, "DescribeGroups")
     pair.await_coordinators(1, "DescribeTransactions")
@@ -136,10 +114,14 @@ def main() -> None:
     page = (machine.ROOT / "docs/reference/COMPATIBILITY.md").read_text()
     if missing := [name for name in known.KNOWN if f"| {name} |" not in page]:
         sys.exit(f"docs/reference/COMPATIBILITY.md has no row for: {missing}")
-    machine.end_well()
-    Purlin.binary = options.binary
+    machine.exit_on_signals()
+    binary = machine.purlin(options.binary)
     with machine.scratch() as folder, contextlib.ExitStack() as stack:
-        brokers = Kafka(1, f"{folder}/kafka"), Purlin(1, f"{folder}/purlin")
+        setups = [Setup(1, SETTINGS | own, "SASL_PLAINTEXT") for own in (KAFKA_SETTINGS, PURLIN_SETTINGS)]
+        brokers = (
+            Kafka(pathlib.Path(folder, "kafka"), binary, setups[0], jvm=["-XX:TieredStopAtLevel=1", *kafka.JVM]),
+            Purlin(pathlib.Path(folder, "purlin"), binary, setups[1]),
+        )
         for broker in brokers:
             stack.callback(broker.stop)
             broker.start()

@@ -1,6 +1,5 @@
-// The client of tests/peers/run: one franz-go producer of keyed 1 KiB records with acks=all, or one
-// consumer of a backlog. It prints "start" when the measurement begins, "end" when it ends, and then one
-// JSON object.
+// The franz-go client of `tests/peers/run loads`: producers of keyed 1 KiB records with acks=all, and their
+// consumers. It prints "start" when the measurement begins, "end" when it ends, and then one JSON object.
 package main
 
 import (
@@ -13,7 +12,6 @@ import (
 	"math/rand"
 	"os"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,21 +19,22 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 var (
 	bootstrap  = flag.String("bootstrap", "", "HOST:PORT,...")
 	topic      = flag.String("topic", "", "an existing topic")
 	partitions = flag.Int("partitions", 1, "its partitions")
-	codec      = flag.String("codec", "none", "none, with random values; or lz4 or zstd, with JSON")
+	producers  = flag.Int("producers", 1, "if there are several, each has its own connections and one record in flight")
 	rate       = flag.Int("rate", 0, "records per second; 0 is unthrottled")
 	linger     = flag.Duration("linger", 5*time.Millisecond, "the producer's linger")
 	warmUp     = flag.Duration("warm-up", 2*time.Second, "time before the measurement")
 	length     = flag.Duration("time", 5*time.Second, "time of the measurement")
 	tail       = flag.Bool("tail", false, "keep a consumer waiting at the end of the topic")
 	groups     = flag.Int("groups", 0, "keep so many consumer groups waiting there, with one member each")
-	write      = flag.Int("write", 0, "instead of measuring, write this many records")
-	read       = flag.Int("read", 0, "instead of producing, read this many records")
+	write      = flag.Int("write", 0, "write this many records, however long that takes")
+	read       = flag.Int("read", 0, "measure until this many old records are read, while the writes go on")
 )
 
 const recordBytes, bufferBytes = 1024, 32 << 20
@@ -45,8 +44,20 @@ const stampedKeyBytes = 16
 
 var launched = time.Now()
 
-var codecs = map[string]kgo.CompressionCodec{
-	"none": kgo.NoCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+// Only the records and the Produce requests of the measurement count.
+var (
+	isMeasuring, isOver    atomic.Bool
+	requests, sent, stamps atomic.Int64
+	ackLock                sync.Mutex
+	ackLatencies           []time.Duration
+)
+
+type requestCounter struct{}
+
+func (requestCounter) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.Produce.Int16() && isMeasuring.Load() {
+		requests.Add(1)
+	}
 }
 
 func check(err error) {
@@ -117,27 +128,6 @@ func followers() (all [][]kgo.Opt) {
 	return all
 }
 
-// values returns what is sent in rotation. For a codec, they are JSON events, and more than fit into a batch.
-func values() [][]byte {
-	random := rand.New(rand.NewSource(1))
-	if *codec == "none" {
-		value := make([]byte, recordBytes)
-		random.Read(value)
-		return [][]byte{value}
-	}
-	actions := []string{"viewed", "searched", "added_to_cart", "ordered", "returned"}
-	all := make([][]byte, 4096)
-	for at := range all {
-		var value []byte
-		for len(value) < recordBytes {
-			value = fmt.Appendf(value, `{"user":%d,"session":"%08x","action":"%s","page":"/products/%d","cents":%d,"currency":"EUR"},`,
-				random.Intn(100_000), random.Uint32(), actions[random.Intn(len(actions))], random.Intn(1000), random.Intn(10_000))
-		}
-		all[at] = value[:recordBytes]
-	}
-	return all
-}
-
 // prime writes to every partition, so that even a short warm-up starts with all logs open and all leaders ready.
 func prime(ctx context.Context) {
 	client := connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond))
@@ -150,81 +140,108 @@ func prime(ctx context.Context) {
 }
 
 // catchUp reads a backlog from its start.
-func catchUp(ctx context.Context) map[string]float64 {
-	fmt.Println("start")
-	count, began, ended := 0, time.Now(), time.Time{}
-	consume(ctx, func(_ *kgo.Record, now time.Time) bool { count++; ended = now; return count < *read })
-	fmt.Println("end")
+func catchUp(ctx context.Context) {
+	count := 0
+	consume(ctx, func(*kgo.Record, time.Time) bool { count++; return count < *read })
 	if count < *read {
 		log.Fatalf("read %d of %d records", count, *read)
 	}
-	return map[string]float64{"records": float64(count), "mb_per_s": float64(count*recordBytes) / 1e6 / ended.Sub(began).Seconds()}
 }
 
 func p99Ms(latencies []time.Duration) float64 {
-	sort.Slice(latencies, func(a, b int) bool { return latencies[a] < latencies[b] })
+	slices.Sort(latencies)
 	return latencies[(len(latencies)*99+99)/100-1].Seconds() * 1000
 }
 
-// produce returns the ack latencies of the records that were acknowledged during the measurement.
-// At a fixed rate, latency counts from when a record was due. It also returns how many records it stamped and sent.
-func produce(ctx context.Context) (latencies []time.Duration, stamped, sent int) {
+func acknowledged() int {
+	ackLock.Lock()
+	defer ackLock.Unlock()
+	return len(ackLatencies)
+}
+
+// produce calls `ready` at its first ack, and sends until the measurement is over, or until it has sent -write
+// records. At a fixed rate, latency counts from when a record was due.
+func produce(ctx context.Context, isFollowed bool, ready func()) {
 	client := connect(kgo.DefaultProduceTopic(*topic), kgo.ProducerLinger(*linger),
-		kgo.ProducerBatchCompression(codecs[*codec]),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.WithHooks(requestCounter{}),
 		kgo.MaxBufferedRecords(bufferBytes/recordBytes), kgo.MetadataMinAge(100*time.Millisecond))
 	defer client.Close()
-	values, isFollowed := values(), *tail || *groups > 0
-	check(client.ProduceSync(ctx, &kgo.Record{Value: values[0]}).FirstErr())
+	value := make([]byte, recordBytes)
+	rand.New(rand.NewSource(1)).Read(value)
+	check(client.ProduceSync(ctx, &kgo.Record{Value: value}).FirstErr())
+	ready()
 
-	var lock sync.Mutex
 	began := time.Now()
-	start := began.Add(*warmUp)
-	end := start.Add(*length)
-	time.AfterFunc(*warmUp, func() { fmt.Println("start") })
-	ended := make(chan struct{})
-	time.AfterFunc(*warmUp+*length, func() { fmt.Println("end"); close(ended) })
-	for ; ; sent++ {
+	for own := 0; !isOver.Load() && (*write == 0 || own < *write); own++ {
 		due := time.Now()
 		if *rate > 0 {
-			due = began.Add(time.Duration(sent) * time.Second / time.Duration(*rate))
+			due = began.Add(time.Duration(own) * time.Second / time.Duration(*rate))
 			time.Sleep(time.Until(due))
 		}
-		if (*write > 0 && sent == *write) || (*write == 0 && due.After(end)) {
-			break
-		}
-		record := &kgo.Record{Key: strconv.AppendInt(nil, int64(sent), 10), Value: values[sent%len(values)]}
-		if isFollowed && due.After(start) {
+		number := sent.Add(1)
+		record := &kgo.Record{Key: strconv.AppendInt(nil, number, 10), Value: value}
+		if isFollowed && isMeasuring.Load() {
 			key := binary.BigEndian.AppendUint64(make([]byte, 0, stampedKeyBytes), uint64(due.UnixNano()))
-			record.Key = binary.BigEndian.AppendUint64(key, uint64(sent))
-			stamped++
+			record.Key = binary.BigEndian.AppendUint64(key, uint64(number))
+			stamps.Add(1)
 		}
-		client.Produce(ctx, record, func(_ *kgo.Record, err error) {
+		done := func(_ *kgo.Record, err error) {
 			check(err)
-			if now := time.Now(); now.After(start) && now.Before(end) {
-				lock.Lock()
-				latencies = append(latencies, now.Sub(due))
-				lock.Unlock()
+			if isMeasuring.Load() {
+				ackLock.Lock()
+				ackLatencies = append(ackLatencies, time.Since(due))
+				ackLock.Unlock()
 			}
-		})
+		}
+		if *producers > 1 {
+			done(record, client.ProduceSync(ctx, record).FirstErr())
+		} else {
+			client.Produce(ctx, record, done)
+		}
 	}
 	check(client.Flush(ctx))
-	if *write == 0 {
-		<-ended
+}
+
+// measure returns the seconds that `wait` took.
+func measure(wait func()) float64 {
+	fmt.Println("start")
+	began := time.Now()
+	isMeasuring.Store(true)
+	wait()
+	isMeasuring.Store(false)
+	isOver.Store(true)
+	fmt.Println("end")
+	return time.Since(began).Seconds()
+}
+
+// measureFlow runs the producers, and measures after the warm-up.
+func measureFlow(ctx context.Context, isFollowed bool) float64 {
+	var ready, producing sync.WaitGroup
+	ready.Add(*producers)
+	for range *producers {
+		producing.Go(func() { produce(ctx, isFollowed, ready.Done) })
 	}
-	return latencies, stamped, sent
+	defer producing.Wait()
+	ready.Wait()
+	time.Sleep(*warmUp)
+	return measure(func() {
+		if *read > 0 {
+			catchUp(ctx)
+		} else {
+			time.Sleep(*length)
+		}
+		// On a busy machine, a short measurement goes on until it has something to report.
+		for acknowledged() == 0 || (isFollowed && stamps.Load() == 0) {
+			check(ctx.Err())
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
 }
 
 func main() {
 	flag.Parse()
-	if _, known := codecs[*codec]; !known {
-		log.Fatalf("there is no codec %s", *codec)
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), *warmUp+*length+2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), *warmUp+*length+5*time.Minute)
 	defer cancel()
-	if *read > 0 {
-		check(json.NewEncoder(os.Stdout).Encode(catchUp(ctx)))
-		return
-	}
 	prime(ctx)
 	readers := followers()
 	total, reading := make(chan int, len(readers)), make(chan struct{}, len(readers))
@@ -240,33 +257,27 @@ func main() {
 			log.Fatal("a consumer did not start reading")
 		}
 	}
-	latencies, stamped, sent := produce(ctx)
+	outcome := map[string]float64{}
 	if *write > 0 {
-		return
+		outcome["seconds"] = measure(func() { produce(ctx, len(readers) > 0, func() {}) })
+	} else {
+		outcome["seconds"] = measureFlow(ctx, len(readers) > 0)
 	}
-	if len(latencies) == 0 {
-		log.Fatal("nothing was acknowledged during the measurement")
-	}
-	outcome := map[string]float64{
-		"records":  float64(len(latencies)),
-		"mb_per_s": float64(len(latencies)*recordBytes) / 1e6 / length.Seconds(),
-		"p99_ms":   p99Ms(latencies),
-		"sent":     float64(sent),
-	}
+	outcome["records"] = float64(len(ackLatencies))
+	outcome["requests"] = float64(requests.Load())
+	outcome["sent"] = float64(sent.Load())
+	outcome["p99_ms"] = p99Ms(ackLatencies)
 	if len(readers) > 0 {
+		stamped := int(stamps.Load())
 		for range readers {
 			total <- stamped
 		}
 		following.Wait()
 		delays := slices.Concat(followed...)
-		if stamped == 0 || len(delays) != stamped*len(readers) {
+		if len(delays) != stamped*len(readers) {
 			log.Fatalf("the consumers got %d of %d records", len(delays), stamped*len(readers))
 		}
 		outcome["end_to_end_ms"] = p99Ms(delays)
-		// Its reads would be missing from the brokers' cost. Time before the ack is not the consumer's lag.
-		if outcome["end_to_end_ms"]-outcome["p99_ms"] > float64((*warmUp + *length).Milliseconds()) {
-			log.Fatal("the consumer fell behind")
-		}
 	}
 	check(json.NewEncoder(os.Stdout).Encode(outcome))
 }

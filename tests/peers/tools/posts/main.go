@@ -1,5 +1,5 @@
-// The client of tests/peers/posts: connections that each repeat one prepared write, over HTTP or Kafka's protocol.
-// It prints "start", and at the end of its measurement one JSON object. Any failed write ends it.
+// The client of `tests/peers/run http`: connections that each repeat one write, over HTTP or Kafka's protocol.
+// It prints "start" and "end" around its measurement, and then one JSON object. Any failed write ends it.
 package main
 
 import (
@@ -125,12 +125,16 @@ func main() {
 		}()
 	}
 	for begun := time.Now(); done.Load() < int64(2**connections); time.Sleep(300 * time.Millisecond) {
-		if time.Since(begun) > time.Minute {
+		if time.Since(begun) > 5*time.Minute {
 			log.Fatal("the first writes got no response")
 		}
 	}
 	done.Store(0)
 	fmt.Println("start")
 	time.Sleep(*length)
-	fmt.Printf("{\"records\": %d}\n", done.Load()*int64(*records))
+	// On a busy machine, a short measurement goes on until it has something to report.
+	for done.Load() == 0 {
+		time.Sleep(10 * time.Millisecond)
+	}
+	fmt.Printf("end\n{\"records\": %d}\n", done.Load()*int64(*records))
 }

@@ -1,0 +1,1 @@
+"""The brokers that can be measured. Each is a `base.Cluster`."""
