@@ -100,8 +100,10 @@ impl EpochStarts {
         synced
     }
 
+    /// Durably removes the other logs' epochs, which would contradict the next replica of that name.
     pub(super) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
-        self.slots.retain(|(log, _)| keep(log))
+        self.slots.retain(|(log, _)| keep(log))?;
+        self.sync()
     }
 }
 
@@ -110,6 +112,20 @@ mod tests {
     use super::*;
     use crate::env::disk_memory::{MemoryDisk, OpKind};
     use crate::types::{PartitionIndex, TopicId};
+
+    #[test]
+    fn a_power_loss_does_not_bring_back_the_epochs_of_a_removed_replica() {
+        for seed in 0..8 {
+            let (disk, log) = (MemoryDisk::new(), (TopicId([1; 16]), PartitionIndex(0)));
+            let open = || EpochStarts::new(Arc::new(disk.clone()), Path::new("/"));
+            let starts = open();
+            starts.record(log, (LeaderEpoch(1), Offset::ZERO), Offset::ZERO).expect("written");
+            starts.sync().expect("synced");
+            starts.retain(|_| false).expect("removed");
+            disk.crash(seed);
+            assert_eq!(open().of(Some(log)).expect("read"), Starts::new());
+        }
+    }
 
     #[test]
     fn an_entry_is_durable_after_a_sync_that_follows_a_failed_one() {

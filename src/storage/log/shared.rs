@@ -331,8 +331,8 @@ impl Shared {
         assigned: impl Fn(TopicId, PartitionIndex) -> bool,
     ) -> Result<(), Error> {
         self.durable.retain(|(topic, partition)| assigned(topic, partition))?;
-        self.epoch_starts.retain(|(topic, partition)| assigned(topic, partition))?;
-        self.sync_all_durable_offsets()
+        self.sync_all_durable_offsets()?;
+        self.epoch_starts.retain(|(topic, partition)| assigned(topic, partition))
     }
 
     /// Syncs `durable-offsets` with all its entries.
