@@ -14,6 +14,9 @@ const ADMIN_CONNECTIONS_MAX: usize = 64;
 /// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
 const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
+/// Of those, the ones that stay open for direct writes.
+const DIRECT_WRITERS_MAX: usize = 128;
+
 /// macOS reports no hard limit, but may refuse a soft one above this.
 const OPEN_MAX: u64 = 10_240;
 
@@ -92,6 +95,11 @@ impl Shares {
     /// What log files and client connections share. Files use what the connections leave.
     pub(crate) fn files_and_clients(self) -> usize {
         self.sealed_segments + self.clients()
+    }
+
+    /// Second descriptors of segments, for direct writes. They count among the working ones.
+    pub fn direct_writers(self) -> usize {
+        (self.limit / 128).min(DIRECT_WRITERS_MAX)
     }
 
     /// Client connections: the rest, however many partitions there are.

@@ -16,7 +16,7 @@
 use super::platform::is_linux;
 use std::fmt;
 use std::fs;
-use std::io;
+use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
@@ -150,11 +150,28 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Those of the file system.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
 
+    /// As [`Self::read_at`], if the page cache holds all the bytes. It never waits for the device,
+    /// so an async worker may call it. After `None`, only [`Self::read_at`] can tell what is there.
+    #[doc(hidden)]
+    fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        let _ = (buffer, position);
+        None
+    }
+
     /// Writes all of `bytes` at `position`, growing the file if need be.
     ///
     /// # Errors
     /// Those of the file system; part of the bytes may have been written.
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()>;
+
+    /// As [`Self::write_all_at`], for the concatenation of `parts`, which it may change.
+    ///
+    /// # Errors
+    /// As [`Self::write_all_at`].
+    #[doc(hidden)]
+    fn write_parts_at(&self, parts: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.write_all_at(&joined(parts), position)
+    }
 
     /// As [`Self::write_all_at`], past the page cache if the file system allows that. The address,
     /// the length and `position` should be multiples of 4096.
@@ -242,6 +259,10 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// # Errors
     /// Those of the file system. See the module's last promise: a failed sync is final.
     fn sync_data(&self) -> io::Result<()>;
+}
+
+fn joined(parts: &[IoSlice<'_>]) -> Vec<u8> {
+    parts.iter().map(|part| &**part).collect::<Vec<_>>().concat()
 }
 
 /// The machine's file system.
@@ -333,6 +354,13 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile(fs::File);
 
+#[cfg(target_os = "linux")]
+impl Drop for RealFile {
+    fn drop(&mut self) {
+        super::disk_linux::close_direct(&self.0);
+    }
+}
+
 // Other systems get the trait's defaults in place of the methods that need Linux.
 impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -346,6 +374,11 @@ impl DiskFile for RealFile {
             }
         }
         Ok(filled)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        super::disk_linux::read_resident(&self.0, buffer, position)
     }
 
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
@@ -385,8 +418,16 @@ impl DiskFile for RealFile {
     }
 
     #[cfg(target_os = "linux")]
+    fn write_parts_at(&self, parts: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        match is_linux() {
+            true => super::disk_linux::write_parts_at(&self.0, parts, position),
+            false => self.write_all_at(&joined(parts), position),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        match super::disk_linux::open_direct(&self.0).map(|it| it.write_all_at(bytes, position)) {
+        match super::disk_linux::direct(&self.0).map(|it| it.write_all_at(bytes, position)) {
             Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
             Some(written) => return written,
             None => {}

@@ -1,10 +1,13 @@
 //! What [`super::disk::RealDisk`] uses only on Linux. With the fallbacks forced, each call declines.
 
+use super::descriptors::Shares;
 use super::platform::{is_linux, kernel_text};
 use super::sync::Mutex;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
+use std::collections::VecDeque;
+use std::io::IoSlice;
 use std::ops::Range;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::{fs, io};
@@ -27,6 +30,10 @@ const SYNCFS_TELLS_ERRORS_SINCE: (u32, u32) = (5, 8);
 /// Directories that are kept open, so that their `syncfs` is told every error since: one for each
 /// data directory of the process.
 static WATCHED: Mutex<Vec<(PathBuf, Arc<fs::File>)>> = Mutex::new(Vec::new());
+
+/// The descriptors for direct writes, oldest first, each with the descriptor of the file that it
+/// belongs to. Opening one for each write would add a fifth to the write's CPU time.
+static DIRECT: Mutex<VecDeque<(RawFd, Arc<fs::File>)>> = Mutex::new(VecDeque::new());
 
 pub(super) fn watched(path: &Path) -> io::Result<Arc<fs::File>> {
     let mut watched = WATCHED.lock();
@@ -72,6 +79,21 @@ pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::KEEP_SIZE, bytes.start, length)?)
 }
 
+/// `None` if a page is not cached, or if the file system cannot promise not to wait.
+pub(super) fn read_resident(file: &fs::File, buffer: &mut [u8], position: u64) -> Option<usize> {
+    is_linux().then_some(())?;
+    let mut filled = 0;
+    while filled < buffer.len() {
+        let rest = &mut [io::IoSliceMut::new(&mut buffer[filled..])];
+        let flags = rustix::io::ReadWriteFlags::NOWAIT;
+        match rustix::io::preadv2(file, rest, position + filled as u64, flags).ok()? {
+            0 => break,
+            count => filled += count,
+        }
+    }
+    Some(filled)
+}
+
 pub(super) fn reserve(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     let kind = rustix::fs::fstatfs(file)?.f_type;
     if COPY_ON_WRITE_FILE_SYSTEMS.iter().any(|known| i64::from(*known) == kind) {
@@ -95,8 +117,54 @@ pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
     if succeeds(0) { Err(error) } else { Ok(()) }
 }
 
-/// A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads.
-pub(super) fn open_direct(file: &fs::File) -> Option<fs::File> {
+pub(super) fn write_parts_at(
+    file: &fs::File,
+    mut parts: &mut [IoSlice<'_>],
+    mut position: u64,
+) -> io::Result<()> {
+    // This skips empty parts, so that only a failing write returns zero.
+    IoSlice::advance_slices(&mut parts, 0);
+    while !parts.is_empty() {
+        let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(file, parts, position))?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        IoSlice::advance_slices(&mut parts, written);
+        position += written as u64;
+    }
+    Ok(())
+}
+
+/// A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads. The caller
+/// must call [`close_direct`] before it closes `file`, whose number the next file may get.
+pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
+    let owner = file.as_raw_fd();
+    if let Some((_, direct)) = DIRECT.lock().iter().find(|(known, _)| *known == owner) {
+        return Some(Arc::clone(direct));
+    }
+    let (direct, count_max) = (Arc::new(open_direct(file)?), Shares::current().direct_writers());
+    let mut kept = DIRECT.lock();
+    // Another thread may have opened one meanwhile.
+    if kept.iter().all(|(known, _)| *known != owner) {
+        kept.push_back((owner, Arc::clone(&direct)));
+    }
+    let surplus = kept.len().saturating_sub(count_max);
+    let closed: Vec<_> = kept.drain(..surplus).collect();
+    // Closing may wait for the disk.
+    drop(kept);
+    drop(closed);
+    Some(direct)
+}
+
+pub(super) fn close_direct(file: &fs::File) {
+    let mut kept = DIRECT.lock();
+    let at = kept.iter().position(|(known, _)| *known == file.as_raw_fd());
+    let closed = at.and_then(|at| kept.remove(at));
+    drop(kept);
+    drop(closed);
+}
+
+fn open_direct(file: &fs::File) -> Option<fs::File> {
     let path = is_linux().then(|| format!("/proc/self/fd/{}", file.as_raw_fd()))?;
     let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
     rustix::fs::open(path, flags, Mode::empty()).map(fs::File::from).ok()
@@ -105,6 +173,31 @@ pub(super) fn open_direct(file: &fs::File) -> Option<fs::File> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::env::disk::{Disk as _, OpenMode, RealDisk};
+
+    #[test]
+    fn a_kept_direct_descriptor_never_serves_another_file() {
+        #[repr(align(4096))]
+        struct Block([u8; 4096]);
+        let dir = tempfile::tempdir().unwrap();
+        let path = |number: u8| dir.path().join(number.to_string());
+        for number in 0..4 {
+            let file = RealDisk.open(&path(number), OpenMode::CreateNew).unwrap();
+            let block = Block([number; 4096]);
+            [0, 4096].into_iter().for_each(|at| file.write_direct_at(&block.0, at).unwrap());
+        }
+        (0..4).for_each(|number| assert!(fs::read(path(number)).unwrap() == [number; 8192]));
+    }
+
+    #[test]
+    fn more_parts_than_one_call_takes_are_written_in_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, bytes) =
+            (dir.path().join("file"), Vec::from_iter((0..=250).cycle().take(9_000)));
+        let mut parts = Vec::from_iter(bytes.chunks(3).flat_map(|it| [it, &[]]).map(IoSlice::new));
+        RealDisk.open(&path, OpenMode::CreateNew).unwrap().write_parts_at(&mut parts, 5).unwrap();
+        assert!(fs::read(path).unwrap()[5..] == bytes);
+    }
 
     #[test]
     fn kernel_versions_are_compared_by_number() {

@@ -145,8 +145,16 @@ impl DiskFile for Watched<dyn DiskFile> {
         self.activity.track(|| self.inner.read_at(buffer, position))
     }
 
+    fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        self.inner.read_resident_at(buffer, position)
+    }
+
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.activity.track(|| self.inner.write_all_at(bytes, position))
+    }
+
+    fn write_parts_at(&self, parts: &mut [io::IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.activity.track(|| self.inner.write_parts_at(parts, position))
     }
 
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {

@@ -245,6 +245,17 @@ impl DiskFile for MemoryFile {
         self.state()?.read_at(self.inode, &self.path, buffer, position)
     }
 
+    /// Every byte is resident, unless its position was released in any file.
+    fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        let mut state = self.disk.0.lock();
+        let end = position.saturating_add(buffer.len() as u64);
+        let is_released = state.released.iter().any(|gone| gone.start < end && position < gone.end);
+        if is_released || state.boot != self.boot {
+            return None;
+        }
+        state.read_at(self.inode, &self.path, buffer, position).ok()
+    }
+
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.state()?.write_at(self.inode, &self.path, bytes, position)
     }

@@ -210,8 +210,21 @@ impl DiskFile for Handle {
         self.with(|file| file.read_at(buffer, position))
     }
 
+    /// Declines for a closed file, because reopening it may wait.
+    fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        self.entry.touch(&self.cache);
+        match &*self.entry.file.try_read().ok()? {
+            State::Open(file) => file.read_resident_at(buffer, position),
+            State::Closed(_) => None,
+        }
+    }
+
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.change(|file| file.write_all_at(bytes, position))
+    }
+
+    fn write_parts_at(&self, parts: &mut [io::IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.change(|file| file.write_parts_at(parts, position))
     }
 
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
