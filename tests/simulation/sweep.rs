@@ -65,8 +65,8 @@ fn trusting_unchecked_files_is_detected() {
 }
 
 #[test]
-fn bugs_of_the_write_ahead_log_are_detected() {
-    for bug in [Planted::WalNotSynced, Planted::WalReleasedEarly] {
+fn bugs_of_both_flush_routes_are_detected() {
+    for bug in [Planted::WalNotSynced, Planted::WalReleasedEarly, Planted::StreamNotSynced] {
         let failure = |seed| wrong(seed, Mode::PowerLoss, &BTreeSet::new()).0;
         let seed = (0..400).find(|seed| bug.with(|| failure(*seed)).is_some());
         assert_eq!(failure(seed.unwrap_or_else(|| panic!("{bug:?} survives"))), None);

@@ -20,6 +20,7 @@ pub mod disk;
 mod disk_linux;
 pub mod disk_memory;
 pub mod disk_watch;
+pub mod doorbell;
 pub mod file_cache;
 pub mod lock;
 pub mod loggers;

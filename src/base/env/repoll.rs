@@ -2,6 +2,7 @@
 //!
 //! tokio treats a task that is woken while it runs as one that yields, and wakes another worker for it.
 
+use super::wakeups;
 use futures::task::AtomicWaker;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -26,7 +27,9 @@ impl Wake for Signal {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_raised.store(true, SeqCst);
-        self.task.wake();
+        if let Some(task) = self.task.take() {
+            wakeups::wake(task);
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //!
 //! Invariant: nothing is held while the thread waits in [`super::spawn::in_place`].
 
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -33,6 +34,14 @@ impl Drop for Release {
 pub fn together<T>(work: impl FnOnce() -> T) -> T {
     let _release = if IS_HOLDING.replace(true) { None } else { Some(Release) };
     work()
+}
+
+/// As [`together`], but returns the wakers instead of waking them.
+pub(super) fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
+    together(|| {
+        work();
+        HELD.with_borrow_mut(|held| held.drain(..).collect::<SmallVec<[_; 4]>>()).into_iter()
+    })
 }
 
 /// Runs `work`, which may wait for long, with nothing held.

@@ -2,7 +2,6 @@
 
 use super::waiters::{Outcome, WaiterKey};
 use super::{Error, Inner, Partition, TxnGuard};
-use crate::env::spawn;
 use crate::log::{AppendError, Incoming, KeyError, Origin};
 use crate::replica::Input;
 use crate::types::bounds::Writers;
@@ -114,14 +113,12 @@ impl Partition {
         append: impl FnOnce(&mut Inner, Incoming) -> T,
     ) -> T {
         let batch = batch.into();
-        spawn::in_place_if(batch.is_slow(), || {
-            let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
-            let batch = match batch.is_expensive().then(config).flatten() {
-                Some(config) => batch.checked(&config, origin, self.clock.now()),
-                None => batch,
-            };
-            self.change(|inner| append(inner, batch))
-        })
+        let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
+        let batch = match batch.is_expensive().then(config).flatten() {
+            Some(config) => batch.checked(&config, origin, self.clock.now()),
+            None => batch,
+        };
+        self.change(|inner| append(inner, batch))
     }
 
     /// Waits until the high watermark passed the append, that is, until it is on the disks of all

@@ -33,6 +33,7 @@ use crate::env::clock::{Clock, SystemClock};
 use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::disk_watch::Activity;
+use crate::env::doorbell::Doorbell;
 use crate::env::file_cache::FileCache;
 use crate::env::memory;
 use crate::env::rng;
@@ -465,6 +466,11 @@ impl Startup {
     ) -> Result<(Arc<Reconciler>, Arc<NodeNotices>), Error> {
         let flusher = Flusher::start(Arc::clone(&self.disk), self.dir.root(), FLUSH_THREADS)
             .map_err(|error| Error::System { what: "the flusher's threads", error })?;
+        let doorbell = {
+            let _inside = self.data.enter();
+            Doorbell::install().map_err(|error| Error::System { what: "a pipe", error })?
+        };
+        flusher.wake_through(doorbell);
         let node = self.dir.identity().node_id;
         pool.limit_memory(self.config.broker.memory_budget());
         let fetchers = {

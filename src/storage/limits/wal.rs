@@ -11,22 +11,11 @@ pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
 /// larger one would hold up its group.
 pub(crate) const STREAM_FLUSH_BYTES: RangeInclusive<u64> = 8 * 1024..=256 * 1024;
 
-/// Bytes per second of such flushes from which a node tries to write them once. Below it, no common
-/// disk is short of bandwidth, and the write-ahead log acknowledges sooner.
-pub(crate) const STREAM_RATE_MIN: f64 = 24e6;
-
 /// The logs of one group. A request of 1 MiB has no more full batches of the Java producer.
 pub(crate) const STREAMS_MAX: usize = 64;
 
 /// Threads that sync a group's segments. They are started as they are needed.
 pub(crate) const STREAM_THREADS_MAX: usize = 16;
-
-/// How often the groups are judged.
-pub(crate) const STREAM_PERIOD: Duration = Duration::from_millis(250);
-
-/// The pause after repeated trials that did not pay.
-pub(crate) const STREAM_BACKOFF: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(60);
 
 /// The longest wait of a group for the rest of its producers' requests.
 pub(crate) const STREAM_GATHER_WAIT: Duration = Duration::from_millis(3);
@@ -53,6 +42,10 @@ pub(crate) const WAL_FILES_MAX: usize = 16;
 /// Full files that start a background sync of the segments. So does one, if a single segment has a
 /// file's worth of unsynced bytes: a longer sync could count as a hung disk.
 pub(crate) const WAL_RECLAIM_FILES: usize = 4;
+
+/// One full file also starts that sync if it holds this much for each log. The syncs then cost little
+/// more than their bytes, the device is busy with them for a shorter time, and files are reused sooner.
+pub(crate) const WAL_RECLAIM_LOG_BYTES: u64 = 1024 * 1024;
 
 /// Writes are padded to this. A partial write of an uncached page would first have to read it.
 pub(crate) const WAL_BLOCK_BYTES: u64 = 4096;
@@ -85,6 +78,13 @@ pub(crate) const SCRUB_KEEPS_CACHE_MS: i64 = 3_600_000;
 /// A larger batch is validated before its partition is locked, as is any compressed one.
 pub(crate) const LOCKED_VALIDATION_BYTES_MAX: usize = 16 * 1024;
 
+/// A compressed batch of at most this size is first validated on its async worker.
+pub(crate) const QUICK_VALIDATION_BYTES_MAX: usize = 32 * 1024;
+
+/// That attempt ends at this much output, or at this many times the batch's size, as lz4 does.
+pub(crate) const QUICK_OUTPUT_BYTES_MAX: usize = 512 * 1024;
+pub(crate) const QUICK_RATIO_MAX: usize = 255;
+
 /// Appended bytes of all logs that are not in their segment files yet. Writing begins at half of it.
 pub(crate) const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
 
@@ -113,8 +113,11 @@ pub(crate) const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
 /// A smaller write goes through the page cache: a direct one costs two more trips to the device.
 pub(crate) const DIRECT_WRITE_BYTES_MIN: u64 = 256 * 1024;
 
-/// From this mean size on, a write for each batch costs less than copying them together.
-pub(crate) const UNCOPIED_BATCH_BYTES_MIN: u64 = 128 * 1024;
+/// From this mean size on, the kernel gathers the batches of a write faster than a copy does.
+pub(crate) const UNCOPIED_BATCH_BYTES_MIN: u64 = 2 * 1024;
+
+/// About so many bytes of such batches share a write.
+pub(crate) const GATHERED_WRITE_BYTES: u64 = 512 * 1024;
 
 /// Alignment of a direct write's address, position and length. It suits all common devices.
 pub(crate) const DIRECT_ALIGNMENT_BYTES: usize = 4096;

@@ -8,9 +8,10 @@ use super::durable::DurableUpdate;
 use super::flush::{FlushJob, Group};
 use super::flush_batch;
 use super::flush_delay::FlushDelay;
-use super::streams::{Lane, Next, Turn};
+use super::streams::{Lane, Logged, Next, Turn};
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
+use crate::env::doorbell::Doorbell;
 use crate::env::running::RunningInstant;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{spawn, wakeups};
@@ -21,7 +22,7 @@ use std::io;
 use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, PoisonError};
+use std::sync::{Arc, Condvar, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -138,6 +139,7 @@ struct Work {
     delay: FlushDelay,
     /// Ends the collecting thread's wait for `due`.
     urgent: Condvar,
+    doorbell: OnceLock<Arc<Doorbell>>,
 }
 
 /// Stops the threads when the last handle goes.
@@ -202,6 +204,12 @@ impl Flusher {
     #[must_use]
     pub fn manual(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
         Self(Arc::new(Handle(Arc::new(Work::new(disk, data_dir.to_owned(), 0)))))
+    }
+
+    /// Leaves the wake-ups after a flush to the runtime of `doorbell`. Only the first call counts.
+    #[doc(hidden)]
+    pub fn wake_through(&self, doorbell: Arc<Doorbell>) {
+        let _ = self.0.0.doorbell.set(doorbell);
     }
 
     /// Makes all logs change between the write-ahead log and their segments, four times a second.
@@ -290,6 +298,21 @@ impl Flusher {
             work.run(step);
         }
     }
+
+    /// As [`Self::flush_waiting`], with the requests as one group of streams. For simulations.
+    #[doc(hidden)]
+    pub fn flush_waiting_as_streams(&self) {
+        let work = &self.0.0;
+        let mut queue = work.queue.lock();
+        let requested = take(&mut queue.requested).into_iter();
+        queue.streams.impose(requested.map(|it| (identity(&it.1), it)), Duration::ZERO);
+        while let Next::Flush(turn) = queue.streams.next(Duration::ZERO) {
+            work.flush_stream(queue, turn);
+            queue = work.queue.lock();
+        }
+        drop(queue);
+        self.flush_waiting();
+    }
 }
 
 impl Work {
@@ -305,6 +328,15 @@ impl Work {
             more_streams: Condvar::new(),
             delay: FlushDelay::default(),
             urgent: Condvar::new(),
+            doorbell: OnceLock::new(),
+        }
+    }
+
+    /// Runs `finish`, which ends flushes, and then wakes in one trip all who waited for them.
+    fn announce(&self, finish: impl FnOnce()) {
+        match self.doorbell.get() {
+            Some(doorbell) => doorbell.together(finish),
+            None => wakeups::together(finish),
         }
     }
 
@@ -369,9 +401,7 @@ impl Work {
             let now = self.started.elapsed();
             queue = match queue.streams.next(now) {
                 Next::Flush(turn) => {
-                    queue.set(&turn.log.1, Phase::Running);
-                    self.unlock(queue);
-                    self.flush_stream(turn);
+                    self.flush_stream(queue, turn);
                     self.queue.lock()
                 }
                 Next::WaitUntil(due) => {
@@ -387,8 +417,14 @@ impl Work {
         self.serve();
     }
 
-    fn flush_stream(self: &Arc<Self>, turn: Turn<(RunningInstant, Target)>) {
+    fn flush_stream(
+        self: &Arc<Self>,
+        mut queue: MutexGuard<'_, Queue>,
+        turn: Turn<(RunningInstant, Target)>,
+    ) {
         let Turn { log: (_, target), group, seat } = turn;
+        queue.set(&target, Phase::Running);
+        self.unlock(queue);
         let sync = || target.start_segment_flush().map(|job| (job.run_with(Some(seat)), job));
         let synced = guarded(sync).flatten();
         let mut bytes = synced.as_ref().map_or(0, |(_, job)| job.bytes);
@@ -399,7 +435,7 @@ impl Work {
         queue.streams.note_synced(group, bytes, self.started.elapsed());
         drop(queue);
         if let Some((result, job)) = synced {
-            guarded(|| target.finish_flush(job, result));
+            guarded(|| self.announce(|| target.finish_flush(job, result)));
         }
         let mut queue = self.queue.lock();
         queue.streams.leave();
@@ -521,10 +557,14 @@ impl Work {
                 self.more.notify_one();
             }
         }
+        let began = self.started.elapsed();
         let is_durable = guarded(|| commit(&mut small)) == Some(true);
+        let took = self.started.elapsed().saturating_sub(began);
+        let wal = small.first().and_then(|(_, job)| job.member.as_ref()?.wal());
+        let is_reclaiming = wal.map(|wal| wal.is_reclaiming());
         let sizes: Group<_> = small.iter().map(|(_, job)| job.bytes).collect();
         let mut rest = Vec::new();
-        wakeups::together(|| {
+        self.announce(|| {
             for (target, mut job) in small.drain(..) {
                 if !is_durable {
                     job.entry = None;
@@ -539,7 +579,10 @@ impl Work {
         });
         self.delay.end_group();
         let mut queue = self.queue.lock();
-        queue.streams.note_logged(&sizes, self.started.elapsed());
+        if let Some(is_reclaiming) = is_reclaiming {
+            let sync = Logged { sizes: &sizes, took, is_reclaiming };
+            queue.streams.note_logged(sync, self.started.elapsed());
+        }
         queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
         done.iter().for_each(|target| self.done(&mut queue, target));
         queue.is_collecting = false;
@@ -555,7 +598,7 @@ impl Work {
             queue.costs.synced_each(began.elapsed());
             queue.each_only |= job.member.is_some();
             drop(queue);
-            target.finish_flush(job, result);
+            self.announce(|| target.finish_flush(job, result));
         });
         target
     }

@@ -2,6 +2,7 @@
 
 use super::config::{LogConfig, Origin};
 use super::error::{AppendError, RecordError};
+use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{
     BatchError, BatchHeader, Compression, RecordMeta, TimestampKind, scan_records,
@@ -106,7 +107,7 @@ impl Incoming {
             || self.header().is_ok_and(|header| header.compression() != Ok(Compression::None))
     }
 
-    /// Whether validation may take so long that an async worker should hand over its other tasks.
+    /// Whether validation may take so long that an async worker has to hand over its other tasks.
     pub fn is_slow(&self) -> bool {
         self.header().is_ok_and(Self::is_slow_to_read)
     }
@@ -216,7 +217,7 @@ fn check_records(
     config: &LogConfig,
     now: TimestampMs,
 ) -> Result<Checked, AppendError> {
-    let mut findings = Findings {
+    let unread = || Findings {
         keys: config.compact,
         now,
         earliest: match config.timestamp_kind {
@@ -233,11 +234,14 @@ fn check_records(
         errors: Vec::new(),
         error_count: 0,
     };
-    scan_records(batch, limits::DECOMPRESSED_BYTES_MAX, |record| findings.look(header, record))
-        .map_err(|error| match error {
-            BatchError::Codec(_) => AppendError::UnsupportedCodec(error.to_string()),
-            error => invalid(error.to_string()),
-        })?;
+    let scan = |bytes_max| {
+        let mut findings = unread();
+        scan_records(batch, bytes_max, |record| findings.look(header, record)).map(|()| findings)
+    };
+    let findings = without_stalling(header, scan).map_err(|error| match error {
+        BatchError::Codec(_) => AppendError::UnsupportedCodec(error.to_string()),
+        error => invalid(error.to_string()),
+    })?;
     if let Some((index, delta)) = findings.gap {
         return Err(invalid(format!("record {index} has offset delta {delta}")));
     }
@@ -258,6 +262,23 @@ fn check_records(
             records,
         },
     })
+}
+
+/// Runs `scan`, which takes a limit for the decompressed bytes, so that an async worker's other tasks
+/// do not wait for long. Handing them over costs more than most small batches, so those get a try first.
+fn without_stalling<T>(
+    header: &BatchHeader,
+    scan: impl Fn(usize) -> Result<T, BatchError>,
+) -> Result<T, BatchError> {
+    use limits::wal::{QUICK_OUTPUT_BYTES_MAX, QUICK_RATIO_MAX, QUICK_VALIDATION_BYTES_MAX};
+    let (is_slow, bytes) = (Incoming::is_slow_to_read(header), header.total_bytes());
+    if is_slow && bytes <= QUICK_VALIDATION_BYTES_MAX {
+        match scan(QUICK_OUTPUT_BYTES_MAX.min(QUICK_RATIO_MAX * bytes)) {
+            Err(BatchError::TooLarge(_)) => {}
+            scanned => return scanned,
+        }
+    }
+    spawn::in_place_if(is_slow, || scan(limits::DECOMPRESSED_BYTES_MAX))
 }
 
 struct Findings {
@@ -308,6 +329,37 @@ impl Findings {
         if self.errors.len() < limits::RECORD_ERRORS_MAX {
             let index = i32::try_from(index).unwrap_or(i32::MAX);
             self.errors.push(RecordError { index, message });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk::Disk as _;
+    use crate::env::disk_memory::MemoryDisk;
+    use crate::protocol::records::BatchBuilder;
+    use std::cell::Cell;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    #[test]
+    fn only_a_batch_that_expands_greatly_hands_its_worker_over() {
+        // The disk in memory panics if a worker uses it without a handover.
+        let is_worker =
+            || catch_unwind(AssertUnwindSafe(|| MemoryDisk::new().exists("/".as_ref())));
+        for codec in [Compression::Gzip, Compression::Zstd] {
+            for (value_bytes, is_quick) in [(1_000, true), (4 << 20, false)] {
+                let mut builder = BatchBuilder::new(codec);
+                builder.append(TimestampMs(1), None, Some(&vec![0; value_bytes]), &[]);
+                let (batch, records) = (builder.build(), Cell::new(0));
+                let scan = |bytes_max| {
+                    scan_records(&batch, bytes_max, |_| records.set(records.get() + 1))?;
+                    Ok(is_worker().is_err())
+                };
+                let header = BatchHeader::parse(&batch).expect("a header");
+                let found = spawn::as_worker(true, || without_stalling(&header, scan));
+                assert_eq!((found, records.get()), (Ok(is_quick), 1), "{codec:?}");
+            }
         }
     }
 }

@@ -577,6 +577,7 @@ impl Sim {
 
     pub fn flush(&mut self, id: NodeId, boot: u32) {
         let now_ms = self.now_ms;
+        let is_stream = self.plan.has_streams && now_ms / 100 % 2 == 1;
         let node = self.node_mut(id);
         if !node.up || node.boot != boot {
             return;
@@ -587,7 +588,11 @@ impl Sim {
         }
         node.set_time(now_ms);
         node.flush_due = false;
-        node.flusher.flush_waiting();
+        if is_stream {
+            node.flusher.flush_waiting_as_streams();
+        } else {
+            node.flusher.flush_waiting();
+        }
         self.settle(id);
     }
 

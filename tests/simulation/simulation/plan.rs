@@ -111,6 +111,8 @@ pub struct Plan {
     pub repeat_percent: u64,
     pub delay_ms_max: u64,
     pub flush_ms_max: u64,
+    /// Whether flushes alternate between the write-ahead log and the route of streams.
+    pub has_streams: bool,
     pub faults: Vec<Fault>,
     /// Faults are over from here on.
     pub calm_from_ms: i64,
@@ -137,6 +139,7 @@ impl Plan {
             repeat_percent: [0, 0, 2, 5][usize::try_from(rng.below(4)).expect("small")],
             delay_ms_max: 1 + rng.below(12),
             flush_ms_max: 1 + rng.below(20),
+            has_streams: matches!(mode, Mode::PowerLoss) && seed % 4 == 2,
             faults: Vec::new(),
             calm_from_ms,
             swarm: None,

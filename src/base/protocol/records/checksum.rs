@@ -11,6 +11,17 @@ pub(super) fn of(covered: &[u8]) -> u32 {
     }
 }
 
+/// The CRC-32C of the concatenation of `parts`.
+pub fn of_parts(parts: &[impl AsRef<[u8]>]) -> u32 {
+    let parts = parts.iter().map(AsRef::as_ref);
+    if parts.clone().all(|part| part.len() < LARGE_BYTES) {
+        return parts.fold(0, crc32c::crc32c_append);
+    }
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    parts.for_each(|part| digest.update(part));
+    digest.finalize() as u32
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -22,6 +33,8 @@ mod tests {
             for length in (LARGE_BYTES - 1..LARGE_BYTES + 512).chain([99_000]) {
                 let covered = &bytes[start..start + length];
                 assert_eq!(of(covered), crc32c::crc32c(covered), "{length} bytes at {start}");
+                let (first, rest) = covered.split_at(start);
+                assert_eq!(of_parts(&[first, &[], rest]), of(covered));
             }
         }
     }

@@ -11,7 +11,7 @@
 
 mod batches;
 mod builder;
-mod checksum;
+pub mod checksum;
 pub mod codec;
 mod control;
 mod decode;

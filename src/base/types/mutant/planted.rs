@@ -142,10 +142,19 @@ planted! {
     RemoteAbortsDropped,
     /// The orphan sweep deletes data objects that the manifest lists.
     LiveObjectsSwept,
+    /// A stream's flush hands its bytes to the device, and is acknowledged without a sync.
+    #[doc(hidden)]
+    StreamNotSynced,
     /// A segment is synced without the batches that are queued for it.
     StagedNotSynced,
     /// Reads do not see the batches that are queued for a segment.
     StagedUnreadable,
+    /// A streamed response checks no checksum after its first batch.
+    #[doc(hidden)]
+    StreamUnchecked,
+    /// A streamed response goes on after its log was truncated or rewritten.
+    #[doc(hidden)]
+    StreamIgnoresMoves,
     /// Batches are queued without reserved disk space.
     StagedWithoutSpace,
     /// A produce with `acks=1` gets its response while its batch is only in memory.

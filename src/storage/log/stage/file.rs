@@ -5,12 +5,13 @@ use crate::env::disk::{DiskFile, FileIdentity};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::wal::{
-    CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN,
-    STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
+    CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, GATHERED_WRITE_BYTES,
+    RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
 };
 use crate::log::append::is_full;
 use crate::log::error::Unwritten;
 use crate::log::error::is_descriptor_shortage;
+use crate::log::flush::Group;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
 use std::io;
@@ -182,10 +183,9 @@ impl StagedFile {
     ) -> io::Result<()> {
         let mean_bytes = (bytes.end - bytes.start) / batches.len() as u64;
         if !is_direct && (batches.len() == 1 || mean_bytes >= UNCOPIED_BATCH_BYTES_MIN) {
-            let write = |at: u64, batch: &Bytes| {
-                self.file.write_all_at(batch, at).map(|()| at + batch.len() as u64)
-            };
-            return batches.iter().try_fold(bytes.start, write).map(drop);
+            let count = (GATHERED_WRITE_BYTES / mean_bytes.max(1)).max(1) as usize;
+            let write = |at, batches| self.write_uncopied(batches, at);
+            return batches.chunks(count).try_fold(bytes.start, write).map(drop);
         }
         const BLOCK: u64 = DIRECT_ALIGNMENT_BYTES as u64;
         let capacity = STAGE_WRITE_BYTES_MAX + DIRECT_ALIGNMENT_BYTES;
@@ -215,6 +215,17 @@ impl StagedFile {
         }
         stage.buffers.give_back(buffer);
         Ok(())
+    }
+
+    /// Returns the position after `batches`.
+    fn write_uncopied(&self, batches: &[Bytes], position: u64) -> io::Result<u64> {
+        if let [batch] = batches {
+            self.file.write_all_at(batch, position)?;
+        } else {
+            let mut parts: Group<_> = batches.iter().map(|it| io::IoSlice::new(it)).collect();
+            self.file.write_parts_at(&mut parts, position)?;
+        }
+        Ok(position + batches.iter().map(|batch| batch.len() as u64).sum::<u64>())
     }
 }
 
@@ -263,9 +274,21 @@ impl DiskFile for StagedFile {
         Ok(count + middle.len() + read(after, queued.end)?)
     }
 
+    fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
+        let end = position.saturating_add(buffer.len() as u64);
+        let queued = self.queue.lock().bytes.clone();
+        let is_written = queued.start.max(position) >= queued.end.min(end);
+        is_written.then(|| self.file.read_resident_at(buffer, position))?
+    }
+
     fn write_all_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         self.write_queued()?;
         self.file.write_all_at(bytes, position)
+    }
+
+    fn write_parts_at(&self, parts: &mut [io::IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.write_queued()?;
+        self.file.write_parts_at(parts, position)
     }
 
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {

@@ -5,6 +5,7 @@ use crate::limits::wal::STREAM_STRAGGLER_WAIT;
 use std::sync::{Arc, Condvar};
 
 struct Barrier {
+    seats: usize,
     absent: Mutex<usize>,
     complete: Condvar,
 }
@@ -14,13 +15,14 @@ pub(in crate::log) struct Seat(Arc<Barrier>);
 
 impl Seat {
     pub(in crate::log) fn row(count: usize) -> impl Iterator<Item = Self> {
-        let barrier = Arc::new(Barrier { absent: Mutex::new(count), complete: Condvar::new() });
+        let barrier =
+            Arc::new(Barrier { seats: count, absent: Mutex::new(count), complete: Condvar::new() });
         std::iter::repeat_n(barrier, count).map(Self)
     }
 
-    /// Whether the row has no other seat left.
+    /// Whether the row has no other seat.
     pub(in crate::log) fn is_alone(&self) -> bool {
-        Arc::strong_count(&self.0) == 1
+        self.0.seats == 1
     }
 
     pub(in crate::log) fn wait(self) {

@@ -2,7 +2,7 @@
 
 use super::barrier::Seat;
 use super::gathering::Gathering;
-use super::policy::StreamPolicy;
+use super::policy::{Logged, StreamPolicy};
 use crate::limits::wal::{STREAM_THREADS_MAX, STREAMS_MAX};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -49,8 +49,8 @@ impl<T> Lane<T> {
         self.policy = StreamPolicy::alternating();
     }
 
-    pub(in crate::log) fn note_logged(&mut self, sizes: &[u64], now: Duration) {
-        self.policy.note_logged(sizes, now);
+    pub(in crate::log) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
+        self.policy.note_logged(sync, now);
     }
 
     /// Oldest first.
@@ -80,6 +80,17 @@ impl<T> Lane<T> {
         None
     }
 
+    /// Starts a group of these logs, whatever the policy says, for a caller that takes all its turns.
+    pub(in crate::log) fn impose(&mut self, logs: impl Iterator<Item = (usize, T)>, now: Duration) {
+        for (id, log) in logs {
+            self.logs += 1;
+            self.gathering.push(id, 0, log);
+        }
+        if self.gathering.due().is_some() {
+            self.start_group(now);
+        }
+    }
+
     pub(in crate::log) fn grow(&mut self, id: usize, bytes: u64) {
         self.gathering.grow(id, bytes);
     }
@@ -97,7 +108,7 @@ impl<T> Lane<T> {
     }
 
     fn start_group(&mut self, now: Duration) {
-        self.policy.note_group(self.gathering.logs().len(), self.gathering.bytes(), now);
+        self.policy.note_group(self.gathering.bytes(), now);
         let (group, logs) = self.gathering.start(now);
         // A barrier must not count on threads that are stuck in an earlier group.
         let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);

@@ -1,5 +1,5 @@
-//! Streams: logs that are flushed so often and so heavily that their bytes should be written once,
-//! to their segments, and not to the write-ahead log first (decision 046).
+//! Streams: logs whose flushes go to their segments, and not to the write-ahead log first, because
+//! the device lacks the bandwidth to write their bytes twice (decision 046).
 //!
 //! [`policy`] decides when a node treats flushes so. [`gathering`] forms their commit groups,
 //! and a [`barrier`] lets the syncs of one group share a commit of the file system's journal.
@@ -10,6 +10,9 @@ mod barrier;
 mod gathering;
 mod lane;
 mod policy;
+#[cfg(test)]
+mod policy_tests;
 
 pub(super) use barrier::Seat;
 pub(super) use lane::{Lane, Next, Turn};
+pub(super) use policy::Logged;

@@ -1,54 +1,139 @@
-//! Whether a node's larger flushes sync their segments in groups, or go to the write-ahead log.
+//! Whether a node's larger flushes go to the write-ahead log, or sync their segments in groups.
 //!
-//! How large the groups can get depends on the clients and the disk, so a busy node tries them. It
-//! keeps them while they cost the device less than writing everything twice.
+//! The write-ahead log syncs in one trip, but writes every byte twice. The node stays on it until the
+//! second write keeps the device busy. It then tries the segments, and keeps the faster route.
+//!
+//! The second write is deferred, so the write-ahead log looks faster than it is. A trial's first groups
+//! catch up on that write, and their time therefore counts against the write-ahead log.
 //!
 //! Pure: times count from the flusher's start.
 
-use crate::limits::wal::{
-    STREAM_BACKOFF, STREAM_FLUSH_BYTES, STREAM_PERIOD, STREAM_RATE_MIN, STREAMS_MAX,
-};
+use crate::limits::wal::{STREAM_FLUSH_BYTES, STREAMS_MAX};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Bytes per second that a common cloud volume sustains if each is written twice.
-const DOUBLE_WRITE_RATE: f64 = 125e6 / 2.0;
+/// A sync of the write-ahead log that takes this long has waited behind other writes.
+const STALL: Duration = Duration::from_millis(20);
 
-/// That volume allows 3,000 writes a second, so smaller writes than this would be slower.
-const WRITE_BYTES_MIN: u64 = DOUBLE_WRITE_RATE as u64 / 3_000;
+/// The device is short of bandwidth if the second write takes this long, and this share of the time.
+const CONTENDED_MIN: Duration = Duration::from_millis(500);
+const CONTENDED_SHARE_MIN: f64 = 0.2;
 
-/// The share of a rate that the segments must reach.
-const TOLERANCE: f64 = 0.8;
+/// Below this many bytes per second, something else keeps the device busy.
+const RATE_MIN: f64 = 12e6;
 
-/// A trial's first groups also sync what only the write-ahead log held, so they are not judged.
+/// The write-ahead log is observed for this long. A period ends with a background sync if it can,
+/// so that it holds whole cycles.
+const LOGGED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(10);
+
+/// Groups after which a trial has caught up on the second write.
 const SETTLING_GROUPS: u32 = 16;
 
-/// Fewer groups are a burst, as when producers catch up after a stall.
-const SUSTAINED_GROUPS: u64 = 16;
+/// Streams are judged after this long. A longer silence is the clients', and is not judged.
+const STREAM_PERIOD: Duration = Duration::from_secs(1);
 
-/// A period that lasts this long has no stream.
-const PERIOD_MAX: Duration = Duration::from_secs(5);
+/// A trial ends after this long, even if its load has left.
+const TRIAL_MAX: Duration = Duration::from_secs(15);
 
-/// The groups of one period.
+/// Streams cost more CPU, so they must be faster by this share. They may be slower by as much if
+/// the write-ahead log was stalled for this share of the time.
+const MARGIN: f64 = 0.1;
+
+/// Streams that have won end after so many periods in a row below this share of that rate.
+const POOR_PERIODS_MAX: u32 = 3;
+const POOR_SHARE: f64 = 2.0 / 3.0;
+
+/// The pause after a lost trial, and the time after which streams that have won must win again.
+/// Each grows while the result stays the same.
+const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
+const TERM: RangeInclusive<Duration> = Duration::from_secs(120)..=Duration::from_secs(1_920);
+
+/// How long each route lasts when they alternate.
+const ALTERNATION_MS: u128 = 250;
+
+/// One sync of the write-ahead log.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::log) struct Logged<'a> {
+    /// Of the flushes that shared it.
+    pub(in crate::log) sizes: &'a [u64],
+    pub(in crate::log) took: Duration,
+    /// Whether segments were being synced in the background.
+    pub(in crate::log) is_reclaiming: bool,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+enum Route {
+    #[default]
+    Logged,
+    /// The period of the write-ahead log goes on, for so many groups.
+    Settling(u32),
+    Trial {
+        rate_min: f64,
+    },
+    Streams {
+        rate_min: f64,
+        poor_periods: u32,
+    },
+}
+
 #[derive(Debug, Default)]
 struct Period {
     began: Duration,
+    /// Of the flushes that could be a stream's.
     bytes: u64,
-    writes: u64,
+    /// The time in which the second write held the device, and in which it held up a sync.
+    contended: Duration,
+    stalled: Duration,
+}
+
+impl Period {
+    fn new(began: Duration) -> Self {
+        Self { began, ..Self::default() }
+    }
+
+    fn lasted(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.began).max(Duration::from_micros(1))
+    }
+
+    /// Bytes per second.
+    fn rate(&self, now: Duration) -> f64 {
+        self.bytes as f64 / self.lasted(now).as_secs_f64()
+    }
+
+    fn is_short_of_bandwidth(&self, now: Duration) -> bool {
+        self.contended >= CONTENDED_MIN
+            && self.contended.div_duration_f64(self.lasted(now)) >= CONTENDED_SHARE_MIN
+            && self.rate(now) >= RATE_MIN
+    }
+
+    /// What streams must reach to replace the write-ahead log of this period.
+    fn rate_to_beat(&self, now: Duration) -> f64 {
+        let has_stalled = self.stalled.div_duration_f64(self.lasted(now)) >= MARGIN;
+        self.rate(now) * if has_stalled { 1.0 - MARGIN } else { 1.0 + MARGIN }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct StreamPolicy {
-    /// The rate that the segments must reach in this period. `None` while they are not in use.
-    rate_min: Option<f64>,
+    route: Route,
+    /// When streams end at the latest. Never in the future while the route is the write-ahead log.
+    streams_end: Duration,
     period: Period,
-    unjudged_groups: u32,
+    /// When the route last synced, and whether the second write held the device then.
+    last_sync: Duration,
+    was_contended: bool,
     next_trial: Duration,
     backoff: Duration,
+    term: Duration,
     alternates: bool,
 }
 
+fn grown(length: Duration, bounds: RangeInclusive<Duration>) -> Duration {
+    (4 * length).clamp(*bounds.start(), *bounds.end())
+}
+
 impl StreamPolicy {
-    /// For failure tests: the route changes with every period, whatever the load.
+    /// For failure tests: the route changes four times a second, whatever the load.
     pub(super) fn alternating() -> Self {
         Self { alternates: true, ..Self::default() }
     }
@@ -56,133 +141,76 @@ impl StreamPolicy {
     /// Whether a flush of `bytes` is a stream's.
     pub(super) fn admits(&self, bytes: u64, now: Duration) -> bool {
         if self.alternates {
-            return bytes > 0 && (now.as_millis() / STREAM_PERIOD.as_millis()).is_multiple_of(2);
+            return bytes > 0 && (now.as_millis() / ALTERNATION_MS).is_multiple_of(2);
         }
-        self.rate_min.is_some() && STREAM_FLUSH_BYTES.contains(&bytes)
+        now < self.streams_end && STREAM_FLUSH_BYTES.contains(&bytes)
     }
 
-    /// Takes the sizes of flushes that shared a sync of the write-ahead log.
-    pub(super) fn note_logged(&mut self, sizes: &[u64], now: Duration) {
-        if now > self.period.began + PERIOD_MAX {
-            (self.rate_min, self.period) = (None, Period { began: now, ..Period::default() });
-        }
-        let large = sizes.iter().filter(|bytes| STREAM_FLUSH_BYTES.contains(bytes));
-        if self.rate_min.is_some() || !(1..=STREAMS_MAX).contains(&large.clone().count()) {
+    /// Takes a sync of the write-ahead log that has just ended.
+    pub(super) fn note_logged(&mut self, sync: Logged<'_>, now: Duration) {
+        let large = sync.sizes.iter().filter(|bytes| STREAM_FLUSH_BYTES.contains(bytes));
+        let bytes = if large.clone().count() <= STREAMS_MAX { large.sum() } else { 0 };
+        if now < self.streams_end {
+            // It had grown since it was routed.
+            self.period.bytes += bytes;
             return;
         }
-        self.period.bytes += large.sum::<u64>();
-        self.period.writes += 1;
-        if self.period.writes >= SUSTAINED_GROUPS
-            && let Some((_, rate)) = self.end_period(STREAM_PERIOD / 4, now)
-            && rate >= STREAM_RATE_MIN
-            && now >= self.next_trial
-        {
-            // The write-ahead log may look faster than that, until its second write falls due.
-            self.rate_min = Some(rate.min(DOUBLE_WRITE_RATE) * TOLERANCE);
-            self.unjudged_groups = SETTLING_GROUPS;
+        let began = now.saturating_sub(sync.took);
+        if !matches!(self.route, Route::Logged) || began > self.last_sync + STREAM_PERIOD {
+            (self.route, self.period, self.last_sync) = (Route::Logged, Period::new(began), began);
         }
-    }
-
-    /// Takes a group that syncs the segments of `logs`.
-    pub(super) fn note_group(&mut self, logs: usize, bytes: u64, now: Duration) {
-        let Some(rate_min) = self.rate_min else { return };
-        if let Some(left) = self.unjudged_groups.checked_sub(1) {
-            (self.unjudged_groups, self.period.began) = (left, now);
-            return;
-        }
+        let since_last = now.saturating_sub(std::mem::replace(&mut self.last_sync, now));
+        let stalled = if sync.took >= STALL { sync.took } else { Duration::ZERO };
+        // The kernel may do the second write by itself, which shows only as stalls.
+        let contended = if sync.is_reclaiming { since_last } else { stalled };
         self.period.bytes += bytes;
-        // The group shares a write to the file system's journal.
-        self.period.writes += logs as u64 + 1;
-        let Some((period, rate)) = self.end_period(STREAM_PERIOD, now) else { return };
-        if rate >= rate_min && period.bytes >= period.writes * WRITE_BYTES_MIN {
-            (self.rate_min, self.backoff) = (Some(STREAM_RATE_MIN * TOLERANCE), Duration::ZERO);
-        } else {
-            // One bad period may be a pause of the clients, so the first retry is immediate.
-            (self.rate_min, self.next_trial) = (None, now + self.backoff);
-            self.backoff = (4 * self.backoff).clamp(*STREAM_BACKOFF.start(), *STREAM_BACKOFF.end());
+        self.period.contended += contended;
+        self.period.stalled += stalled;
+        let ends_cycle = self.was_contended && contended.is_zero();
+        self.was_contended = !contended.is_zero();
+        let length = if ends_cycle { LOGGED_PERIOD.start() } else { LOGGED_PERIOD.end() };
+        if now >= self.next_trial && self.period.is_short_of_bandwidth(now) {
+            (self.route, self.streams_end) = (Route::Settling(SETTLING_GROUPS), now + TRIAL_MAX);
+        } else if self.period.lasted(now) >= *length {
+            self.period = Period::new(now);
         }
     }
 
-    /// The period and its bytes per second, once it has lasted `length`.
-    fn end_period(&mut self, length: Duration, now: Duration) -> Option<(Period, f64)> {
-        let lasted = now.checked_sub(self.period.began).filter(|it| *it >= length)?;
-        let rate = self.period.bytes as f64 / lasted.as_secs_f64();
-        let next = Period { began: now, ..Period::default() };
-        Some((std::mem::replace(&mut self.period, next), rate))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The percentage of ten minutes for which `logs` sync their segments. Each route has a group
-    /// with so many bytes for each log, every so many microseconds.
-    fn percent_once(logs: usize, logged: (u64, u64), synced: (u64, u64)) -> u64 {
-        let (mut policy, mut now, mut once) = (StreamPolicy::default(), Duration::ZERO, 0);
-        let sizes = vec![logged.0; logs];
-        while now.as_secs() < 600 {
-            assert!(!policy.admits(1_000, now), "a trickle always shares a sync");
-            if policy.admits(logged.0, now) {
-                now += Duration::from_micros(synced.1);
-                once += synced.1;
-                policy.note_group(logs, logs as u64 * synced.0, now);
-            } else {
-                now += Duration::from_micros(logged.1);
-                policy.note_logged(&sizes, now);
+    /// Takes a group of streams that starts.
+    pub(super) fn note_group(&mut self, bytes: u64, now: Duration) {
+        if now >= self.streams_end {
+            return;
+        }
+        let since_last = now.saturating_sub(std::mem::replace(&mut self.last_sync, now));
+        self.period.bytes += bytes;
+        let rate = self.period.rate(now);
+        self.route = match self.route {
+            Route::Logged => return,
+            Route::Settling(0) => Route::Trial { rate_min: self.period.rate_to_beat(now) },
+            Route::Settling(left) => return self.route = Route::Settling(left - 1),
+            route if since_last > STREAM_PERIOD => route,
+            _ if self.period.lasted(now) < STREAM_PERIOD => return,
+            Route::Trial { rate_min } if rate >= rate_min => {
+                (self.term, self.backoff) = (grown(self.term, TERM), Duration::ZERO);
+                self.streams_end = now + self.term;
+                Route::Streams { rate_min: rate_min * POOR_SHARE, poor_periods: 0 }
             }
-        }
-        once / 6_000_000
-    }
-
-    #[test]
-    fn segments_are_synced_while_that_is_cheaper() {
-        for (case, logs, logged, synced, expected) in [
-            ("one partition, fast disk", 1, (31_000, 400), (78_000, 1_000), 99),
-            ("six partitions, capped volume", 6, (39_000, 1_900), (78_000, 5_500), 99),
-            ("one partition, slow syncs", 1, (39_000, 1_100), (78_000, 3_500), 0),
-            ("flushes that do not grow", 20, (10_000, 5_000), (10_000, 5_000), 0),
-            ("a low rate", 1, (78_000, 10_000), (78_000, 10_000), 0),
-            ("trickles", 50, (4_000, 2_000), (78_000, 2_000), 0),
-            ("many partitions", 1_000, (30_000, 200_000), (30_000, 200_000), 0),
-        ] {
-            assert_eq!(percent_once(logs, logged, synced), expected, "{case}");
-        }
-    }
-
-    #[test]
-    fn a_trial_is_not_blamed_for_the_backlog_of_the_write_ahead_log() {
-        let (mut policy, at) = (StreamPolicy::default(), Duration::from_millis);
-        (0..100).for_each(|ms| policy.note_logged(&[100_000], at(ms)));
-        [100].into_iter().chain(1_100..2_000).for_each(|ms| policy.note_group(1, 78_000, at(ms)));
-        assert!(policy.admits(16_000, at(2_000)));
-    }
-
-    #[test]
-    fn trickles_that_catch_up_after_a_stall_are_no_stream() {
-        let at = Duration::from_millis;
-        for follows_a_stream in [false, true] {
-            let mut policy = StreamPolicy::default();
-            if follows_a_stream {
-                (0..100).for_each(|ms| policy.note_logged(&[100_000], at(ms)));
+            Route::Trial { .. } => {
+                self.backoff = grown(self.backoff, BACKOFF);
+                self.end_streams(now)
             }
-            for ms in (100..20_000).step_by(5) {
-                let is_catching_up = (10_000..10_020).contains(&ms);
-                policy.note_logged(&[if is_catching_up { 20_000 } else { 1_000 }; 50], at(ms));
-                assert!(ms < 10_000 || !policy.admits(20_000, at(ms)), "at {ms} ms");
+            Route::Streams { rate_min, poor_periods } => {
+                match if rate < rate_min { poor_periods + 1 } else { 0 } {
+                    POOR_PERIODS_MAX => self.end_streams(now),
+                    poor_periods => Route::Streams { rate_min, poor_periods },
+                }
             }
-        }
+        };
+        self.period = Period::new(now);
     }
 
-    #[test]
-    fn a_stream_that_slows_down_returns_to_the_write_ahead_log_until_it_is_fast_again() {
-        let (mut policy, at) = (StreamPolicy::default(), Duration::from_millis);
-        for began in [0, 1_000, 2_000] {
-            (began..began + 150).for_each(|ms| policy.note_logged(&[50_000], at(ms)));
-            (began + 150..began + 600).for_each(|ms| policy.note_group(1, 78_000, at(ms)));
-            assert!(policy.admits(16_000, at(began + 600)));
-            [700, 999].into_iter().for_each(|ms| policy.note_group(1, 78_000, at(began + ms)));
-            assert!(!policy.admits(16_000, at(began + 999)));
-        }
+    fn end_streams(&mut self, now: Duration) -> Route {
+        (self.streams_end, self.next_trial, self.term) = (now, now + self.backoff, Duration::ZERO);
+        Route::Logged
     }
 }

@@ -145,6 +145,9 @@ impl Member {
         let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
         self.check()?;
         let mut files = segment.into_iter().chain(files);
+        if seat.is_some() && Planted::StreamNotSynced.is_active() {
+            return self.note_sync(unsynced.clone(), files.try_for_each(|file| file.write_back()));
+        }
         let written = match seat.filter(|seat| !seat.is_alone()) {
             Some(seat) => {
                 files.clone().try_for_each(|file| file.write_back()).map(|()| seat.wait())

@@ -173,6 +173,11 @@ impl Wal {
         self.is_full.load(Ordering::Relaxed)
     }
 
+    /// Whether segments are being synced in the background, which is the entries' second write.
+    pub(super) fn is_reclaiming(&self) -> bool {
+        self.is_reclaiming.load(Ordering::Relaxed)
+    }
+
     fn new_generation(&self) -> u64 {
         self.next_generation.fetch_add(1, Ordering::Relaxed)
     }

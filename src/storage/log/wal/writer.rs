@@ -4,10 +4,13 @@ use super::Wal;
 use super::entry::{Entry, FileId, Header, Place};
 use super::member::Member;
 use crate::env::disk::{DiskFile, OpenMode};
-use crate::limits::wal::{WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX};
+use crate::limits::wal::{
+    WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX, WAL_RECLAIM_LOG_BYTES,
+};
 use crate::log::append::is_full;
 use crate::log::error::is_descriptor_shortage;
 use crate::log::flush::Group;
+use crate::protocol::records::checksum;
 use crate::types::TopicId;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
@@ -128,9 +131,11 @@ impl Wal {
         let sealed = writer.sealed.len();
         self.sealed_files.store(sealed, Ordering::Relaxed);
         self.is_full.store(is_full && sealed > 0, Ordering::Relaxed);
+        let has_few_logs =
+            writer.live.len() as u64 * WAL_RECLAIM_LOG_BYTES <= self.bounds.file_bytes;
         drop(writer);
-        let has_backlog =
-            entries.iter().any(|entry| entry.unsynced_bytes >= self.bounds.file_bytes);
+        let has_backlog = has_few_logs
+            || entries.iter().any(|entry| entry.unsynced_bytes >= self.bounds.file_bytes);
         if sealed >= self.bounds.reclaim_files || (sealed > 0 && (is_full || has_backlog)) {
             self.reclaim_soon();
         }
@@ -261,7 +266,7 @@ impl Current {
         for Item { name, topic_id, generation, place, batches } in items {
             let length = batches.iter().map(Bytes::len).sum::<usize>();
             let length = length.try_into().expect("invariant: entries are small");
-            let crc = batches.iter().fold(0, |crc, batch| crc32c::crc32c_append(crc, batch));
+            let crc = checksum::of_parts(batches);
             let number = self.entries;
             Header { number, synced, length, crc, generation, topic_id, place, name }
                 .encode(self.file.id.salt, buffer);

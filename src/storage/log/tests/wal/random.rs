@@ -4,6 +4,7 @@
 use super::super::compacting::{in_transaction, marker};
 use super::*;
 use crate::env::spawn;
+use crate::log::streams::Seat;
 use crate::protocol::records::ControlKind;
 
 const LOG_COUNT: usize = 3;
@@ -56,6 +57,18 @@ impl Replica {
         let log = self.log.as_mut().ok_or("closed")?;
         if let Some(job) = self.job.take().or_else(|| log.start_flush()) {
             let result = job.run();
+            self.acked = log.finish_flush(job, result).map_err(text)?;
+            log.record_flushed();
+        }
+        Ok(())
+    }
+
+    /// As a stream whose group has another log.
+    fn flush_as_stream(&mut self) -> Outcome {
+        let log = self.log.as_mut().ok_or("closed")?;
+        if let Some(job) = log.start_segment_flush() {
+            let seat = Seat::row(2).last();
+            let result = job.run_with(seat);
             self.acked = log.finish_flush(job, result).map_err(text)?;
             log.record_flushed();
         }
@@ -126,7 +139,8 @@ impl World {
                     replica.append(marker(one.producer_id.0, kind), Origin::Coordinator)
                 })
             }
-            58..68 => replica.flush(),
+            58..63 => replica.flush(),
+            63..68 => replica.flush_as_stream(),
             68..73 => {
                 let log = replica.log.as_mut().ok_or("closed")?;
                 replica.job = replica.job.take().or_else(|| log.start_flush());
@@ -319,6 +333,7 @@ fn every_planted_bug_is_detected() {
         WalOutlivesDeletion,
         UnsyncedCheckpointTrusted,
         StagedNotSynced,
+        StreamNotSynced,
     ] {
         let fails = |seed: &u64| std::panic::catch_unwind(|| bug.with(|| run(*seed))).is_err();
         let seed = (0..500).find(fails).unwrap_or_else(|| panic!("{bug:?} survives"));

@@ -1,0 +1,108 @@
+//! Hands a thread's wake-ups to a runtime in one trip.
+//!
+//! A task that is woken from outside a tokio runtime wakes a worker to look for it, and that worker
+//! wakes a second one to look for more. An I/O event wakes only the worker that waits for I/O. So the
+//! thread leaves its wakers here and writes to a pipe, and a task of the runtime wakes them.
+//!
+//! Invariant: every waker is woken. Once that task has ended, the thread does it.
+
+use super::sync::Mutex;
+use super::{spawn, wakeups};
+use std::io::{self, PipeWriter, Write as _};
+use std::sync::Arc;
+use std::task::Waker;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::unix::pipe;
+
+/// Wakers that may wait for a busy runtime. The thread wakes further ones itself.
+const WAITING_MAX: usize = 1024;
+
+#[derive(Debug)]
+pub struct Doorbell {
+    pipe: PipeWriter,
+    /// `None` once the runtime's task has ended.
+    waiting: Mutex<Option<Vec<Waker>>>,
+}
+
+/// The runtime's side.
+struct Listener(Arc<Doorbell>);
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        let left = self.0.waiting.lock().take();
+        left.into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+impl Listener {
+    async fn serve(self, mut pipe: pipe::Receiver) {
+        let mut wakers = Vec::new();
+        // A read that does not fill the buffer needs no second one to find the pipe empty.
+        while let Ok(1..) = pipe.read(&mut [0; 8]).await {
+            if let Some(waiting) = &mut *self.0.waiting.lock() {
+                std::mem::swap(waiting, &mut wakers);
+            }
+            wakers.drain(..).for_each(Waker::wake);
+        }
+    }
+}
+
+impl Doorbell {
+    /// A bell of the current runtime, for as long as that runs.
+    pub fn install() -> io::Result<Arc<Self>> {
+        let (sender, receiver) = pipe::pipe()?;
+        let pipe = sender.into_nonblocking_fd()?.into();
+        let bell = Arc::new(Self { pipe, waiting: Mutex::new(Some(Vec::new())) });
+        spawn::spawn("doorbell", Listener(Arc::clone(&bell)).serve(receiver));
+        Ok(bell)
+    }
+
+    /// As [`wakeups::together`], but the runtime does the waking.
+    pub fn together(&self, work: impl FnOnce()) {
+        let mut wakers = wakeups::withheld(work);
+        let mut must_ring = false;
+        if let Some(waiting) = &mut *self.waiting.lock() {
+            let before = waiting.len();
+            waiting.extend(wakers.by_ref().take(WAITING_MAX - before));
+            must_ring = before == 0 && !waiting.is_empty();
+        }
+        if must_ring && (&self.pipe).write_all(&[0]).is_err() {
+            let left = self.waiting.lock().as_mut().map(std::mem::take);
+            left.into_iter().flatten().for_each(Waker::wake);
+        }
+        wakers.for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::{SyncSender, sync_channel};
+    use std::thread::{ThreadId, current};
+    use std::time::Duration;
+
+    struct Teller(SyncSender<ThreadId>);
+
+    impl std::task::Wake for Teller {
+        fn wake(self: Arc<Self>) {
+            self.0.send(current().id()).unwrap();
+        }
+    }
+
+    #[test]
+    fn the_runtime_wakes_each_waker_once_and_after_its_end_the_thread_does() {
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        let runtime = builder.worker_threads(2).enable_io().build().unwrap();
+        let bell = runtime.block_on(async { Doorbell::install() }).unwrap();
+        let (sender, woken) = sync_channel(4);
+        let waker = Waker::from(Arc::new(Teller(sender)));
+        let ring = || {
+            bell.together(|| (0..3).for_each(|_| wakeups::wake(waker.clone())));
+            woken.recv_timeout(Duration::from_secs(60)).unwrap()
+        };
+        (0..1_000).for_each(|_| assert_ne!(ring(), current().id()));
+        drop(runtime);
+        assert_eq!(ring(), current().id());
+        assert!(woken.try_recv().is_err());
+    }
+}
