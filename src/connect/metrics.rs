@@ -23,18 +23,21 @@ fn page(pipeline: &str, report: &Report) -> String {
     let counts = status.counts;
     let mut page = Page::default();
     let row = |value: u64| [([pipeline.to_owned()], value)];
-    for (name, help, value) in [
-        ("records_read", "Records taken from the source and committed", counts.read),
-        ("records_written", "Records committed to the sink", counts.written),
-        ("written_bytes", "Keys, values and headers committed to the sink", counts.written_bytes),
-        ("dead_letters", "Records sent to the dead-letter topic", counts.dead_letters),
-        ("commits", "Commits to the sink", status.commits),
-        ("commit_microseconds", "Time that the sink spent on commits", status.commit_us),
-        ("upkeep_microseconds", "Time that the sink spent on upkeep", status.upkeep_us),
-        ("retries", "Outages after which the pipeline started again", status.retries),
-    ] {
+    let mut counter = |name: &str, help: &str, value: u64| {
         page.counters(&format!("purlin_connect_{name}"), help, ["pipeline"], row(value));
-    }
+    };
+    counter("records_read", "Records taken from the source and committed", counts.read);
+    counter("records_written", "Records committed to the sink", counts.written);
+    counter(
+        "written_bytes",
+        "Keys, values and headers committed to the sink",
+        counts.written_bytes,
+    );
+    counter("dead_letters", "Records sent to the dead-letter topic", counts.dead_letters);
+    counter("commits", "Commits to the sink", status.commits);
+    counter("commit_microseconds", "Time that the sink spent on commits", status.commit_us);
+    counter("upkeep_microseconds", "Time that the sink spent on upkeep", status.upkeep_us);
+    counter("retries", "Outages after which the pipeline started again", status.retries);
     let mut gauge = |name: &str, help: &str, value: u64| {
         page.gauges(&format!("purlin_connect_{name}"), help, ["pipeline"], row(value));
     };
@@ -50,14 +53,15 @@ fn page(pipeline: &str, report: &Report) -> String {
         "Records that wait for the sink's next commit",
         status.uncommitted,
     );
-    for (name, help, ms) in [
-        ("last_commit", "When records were last committed", status.last_commit_ms),
-        ("newest_record", "The latest timestamp in that commit", status.newest_record_ms),
-        ("last_error", "When the last outage or failure was", status.last_error_ms),
-    ] {
-        if let Some(seconds) = ms.and_then(|ms| u64::try_from(ms / 1000).ok()) {
-            gauge(&format!("{name}_timestamp_seconds"), help, seconds);
-        }
+    let seconds = |ms: Option<i64>| ms.and_then(|ms| u64::try_from(ms / 1000).ok());
+    if let Some(at) = seconds(status.last_commit_ms) {
+        gauge("last_commit_timestamp_seconds", "When records were last committed", at);
+    }
+    if let Some(at) = seconds(status.newest_record_ms) {
+        gauge("newest_record_timestamp_seconds", "The latest timestamp in the last commit", at);
+    }
+    if let Some(at) = seconds(status.last_error_ms) {
+        gauge("last_error_timestamp_seconds", "When the last outage or failure was", at);
     }
     if let Some(stuck) = &status.stuck {
         gauge("stuck_records", "Records that are being retried at a webhook", stuck.records);

@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
+from confluent_kafka import KafkaError
 from pages import section
 from purlin_cluster import BINARY, Cluster, eventually
 
@@ -36,7 +37,7 @@ def text_of(cluster: Cluster, page: str) -> str:
 
 
 def steps_of(cluster: Cluster, page: str) -> list[Step]:
-    # test_queues.py runs the last section of the page on HTTP.
+    # Other tests run the last two sections of the page on HTTP.
     text = text_of(cluster, page).partition("\n## Queues\n")[0]
     return re.findall(r"^\$ (.*)\n((?:(?!\$ |```).*\n)*)", text, re.MULTILINE)
 
@@ -74,7 +75,7 @@ def test_the_loop_follows_a_topic(cluster: Cluster) -> None:
 
 
 def test_the_page_of_the_port_opens_it(cluster: Cluster) -> None:
-    node, [(start, _), *steps] = cluster.node(1), steps_of(cluster, "docs/operating/HTTP_PORT.md")
+    node, [(start, _), *steps] = cluster.node(1), steps_of(cluster, "docs/using/HTTP.md#open-the-port")
     node.stop()
     saved = node.data.rename(cluster.folder / "d1") / "node.toml"
     saved.write_text("".join(line for line in saved.read_text().splitlines(keepends=True) if node.http not in line))
@@ -82,3 +83,14 @@ def test_the_page_of_the_port_opens_it(cluster: Cluster) -> None:
     node.process.wait_for("ready kafka=")
     eventually(lambda: cluster.run("cluster", "health"))
     follow(cluster, steps)
+
+
+def test_librdkafkas_text_for_an_error_finds_its_row() -> None:
+    page = section("docs/reference/ERRORS.md")
+    rows = re.findall(r"^\| `\w+` \((-?\d+)\) (.*)", page, re.MULTILINE)
+    assert len(rows) > 50
+    for number, row in rows:
+        text = KafkaError(int(number)).str()
+        assert text.startswith("Err-") or f"`{text}`" in row, text
+    local = {KafkaError(number).str() for number in range(-199, -100)}
+    assert set(re.findall(r"`(Local: [^`]+)`", page)) <= local

@@ -1,13 +1,9 @@
-//! Checks the manual, the alerts and the tests against the table of health findings.
+//! Checks the alerts and the tests against the table of health findings.
 
-use crate::root;
 use crate::scan::sources;
+use crate::{read, root};
 use purlin_messages::types::findings::{ALL, Code};
 use std::collections::BTreeSet;
-
-fn read(path: &str) -> String {
-    std::fs::read_to_string(root().join(path)).expect(path)
-}
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|it| !it.is_empty())
@@ -15,18 +11,6 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 fn codes() -> BTreeSet<&'static str> {
     ALL.iter().map(|it| it.name).collect()
-}
-
-#[test]
-fn the_manual_lists_exactly_the_findings() {
-    let page = read("docs/reference/FINDINGS.md");
-    let rows: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("| `")).collect();
-    for row in &rows {
-        let cure = row.split('|').nth(2).unwrap_or_default();
-        assert!(!cure.trim().is_empty(), "say what to do about `{row}");
-    }
-    let cells = rows.iter().filter_map(|row| row.split('|').next());
-    assert_eq!(cells.flat_map(words).collect::<BTreeSet<_>>(), codes());
 }
 
 #[test]

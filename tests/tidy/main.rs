@@ -4,7 +4,9 @@
 //! is `file:line: what is wrong and what to do`. The sizes of the largest files and functions are
 //! printed (`cargo test --test tidy -- --nocapture`), to be looked at, never to be failed.
 
+mod errors;
 mod findings;
+mod generated;
 mod manifests;
 mod protocol;
 mod scan;
@@ -167,6 +169,10 @@ const LONG_SUITES: &[&str] =
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(root().join(path)).expect(path)
 }
 
 fn report(complaints: &[String], rule: &str) {

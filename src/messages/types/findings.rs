@@ -1,4 +1,5 @@
-//! The table of health findings. The manual, the alerts and the tests are checked against it.
+//! The table of health findings. The manual's list is generated from it, and the alerts and the
+//! tests are checked against it.
 
 use super::health::{Finding, Impact};
 
@@ -50,95 +51,453 @@ impl Code {
     }
 }
 
+/// What the manual says of a finding, in Markdown. Links start from the manual's reference folder.
+#[derive(Debug, Clone, Copy)]
+pub struct Explanation {
+    pub code: Code,
+    pub meaning: &'static str,
+    pub cure: &'static str,
+}
+
 macro_rules! table {
-    ($($constant:ident = $name:literal, $impact:ident $(, $property:ident)*;)*) => {
+    ($($constant:ident = $name:literal, $impact:ident $(, $property:ident)* {
+        meaning: $meaning:literal,
+        cure: $cure:literal,
+    })*) => {
         $(pub const $constant: Code = Code::new($name, Impact::$impact)$(.$property())*;)*
         pub static ALL: &[Code] = &[$($constant),*];
+        pub static EXPLANATIONS: &[Explanation] =
+            &[$(Explanation { code: $constant, meaning: $meaning, cure: $cure }),*];
     };
 }
 
 table! {
-    ADDRESS_SHARED = "address_shared", Impaired, of_cluster;
-    BELOW_MIN_ISR = "below_min_isr", Impaired, counted;
-    CLOCK_UNVERIFIED = "clock_unverified", Degraded;
-    CLOCK_WRONG = "clock_wrong", Degraded, alarm;
-    COMMITTED_TRUNCATED = "committed_truncated", Impaired, alarm;
-    CONNECTIONS_EXHAUSTED = "connections_exhausted", Degraded;
-    COORDINATOR_LOAD_FAILED = "coordinator_load_failed", Impaired, alarm;
-    DEAD_LETTERS_BLOCKED = "dead_letters_blocked", Notice;
-    DEAD_LETTERS_UNCHECKED = "dead_letters_unchecked", Notice;
-    DEFAULTS_DIFFER = "defaults_differ", Notice;
-    DISK_CROWDED = "disk_crowded", Notice, of_cluster;
-    DISK_FULL = "disk_full", Unwritable, alarm;
-    DISK_HUNG = "disk_hung", Unwritable, alarm;
-    DISK_SHEDDING = "disk_shedding", Notice, of_cluster;
-    DISK_SLOW = "disk_slow", Degraded, alarm;
-    ELECTION_WAITING = "election_waiting", Impaired;
-    FENCED = "fenced", Unready;
-    HISTORY_FORKED = "history_forked", Impaired, alarm, of_cluster;
-    HTTP_REFUSING = "http_refusing", Degraded;
-    LINK_BROKEN = "link_broken", Degraded;
-    MEMORY_SHORT = "memory_short", Notice, alarm;
-    METADATA_FAILED = "metadata_failed", Unready;
-    METADATA_MISMATCH = "metadata_mismatch", Degraded, alarm;
-    METADATA_RECOVERING = "metadata_recovering", Degraded, alarm;
-    METADATA_STALLED = "metadata_stalled", Unready;
-    METADATA_WRITE_BLOCKED = "metadata_write_blocked", Degraded;
-    MIRROR_FAILING = "mirror_failing", Degraded;
-    MIRROR_FENCED = "mirror_fenced", Degraded;
-    MIRROR_INCOMPLETE = "mirror_incomplete", Notice;
-    MIRROR_LAGGING = "mirror_lagging", Notice;
-    MIRROR_SOURCE_OPEN = "mirror_source_open", Notice;
-    MIRROR_SOURCE_RETURNED = "mirror_source_returned", Degraded;
-    MIRROR_SOURCE_WRITTEN = "mirror_source_written", Degraded;
-    MIRROR_STOPPED = "mirror_stopped", Degraded;
-    NO_CONTROLLER = "no_controller", Unready;
-    NODE_REPLACING = "node_replacing", Degraded, of_cluster;
-    NOT_SERVING = "not_serving", Unready;
-    OFFLINE = "offline", Impaired, counted;
-    PARTITIONS_BLOCKED = "partitions_blocked", Degraded;
-    PEER_ROLLED_BACK = "peer_rolled_back", Degraded, alarm;
-    POSSIBLE_LOSS = "possible_loss", Notice, alarm;
-    READ_ERRORS = "read_errors", Notice, alarm;
-    READ_ONLY = "read_only", Unready;
-    RECORDS_LOST = "records_lost", Impaired, alarm;
-    RECORDS_UNREADABLE = "records_unreadable", Impaired, alarm;
-    REMOTE_AHEAD = "remote_ahead", Degraded;
-    REMOTE_CATALOG_STALE = "remote_catalog_stale", Degraded;
-    REMOTE_CLEANUP_FAILING = "remote_cleanup_failing", Notice;
-    REMOTE_DELETION_UNSAVED = "remote_deletion_unsaved", Notice;
-    REMOTE_DISPUTED = "remote_disputed", Degraded;
-    REMOTE_UNREADABLE = "remote_unreadable", Impaired;
-    REMOTE_UNUSABLE = "remote_unusable", Degraded;
-    REMOTE_UPLOAD_FAILING = "remote_upload_failing", Degraded;
-    REMOTE_UPLOAD_LAGGING = "remote_upload_lagging", Degraded;
-    REMOTE_URL_DIFFERS = "remote_url_differs", Notice;
-    REPLACEMENT_BLOCKED = "replacement_blocked", Degraded, of_cluster;
-    REPLACEMENT_PAUSED = "replacement_paused", Degraded, of_cluster;
-    REPLICA_CORRUPT = "replica_corrupt", Degraded, alarm;
-    REPLICA_DIVERGED = "replica_diverged", Notice, alarm;
-    REPLICA_FAILED = "replica_failed", Degraded, alarm;
-    REPLICAS_DISAGREE = "replicas_disagree", Impaired, alarm;
-    RESTORE_POINT_STALE = "restore_point_stale", Degraded;
-    RESTORE_UNFINISHED = "restore_unfinished", Notice;
-    RPC_UNREACHABLE = "rpc_unreachable", Degraded;
-    SCHEMA_REGISTRY_FULL = "schema_registry_full", Degraded;
-    SCHEMA_REGISTRY_UNAVAILABLE = "schema_registry_unavailable", Impaired;
-    SCHEMAS_MISSING = "schemas_missing", Notice;
-    SEED_CONFLICT = "seed_conflict", Degraded, alarm;
-    SHARE_DELAY_IGNORED = "share_delay_ignored", Notice;
-    SHARE_DELAY_MALFORMED = "share_delay_malformed", Notice;
-    SHARE_JOBS_UNREADABLE = "share_jobs_unreadable", Notice;
-    SHARE_PARTITIONS_EXHAUSTED = "share_partitions_exhausted", Impaired;
-    SHARE_RECORDS_EXPIRED = "share_records_expired", Notice;
-    SHARE_RETENTION_NEAR = "share_retention_near", Notice;
-    SHARE_STATE_FULL = "share_state_full", Impaired;
-    SHARE_WAITING_FULL = "share_waiting_full", Notice;
-    SNAPSHOT_LAST_COPY = "snapshot_last_copy", Notice;
-    STRAY_REPLICAS = "stray_replicas", Notice, alarm;
-    TRANSACTION_HANGING = "transaction_hanging", Impaired, alarm;
-    UNDER_REPLICATED = "under_replicated", Degraded, counted;
-    WAL_CORRUPT = "wal_corrupt", Notice, alarm;
-    WAL_UNREADABLE = "wal_unreadable", Degraded, alarm;
-    WRITES_STALLED = "writes_stalled", Impaired;
+    ADDRESS_SHARED = "address_shared", Impaired, of_cluster {
+        meaning: "Another live node advertises one of this node's client addresses, and \
+            `purlin.advertised.proxy.enable` is not set.",
+        cure: "[Give each node its own address](../operating/MONITORING.md#purlinaddressshared).",
+    }
+    BELOW_MIN_ISR = "below_min_isr", Impaired, counted {
+        meaning: "A partition with a replica here has fewer in-sync replicas than \
+            `min.insync.replicas`, so it refuses `acks=all`.",
+        cure: "Start the missing nodes. If all run, [check the \
+            follower](../operating/MONITORING.md#purlinunderreplicated).",
+    }
+    CLOCK_UNVERIFIED = "clock_unverified", Degraded {
+        meaning: "The node can read no other clock.",
+        cure: "Start the other nodes, or fix the network between the rpc ports.",
+    }
+    CLOCK_WRONG = "clock_wrong", Degraded, alarm {
+        meaning: "The node's [clock](DURABILITY.md#clocks) disagrees with most other nodes.",
+        cure: "Fix its time synchronisation.",
+    }
+    COMMITTED_TRUNCATED = "committed_truncated", Impaired, alarm {
+        meaning: "The node truncated committed records that the leader lacks.",
+        cure: "[Export the records](../operating/RECOVERY.md#recovering-discarded-records), and \
+            acknowledge the loss.",
+    }
+    CONNECTIONS_EXHAUSTED = "connections_exhausted", Degraded {
+        meaning: "The node refuses new clients: `max.connections` or its descriptor budget is \
+            reached.",
+        cure: "Look for a client that leaks connections. Otherwise raise `max.connections` or \
+            the [open file limit](LIMITS.md#open-files).",
+    }
+    COORDINATOR_LOAD_FAILED = "coordinator_load_failed", Impaired, alarm {
+        meaning: "A [malformed record](../using/TRANSACTIONS.md#health-findings) keeps a group \
+            or transaction coordinator from serving.",
+        cure: "[Remove the record](../using/TRANSACTIONS.md#health-findings).",
+    }
+    DEAD_LETTERS_BLOCKED = "dead_letters_blocked", Notice {
+        meaning: "A share group's [dead letters](../using/QUEUES.md) cannot be written, so their \
+            records wait.",
+        cure: "[Fix the dead-letter topic, or name \
+            another](../using/QUEUES.md#when-letters-cannot-be-written).",
+    }
+    DEAD_LETTERS_UNCHECKED = "dead_letters_unchecked", Notice {
+        meaning: "A group's dead letters were set up before [rights were \
+            checked](RIGHTS.md#dead-letters).",
+        cure: "Set their topic again.",
+    }
+    DEFAULTS_DIFFER = "defaults_differ", Notice {
+        meaning: "The nodes' [defaults for retention, cleanup or expiry \
+            differ](DURABILITY.md#differing-defaults).",
+        cure: "Give every node the same value, or set it for the cluster.",
+    }
+    DISK_CROWDED = "disk_crowded", Notice, of_cluster {
+        meaning: "A disk is [above its threshold](../operating/OPERATIONS.md#disks), and no \
+            replica is moving off it.",
+        cure: "Add a node, enlarge the disk or shorten retention.",
+    }
+    DISK_FULL = "disk_full", Unwritable, alarm {
+        meaning: "Free space is down to the 64 MiB reserve, or a write failed for lack of space.",
+        cure: "[Free space, or enlarge the disk](../operating/MONITORING.md#purlindiskfull).",
+    }
+    DISK_HUNG = "disk_hung", Unwritable, alarm {
+        meaning: "A disk operation took longer than `purlin.disk.timeout.ms`. Time for which the \
+            process was paused does not count.",
+        cure: "[Check the device](../operating/MONITORING.md#purlindiskhung).",
+    }
+    DISK_SHEDDING = "disk_shedding", Notice, of_cluster {
+        meaning: "Replicas are moving off a disk that is [above its \
+            threshold](../operating/OPERATIONS.md#disks).",
+        cure: "Wait.",
+    }
+    DISK_SLOW = "disk_slow", Degraded, alarm {
+        meaning: "The node's [syncs are slow](NODES.md#slow-and-failed-disks), so it leaves the \
+            ISRs that can do without it.",
+        cure: "[Look for other load on the device](../operating/MONITORING.md#purlinslowfsync).",
+    }
+    ELECTION_WAITING = "election_waiting", Impaired {
+        meaning: "A leaderless partition \
+            [waits](../operating/RECOVERY.md#when-a-partition-waits) for the named replicas.",
+        cure: "Start their nodes, or [accept a possible \
+            loss](../operating/RECOVERY.md#if-the-absent-node-is-lost).",
+    }
+    FENCED = "fenced", Unready {
+        meaning: "The controller has fenced the node.",
+        cure: "Wait until it has caught up. If it lasts, check its CPU and the network between \
+            the rpc ports.",
+    }
+    HISTORY_FORKED = "history_forked", Impaired, alarm, of_cluster {
+        meaning: "The cluster lost committed changes in a rollback, and the named node [has the \
+            only copy](../operating/RECOVERY.md#a-forked-history).",
+        cure: "[Export the records, and replace that \
+            node](../operating/RECOVERY.md#a-forked-history).",
+    }
+    HTTP_REFUSING = "http_refusing", Degraded {
+        meaning: "A client found the [HTTP port](LIMITS.md#http) full in the last minute. As a \
+            warning: the metadata version is too low for the port.",
+        cure: "Raise the limit on connections. For the warning, [finalise the \
+            upgrade](../operating/UPGRADING.md).",
+    }
+    LINK_BROKEN = "link_broken", Degraded {
+        meaning: "The node needs a [relay](NODES.md#broken-links) to reach the named node. The \
+            message names the relay.",
+        cure: "Fix the network between the two rpc ports.",
+    }
+    MEMORY_SHORT = "memory_short", Notice, alarm {
+        meaning: "The named clients or partitions [may add no more \
+            state](LIMITS.md#state-that-applications-leave-behind), or take no more [idempotency \
+            keys](../using/HTTP.md#retries).",
+        cure: "[Delete unused state, or raise the \
+            budget](../operating/CONFIGURATION.md#the-memory-budget). For keys, see [their \
+            limit](LIMITS.md#http).",
+    }
+    METADATA_FAILED = "metadata_failed", Unready {
+        meaning: "The node's member of the metadata quorum stopped.",
+        cure: "Fix the cause and restart it.",
+    }
+    METADATA_MISMATCH = "metadata_mismatch", Degraded, alarm {
+        meaning: "The node's metadata [differs from the \
+            controller's](../operating/RECOVERY.md#stalled-or-diverged-metadata).",
+        cure: "[Have it rebuild its \
+            state](../operating/RECOVERY.md#stalled-or-diverged-metadata).",
+    }
+    METADATA_RECOVERING = "metadata_recovering", Degraded, alarm {
+        meaning: "The node lost metadata, and does not vote until it has caught up.",
+        cure: "Start the other voters. If most voters report it, [repair \
+            one](../operating/RECOVERY.md#corrupt-records-without-a-healthy-peer).",
+    }
+    METADATA_STALLED = "metadata_stalled", Unready {
+        meaning: "The node [does not apply committed \
+            metadata](../operating/RECOVERY.md#stalled-or-diverged-metadata).",
+        cure: "Read its log. Fix the disk, or upgrade the binary.",
+    }
+    METADATA_WRITE_BLOCKED = "metadata_write_blocked", Degraded {
+        meaning: "A metadata write is overdue, or waits for space or a file descriptor.",
+        cure: "Check the disk, its free space, and the [open file limit](LIMITS.md#open-files).",
+    }
+    MIRROR_FAILING = "mirror_failing", Degraded {
+        meaning: "A [mirror](../operating/MIRRORS.md#when-the-source-changes) has failed to copy \
+            for 10 s.",
+        cure: "Fix the cause that `purlin mirror describe NAME` shows.",
+    }
+    MIRROR_FENCED = "mirror_fenced", Degraded {
+        meaning: "Topics refuse writes, because [their standby has taken \
+            over](MIRRORS.md#when-the-source-returns).",
+        cure: "Keep the clients at the standby, and [fail \
+            back](../operating/MIRRORS.md#return-to-the-main-site).",
+    }
+    MIRROR_INCOMPLETE = "mirror_incomplete", Notice {
+        meaning: "A range of offsets was not copied, or [an item is left \
+            out](MIRRORS.md#before-a-cut-over) and not waived.",
+        cure: "Close the gap that `purlin mirror describe NAME` shows, or waive it.",
+    }
+    MIRROR_LAGGING = "mirror_lagging", Notice {
+        meaning: "A copy is a minute behind.",
+        cure: "[Check the network and the mirror's \
+            rate](../operating/MONITORING.md#purlinmirrorlagging).",
+    }
+    MIRROR_SOURCE_OPEN = "mirror_source_open", Notice {
+        meaning: "The source of a failover is not fenced: it is still unreachable, or this was a \
+            rehearsal.",
+        cure: "Keep the clients away from the source, or [fence \
+            it](MIRRORS.md#when-the-source-returns).",
+    }
+    MIRROR_SOURCE_RETURNED = "mirror_source_returned", Degraded {
+        meaning: "The source is back after a failover, and waits for the failback or cannot be \
+            fenced.",
+        cure: "Keep the clients away from the source, and [fail \
+            back](../operating/MIRRORS.md#return-to-the-main-site).",
+    }
+    MIRROR_SOURCE_WRITTEN = "mirror_source_written", Degraded {
+        meaning: "The source of a promoted topic got records that were not copied.",
+        cure: "Move that producer, and send its records again.",
+    }
+    MIRROR_STOPPED = "mirror_stopped", Degraded {
+        meaning: "A mirror has stopped a partition.",
+        cure: "[Keep the copy, or take the source's \
+            version](../operating/MIRRORS.md#when-the-source-changes).",
+    }
+    NO_CONTROLLER = "no_controller", Unready {
+        meaning: "No controller has confirmed the node's session for two session timeouts.",
+        cure: "[Start a majority of the voters](../operating/MONITORING.md#purlinquorumlost).",
+    }
+    NODE_REPLACING = "node_replacing", Degraded, of_cluster {
+        meaning: "A [dead node's](../operating/OPERATIONS.md#dead-nodes) replicas are being \
+            rebuilt.",
+        cure: "Wait. Then run `purlin node remove`, if the node is gone for good.",
+    }
+    NOT_SERVING = "not_serving", Unready {
+        meaning: "The node is starting or stopping.",
+        cure: "Wait. If it lasts, read `/readyz` and the node's log.",
+    }
+    OFFLINE = "offline", Impaired, counted {
+        meaning: "A partition with a replica here has no leader, so it can be neither read nor \
+            written.",
+        cure: "Start the missing nodes. If all run, see [what the partition waits \
+            for](../operating/RECOVERY.md#when-a-partition-waits).",
+    }
+    PARTITIONS_BLOCKED = "partitions_blocked", Degraded {
+        meaning: "The node's partitions stayed locked for a second, so their findings are \
+            unknown.",
+        cure: "Check the disk's latency.",
+    }
+    PEER_ROLLED_BACK = "peer_rolled_back", Degraded, alarm {
+        meaning: "Another node returned with less metadata than it once had.",
+        cure: "Keep the other voters running while that node catches up, and check its disk.",
+    }
+    POSSIBLE_LOSS = "possible_loss", Notice, alarm {
+        meaning: "A leader was elected without proof that its log was complete, or this node \
+            then had to discard records. Or it stopped before a follower had its last `acks=1` \
+            records.",
+        cure: "[Export any discarded \
+            records](../operating/RECOVERY.md#recovering-discarded-records), and acknowledge the \
+            loss.",
+    }
+    READ_ERRORS = "read_errors", Notice, alarm {
+        meaning: "A read failed in the named logs since the node started. Peers repair the \
+            records. It lasts until a restart.",
+        cure: "Check the disk, and restart the node.",
+    }
+    READ_ONLY = "read_only", Unready {
+        meaning: "The node has no quorum, and [serves the records that it knows to be \
+            committed](../operating/RECOVERY.md#reads-without-a-quorum).",
+        cure: "[Start a majority of the voters](../operating/MONITORING.md#purlinquorumlost).",
+    }
+    RECORDS_LOST = "records_lost", Impaired, alarm {
+        meaning: "Offsets were given up, and consumers skip them.",
+        cure: "[Tell the topic's users, and acknowledge the \
+            loss](../operating/MONITORING.md#purlinrecordslost).",
+    }
+    RECORDS_UNREADABLE = "records_unreadable", Impaired, alarm {
+        meaning: "A leader has a corrupt range, so consumers wait there.",
+        cure: "Start a node with an intact replica, or [give the records \
+            up](../operating/RECOVERY.md#corrupt-records-without-a-healthy-peer).",
+    }
+    REMOTE_AHEAD = "remote_ahead", Degraded {
+        meaning: "The bucket has the work of [another copy of this \
+            cluster](TIERING.md#copies-of-a-cluster), so this cluster writes only an objection \
+            there, and keeps its records on disk.",
+        cure: "[Adopt the bucket, or leave it](TIERING.md#copies-of-a-cluster).",
+    }
+    REMOTE_CATALOG_STALE = "remote_catalog_stale", Degraded {
+        meaning: "For a minute, the controller could not bring the \
+            [catalog](TIERING.md#the-restore-catalog) in the object store up to date.",
+        cure: "Fix the cause in the message, such as the controller's access to the bucket.",
+    }
+    REMOTE_CLEANUP_FAILING = "remote_cleanup_failing", Notice {
+        meaning: "The controller cannot remove the objects of deleted topics or old topic \
+            snapshots, which still cost storage.",
+        cure: "Check that the nodes may list and delete in the bucket.",
+    }
+    REMOTE_DELETION_UNSAVED = "remote_deletion_unsaved", Notice {
+        meaning: "A deletion went ahead [before its records were \
+            uploaded](../operating/TIERING.md#records-that-are-not-uploaded-yet), so it cannot \
+            be fully undone. The warning ends with the grace period.",
+        cure: "Nothing is needed, unless you want to [undo the \
+            deletion](../operating/BACKUP.md#if-records-are-missing).",
+    }
+    REMOTE_DISPUTED = "remote_disputed", Degraded {
+        meaning: "[Another copy of this cluster](TIERING.md#copies-of-a-cluster) needs the \
+            bucket too, so this one deletes no records there.",
+        cure: "[Separate the copy, or remove its objection](TIERING.md#copies-of-a-cluster).",
+    }
+    REMOTE_UNREADABLE = "remote_unreadable", Impaired {
+        meaning: "A remote object is missing or corrupt, or its download fails. Consumers get an \
+            error at that offset.",
+        cure: "[Bring the object back](../operating/MONITORING.md#purlinremoteunreadable).",
+    }
+    REMOTE_UNUSABLE = "remote_unusable", Degraded {
+        meaning: "The node cannot open the [object store](../operating/TIERING.md#failures), or \
+            find its cluster's marker there, so it uploads nothing.",
+        cure: "Check the URL, credentials and endpoint.",
+    }
+    REMOTE_UPLOAD_FAILING = "remote_upload_failing", Degraded {
+        meaning: "Uploads or remote expiry fail, so records stay on the local disks.",
+        cure: "[Restore access to the bucket](../operating/TIERING.md#failures) before the disks \
+            fill.",
+    }
+    REMOTE_UPLOAD_LAGGING = "remote_upload_lagging", Degraded {
+        meaning: "Uploads work, but have been behind for over 5 minutes.",
+        cure: "[Check the upload rate and the \
+            bandwidth](../operating/MONITORING.md#purlinuploadslagging).",
+    }
+    REMOTE_URL_DIFFERS = "remote_url_differs", Notice {
+        meaning: "The nodes have [different values of \
+            `purlin.remote.url`](SETTINGS.md#the-object-stores-url).",
+        cure: "Give every node the same URL.",
+    }
+    REPLACEMENT_BLOCKED = "replacement_blocked", Degraded, of_cluster {
+        meaning: "Some of a dead node's replicas cannot be rebuilt.",
+        cure: "[Remove the obstacle](../operating/OPERATIONS.md#dead-nodes), most often by \
+            joining a node.",
+    }
+    REPLACEMENT_PAUSED = "replacement_paused", Degraded, of_cluster {
+        meaning: "Too many nodes [went down together](NODES.md#mass-outages) to replace them.",
+        cure: "Start them, or run `purlin node remove` for those that are lost.",
+    }
+    REPLICA_CORRUPT = "replica_corrupt", Degraded, alarm {
+        meaning: "A follower has a corrupt range that awaits repair.",
+        cure: "Wait for the repair from a peer. Replace a disk that keeps corrupting data.",
+    }
+    REPLICA_DIVERGED = "replica_diverged", Notice, alarm {
+        meaning: "In the last 24 hours, a replica here [differed from the \
+            majority](DURABILITY.md#the-replica-audit), and is copied again.",
+        cure: "[Check the node's disk and \
+            memory](../operating/MONITORING.md#purlinreplicadiverged).",
+    }
+    REPLICA_FAILED = "replica_failed", Degraded, alarm {
+        meaning: "A replica is offline after a failed write, sync or assertion, or could not be \
+            opened.",
+        cure: "Fix the cause that its log names. Restart the node.",
+    }
+    REPLICAS_DISAGREE = "replicas_disagree", Impaired, alarm {
+        meaning: "A partition's replicas hold different records, and [no majority \
+            decides](../operating/RECOVERY.md#replicas-that-disagree).",
+        cure: "Start any missing replica, or [choose the replica to \
+            keep](../operating/RECOVERY.md#replicas-that-disagree).",
+    }
+    RESTORE_POINT_STALE = "restore_point_stale", Degraded {
+        meaning: "A [restore point](TIERING.md#restore-points) has been failing or uploading for \
+            a minute, or points have left out the named topics for that long.",
+        cure: "Bring back the leaders or the uploads of those topics.",
+    }
+    RESTORE_UNFINISHED = "restore_unfinished", Notice {
+        meaning: "Topics reject writes until their [restore](../operating/BACKUP.md) finishes.",
+        cure: "Repeat the command if it was interrupted.",
+    }
+    RPC_UNREACHABLE = "rpc_unreachable", Degraded {
+        meaning: "Other nodes respond to this one, but cannot connect to its rpc port. The \
+            controller fences such a node.",
+        cure: "Check its firewall and its `--advertise-rpc`.",
+    }
+    SCHEMA_REGISTRY_FULL = "schema_registry_full", Degraded {
+        meaning: "The registry is over 90% of its size limit.",
+        cure: "[Delete versions permanently](../using/SCHEMAS.md#evolve-a-schema) that no record \
+            uses.",
+    }
+    SCHEMA_REGISTRY_UNAVAILABLE = "schema_registry_unavailable", Impaired {
+        meaning: "The [schema registry](REGISTRY.md) has no leader or cannot be loaded, the \
+            node's last call to it failed, or the metadata version is too low.",
+        cure: "Start the nodes that hold `__purlin_schemas`, or [finalise the \
+            upgrade](../operating/UPGRADING.md).",
+    }
+    SCHEMAS_MISSING = "schemas_missing", Notice {
+        meaning: "A topic validates records, but no schema was ever stored.",
+        cure: "Register a schema, or turn the topic's validation off.",
+    }
+    SEED_CONFLICT = "seed_conflict", Degraded, alarm {
+        meaning: "The node has created a cluster of its own, although [a seed belongs to \
+            another](../operating/OPERATIONS.md#machines-in-different-clusters).",
+        cure: "[Choose the cluster to \
+            keep](../operating/OPERATIONS.md#machines-in-different-clusters), and join it.",
+    }
+    SHARE_DELAY_IGNORED = "share_delay_ignored", Notice {
+        meaning: "In the last hour, a group without `purlin.share.delay.enable` had a [delayed \
+            job](../using/QUEUES.md#delayed-jobs).",
+        cure: "Set it to `true`, or to `false` if the group is meant to ignore delays.",
+    }
+    SHARE_DELAY_MALFORMED = "share_delay_malformed", Notice {
+        meaning: "In the last hour, a job was not [delayed](../using/QUEUES.md#delayed-jobs) \
+            because its header is no time.",
+        cure: "Have the producer send epoch milliseconds, or RFC 3339 with a zone.",
+    }
+    SHARE_JOBS_UNREADABLE = "share_jobs_unreadable", Notice {
+        meaning: "A queue's next job is [only in the bucket](QUEUES.md#tiered-topics), and \
+            cannot be read.",
+        cure: "[Restore access to the bucket](../operating/TIERING.md#failures).",
+    }
+    SHARE_PARTITIONS_EXHAUSTED = "share_partitions_exhausted", Impaired {
+        meaning: "The node leads 20,000 pairs of share group and partition, and refuses more. \
+            With ACLs, it is a warning from 15,000 on.",
+        cure: "Delete unused share groups.",
+    }
+    SHARE_RECORDS_EXPIRED = "share_records_expired", Notice {
+        meaning: "Retention, compaction or DeleteRecords removed unfinished jobs in the last \
+            hour.",
+        cure: "Have the producers send those jobs again. Add workers, or raise the retention.",
+    }
+    SHARE_RETENTION_NEAR = "share_retention_near", Notice {
+        meaning: "[Retention](../using/QUEUES.md#retention) is about to delete unfinished jobs.",
+        cure: "Add workers, or raise the retention.",
+    }
+    SHARE_STATE_FULL = "share_state_full", Impaired {
+        meaning: "In the last minute, a coordinator refused delivery state because it holds too \
+            much. It is only a warning if due times and keys were refused.",
+        cure: "Delete unused share groups.",
+    }
+    SHARE_WAITING_FULL = "share_waiting_full", Notice {
+        meaning: "So many jobs [wait](LIMITS.md#queues) in a partition that later ones are not \
+            delivered.",
+        cure: "The [metrics](METRICS.md#queues) show what they wait for. Fix that, or raise the \
+            memory budget.",
+    }
+    SNAPSHOT_LAST_COPY = "snapshot_last_copy", Notice {
+        meaning: "A log has lost records that an earlier [topic \
+            snapshot](../operating/TIERING.md#compacted-topics) has.",
+        cure: "Run the command in the message within the grace period.",
+    }
+    STRAY_REPLICAS = "stray_replicas", Notice, alarm {
+        meaning: "The node keeps [directories that belong to no \
+            replica](STORAGE.md#stray-directories).",
+        cure: "Export the records that you need, and delete the directories.",
+    }
+    TRANSACTION_HANGING = "transaction_hanging", Impaired, alarm {
+        meaning: "A transaction has been open for longer than `transaction.max.timeout.ms`, and \
+            [blocks `read_committed` consumers](../using/TRANSACTIONS.md#health-findings).",
+        cure: "[Find it, and abort it](../using/TRANSACTIONS.md#health-findings).",
+    }
+    UNDER_REPLICATED = "under_replicated", Degraded, counted {
+        meaning: "A partition with a replica here has one that is out of sync. A partition that \
+            a [rebalance](../operating/OPERATIONS.md#rebalancing) is copying counts too.",
+        cure: "Start the missing nodes. If all run, [check the \
+            follower](../operating/MONITORING.md#purlinunderreplicated).",
+    }
+    WAL_CORRUPT = "wal_corrupt", Notice, alarm {
+        meaning: "A start found corruption in the [write-ahead \
+            log](DURABILITY.md#the-write-ahead-log). Affected records have their own findings.",
+        cure: "Check the disk, and move the saved files out of `DIR/quarantine`.",
+    }
+    WAL_UNREADABLE = "wal_unreadable", Degraded, alarm {
+        meaning: "The node cannot read a file of the write-ahead log, so no replica opens. Its \
+            log names the file.",
+        cure: "Fix the disk. If other replicas have the records, you can [move that file \
+            away](DURABILITY.md#faults-that-cost-only-availability).",
+    }
+    WRITES_STALLED = "writes_stalled", Impaired {
+        meaning: "A write to a partition that the node leads has waited for 3 s, so the \
+            partition counts as not writable. The message names the awaited replicas.",
+        cure: "Check the disks and links of those replicas.",
+    }
 }

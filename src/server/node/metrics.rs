@@ -84,7 +84,12 @@ pub(super) fn render_starting(started: Instant, findings: &[Finding]) -> String 
 
 fn process(out: &mut Page, started: Instant) {
     let version = [env!("CARGO_PKG_VERSION").to_owned()];
-    out.gauges("purlin_build_info", "The release that runs.", ["version"], [(version, 1)]);
+    out.gauges(
+        "purlin_build_info",
+        "Always 1; the label names the release.",
+        ["version"],
+        [(version, 1)],
+    );
     let uptime = started.elapsed().as_secs_f64();
     out.gauge("purlin_uptime_seconds", "Time since the start of the process.", uptime);
     out.counter(
@@ -122,10 +127,10 @@ fn storage(out: &mut Page, services: &Services) {
 fn health(out: &mut Page, findings: &[Finding]) {
     out.flag("purlin_ready", "Whether /readyz reports ready.", is_ready(findings));
     let healthy = findings.iter().all(|finding| finding.impact == Impact::Notice);
-    out.flag("purlin_healthy", "Whether the node has no problem.", healthy);
+    out.flag("purlin_healthy", "Whether /healthz returns 200.", healthy);
     let codes: BTreeSet<&str> = findings.iter().map(|finding| finding.code.as_str()).collect();
     let rows = codes.into_iter().map(|code| ([code.to_owned()], 1));
-    out.gauges("purlin_health_finding", "Current problems of this node, by code.", ["code"], rows);
+    out.gauges("purlin_health_finding", "1 for each current finding of this node.", ["code"], rows);
 }
 
 fn integrity(out: &mut Page, services: &Services) {
@@ -133,7 +138,7 @@ fn integrity(out: &mut Page, services: &Services) {
     out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);
     out.counter("purlin_scrub_passes", "Completed scrubs of all logs.", counts.scrub_passes);
     out.counter("purlin_corrupt_ranges", "Corrupt ranges found.", counts.corrupt_ranges);
-    out.counter("purlin_repaired_ranges", "Ranges repaired.", counts.repaired_ranges);
+    out.counter("purlin_repaired_ranges", "Corrupt ranges repaired.", counts.repaired_ranges);
     let bytes: u64 = counts.quarantined.iter().map(|file| file.bytes).sum();
     out.gauge("purlin_quarantine_bytes", "Size of the quarantine directory.", bytes);
 }
@@ -147,28 +152,28 @@ fn clients(out: &mut Page, kafka: &kafka::Metrics) {
     );
     out.counter(
         "purlin_kafka_connections_refused",
-        "Client connections refused because a cap was reached.",
+        "Client connections refused because a limit was reached.",
         get(&kafka.connections_refused),
     );
     out.counter("purlin_kafka_requests", "Requests handled.", get(&kafka.requests));
     out.counter(
         "purlin_kafka_requests_rejected",
-        "Connections closed because a request made no sense.",
+        "Connections closed because of a malformed request.",
         get(&kafka.requests_rejected),
     );
     out.counter(
         "purlin_kafka_produce_bytes",
-        "Bytes of record batches taken in.",
+        "Bytes of record batches from clients.",
         get(&kafka.produce_bytes),
     );
     out.counter(
         "purlin_kafka_fetch_bytes",
-        "Bytes of record batches handed out.",
+        "Bytes of record batches to clients.",
         get(&kafka.fetch_bytes),
     );
     out.gauge(
         "purlin_kafka_fetch_sessions",
-        "Fetch sessions that are remembered.",
+        "Fetch sessions that this node holds.",
         get(&kafka.fetch_sessions),
     );
 }
@@ -209,7 +214,7 @@ fn partitions(out: &mut Page, services: &Services) {
 fn groups(out: &mut Page, services: &Services) {
     out.gauges(
         "purlin_group_lag_records",
-        "Records between what a group has committed and the end, by group and topic; on its coordinator.",
+        "Records between a group's committed offsets and the end; on its coordinator.",
         ["group", "topic"],
         largest(services.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
     );
@@ -219,7 +224,7 @@ fn groups(out: &mut Page, services: &Services) {
 fn share_groups(out: &mut Page, services: &Services) {
     let all = services.delivery.figures();
     out.gauge("purlin_share_sessions", "Open share sessions.", services.delivery.session_count());
-    out.gauge("purlin_share_partitions", "Share-partitions that this node leads.", all.len());
+    out.gauge("purlin_share_partitions", "Pairs of share group and partition led here.", all.len());
     let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
         let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
         for queue in &all {
@@ -232,7 +237,7 @@ fn share_groups(out: &mut Page, services: &Services) {
     let labels = ["group", "topic"];
     let help = "Records that a share group has not finished; on their leaders.";
     out.gauges("purlin_share_backlog_records", help, labels, sums(|it| it.backlog));
-    let help = "Records that members have acquired.";
+    let help = "Records that a worker holds.";
     out.gauges("purlin_share_in_flight_records", help, labels, sums(|it| it.in_flight));
     let help = "Records that wait for their next delivery.";
     out.gauges("purlin_share_backing_off_records", help, labels, sums(|it| it.backing_off));
@@ -255,7 +260,7 @@ fn share_groups(out: &mut Page, services: &Services) {
     let counts = |value: fn(&Totals) -> u64| {
         largest(totals.iter().map(|(row, totals)| (row.clone(), value(totals))))
     };
-    let help = "Records that members have accepted.";
+    let help = "Records that workers have accepted.";
     out.counters("purlin_share_accepted_records", help, labels, counts(|it| it.accepted));
     let help = "Deliveries of a record after its first.";
     out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
@@ -343,7 +348,7 @@ fn compaction(out: &mut Page, services: &Services) {
     let counts = &services.reconciler.petitions.counts;
     out.counter(
         "purlin_compaction_rounds",
-        "Logs that were compacted, each round counted.",
+        "Rounds of compaction, each of one log.",
         counts.cleaner_rounds.get(),
     );
     out.counter(
@@ -403,7 +408,7 @@ fn replication(out: &mut Page, services: &Services) {
     );
     out.counter(
         "purlin_leader_elections",
-        "Leaderships of partitions that began on this node.",
+        "Times that this node became a partition's leader.",
         counts.leaderships.get(),
     );
     let image = services.metadata.image();
@@ -432,13 +437,13 @@ fn follower_lag(out: &mut Page, services: &Services) {
     }
     out.gauges(
         "purlin_replica_lag_offsets",
-        "Offsets that a follower is behind the partitions that this node leads, all together.",
+        "How far a follower is behind, summed over the partitions that this node leads.",
         ["follower"],
         lags.into_iter().map(|(follower, lag)| ([follower.to_string()], lag)),
     );
     out.gauge(
         "purlin_partitions_catching_up",
-        "Partitions that this node copies, and is far behind in.",
+        "Replicas on this node that are far behind their leaders.",
         services.reconciler.fetchers.behind_count(),
     );
 }
