@@ -43,7 +43,7 @@ impl Error {
             |code, message, next| Shown::new(StatusCode::FORBIDDEN, code, message, next);
         match self {
             Self::BadRequest(_) => Shown::bad_request(message)
-                .next("Correct the request; docs/using/CONSOLE_API.md lists the parameters."),
+                .next("Correct the request; docs/reference/CONSOLE_API.md lists the parameters."),
             Self::Forbidden(_) => Shown::forbidden(message),
             Self::RecordsHidden(_) => forbidden(
                 "records_hidden",

@@ -8,7 +8,7 @@ use serde_json::json;
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "skip", "limit"])?;
     let state = Resource::topic(connect::STATE_TOPIC);
-    call.may.require(Operation::Read, state, "read the connectors' state topic")?;
+    call.may.require(Operation::Read, state, "read the pipelines' state topic")?;
     let session = call.session().await?;
     let listed = connect::list(&session.cluster).await;
     let mut all = listed.map_err(|error| Error::Unavailable(error.to_string()))?;

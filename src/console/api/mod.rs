@@ -129,7 +129,7 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["acls"] => access::acls(call).await,
         ["quotas"] => access::quotas(call).await,
         _ => Err(Error::NotFound(
-            "no such resource; docs/using/CONSOLE_API.md lists them".to_owned(),
+            "no such resource; docs/reference/CONSOLE_API.md lists them".to_owned(),
         )),
     }
 }

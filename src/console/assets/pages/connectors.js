@@ -19,7 +19,7 @@ const freshness = (one) => [
 export function connectorsPage(view) {
   const [list, errors] = [h('div'), h('div')]
   return {
-    title: 'Connectors',
+    title: 'Pipelines',
     command: () => [['connect', 'list']],
     body: [card(null, searchBox(view, 'Search pipelines'), list), errors],
     pause: () => 5000,
