@@ -25,6 +25,8 @@ from ..session import Session
 PARTITIONS = 6
 #: This is longer than a node keeps freed pages.
 TRIM_S = 33
+#: A job whose response a kill took comes again when its lock ends, after 30 s. Its member then waits for this long.
+LOCK_WAIT_S = 40
 #: With these, a trial need not wait 5 s for its assignment.
 QUICK = {"group.share.min.heartbeat.interval.ms": 200}
 GROUP = ("share.auto.offset.reset=earliest", "share.heartbeat.interval.ms=400", "share.assignment.interval.ms=0")
@@ -144,7 +146,7 @@ def killed(session: Session, records: int, flags: str, with_state: bool = False)
 def waiting(session: Session) -> None:
     given = session.given
     span_s = given.time * 20 / 3
-    due = f"-records={max(int(span_s * given.rate), 4)} -delay={span_s / 10:.3f}s -spread={span_s:.3f}s -time=10m"
+    due = f"-records={max(int(span_s * given.rate), 4)} -delay={span_s / 10:.3f}s -spread={span_s:.3f}s -time={span_s + LOCK_WAIT_S:.3f}s"
     topics = {"none": 0, "many": given.records}
     titles = {name: f"{records // 2:,} jobs wait" for name, records in topics.items()}
 

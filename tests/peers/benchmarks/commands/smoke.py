@@ -24,7 +24,7 @@ def check(session: Session, arguments: list[str]) -> str:
     figures = log.with_suffix(".json")
     began = time.monotonic()
     command = [sys.executable, machine.ROOT / "tests/peers/run", *arguments, "--smoke", "--binary", session.binary, "--json", figures]
-    with Process(["timeout", RUN_S_MAX, *command], log) as process:
+    with Process(["timeout", "--foreground", RUN_S_MAX, "setpriv", "--pdeathsig", "TERM", *command], log) as process:
         _, waited, usage = os.wait4(process.pid, 0)
         status = process.returncode = os.waitstatus_to_exitcode(waited)
     if status:

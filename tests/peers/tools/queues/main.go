@@ -123,7 +123,7 @@ func main() {
 	if *rate > 0 {
 		*records = int64(float64(*rate) * limit.Seconds())
 		// The last records get time to arrive.
-		*limit += 2 * time.Minute
+		*limit += 30 * time.Second
 		go write(*records, *rate)
 	} else if *delay > 0 {
 		write(*records, 0)
