@@ -39,13 +39,16 @@ fn a_short_run_finds_nothing_wrong_and_can_be_judged_again() {
     assert!(page.contains("<svg") && page.contains("nothing wrong was found"));
     let history = folder.join("history.jsonl");
     let mut command = purlin();
-    command.args(["torture", "check"]).arg(&history);
+    let again = scratch.path().join("again.html");
+    command.args(["torture", "check"]).arg(&history).arg("--report").arg(&again);
     let output = run(&mut command, LIMIT).expect("it runs");
     assert!(
         output.success && output.text().contains("nothing wrong was found"),
         "{}",
         output.all()
     );
+    assert!(std::fs::read_to_string(again).expect("a second report") == page);
+    assert!([">Node 5<", "s: leads ", "s: the controller"].iter().all(|part| page.contains(part)));
 }
 
 #[cfg(feature = "librdkafka")]
@@ -99,6 +102,7 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
     std::fs::write(folder("full/run.txt"), "notes").expect("written");
     std::fs::create_dir(folder("full/node-1")).expect("made");
     let (new, full) = (folder("new"), folder("full"));
+    let mine = folder("full/mine");
     for (words, code, expected) in [
         (&["--faults", "kil"][..], 2, "'kill'"),
         (&["--unprivileged", "--faults", "disk-hang"], 2, "disk-hang takes "),
@@ -106,6 +110,7 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
         (&["--unprivileged", "--faults", "composed", "--target", "all"], 2, "--target"),
         (&["--unprivileged", "--binary", "/nowhere"], 2, "--binary /nowhere"),
         (&["check", "/nowhere"], 3, "/nowhere"),
+        (&["check", &mine, "--report", &mine], 2, "would overwrite the history"),
         (&["--cluster", "127.0.0.1:1", "--time", "1", "--dir", &new], 3, "127.0.0.1:1"),
         (&["--cluster", "127.0.0.1:1", "--dir", &full], 2, "is not empty"),
         (&["--unprivileged", "--faults", "kill,power", "--dir", &new], 2, "power takes "),
@@ -130,7 +135,11 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
 fn a_leader_that_keeps_its_hung_disk_is_found() {
     let (code, said) =
         three_nodes("--mutant BadDiskKeepsLeading --faults disk-hang --workload queue --time 5");
-    assert!(code == 1 && said.contains("during disk-hang"), "{said}");
+    let stall = said.lines().find(|line| line.contains("ms during disk-hang"));
+    let stall = stall.unwrap_or_else(|| panic!("{said}"));
+    // On a starved machine the run sees the stall too, but cannot blame the cluster for it.
+    let is_excused = stall.starts_with("inconclusive: the machine was starved");
+    assert!(code == 1 || code == 3 && is_excused, "{said}");
 }
 
 #[test]

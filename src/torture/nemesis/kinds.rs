@@ -13,7 +13,7 @@ pub enum FaultKind {
     Stop,
     /// Processes stand still, and go on (SIGSTOP)
     Pause,
-    /// The network falls apart, in one of the ways that follow
+    /// Links between nodes are cut, as in one of the `partition-` faults
     Partition,
     /// One node is cut off from all others
     PartitionOne,

@@ -174,7 +174,6 @@ impl<'a> Chart<'a> {
         self.y = self.y.max(top + BAR_HEIGHT) + PADDING;
     }
 
-    /// An outage covers the roles, because the metadata names a dead leader until it is fenced.
     fn roles(&mut self, lane: &Lane) {
         let end_s = self.timeline.end_s;
         let bar = |class, span, label: &str, tooltip: &str| {
@@ -320,7 +319,7 @@ impl<'a> Chart<'a> {
         let started_ms = self.timeline.setup.as_ref().map(|setup| setup.started_ms);
         self.text("", 16.0, bottom + 16.0, "Since the start");
         if started_ms.is_some() {
-            self.text("", 16.0, bottom + 30.0, "UTC, as in the logs");
+            self.text("", 16.0, bottom + 30.0, "UTC");
         }
         let least_s = self.window.length_s() / TICKS_MAX;
         let steps_s = [1.0, 2.0, 5.0, 10.0, 15.0, 30.0, 60.0, 120.0, 300.0, 600.0];

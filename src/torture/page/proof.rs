@@ -3,7 +3,7 @@
 use super::timeline::{Span, Timeline, seconds};
 use super::words::{count, counted, meaning, numbers_after, text};
 use super::{card, folded, table};
-use crate::torture::check::{Finding, Verdict};
+use crate::torture::check::{Anomaly, Finding, Verdict};
 use crate::torture::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Value};
 use std::collections::BTreeMap;
 
@@ -29,7 +29,10 @@ pub(super) fn findings(ops: &[Op], timeline: &Timeline, verdict: &Verdict) -> St
         let Some((first, others)) = kept.split_first() else { continue };
         let mut body = first.clone();
         if !others.is_empty() {
-            let summary = format!("{} more of {}", others.len(), count(*found as u64 - 1));
+            let summary = match *found == kept.len() {
+                true => counted(others.len() as u64, "more finding"),
+                false => format!("The next {} of {} findings", others.len(), count(*found as u64)),
+            };
             body += &folded(&summary, &others.concat());
         }
         let name = anomaly.name();
@@ -58,6 +61,10 @@ fn prove(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
         html += &format!("<pre>{}</pre>", text(log));
     }
     let subject = Subject::of(claim);
+    // No entry shows an absence, but the last read of the key shows where its log ended.
+    if finding.anomaly == Anomaly::Unseen && entries.iter().any(|op| !op.steps().is_empty()) {
+        entries.extend(ops.iter().rfind(|op| subject.is_read_by(op)));
+    }
     let mut rows = String::new();
     for op in entries.iter().take(OPS_SHOWN) {
         let is_quoted = matches!(&op.action, Action::Fault(mark) if mark.what == finding.what);
@@ -131,6 +138,15 @@ impl Subject {
         }
     }
 
+    fn is_named(&self, key: Key) -> bool {
+        self.keys.contains(&u64::from(key.0))
+    }
+
+    fn is_read_by(&self, op: &Op) -> bool {
+        let is_read = |step: &Step| matches!(step, Step::Poll(seen) if seen.keys().any(|key| self.is_named(*key)));
+        op.steps().iter().any(is_read)
+    }
+
     fn show(&self, op: &Op) -> String {
         let mut lists: BTreeMap<(&str, Key), Vec<Record>> = BTreeMap::new();
         for step in op.steps() {
@@ -149,7 +165,7 @@ impl Subject {
         if lists.is_empty() {
             return text(&history::words(&op.action));
         }
-        let is_named = |key: &Key| self.keys.contains(&u64::from(key.0));
+        let is_named = |key: &Key| self.is_named(*key);
         let is_txn = matches!(op.action, Action::Txn(_));
         // What else a transaction did is part of the proof.
         if !is_txn && lists.keys().any(|(_, key)| is_named(key)) {

@@ -110,6 +110,13 @@ fn a_finding_shows_its_records_in_the_middle_of_a_long_poll() {
 }
 
 #[test]
+fn a_record_that_is_missing_at_the_end_is_shown_with_the_last_read() {
+    let mut history = History::with_a_kill();
+    history.read((0..99).zip(0..));
+    assert_shows(&history.page(), &["<mark>99@99</mark>", "read from key 3: 0@0 … 98@98"]);
+}
+
+#[test]
 fn a_fault_that_did_not_run_has_its_reason() {
     let mut history = History::intact();
     let selected = vec!["kill".to_owned(), "pause".to_owned()];
@@ -134,8 +141,8 @@ fn a_replaced_node_leads_in_the_lane_of_its_number() {
     history.fault(10, ALL, "healed", false);
     let page = history.page();
     let bars = [
-        "2.0 to 8.0 s: leads 2 partitions",
-        "2.0 to 8.0 s: the controller",
+        "2.0 to 6.0 s: leads 2 partitions",
+        "2.0 to 6.0 s: the controller",
         "6.0 to 10.0 s: stopping",
     ];
     assert_shows(&page, &bars);

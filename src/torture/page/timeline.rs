@@ -56,6 +56,18 @@ pub(super) struct Lane {
     /// How many of the main partitions the node leads.
     pub(super) leads: Track<usize>,
     pub(super) is_controller: Track<bool>,
+    /// Both of those as the metadata last had them.
+    reported: (usize, bool),
+}
+
+impl Lane {
+    /// A node has no role while it is down or paused, although the metadata names it until it is fenced.
+    fn update_roles(&mut self, second: f64) {
+        let runs = self.process.0.last().is_none_or(|(_, state)| *state == State::Up);
+        let (leads, is_controller) = if runs { self.reported } else { (0, false) };
+        self.leads.set(second, leads);
+        self.is_controller.set(second, is_controller);
+    }
 }
 
 /// A fault, until the cluster had recovered from it.
@@ -189,6 +201,7 @@ impl<'a> Reader<'a> {
             Note::Process { node, state } => {
                 if let Some(lane) = self.timeline.lane(node as u64) {
                     lane.process.set(second, state);
+                    lane.update_roles(second);
                 }
             }
             Note::Leaders { controller, leaders } => {
@@ -199,8 +212,9 @@ impl<'a> Reader<'a> {
                     self.timeline.lane(*leader);
                 }
                 for (node, lane) in &mut self.timeline.lanes {
-                    lane.leads.set(second, leaders.iter().filter(|leader| *leader == node).count());
-                    lane.is_controller.set(second, controller == Some(*node));
+                    let leads = leaders.iter().filter(|leader| *leader == node).count();
+                    lane.reported = (leads, controller == Some(*node));
+                    lane.update_roles(second);
                 }
                 self.timeline.has_leaders = true;
             }

@@ -52,7 +52,7 @@ pub(super) fn numbers_after(text: &str, noun: &str) -> Vec<u64> {
 pub(super) fn meaning(anomaly: Anomaly) -> &'static str {
     match anomaly {
         Anomaly::LostWrite => "A record that was acknowledged or read is gone.",
-        Anomaly::Unseen => "An acknowledged record is missing from the end of its partition.",
+        Anomaly::Unseen => "An acknowledged record was missing when everything was read back.",
         Anomaly::InconsistentOffsets => "Two different records were seen at the same offset.",
         Anomaly::Duplicate => "A record that was sent once is stored twice.",
         Anomaly::AbortedRead => "A record was read although its write failed or was aborted.",
