@@ -1,22 +1,24 @@
-//! The power loss of `purlin torture`, under Apache Kafka with its default settings: three KRaft nodes, each
-//! on a disk that forgets what was not synced, the same clients, the same judge. Once with ext4 above the disk,
-//! as a machine has it: the kernel writes back what nobody syncs, after a while. Once without: then only what
-//! Kafka itself syncs is kept.
+//! The same power loss under Purlin and under Apache Kafka: three nodes with their default settings, each on a
+//! disk that forgets what was not synced, the same clients, the same judge. With ext4 above the disk, as a machine
+//! has it, the kernel writes back what nobody syncs, after a while. Without it, only what was synced is kept.
 //!
-//! Not part of `cargo test`: it is about somebody else's software. `cargo test --test on_demand torture_kafka --
-//! --nocapture` prints what was lost; `PURLIN_POWER_ROUNDS` and `PURLIN_RATE` change it. The machine should
-//! have nothing else to do: a JVM that starts late is no finding.
+//! Not part of `cargo test`: it is about somebody else's software. `tests/tier kafka-power-loss` prints what was
+//! lost; `PURLIN_POWER_ROUNDS` and `PURLIN_RATE` change it. The machine should have nothing else to do: a JVM
+//! that starts late is no finding.
 
 use crate::common::shell::{Guard, run_well};
 use crate::common::wait::Wait;
-use crate::common::{scratch, setting, tools};
+use crate::common::{purlin, scratch, setting, tools};
 use purlin::client::Address;
 use purlin::env::shutdown;
 use purlin::torture::disk::{Cut, FileSystem, PowerDisk};
-use purlin::torture::{Bounds, Options, Target, Workload, report, run};
+use purlin::torture::history::{self, Action, Kind, Op, Step};
+use purlin::torture::{Anomaly, Bounds, Options, Target, Workload, report, run};
+use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const NODES: usize = 3;
@@ -34,8 +36,18 @@ const UP: Duration = Duration::from_secs(45);
 /// What nobody waits for: the load ends after the last cut.
 const LOAD_MAX: Duration = Duration::from_secs(3_600);
 
+/// Each case needs the whole machine.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+#[derive(Debug, Clone, Copy)]
+enum Broker {
+    Purlin,
+    /// With these lines in its properties.
+    Kafka(&'static str),
+}
+
 struct Node {
-    properties: PathBuf,
+    start: Command,
     port: u16,
     log: PathBuf,
     process: Option<Guard>,
@@ -64,14 +76,37 @@ fn properties(id: usize, ports: &[u16], controllers: &[u16], data: &Path) -> Str
     )
 }
 
+/// Formats a Kafka node, and returns the command that starts it.
+fn kafka(file: &Path, properties: &str) -> Command {
+    let jars = tools::kafka_jars().unwrap_or_else(|error| panic!("{error}"));
+    std::fs::write(file, properties).expect("written");
+    let mut format = Command::new("java");
+    format.args(["-cp", &jars, "kafka.tools.StorageTool", "format", "-t", CLUSTER, "-c"]);
+    run_well(format.arg(file), BOOT_MAX).unwrap_or_else(|error| panic!("{error}"));
+    let mut java = Command::new("java");
+    java.args(["-Xmx512m", "-Dlog4j2.level=INFO", "-cp", &jars, "kafka.Kafka"]).arg(file);
+    java
+}
+
+/// `purlin node HOW…`, on the ports for clients, nodes and operators.
+fn purlin_node(how: &[&str], ports: [u16; 3], data: &Path) -> Command {
+    let mut command = purlin();
+    command.arg("node").args(how).arg("--data-dir").arg(data);
+    for (flag, port) in ["--kafka", "--rpc", "--admin"].into_iter().zip(ports) {
+        command.args([flag, &format!("127.0.0.1:{port}")]);
+    }
+    command
+}
+
+fn spawn(command: &mut Command, log: &Path) -> Guard {
+    let log = std::fs::File::create(log).expect("a log file");
+    command.stdin(Stdio::null()).stderr(log.try_clone().expect("a second handle")).stdout(log);
+    Guard(command.spawn().expect("the node starts"))
+}
+
 impl Node {
-    fn launch(&mut self, jars: &str) {
-        let log = std::fs::File::create(&self.log).expect("a log file");
-        let mut java = Command::new("java");
-        java.args(["-Xmx512m", "-Dlog4j2.level=INFO", "-cp", jars, "kafka.Kafka"])
-            .arg(&self.properties);
-        java.stdin(Stdio::null()).stderr(log.try_clone().expect("a second handle")).stdout(log);
-        self.process = Some(Guard(java.spawn().expect("java starts")));
+    fn launch(&mut self) {
+        self.process = Some(spawn(&mut self.start, &self.log));
     }
 
     fn kill(&mut self) {
@@ -111,16 +146,37 @@ fn show_missing(nodes: &[Node]) {
     }
 }
 
-fn cut_power(above: Option<FileSystem>) {
-    let jars = tools::kafka_jars().unwrap_or_else(|error| panic!("{error}"));
+/// How many records were acknowledged, and how many of those the last reader of everything did not get.
+fn count_lost(ops: &[Op]) -> (usize, usize) {
+    let succeeded = || ops.iter().filter(|op| op.kind == Kind::Ok);
+    let reads_all = |op: &&Op| matches!(&op.action, Action::Assign(assign) if assign.from_start);
+    let reader = succeeded().rfind(reads_all).expect("everything was read back").process;
+    let sent = succeeded().flat_map(Op::steps).filter_map(Step::sent);
+    let mut missing: BTreeSet<_> = sent.map(|(key, value, _)| (key, value)).collect();
+    let acknowledged = missing.len();
+    for step in ops.iter().filter(|op| op.process == reader).flat_map(Op::steps) {
+        let Step::Poll(seen) = step else { continue };
+        for (key, records) in seen {
+            for (_, value) in records {
+                missing.remove(&(*key, *value));
+            }
+        }
+    }
+    (acknowledged, missing.len())
+}
+
+/// Starts three nodes, cuts their power under load, and returns the lost records if all could be read back.
+fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
+    let _alone = ONE_AT_A_TIME.lock();
     let folder = scratch("kafka-power-");
     let below = |name: &str, id: usize| {
         let path = folder.path().join(format!("{name}-{id}"));
         std::fs::create_dir(&path).expect("made");
         path
     };
-    let ports = free_ports(2 * NODES);
-    let (ports, controllers) = ports.split_at(NODES);
+    let ports = free_ports(3 * NODES);
+    let (ports, others) = ports.split_at(NODES);
+    let (controllers, admins) = others.split_at(NODES);
     let mut disks = Vec::new();
     let mut nodes = Vec::new();
     for id in 1..=NODES {
@@ -131,17 +187,26 @@ fn cut_power(above: Option<FileSystem>) {
             disk.format(kind, &root).expect("formatted");
         }
         let data = root.join("data");
-        let file = folder.path().join(format!("{id}.properties"));
-        std::fs::write(&file, properties(id, ports, controllers, &data)).expect("written");
-        let mut format = Command::new("java");
-        format.args(["-cp", &jars, "kafka.tools.StorageTool", "format", "-t", CLUSTER, "-c"]);
-        run_well(format.arg(&file), BOOT_MAX).unwrap_or_else(|error| panic!("{error}"));
-        settle(&data);
         let log = folder.path().join(format!("{id}.log"));
-        nodes.push(Node { properties: file, port: ports[id - 1], log, process: None });
+        let port = ports[id - 1];
+        nodes.push(match broker {
+            Broker::Kafka(more) => {
+                let file = folder.path().join(format!("{id}.properties"));
+                let start = kafka(&file, &(properties(id, ports, controllers, &data) + more));
+                settle(&data);
+                Node { start, port, log, process: None }
+            }
+            Broker::Purlin => {
+                let own = [port, controllers[id - 1], admins[id - 1]];
+                let seed = format!("127.0.0.1:{}", controllers[0]);
+                let how = if id == 1 { vec!["init"] } else { vec!["join", "--seed", &seed] };
+                let process = Some(spawn(&mut purlin_node(&how, own, &data), &log));
+                Node { start: purlin_node(&["start"], own, &data), port, log, process }
+            }
+        });
         disks.push(disk);
     }
-    nodes.iter_mut().for_each(|node| node.launch(&jars));
+    nodes.iter_mut().filter(|node| node.process.is_none()).for_each(Node::launch);
     wait_for_all(&nodes).expect("three nodes start");
     std::thread::sleep(Duration::from_secs(5));
 
@@ -159,7 +224,7 @@ fn cut_power(above: Option<FileSystem>) {
         librdkafka: false,
         seed: crate::seed::get(1),
         folder: folder.path().join("results"),
-        again: "cargo test --test on_demand torture_kafka".to_owned(),
+        again: "tests/tier kafka-power-loss".to_owned(),
         bounds: Bounds::default(),
     };
     let (trigger, stop) = shutdown::channel();
@@ -173,7 +238,7 @@ fn cut_power(above: Option<FileSystem>) {
         for disk in &mut disks {
             disk.power_cycle(Cut::Everything).expect("cut and mounted again");
         }
-        nodes.iter_mut().for_each(|node| node.launch(&jars));
+        nodes.iter_mut().for_each(Node::launch);
         match wait_for_all(&nodes) {
             Some(took) => {
                 println!("power cut {round}: there again after {:.1} s", took.as_secs_f64())
@@ -185,19 +250,36 @@ fn cut_power(above: Option<FileSystem>) {
         }
     }
     trigger.begin();
-    match load.join().expect("the load ends") {
-        Ok(verdict) => println!("{}", report::summary(&verdict)),
-        Err(error) => println!("the run could not be judged: {error}"),
-    }
+    let verdict = load.join().expect("the load ends");
     nodes.iter_mut().for_each(Node::kill);
+    let verdict = verdict.map_err(|error| println!("the run could not be judged: {error}")).ok()?;
+    println!("{}", report::summary(&verdict));
+    if verdict.unchecked.contains(&Anomaly::LostWrite) {
+        return None;
+    }
+    let file = std::fs::File::open(folder.path().join("results/history.jsonl")).expect("a history");
+    let ops = history::parse(std::io::BufReader::new(file)).expect("a whole history");
+    let (acknowledged, lost) = count_lost(&ops);
+    println!("{broker:?} on {above:?}: {lost} of {acknowledged} acknowledged records were lost");
+    Some(lost)
 }
 
 #[test]
-fn apache_kafka_when_the_power_goes() {
-    for (above, name) in
-        [(Some(FileSystem::Ext4), "on ext4"), (None, "on a disk that keeps what was synced")]
-    {
-        println!("Apache Kafka {name}:");
-        cut_power(above);
-    }
+fn purlin_on_ext4() {
+    assert_eq!(cut_power(Broker::Purlin, Some(FileSystem::Ext4)), Some(0));
+}
+
+#[test]
+fn apache_kafka_on_ext4() {
+    cut_power(Broker::Kafka(""), Some(FileSystem::Ext4));
+}
+
+#[test]
+fn apache_kafka_that_syncs_on_ext4() {
+    cut_power(Broker::Kafka("log.flush.interval.messages=1\n"), Some(FileSystem::Ext4));
+}
+
+#[test]
+fn apache_kafka_on_a_disk_that_keeps_only_what_was_synced() {
+    cut_power(Broker::Kafka(""), None);
 }
