@@ -8,6 +8,7 @@ mod access;
 mod cluster;
 mod compat;
 mod fetch_backlog;
+mod fetch_streaming;
 mod fuzz;
 mod hostile;
 mod parity;

@@ -21,19 +21,19 @@
 
 use super::Pools;
 use super::frame::Leases;
+use super::output::{Deferred, Output, WRITE_SLICES_MAX};
 use super::responses::Watch;
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
-use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::SocketAddr;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -48,23 +48,24 @@ use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader};
 
 use crate::env::shutdown::Shutdown;
 use crate::limits;
+use crate::log::Part;
 use crate::security::tls::Stream;
-
-/// Slices that one write takes at most (the kernel's own bound is 1,024).
-const WRITE_SLICES_MAX: usize = 64;
 
 /// The bytes of one answer, its length in front.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
     /// Written one after the other; record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
+    /// The records that go between the chunks.
+    pub(super) deferred: Vec<Deferred>,
     /// What the answer was paid with, if it is large. Held until it is written.
     pub(super) lease: Option<Lease>,
 }
 
 impl Answer {
     fn bytes(&self) -> usize {
-        self.chunks.iter().map(Bytes::len).sum()
+        let deferred = self.deferred.iter().flat_map(|deferred| &deferred.parts).map(Part::bytes);
+        self.chunks.iter().map(Bytes::len).chain(deferred).sum()
     }
 }
 
@@ -187,20 +188,19 @@ impl Queue {
 /// The responses of one write. The next write reuses its memory.
 #[derive(Default)]
 struct Outbox {
-    chunks: VecDeque<Bytes>,
+    output: Output,
     /// Each request, and the lease of its records.
     paid: SmallVec<[(Queued, Option<Lease>); 1]>,
 }
 
 impl Outbox {
     fn push(&mut self, answer: Answer, request: Queued) {
-        self.chunks.extend(answer.chunks.into_iter().filter(|chunk| !chunk.is_empty()));
+        self.output.push(answer.chunks, answer.deferred);
         self.paid.push((request, answer.lease));
     }
 
     fn clear(&mut self) {
         self.paid = SmallVec::new();
-        self.chunks.shrink_to(limits::CONNECTION_ROWS_KEPT);
     }
 }
 
@@ -336,7 +336,7 @@ async fn read_requests(
 
 /// Writes answers in order until the queue is closed and empty.
 async fn write_answers(
-    mut socket: impl AsyncWrite + Unpin,
+    mut socket: impl AsyncWrite + Unpin + Send,
     mut queue: Queue,
     options: &ConnectionOptions,
     backlog: &Backlog,
@@ -353,7 +353,7 @@ async fn write_answers(
             };
             outbox.push(answer, queued);
         }
-        let left = AtomicUsize::new(outbox.chunks.iter().map(Bytes::len).sum());
+        let left = AtomicUsize::new(outbox.output.bytes());
         let watch = options.pools.responses.watch(outbox.paid.iter().flat_map(|it| &it.1));
         // No request is read behind a large batch, so these are all that the connection holds.
         let holds_requests =
@@ -363,7 +363,7 @@ async fn write_answers(
         };
         tokio::select! {
             biased;
-            written = write_all(&mut socket, &mut outbox.chunks, &left, options.write_stall_max) => written?,
+            written = outbox.output.write(&mut socket, &left, options.write_stall_max) => written?,
             () = eviction => return Err(io::ErrorKind::OutOfMemory.into()),
         }
         outbox.clear();
@@ -429,37 +429,6 @@ async fn eviction(
         () = responses => {}
         () = requests, if holds_requests => {}
     }
-}
-
-/// Writes all chunks, many to a call.
-async fn write_all(
-    socket: &mut (impl AsyncWrite + Unpin),
-    chunks: &mut VecDeque<Bytes>,
-    left: &AtomicUsize,
-    stall_max: Duration,
-) -> io::Result<()> {
-    let stalled = |_| io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading");
-    while !chunks.is_empty() {
-        let write = poll_fn(|context| {
-            let slices = chunks.iter().take(WRITE_SLICES_MAX).map(|chunk| IoSlice::new(chunk));
-            let slices = SmallVec::<[_; WRITE_SLICES_MAX]>::from_iter(slices);
-            Pin::new(&mut *socket).poll_write_vectored(context, &slices)
-        });
-        let mut written = timeout(stall_max, write).await.map_err(stalled)??;
-        if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        left.fetch_sub(written, Relaxed);
-        while let Some(front) = chunks.front_mut() {
-            if written < front.len() {
-                front.advance(written);
-                break;
-            }
-            written -= front.len();
-            chunks.pop_front();
-        }
-    }
-    timeout(stall_max, socket.flush()).await.map_err(stalled)?
 }
 
 #[cfg(test)]

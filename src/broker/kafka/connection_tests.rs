@@ -27,7 +27,7 @@ impl Service for Scripted {
     async fn call(&self, frame: Bytes) -> Outcome {
         let script = Arc::clone(&self.0);
         script.handled.fetch_add(1, Ordering::SeqCst);
-        let answer = |bytes: Bytes| Answer { chunks: vec![bytes], lease: None };
+        let answer = |bytes: Bytes| Answer { chunks: vec![bytes], ..Answer::default() };
         match frame[2] {
             b'a' => Outcome::Answer(answer(frame.slice(3..))),
             b'l' => Outcome::Later(

@@ -20,12 +20,14 @@ use super::context::Context;
 use super::fetch_session::SessionCache;
 use super::handlers;
 use super::metrics::Metrics;
+use super::output::Deferred;
 use super::producer_ids::ProducerIds;
 use super::read_only::{self, Referrals};
 use super::tap::TappedConnection;
 use super::throttle::{self, Mute, Quotas};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn::Handover;
+use crate::log::{Cursors, Part};
 use crate::partition::late;
 use crate::protocol::messages::served;
 use crate::protocol::{
@@ -100,6 +102,9 @@ pub(super) struct Call {
     /// Ends the connection's share sessions when it closes.
     pub(super) shares: Arc<delivery::Connection>,
     pub(super) targets: Arc<handlers::produce::Targets>,
+    /// Where the connection's backlogs continue. It is set for a fetch whose records may be sent in
+    /// parts, which those that a tap inspects may not.
+    pub(super) cursors: Option<Arc<Cursors>>,
     /// Tells a transactional producer's late requests from its new ones.
     pub(super) connection: Arc<late::Connection>,
     /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
@@ -142,12 +147,27 @@ impl Call {
         response: &R::Response,
         lease: Option<Lease>,
     ) -> Answer {
+        self.answer_in_parts::<R>(response, lease, Vec::new())
+    }
+
+    /// As [`Self::paid_answer`]. `rests` has what follows each of the response's fields of records,
+    /// in their order, or is empty.
+    pub(super) fn answer_in_parts<R: Request>(
+        &self,
+        response: &R::Response,
+        lease: Option<Lease>,
+        rests: Vec<Vec<Part>>,
+    ) -> Answer {
         let mut writer = Writer::framed();
+        if !rests.is_empty() {
+            writer.defer(rests.iter().map(|parts| parts.iter().map(Part::bytes).sum()).collect());
+        }
         ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
         response.encode(&mut writer, self.version);
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
         metrics::request(R::KEY, self.received_at.elapsed());
-        Answer { chunks: writer.into_chunks(), lease }
+        let deferred = Deferred::at(writer.deferred_places(), rests);
+        Answer { chunks: writer.into_chunks(), deferred, lease }
     }
 }
 
@@ -159,6 +179,7 @@ pub(super) struct Requests {
     referrals: Arc<Referrals>,
     shares: Arc<delivery::Connection>,
     targets: Arc<handlers::produce::Targets>,
+    cursors: OnceLock<Arc<Cursors>>,
     connection: Arc<late::Connection>,
     is_flexible: AtomicBool,
     /// Set by the first Produce.
@@ -179,6 +200,7 @@ impl Requests {
             referrals: Arc::new(Referrals::new(&broker)),
             shares: Arc::default(),
             targets: Arc::default(),
+            cursors: OnceLock::new(),
             connection: Arc::default(),
             is_flexible: AtomicBool::new(false),
             as_producer: OnceLock::new(),
@@ -334,6 +356,8 @@ impl Requests {
             referrals: Arc::clone(&self.referrals),
             shares: Arc::clone(&self.shares),
             targets: Arc::clone(&self.targets),
+            cursors: (header.api_key == ApiKey::Fetch && self.tap.is_none())
+                .then(|| Arc::clone(self.cursors.get_or_init(Arc::default))),
             connection: Arc::clone(&self.connection),
             can_repeat,
             session: Arc::clone(session),

@@ -32,6 +32,7 @@ mod intake;
 mod listener;
 mod login;
 mod metrics;
+mod output;
 mod pools;
 mod producer_ids;
 mod read_only;

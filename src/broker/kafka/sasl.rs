@@ -131,7 +131,7 @@ fn is_sasl(frame: &[u8]) -> bool {
 
 fn answer<R: Request>(header: &RequestHeader, response: &R::Response) -> Outcome {
     let chunks = encode_response::<R>(response, header.api_version, header.correlation_id);
-    Outcome::Answer(Answer { chunks, lease: None })
+    Outcome::Answer(Answer { chunks, ..Answer::default() })
 }
 
 impl<'a> Gate<'a> {
@@ -176,7 +176,7 @@ impl<'a> Gate<'a> {
                 Reply::Message { bytes, .. } => {
                     let length = (bytes.len() as u32).to_be_bytes();
                     let chunks = vec![[&length[..], &bytes].concat().into()];
-                    Outcome::Answer(Answer { chunks, lease: None })
+                    Outcome::Answer(Answer { chunks, ..Answer::default() })
                 }
                 Reply::Refusal(..) | Reply::Close(_) => Outcome::Close("login failed".to_owned()),
             };

@@ -3,6 +3,7 @@
 //!
 //! Invariants:
 //! - Nothing is read ahead for a read that did not go on where the one before had ended.
+//! - Nor is anything that its reader can stream from the page cache.
 //! - A piece that nobody asks for is gone after [`limits::READ_AHEAD_MS_MAX`].
 //!
 //! Must never: make a read fail, or give it anything else than it would have found.
@@ -42,6 +43,11 @@ impl Ahead {
         plan.take(expected.piece.await.ok()?)
     }
 
+    /// Whether something was read ahead for this plan.
+    pub(super) fn expects(&self, plan: &ReadPlan) -> bool {
+        self.0.lock().expected.as_ref().is_some_and(|expected| expected.from == plan.from())
+    }
+
     /// Notes where a read began and ended. Says whether it went on where the one before had ended.
     fn goes_on(&self, from: Offset, next: Offset) -> bool {
         self.0.lock().ended.replace(next) == Some(from)
@@ -56,12 +62,12 @@ impl Ahead {
 
 impl Partition {
     /// Has the piece behind one that ended before `next` read too, if somebody reads piece after piece.
-    pub(super) fn read_ahead(&self, done: &ReadPlan, next: Offset) {
+    pub(super) fn read_ahead(&self, done: &ReadPlan, next: Offset, may_stream: bool) {
         if !self.ahead.goes_on(done.from(), next) {
             return;
         }
         let plan = self.lock().log.as_ref().and_then(|log| done.ahead(log, next));
-        let Some(plan) = plan else { return };
+        let Some(plan) = plan.filter(|plan| !(may_stream && plan.can_stream())) else { return };
         let (sender, piece) = oneshot::channel();
         self.ahead.0.lock().expected = Some(Expected { from: next, piece });
         let myself = self.myself.clone();

@@ -64,7 +64,7 @@ pub use lifecycle::{Assignment, Checkpoint, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
 pub use point::Hold;
 pub use read::next_offset;
-pub use read::{Isolation, ReadAnswer, ReadRequest, Records};
+pub use read::{Isolation, ReadAnswer, ReadRequest, Reads, Records};
 pub use supply::{ReplicaAnswer, ReplicaFetch, ReplicaRecords};
 pub use table::{Sweep, Table};
 pub use transactions::Marker;

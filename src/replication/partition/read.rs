@@ -1,10 +1,10 @@
-//! Reading: from the tail cache at once, or from the disk away from the async workers.
+//! Reading: from the tail cache or the page cache at once, or from the disk away from the async workers.
 
 use super::tiers::Admit;
 use super::{Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::compact::occupied::{Audience, Occupied, occupied};
-use crate::log::{self, Log, ReadPlan};
+use crate::log::{self, Cursors, Log, Outgoing, ReadPlan};
 use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
@@ -88,6 +88,18 @@ pub struct ReadAnswer {
     pub leader_epoch: LeaderEpoch,
 }
 
+impl ReadAnswer {
+    /// Copies cached batches into one buffer, which is not done under the partition's lock.
+    pub(super) fn joined(mut self) -> Self {
+        if let Records::Cold(plan) = &self.records
+            && let Some(batches) = plan.bytes_if_cached()
+        {
+            self.records = Records::Ready(batches);
+        }
+        self
+    }
+}
+
 impl Partition {
     /// As [`Self::read`], from a leader or from a follower (KIP-392). A follower serves what it
     /// knows to be committed.
@@ -101,7 +113,7 @@ impl Partition {
 
     #[doc(hidden)]
     pub fn reads_for(&self, audience: Audience) -> Reads<'_> {
-        Reads { partition: self, audience }
+        Reads { partition: self, audience, cursors: None }
     }
 
     /// As [`Self::epoch_end_offset`], of this replica's own log, leader or not (KIP-392).
@@ -194,9 +206,18 @@ impl Partition {
 pub struct Reads<'a> {
     partition: &'a Partition,
     audience: Audience,
+    /// Set for a reader that takes its records in parts.
+    cursors: Option<&'a Cursors>,
 }
 
-impl Reads<'_> {
+impl<'a> Reads<'a> {
+    /// For a connection that can send records in parts, if there is one. Cached batches then come
+    /// back as [`Records::Cold`] too, unless there is only one, and [`Self::load_parts`] shares them.
+    #[must_use]
+    pub fn in_parts(self, cursors: Option<&'a Cursors>) -> Self {
+        Self { cursors, ..self }
+    }
+
     /// As [`Partition::read`].
     pub fn read(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
         self.read_tiers(Inner::admit_led, request)
@@ -213,12 +234,29 @@ impl Reads<'_> {
     }
 
     fn read_tiers(self, admit: Admit, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.partition.tiered().read_tiers(admit, request, self.audience)?.0)
+        let (answer, _) = self.partition.tiered().read_tiers(admit, request, self.audience)?;
+        Ok(if self.cursors.is_some() { answer } else { answer.joined() })
+    }
+
+    /// As [`Self::load`], but shares what the tail cache holds, and streams what the page cache does.
+    pub async fn load_parts(self, records: Records) -> Result<Outgoing, Error> {
+        if let (Records::Cold(plan), Some(cursors)) = (&records, self.cursors) {
+            if let Some(shared) = plan.share() {
+                return Ok(shared);
+            }
+            if !self.partition.ahead.expects(plan)
+                && let Some(streamed) = plan.stream(cursors)
+            {
+                log::yield_for(streamed.first.len()).await;
+                return Ok(streamed);
+            }
+        }
+        self.load(records).await.map(Outgoing::from)
     }
 
     /// As [`Partition::load`].
     pub async fn load(self, records: Records) -> Result<Bytes, Error> {
-        let Self { partition, audience } = self;
+        let Self { partition, audience, cursors } = self;
         let mut plan = match records {
             Records::Ready(bytes) => return Ok(bytes),
             Records::Cold(plan) => plan,
@@ -232,7 +270,7 @@ impl Reads<'_> {
             let (bytes, next) = match occupied(&bytes, audience) {
                 Occupied::None { last, next } => (last, next),
                 Occupied::Some { batches, next } => {
-                    partition.read_ahead(&done, next);
+                    partition.read_ahead(&done, next, cursors.is_some());
                     return Ok(batches);
                 }
                 Occupied::Nothing => return Ok(without_records),
@@ -284,7 +322,7 @@ impl Inner {
         Ok(log)
     }
 
-    /// Reads below the high watermark.
+    /// Reads below the high watermark. Several cached batches stay a plan, so that none is copied here.
     pub(super) fn read(
         &self,
         log: &Log,
@@ -293,7 +331,7 @@ impl Inner {
     ) -> Result<ReadAnswer, Error> {
         let high_watermark = self.replica.high_watermark();
         let last_stable_offset = log.last_stable_offset(high_watermark);
-        let upto = match request.isolation {
+        let mut upto = match request.isolation {
             _ if Mutant::ReadBeyondHighWatermark.is_active() => log.log_end_offset(),
             Isolation::ReadUncommitted => high_watermark,
             Isolation::ReadCommitted => last_stable_offset,
@@ -305,6 +343,10 @@ impl Inner {
                 log.read(request.offset, upto, request.bytes_max, request.at_least_one)?;
             let mut without_records = Bytes::new();
             loop {
+                if let Some(next) = plan.shareable_upto() {
+                    upto = next;
+                    break Records::Cold(plan);
+                }
                 let Some(bytes) = plan.bytes_if_cached() else { break Records::Cold(plan) };
                 let (bytes, next) = match occupied(&bytes, audience) {
                     Occupied::None { last, next } => (last, next),

@@ -118,7 +118,7 @@ impl TieredLog<'_> {
     pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
         settled(|| match self.read_tiers(Inner::admit_led, request, Audience::Consumer) {
             Ok((_, Some(loading))) => Err(loading),
-            done => Ok(done.map(|(answer, _)| answer)),
+            done => Ok(done.map(|(answer, _)| answer.joined())),
         })
         .await?
     }

@@ -56,6 +56,13 @@ impl ReadPlan {
 }
 
 impl AheadPlan {
+    /// Whether a fetch could stream these batches from the page cache. Never waits for the device.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn can_stream(&self) -> bool {
+        self.plan.can_stream()
+    }
+
     /// Reads the piece, as [`ReadPlan::execute`] does. `None` if that fails: whoever asks will meet the same.
     #[must_use]
     pub fn execute(self) -> Option<Piece> {

@@ -101,7 +101,8 @@ impl OpenFiles {
         Ok(file)
     }
 
-    fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
+    /// The file, if it is open.
+    pub(super) fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
         let mut opened = self.opened.lock();
         opened.uses += 1;
         let now = opened.uses;

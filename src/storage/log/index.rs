@@ -13,6 +13,7 @@
 use crate::env::disk::DiskFile;
 use crate::types::{Offset, TimestampMs};
 use std::io;
+use std::ops::Range;
 
 /// An entry of a fixed size.
 pub(super) trait Entry: Copy {
@@ -94,7 +95,18 @@ pub(super) fn last_where<E: Entry>(
     count: u64,
     fits: impl Fn(E) -> bool,
 ) -> io::Result<Option<E>> {
-    let (mut low, mut high) = (0, count);
+    Ok(last_within(file, base, 0..count, fits)?.map(|(_, entry)| entry))
+}
+
+/// As [`last_where`], among the entries with these numbers, which may reach beyond the file's end.
+/// Returns the entry's number too.
+pub(super) fn last_within<E: Entry>(
+    file: &dyn DiskFile,
+    base: Offset,
+    numbers: Range<u64>,
+    fits: impl Fn(E) -> bool,
+) -> io::Result<Option<(u64, E)>> {
+    let Range { start: mut low, end: mut high } = numbers;
     let mut one = [0u8; 16];
     while high - low > BLOCK_ENTRIES {
         let middle = low + (high - low) / 2;
@@ -111,7 +123,7 @@ pub(super) fn last_where<E: Entry>(
     let mut block = vec![0; usize::try_from(high - low).unwrap_or(0) * E::SIZE];
     let read = file.read_at(&mut block, low * E::SIZE as u64)?;
     let entries = block[..read].chunks_exact(E::SIZE).map(|bytes| E::decode(bytes, base));
-    Ok(entries.take_while(|entry| fits(*entry)).last())
+    Ok((low..).zip(entries).take_while(|(_, entry)| fits(*entry)).last())
 }
 
 /// All entries of a file's bytes. A rest that is no whole entry is left out.

@@ -112,7 +112,7 @@ pub use placeholder::is_filler;
 pub use producers::{KeyError, Keys};
 pub use quarantine::{Quarantined, Reason, list_quarantine, list_segments, list_strays};
 pub use read::BatchLimit;
-pub use read::ReadPlan;
+pub use read::{Cursors, Outgoing, Part, ReadPlan, RecordStream, yield_for};
 pub use removed::remove_dir;
 pub use repair::RepairJob;
 pub use restore::RestoredBatches;

@@ -32,6 +32,10 @@ impl MoveWatch {
         self.count.load(Ordering::Acquire) != self.seen
     }
 
+    pub(super) fn seen(&self) -> u64 {
+        self.seen
+    }
+
     /// Whether both saw the same segments.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.count, &other.count) && self.seen == other.seen

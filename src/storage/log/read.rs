@@ -1,6 +1,14 @@
 //! Reading whole batches: from the tail cache, or from a file with every checksum checked. The
 //! leader epoch, which no checksum covers, is stamped anew where the log knows better.
 
+mod locate;
+mod outgoing;
+mod stream;
+
+pub use locate::Cursors;
+pub use outgoing::{Outgoing, Part};
+pub use stream::{RecordStream, yield_for};
+
 use super::column::find_written;
 use super::config::AbortedTransaction;
 use super::core::Log;
@@ -45,6 +53,8 @@ enum Source {
         views: Vec<View>,
         /// The leader epochs from there on, with their starts.
         epochs: Vec<(LeaderEpoch, Offset)>,
+        /// Whether compaction has passed the offset, and so may have left empty batches after it.
+        is_compacted: bool,
     },
 }
 
@@ -130,6 +140,7 @@ impl Log {
             None => Source::Disk {
                 views: self.segments.views(from),
                 epochs: self.epochs.between(from, self.segments.end()),
+                is_compacted: self.config.compact && from < self.compacted.upto(),
             },
         };
         Ok(ReadPlan {
@@ -213,7 +224,10 @@ impl ReadPlan {
         self.from
     }
 
-    pub(super) fn is_cached(&self) -> bool {
+    /// Whether the tail cache holds the batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_cached(&self) -> bool {
         matches!(self.source, Source::Cached(_))
     }
 
@@ -293,11 +307,9 @@ impl ReadPlan {
         let mut window = Window::new(&*file, view.extent.size);
         let mut start = (0, view.extent.base);
         if let Some(entry) = entry {
-            match window.header(entry.position).map_err(io)? {
-                Some(header) if header.last_offset() == entry.offset => {
-                    start = (entry.position, header.base_offset)
-                }
-                _ => view.files.distrust("an offset entry does not fit the log"),
+            match window.start_of(entry).map_err(io)? {
+                Some(found) => start = found,
+                None => view.files.distrust("an offset entry does not fit the log"),
             }
         }
         if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
@@ -493,6 +505,13 @@ impl<'a> Window<'a> {
     fn header(&mut self, at: u64) -> io::Result<Option<BatchHeader>> {
         self.load(at, BatchHeader::SIZE, LOOK_BYTES)?;
         Ok(BatchHeader::parse(&self.bytes[self.index(at)..]).ok())
+    }
+
+    /// The position and base offset of the batch that an index entry names, if it is there.
+    fn start_of(&mut self, entry: PositionEntry) -> io::Result<Option<(u64, Offset)>> {
+        let header = self.header(entry.position)?;
+        let named = header.filter(|header| header.last_offset() == entry.offset);
+        Ok(named.map(|header| (entry.position, header.base_offset)))
     }
 
     /// The batch that holds `target`, if each header from `start` to it continues the one before.

@@ -40,6 +40,8 @@ pub(super) struct SegmentFiles {
     /// Whether the transaction index failed its check. It is not used until it is rebuilt.
     txn_index_suspect: AtomicBool,
     has_gap_index: AtomicBool,
+    /// Whether a streamed response met a batch that it could not send.
+    is_irregular: AtomicBool,
     /// Whether a lookup met a hole that the log does not know.
     pub(super) needs_scrub: AtomicBool,
     pub(super) bad_blocks: Arc<BadBlocks>,
@@ -70,6 +72,7 @@ impl SegmentFiles {
             ),
             txn_index_suspect: AtomicBool::new(false),
             has_gap_index: AtomicBool::new(false),
+            is_irregular: AtomicBool::new(false),
             needs_scrub: AtomicBool::new(false),
             base,
             dir: dir.to_path_buf(),
@@ -82,6 +85,11 @@ impl SegmentFiles {
             was_used: AtomicBool::new(false),
             used_ms: AtomicI64::new(i64::MIN),
         }
+    }
+
+    /// Tells this segment from all others that the process has opened in its data directory.
+    pub(super) fn id(&self) -> u64 {
+        self.id
     }
 
     pub(super) fn path(&self, kind: FileKind) -> PathBuf {
@@ -99,6 +107,23 @@ impl SegmentFiles {
             Some(file) => Ok(file),
             None => self.cached(FileKind::Log, OpenMode::Read),
         })
+    }
+
+    /// The file if it is open already, because opening it may wait for the device.
+    pub(super) fn if_open(&self, kind: FileKind) -> Option<Arc<dyn DiskFile>> {
+        match (kind == FileKind::Log).then(|| self.pinned()).flatten() {
+            Some(file) => Some(file),
+            None => self.shared.open_files.touch((self.id, kind)),
+        }
+    }
+
+    /// Whether its batches are consecutive, intact and not empty, as far as is known.
+    pub(super) fn is_regular(&self) -> bool {
+        !self.has_gap_index() && !self.is_irregular.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_irregular(&self) {
+        self.is_irregular.store(true, Ordering::Relaxed);
     }
 
     /// Takes note of bytes of the log file that were just written or read, and lets the system have

@@ -552,9 +552,13 @@ impl World {
         let mut at = start;
         let mut found = Vec::new();
         let bytes_max = self.rng.below(2_000) as usize;
+        let cursors = purlin_storage::log::Cursors::default();
         while at < end {
             let plan = self.log().read(at, ALL, bytes_max, true).expect("in range");
             let bytes = plan.execute().expect("undamaged");
+            if let Some(streamed) = plan.stream(&cursors) {
+                assert_eq!(streamed.first, bytes, "streamed at {at}");
+            }
             if bytes.is_empty() {
                 break;
             }

@@ -4,7 +4,7 @@ use super::node::dir_of;
 use super::{Event, Id, Sim, TOPIC, Waiting};
 use bytes::Bytes;
 use purlin::log::AppendError;
-use purlin::partition::{Acks, Error, Isolation, ReadRequest};
+use purlin::partition::{Acks, Error, Isolation, ReadRequest, Records};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, decode_records,
@@ -15,6 +15,7 @@ use purlin::types::{
     TopicId,
 };
 use purlin_replication::partition::rejected::{Sent, Topic};
+use purlin_storage::log::Cursors;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -97,11 +98,13 @@ impl Producer {
 pub struct Reader {
     partition: PartitionIndex,
     next: Offset,
+    /// One for each node, as its connections have.
+    cursors: BTreeMap<NodeId, Cursors>,
 }
 
 impl Reader {
     pub fn new(partition: i32) -> Self {
-        Self { partition: PartitionIndex(partition), next: Offset::ZERO }
+        Self { partition: PartitionIndex(partition), next: Offset::ZERO, cursors: BTreeMap::new() }
     }
 }
 
@@ -391,7 +394,15 @@ impl Sim {
             current_leader_epoch: LeaderEpoch::NONE,
         });
         let Ok(answer) = answer else { return };
+        let streamed = match &answer.records {
+            Records::Cold(plan) => plan.stream(self.readers[at].cursors.entry(leader).or_default()),
+            Records::Ready(_) => None,
+        };
         let Ok(bytes) = self.runtime.block_on(partition.load(answer.records)) else { return };
+        if let Some(streamed) = streamed {
+            let agrees = bytes.starts_with(&streamed.first) || streamed.first.starts_with(&bytes);
+            assert!(agrees, "a streamed read differs from a whole one");
+        }
         let index = self.readers[at].partition.0;
         for (offset, _, id) in decode(&bytes) {
             self.show(index, offset, id);

@@ -38,6 +38,16 @@ pub struct Writer {
     before: usize,
     framed: bool,
     errors: Vec<ErrorCode>,
+    deferred: Option<Box<Deferred>>,
+}
+
+/// The bytes that the message counts, but that its sender adds while it writes.
+#[derive(Debug, Clone)]
+struct Deferred {
+    /// How many follow each of the remaining fields of bytes.
+    lengths: std::vec::IntoIter<usize>,
+    /// For each field so far that has some, the number of pieces before them.
+    places: Vec<usize>,
 }
 
 impl Writer {
@@ -56,6 +66,20 @@ impl Writer {
         writer.put(&[0; 4]);
         writer.framed = true;
         writer
+    }
+
+    /// Makes the message's fields of bytes longer than their values, by one of `lengths` each. The
+    /// sender adds those bytes at [`Self::deferred_places`].
+    #[doc(hidden)]
+    pub fn defer(&mut self, lengths: Vec<usize>) {
+        self.deferred =
+            Some(Box::new(Deferred { lengths: lengths.into_iter(), places: Vec::new() }));
+    }
+
+    /// For each field with deferred bytes, how many of [`Self::into_chunks`] come before those.
+    #[doc(hidden)]
+    pub fn deferred_places(&self) -> &[usize] {
+        self.deferred.as_ref().map_or(&[], |deferred| &deferred.places)
     }
 
     /// Notes an error code that is being written.
@@ -152,9 +176,16 @@ impl Writer {
 
     /// Bytes (or record batches), or null.
     pub fn put_bytes(&mut self, bytes: Option<&Bytes>, flexible: bool) {
-        self.put_count(bytes.map(Bytes::len), flexible);
-        if let Some(bytes) = bytes {
-            self.put_shared(bytes);
+        let later =
+            self.deferred.as_mut().and_then(|deferred| deferred.lengths.next()).unwrap_or(0);
+        self.put_count(bytes.map(|bytes| bytes.len() + later), flexible);
+        let Some(bytes) = bytes else { return };
+        self.put_shared(bytes);
+        if later > 0 {
+            let own = self.current.split();
+            self.push_own(own);
+            self.before += later;
+            self.deferred.iter_mut().for_each(|deferred| deferred.places.push(self.pieces.len()));
         }
     }
 
@@ -246,6 +277,26 @@ mod tests {
         assert_eq!(chunks[0][..6], [0, 0, 0x13, 0x96, 11, 2], "the length, then the small ones");
         assert_eq!(chunks[1].as_ptr(), large.as_ptr());
         assert_eq!(chunks[2], [9].as_slice());
+    }
+
+    #[test]
+    fn deferred_bytes_complete_the_message_at_their_places() {
+        let fields = [(10, 5), (0, 0), (5000, 300), (3, 0), (0, 7)];
+        for flexible in [false, true] {
+            let (mut whole, mut partial) = (Writer::framed(), Writer::framed());
+            partial.defer(fields.iter().map(|(_, later)| *later).collect());
+            for (now, later) in fields {
+                let value = Bytes::from([vec![1; now], vec![2; later]].concat());
+                whole.put_bytes(Some(&value), flexible);
+                partial.put_bytes(Some(&value.slice(..now)), flexible);
+            }
+            let places = partial.deferred_places().to_vec();
+            let mut chunks = partial.into_chunks();
+            for (place, later) in places.into_iter().zip([5, 300, 7]).rev() {
+                chunks.insert(place, Bytes::from(vec![2; later]));
+            }
+            assert_eq!(chunks.concat(), whole.into_bytes());
+        }
     }
 
     #[test]

@@ -203,6 +203,7 @@ mod tests {
             referrals: Default::default(),
             shares: Default::default(),
             targets: Default::default(),
+            cursors: None,
             connection: Default::default(),
             can_repeat: false,
             session: std::sync::Arc::new(crate::security::access::Session {

@@ -24,6 +24,7 @@ use crate::kafka::metrics::Metrics;
 use crate::kafka::read_only;
 use crate::kafka::view::NodeAddress;
 use crate::limits;
+use crate::log::Part;
 use crate::log::compact::occupied::Audience;
 use crate::partition::{ChangeCount, Isolation, Partition};
 use crate::protocol::ErrorCode;
@@ -84,8 +85,8 @@ pub(in crate::kafka) async fn handle(
     if request.unknown_tagged_fields.get(COPIER_TAG).is_some() {
         add_partition_counts(broker, &mut rows);
     }
-    let response = respond(broker, call, plan, rows);
-    Outcome::Answer(call.paid_answer::<FetchRequest>(&response, lease))
+    let (response, rests) = respond(broker, call, plan, rows);
+    Outcome::Answer(call.answer_in_parts::<FetchRequest>(&response, lease, rests))
 }
 
 /// After the read, so that no record was written under a higher count.
@@ -122,6 +123,10 @@ fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
 /// One partition of an answer.
 struct Row {
     data: PartitionData,
+    /// The records that follow those in `data`.
+    rest: Vec<Part>,
+    /// The bytes of both.
+    record_bytes: usize,
     /// Where the client should go instead.
     endpoint: Option<NodeAddress>,
     /// The partition's byte limit, if it has more readable records than were returned.
@@ -149,11 +154,25 @@ impl Row {
             aborted_transactions: is_unread.then(Vec::new),
             ..Default::default()
         };
-        Self { data, endpoint: None, backlog: None, is_loading: false, source: None }
+        Self::new(data, Vec::new())
+    }
+
+    fn new(data: PartitionData, rest: Vec<Part>) -> Self {
+        let first_bytes = data.records.as_ref().map_or(0, bytes::Bytes::len);
+        let record_bytes = first_bytes + rest.iter().map(Part::bytes).sum::<usize>();
+        Self {
+            data,
+            rest,
+            record_bytes,
+            endpoint: None,
+            backlog: None,
+            is_loading: false,
+            source: None,
+        }
     }
 
     fn record_bytes(&self) -> usize {
-        self.data.records.as_ref().map_or(0, bytes::Bytes::len)
+        self.record_bytes
     }
 
     fn diverges(&self) -> bool {
@@ -302,16 +321,19 @@ async fn fetch(
     pass.finish()
 }
 
+/// The response, and what follows the records of each of its partitions if any has more.
 fn respond(
     broker: &Broker,
     call: &Call,
     plan: Plan,
     rows: Vec<(PartitionKey, Row)>,
-) -> FetchResponse {
+) -> (FetchResponse, Vec<Vec<Part>>) {
     let Answered { session_id, error, partitions } = broker.sessions.finish(plan, rows, Row::seen);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
     let mut record_bytes = 0;
+    let has_rests = partitions.iter().any(|(_, row)| !row.rest.is_empty());
+    let mut rests = Vec::new();
     let mut rows = partitions.into_iter();
     while let Some(((topic, _), _)) = rows.as_slice().first() {
         let same = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
@@ -333,20 +355,24 @@ fn respond(
                 });
             }
             response.partitions.push(row.data);
+            if has_rests {
+                rests.push(row.rest);
+            }
         }
         responses.push(response);
     }
     Metrics::add(&broker.context.metrics.fetch_bytes, record_bytes as u64);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
     call.quotas.charge(QuotaKind::Fetch, record_bytes);
-    FetchResponse {
+    let response = FetchResponse {
         throttle_time_ms: call.quotas.throttle_time_ms(),
         error_code: error.map_or(ErrorCode::None, errors::session_code),
         session_id,
         responses,
         node_endpoints,
         ..Default::default()
-    }
+    };
+    (response, rests)
 }
 
 fn count_fetched(broker: &Broker, topic: &TopicRef, bytes: usize) {

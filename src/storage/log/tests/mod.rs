@@ -24,6 +24,7 @@ mod headers;
 mod keys;
 mod lookups;
 mod salvage;
+mod streaming;
 mod wal;
 
 const NOW: i64 = 1_700_000_000_000;

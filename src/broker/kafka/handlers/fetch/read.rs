@@ -1,7 +1,7 @@
 //! Reads the partitions of a fetch, within its limits.
 
-use crate::log::BatchLimit;
 use crate::log::compact::occupied::Audience;
+use crate::log::{BatchLimit, Outgoing};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -19,14 +19,12 @@ use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use crate::metadata::Image;
 use crate::metadata::state;
-use crate::partition::{
-    Error, Isolation, Partition, ReadAnswer, ReadRequest, Records, next_offset,
-};
+use crate::partition::{Error, Isolation, Partition, ReadAnswer, ReadRequest, Reads, Records};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use crate::protocol::records::{BatchHeader, BatchIter, Compression};
+use crate::protocol::records::{BatchHeader, Compression};
 use crate::security::access::{Operation, Resource};
 use crate::types::{NodeId, Offset, TopicPartition};
 
@@ -79,8 +77,8 @@ impl Room {
     }
 }
 
-/// One partition's data, and the offset after its records if it has any.
-type Found = (PartitionData, Option<Offset>);
+/// One partition's row, and the offset after its records if it has any.
+type Found = (Row, Option<Offset>);
 
 /// Reads for one fetch.
 pub(super) struct Reader<'a> {
@@ -244,8 +242,8 @@ impl Reader<'_> {
             }
         };
         match read {
-            Ok((data, next)) => {
-                let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
+            Ok((row, next)) => {
+                let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&row.data);
                 let backlog = has_more.then_some(limit);
                 let is_loading =
                     has_more && next.is_none() && partition.tiered().is_remote(request.offset);
@@ -255,7 +253,7 @@ impl Reader<'_> {
                             .min(partition.tiered().missing_bytes(request.offset).unwrap_or(0)
                                 as usize);
                 }
-                Row { data, endpoint: None, backlog, is_loading, source: Some((partition, seen)) }
+                Row { backlog, is_loading, source: Some((partition, seen)), ..row }
             }
             Err(code) => self.failed(image, key, &name, code),
         }
@@ -289,11 +287,7 @@ impl Reader<'_> {
         let read = partition.known_epoch_end(wanted.last_fetched_epoch).and_then(|ended| {
             // Only a leader may tell a client that it has diverged.
             let diverges = ended.is_some_and(|(_, end)| end < wanted.fetch_offset);
-            if diverges {
-                Err(Error::NotLeader)
-            } else {
-                partition.reads_for(self.audience).read_known(request)
-            }
+            if diverges { Err(Error::NotLeader) } else { self.reads(partition).read_known(request) }
         });
         let answer = read.map_err(|error| {
             mode.refer(partition.topic_partition());
@@ -324,7 +318,7 @@ impl Reader<'_> {
         if without_records {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
-        let reads = partition.reads_for(self.audience);
+        let reads = self.reads(partition);
         let read = if self.version >= NEARBY_SINCE {
             reads.read_from_any(request)
         } else {
@@ -343,7 +337,7 @@ impl Reader<'_> {
                     diverging_epoch: diverging.unwrap_or_default(),
                     ..Default::default()
                 };
-                return Ok((data, None));
+                return Ok((Row::new(data, Vec::new()), None));
             }
             // A consumer that comes from the source may be ahead of the copy.
             Err(Error::OffsetOutOfRange { asked, end, .. })
@@ -364,29 +358,34 @@ impl Reader<'_> {
             }
             Err(error) => return Err(code(error)),
         };
-        if without_records || (!allows_disk && matches!(answer.records, Records::Cold(_))) {
+        let needs_disk = matches!(&answer.records, Records::Cold(plan) if !plan.is_cached());
+        if without_records || (needs_disk && !allows_disk) {
             answer.records = Records::Ready(Bytes::new());
         }
-        let (mut data, next) = self.load(partition, answer).await?;
-        data.diverging_epoch = diverging.unwrap_or_default();
-        data.preferred_read_replica = elsewhere.unwrap_or(NodeId::NONE);
-        Ok((data, next))
+        let (mut row, next) = self.load(partition, answer).await?;
+        row.data.diverging_epoch = diverging.unwrap_or_default();
+        row.data.preferred_read_replica = elsewhere.unwrap_or(NodeId::NONE);
+        Ok((row, next))
+    }
+
+    /// Records are sent in parts, unless all must be searched for zstd first, or go to a copier,
+    /// which also needs batches that a stream stops at.
+    fn reads<'a>(&'a self, partition: &'a Partition) -> Reads<'a> {
+        let may_divide = self.version >= ZSTD_SINCE && self.audience == Audience::Consumer;
+        let cursors = self.call.cursors.as_deref().filter(|_| may_divide);
+        partition.reads_for(self.audience).in_parts(cursors)
     }
 
     async fn load(&self, partition: &Partition, answer: ReadAnswer) -> Result<Found, ErrorCode> {
-        let records =
-            partition.reads_for(self.audience).load(answer.records.within(&self.batch_limit)).await;
-        let records = records.map_err(|error| errors::fetch_code(&error, self.version))?;
-        if self.version < ZSTD_SINCE && has_zstd(&records) {
+        let loaded =
+            self.reads(partition).load_parts(answer.records.within(&self.batch_limit)).await;
+        let Outgoing { first, rest, next } =
+            loaded.map_err(|error| errors::fetch_code(&error, self.version))?;
+        if self.version < ZSTD_SINCE && has_zstd(&first) {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
-        let next = next_offset(&records);
-        let aborted = answer.aborted.map(|mut aborted| {
-            // The list reaches to the last stable offset, which may be far beyond these records.
-            if !aborted.is_empty() {
-                let last = BatchIter::new(&records).flatten().last();
-                aborted.retain(|one| last.as_ref().is_some_and(|it| one.1 <= it.0.last_offset()));
-            }
+        // The list reaches to the last stable offset, which may be far beyond these records.
+        let aborted = answer.aborted.map(|aborted| {
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
                 first_offset,
@@ -400,10 +399,10 @@ impl Reader<'_> {
             last_stable_offset: answer.last_stable_offset,
             log_start_offset: answer.log_start_offset,
             aborted_transactions: aborted,
-            records: Some(records),
+            records: Some(first),
             ..Default::default()
         };
-        Ok((data, next))
+        Ok((Row::new(data, rest), next))
     }
 
     /// The follower that this client should read from: the one in its rack that is furthest ahead,

@@ -1,0 +1,169 @@
+//! Finds the bytes of a segment that a read covers, without reading them or waiting for the device.
+//!
+//! A response begins with its length, so a stream must know where its last batch ends. The offset
+//! index leads close to that place, and the headers from there on give it exactly.
+//!
+//! Invariant: the result is a hint. The stream verifies every batch in it.
+
+use super::{ReadPlan, Source, View, Window};
+use crate::env::disk::DiskFile;
+use crate::env::sync::Mutex;
+use crate::log::files::FileKind;
+use crate::log::index::{PositionEntry, last_within};
+use crate::log::read_only::{self, ReadOnly};
+use crate::protocol::records::BatchHeader;
+use crate::types::Offset;
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The backlogs whose position one connection remembers. Others cost a search of the index.
+const CURSORS_MAX: usize = 256;
+
+/// The reads of one file after which a search gives up, as it may if the index is unusable.
+const SEARCH_READS_MAX: usize = 128;
+
+/// The index entries after a cursor that are searched first. They cover 1 MiB by default.
+const NEAR_ENTRIES: u64 = 256;
+
+/// Where the last responses of one connection ended. It keeps no file open.
+#[derive(Debug, Default)]
+pub struct Cursors(Mutex<VecDeque<Cursor>>);
+
+/// The place at which a sequential reader will continue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cursor {
+    key: CursorKey,
+    position: u64,
+    /// The number of an index entry that is not beyond `position`.
+    entry: u64,
+}
+
+/// What a read must agree in to continue from a cursor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct CursorKey {
+    segment: u64,
+    /// After a move, the same position may lie inside another batch.
+    moves: u64,
+    offset: Offset,
+}
+
+impl Cursors {
+    fn take(&self, key: CursorKey) -> Option<Cursor> {
+        let mut cursors = self.0.lock();
+        let place = cursors.iter().position(|cursor| cursor.key == key)?;
+        cursors.remove(place)
+    }
+
+    pub(super) fn keep(&self, cursor: Cursor) {
+        let mut cursors = self.0.lock();
+        if cursors.len() == CURSORS_MAX {
+            cursors.pop_front();
+        }
+        cursors.push_back(cursor);
+    }
+}
+
+/// The whole batches that a read covers.
+pub(super) struct Located<'a> {
+    pub(super) view: &'a View,
+    pub(super) bytes: Range<u64>,
+    pub(super) first: BatchHeader,
+    /// The offset after the last batch.
+    pub(super) next: Offset,
+    pub(super) cursor: Cursor,
+}
+
+impl ReadPlan {
+    /// `None` if the read is not one of consecutive batches in the page cache. [`Self::execute`]
+    /// handles all other cases, and reports what is wrong.
+    pub(super) fn locate(&self, cursors: &Cursors) -> Option<Located<'_>> {
+        let Source::Disk { views, is_compacted: false, .. } = &self.source else { return None };
+        let view = views.first().filter(|view| view.files.is_regular())?;
+        let log = Resident::of(view.files.if_open(FileKind::Log)?);
+        let index = view.files.if_open(FileKind::Index).map(Resident::of);
+        let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {
+            Some(index) => last_within(index, view.extent.base, entries, fits).ok(),
+            // The entries after a hint are not in the file either.
+            None => view.hint.map(|_| None),
+        };
+        let entries_max = view.extent.size / BatchHeader::SIZE as u64;
+        let mut window = Window::new(&log, view.extent.size);
+        let key =
+            CursorKey { segment: view.files.id(), moves: self.moves.seen(), offset: self.from };
+
+        let (near, start) = match cursors.take(key) {
+            Some(cursor) => (cursor.entry, (cursor.position, self.from)),
+            None => {
+                let found = search(0..entries_max, &|entry| entry.offset <= self.from)?;
+                let start = match view.hint.or(found.map(|(_, entry)| entry)) {
+                    Some(entry) => window.start_of(entry).ok()??,
+                    None => (0, view.extent.base),
+                };
+                (found.map_or(0, |(number, _)| number), start)
+            }
+        };
+        let (at, first) = window.seek_contiguous(start, self.from).ok()??;
+        if first.total_bytes() > self.bytes_max || first.last_offset() >= self.upto {
+            return None;
+        }
+
+        let limit = view.extent.size.min(at.saturating_add(self.bytes_max as u64));
+        let fits = |entry: PositionEntry| entry.position < limit && entry.offset < self.upto;
+        let found = match search(near..near + NEAR_ENTRIES, &fits)? {
+            Some((last, _)) if last + 1 == near + NEAR_ENTRIES => {
+                search(last..entries_max.max(last + 1), &fits)?
+            }
+            found => found,
+        };
+        let (mut end, mut next) = match found {
+            Some((_, entry)) if entry.position > at => window.start_of(entry).ok()??,
+            _ => (at, first.base_offset),
+        };
+        while end < limit && next < self.upto {
+            let header = window.header(end).ok()?.filter(|header| header.base_offset == next)?;
+            if end + header.total_bytes() as u64 > limit || header.last_offset() >= self.upto {
+                break;
+            }
+            end += header.total_bytes() as u64;
+            next = header.next_offset();
+        }
+        let cursor = Cursor {
+            key: CursorKey { offset: next, ..key },
+            position: end,
+            entry: found.map_or(near, |(number, _)| number),
+        };
+        Some(Located { view, bytes: at..end, first, next, cursor })
+    }
+}
+
+/// A file whose reads fail instead of waiting for the device, or of keeping a worker for long.
+#[derive(Debug)]
+struct Resident {
+    file: Arc<dyn DiskFile>,
+    reads: AtomicUsize,
+}
+
+impl Resident {
+    fn of(file: Arc<dyn DiskFile>) -> ReadOnly<Self> {
+        ReadOnly(Self { file, reads: AtomicUsize::new(0) })
+    }
+}
+
+impl read_only::View for Resident {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let is_allowed = self.reads.fetch_add(1, Ordering::Relaxed) < SEARCH_READS_MAX;
+        let read = is_allowed.then(|| self.file.read_resident_at(buffer, position)).flatten();
+        read.ok_or_else(|| io::ErrorKind::WouldBlock.into())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    fn stored(&self) -> Option<&dyn DiskFile> {
+        None
+    }
+}

@@ -1,0 +1,76 @@
+//! The records of one partition in a fetch response, which need not be in one buffer.
+
+use super::stream::RecordStream;
+use super::{ReadPlan, Source, join};
+use crate::protocol::records::{BatchHeader, BatchIter};
+use crate::types::Offset;
+use bytes::Bytes;
+
+/// Copying a smaller batch costs less than a slice of its own in a vectored write.
+const SHARED_BATCH_BYTES_MIN: usize = 4 * 1024;
+
+/// Whole batches on their way to a consumer.
+#[derive(Debug)]
+pub struct Outgoing {
+    /// The first batches, which are verified. It is empty only if there are no records.
+    pub first: Bytes,
+    /// What follows them.
+    pub rest: Vec<Part>,
+    /// The offset after the last batch.
+    pub next: Option<Offset>,
+}
+
+/// A run of batches in a response.
+#[derive(Debug)]
+pub enum Part {
+    /// They are in memory, and may be shared with the tail cache.
+    Memory(Bytes),
+    /// They are read from a segment while the response is written.
+    Stream(Box<RecordStream>),
+}
+
+impl Part {
+    /// The bytes that have yet to be sent.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Self::Memory(batches) => batches.len(),
+            Self::Stream(stream) => stream.bytes_left(),
+        }
+    }
+}
+
+impl From<Bytes> for Outgoing {
+    fn from(batches: Bytes) -> Self {
+        let last = BatchIter::new(&batches).map_while(Result::ok).last();
+        let next = last.map(|(header, _)| header.next_offset());
+        Self { first: batches, rest: Vec::new(), next }
+    }
+}
+
+impl ReadPlan {
+    /// The offset after the batches, if the tail cache holds several and every reader needs all of
+    /// them. They can then be sent as they are.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shareable_upto(&self) -> Option<Offset> {
+        let Source::Cached(batches) = &self.source else { return None };
+        if batches.len() < 2 {
+            return None;
+        }
+        batches.iter().try_fold(self.from, |_, batch| {
+            let header = BatchHeader::parse(batch).ok()?;
+            (header.record_count > 0).then(|| header.next_offset())
+        })
+    }
+
+    /// The batches, if the tail cache holds them. Only small ones are copied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn share(&self) -> Option<Outgoing> {
+        let Source::Cached(batches) = &self.source else { return None };
+        let next = BatchHeader::parse(batches.last()?).ok().map(|header| header.next_offset());
+        let is_small = |batch: &Bytes| batch.len() < SHARED_BATCH_BYTES_MIN;
+        let mut runs = batches.chunk_by(|one, other| is_small(one) && is_small(other)).map(join);
+        Some(Outgoing { first: runs.next()?, rest: runs.map(Part::Memory).collect(), next })
+    }
+}
