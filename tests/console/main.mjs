@@ -5,6 +5,7 @@ import { browser, cluster, logIn, step } from './browser.mjs'
 import { events } from './events.mjs'
 import { emptyCluster, everyPage, failures, largeCluster } from './pages.mjs'
 import { schemas, schemasAreOff, schemasWithLogins, secureNode } from './schemas.mjs'
+import { screenshots } from './screenshots.mjs'
 import { search } from './search.mjs'
 import { shareGroups } from './share-groups.mjs'
 import { tiers } from './tiers.mjs'
@@ -20,6 +21,7 @@ const suites = {
   data,
   events: [() => cluster.start(), events],
   large: [loaded, largeCluster],
+  screenshots: [loaded, screenshots],
 }
 for (const part of suites[process.argv[2]]) await part()
 await browser.close()
