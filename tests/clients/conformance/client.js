@@ -136,7 +136,7 @@ async function read(kafka, bootstrap, topic) {
     while (offset < BigInt(high)) {
       const leaders = cluster.findLeaderForPartitions(topic, [partition])
       const broker = await cluster.findBroker({ nodeId: Object.keys(leaders)[0] })
-      const { responses } = await broker.fetch({
+      const fetching = broker.fetch({
         maxWaitTime: 500,
         minBytes: 1,
         maxBytes: 8 * 1024 * 1024,
@@ -144,6 +144,14 @@ async function read(kafka, bootstrap, topic) {
         topics: [{ topic, partitions: [{ partition, fetchOffset: offset.toString(), maxBytes: 4 * 1024 * 1024 }] }],
         rackId: '',
       })
+      const { responses } = await fetching.catch(async error => {
+        // As kafkajs's consumer does.
+        if (!error.retriable) throw error
+        await new Promise(done => setTimeout(done, 100))
+        await cluster.refreshMetadata()
+        return {}
+      })
+      if (!responses) continue
       const batch = new Batch(topic, offset.toString(), responses[0].partitions[0])
       let lines = ''
       for (const message of batch.messages) {

@@ -13,6 +13,7 @@ mod cluster_tools;
 mod differential;
 mod dump;
 pub mod java;
+mod padding;
 mod read_only;
 mod round;
 mod secure;
@@ -87,6 +88,12 @@ fn the_command_line_tools_of_apache_kafka_work_on_a_cluster() {
 fn every_client_logs_in_to_a_secure_cluster() {
     let _alone = alone();
     secure::every_client_logs_in();
+}
+
+#[test]
+fn every_client_gets_the_right_records_from_a_response_that_meets_corruption() {
+    let _alone = alone();
+    padding::every_client_discards_padding();
 }
 
 #[test]
