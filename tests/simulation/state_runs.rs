@@ -144,7 +144,7 @@ fn explore(test: &str, always: &str, seeds: u64) {
     assert!(tally.reached.contains_key(&Rare::Acknowledged), "no run wrote anything");
 }
 
-/// In both runs, a log knows a transactional producer only from a marker.
+/// Found by soaks of routine work.
 #[test]
 #[ignore = "tests/tier long"]
 fn routine_seeds_that_once_failed_pass() {
@@ -152,6 +152,7 @@ fn routine_seeds_that_once_failed_pass() {
     for (seed, case) in [
         (1_157_400_149_029, "a marker is written again after its producer has expired"),
         (1_157_400_149_172, "a new replica begins above the producer's batches"),
+        (1_987_517_265_531, "both of two replicas stop without a quorum, and the follower returns"),
     ] {
         assert_eq!(wrong(seed, mode, &BTreeSet::new()).0, None, "seed {seed}: {case}");
     }

@@ -94,13 +94,25 @@ impl Sim {
         let replication = self.world().swarm.topics[place.topic].replication;
         if self.decided(place).is_some_and(|decided| !decided.replicas.contains(&absent)) {
             Promise::Commits
-        } else if replication.factor == 1 || self.went_on_alone(place, absent, replication) {
+        } else if replication.factor == 1
+            || self.went_on_alone(place, absent, replication)
+            || self.may_have_gone_on(place, absent, replication)
+        {
             Promise::Nothing
         } else if replication.insync_min == replication.factor {
             Promise::Appends
         } else {
             Promise::Commits
         }
+    }
+
+    /// Whether `node` led two replicas with a minimum of two until both stopped. It acknowledges
+    /// `acks=1` without the other, and the ELR does not show which of them left first.
+    fn may_have_gone_on(&self, place: Place, node: NodeId, replication: Replication) -> bool {
+        replication == Replication::new(2, 2)
+            && self.decided(place).is_some_and(|decided| {
+                decided.isr.is_empty() && decided.leader_last_known == Some(node)
+            })
     }
 
     /// Whether `node` was the last replica in sync, at a time when it had to accept writes. The
