@@ -15,10 +15,14 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
 /// The pages that Linux handles as one are this large at most, on the machines that we know.
 const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;
+
+/// A look into the page cache that misses starts a small read, which disturbs the kernel's
+/// read-ahead. So many reads of the segment do without one afterwards.
+const PROBES_SKIPPED_AFTER_MISS: u32 = 64;
 
 /// Where the files of a segment are, and those that are open.
 #[derive(Debug)]
@@ -42,6 +46,8 @@ pub(super) struct SegmentFiles {
     has_gap_index: AtomicBool,
     /// Whether a streamed response met a batch that it could not send.
     is_irregular: AtomicBool,
+    /// The reads that will not look for its bytes in the page cache, because one has missed them.
+    probes_skipped: AtomicU32,
     /// Whether a lookup met a hole that the log does not know.
     pub(super) needs_scrub: AtomicBool,
     pub(super) bad_blocks: Arc<BadBlocks>,
@@ -73,6 +79,7 @@ impl SegmentFiles {
             txn_index_suspect: AtomicBool::new(false),
             has_gap_index: AtomicBool::new(false),
             is_irregular: AtomicBool::new(false),
+            probes_skipped: AtomicU32::new(0),
             needs_scrub: AtomicBool::new(false),
             base,
             dir: dir.to_path_buf(),
@@ -120,6 +127,17 @@ impl SegmentFiles {
     /// Whether its batches are consecutive, intact and not empty, as far as is known.
     pub(super) fn is_regular(&self) -> bool {
         !self.has_gap_index() && !self.is_irregular.load(Ordering::Relaxed)
+    }
+
+    /// Notes that bytes of the log file were not in the page cache.
+    pub(super) fn note_miss(&self) {
+        self.probes_skipped.store(PROBES_SKIPPED_AFTER_MISS, Ordering::Relaxed);
+    }
+
+    /// Whether this read should look for its bytes in the page cache. It counts the read.
+    pub(super) fn may_probe(&self) -> bool {
+        let skip = |left: u32| left.checked_sub(1);
+        self.probes_skipped.fetch_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
 
     pub(super) fn set_irregular(&self) {

@@ -44,9 +44,13 @@ fn leader<'a>(cluster: &'a Cluster, name: &str) -> &'a Node {
 /// Corrupts a batch on the leader, and checks the offsets and values that `read` then gives.
 fn check(cluster: &Cluster, name: &str, read: impl Fn(&str) -> Vec<(String, String)>) {
     let expected: Vec<_> = (0..BATCHES).map(|offset| (offset.to_string(), value(offset))).collect();
+    let path = format!("logs/{name}-0/00000000000000000000.log");
+    // Only a segment in the page cache is streamed.
+    for node in cluster.nodes() {
+        std::fs::read(node.data().join(&path)).expect("the segment");
+    }
     let leader = leader(cluster, name);
-    let segment = leader.data().join(format!("logs/{name}-0/00000000000000000000.log"));
-    // This also brings it into the page cache, from which it is streamed.
+    let segment = leader.data().join(&path);
     let stored = std::fs::read(&segment).expect("the segment");
     let wanted = value(BATCHES / 2);
     let position = stored.windows(16).position(|bytes| wanted.as_bytes().starts_with(bytes));

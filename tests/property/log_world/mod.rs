@@ -557,7 +557,8 @@ impl World {
             let plan = self.log().read(at, ALL, bytes_max, true).expect("in range");
             let bytes = plan.execute().expect("undamaged");
             if let Some(streamed) = plan.stream(&cursors) {
-                assert_eq!(streamed.first, bytes, "streamed at {at}");
+                // A stream stops at a gap between batches.
+                assert!(bytes.starts_with(&streamed.first), "streamed at {at}");
             }
             if bytes.is_empty() {
                 break;

@@ -11,6 +11,7 @@ use crate::env::sync::Mutex;
 use crate::log::files::FileKind;
 use crate::log::index::{PositionEntry, last_within};
 use crate::log::read_only::{self, ReadOnly};
+use crate::log::segment_files::SegmentFiles;
 use crate::protocol::records::BatchHeader;
 use crate::types::Offset;
 use std::collections::VecDeque;
@@ -81,9 +82,10 @@ impl ReadPlan {
     /// handles all other cases, and reports what is wrong.
     pub(super) fn locate(&self, cursors: &Cursors) -> Option<Located<'_>> {
         let Source::Disk { views, is_compacted: false, .. } = &self.source else { return None };
-        let view = views.first().filter(|view| view.files.is_regular())?;
-        let log = Resident::of(view.files.if_open(FileKind::Log)?);
-        let index = view.files.if_open(FileKind::Index).map(Resident::of);
+        let view =
+            views.first().filter(|view| view.files.is_regular() && view.files.may_probe())?;
+        let log = Resident::of(view.files.if_open(FileKind::Log)?, Some(&view.files));
+        let index = view.files.if_open(FileKind::Index).map(|file| Resident::of(file, None));
         let search = |entries: Range<u64>, fits: &dyn Fn(PositionEntry) -> bool| match &index {
             Some(index) => last_within(index, view.extent.base, entries, fits).ok(),
             // The entries after a hint are not in the file either.
@@ -141,21 +143,26 @@ impl ReadPlan {
 
 /// A file whose reads fail instead of waiting for the device, or of keeping a worker for long.
 #[derive(Debug)]
-struct Resident {
+struct Resident<'a> {
     file: Arc<dyn DiskFile>,
+    /// The segment that is told of a miss, if this is its log file.
+    segment: Option<&'a SegmentFiles>,
     reads: AtomicUsize,
 }
 
-impl Resident {
-    fn of(file: Arc<dyn DiskFile>) -> ReadOnly<Self> {
-        ReadOnly(Self { file, reads: AtomicUsize::new(0) })
+impl<'a> Resident<'a> {
+    fn of(file: Arc<dyn DiskFile>, segment: Option<&'a SegmentFiles>) -> ReadOnly<Self> {
+        ReadOnly(Self { file, segment, reads: AtomicUsize::new(0) })
     }
 }
 
-impl read_only::View for Resident {
+impl read_only::View for Resident<'_> {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let is_allowed = self.reads.fetch_add(1, Ordering::Relaxed) < SEARCH_READS_MAX;
         let read = is_allowed.then(|| self.file.read_resident_at(buffer, position)).flatten();
+        if let Some(segment) = self.segment.filter(|_| is_allowed && read.is_none()) {
+            segment.note_miss();
+        }
         read.ok_or_else(|| io::ErrorKind::WouldBlock.into())
     }
 

@@ -202,6 +202,9 @@ impl RecordStream {
         if self.moves.has_moved() && !Planted::StreamIgnoresMoves.is_active() {
             return Err(Halt::Moved);
         }
+        if verified.is_unread {
+            files.note_miss();
+        }
         if verified.bytes == 0 {
             let is_final = may_wait || !verified.is_unread;
             return Err(if is_final { Halt::Irregular } else { Halt::WouldBlock });

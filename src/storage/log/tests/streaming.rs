@@ -197,6 +197,11 @@ fn appends_evicted_pages_and_huge_batches_do_not_end_a_stream() {
     file.release_pages(100_000..101_000);
     assert!(sent(outgoing) == whole.execute().expect("intact"));
     assert!(plan(&log, 2, MIB).stream(&Cursors::default()).is_none(), "the first batch is evicted");
+    let skipped = (0..100).position(|_| plan(&log, 6, MIB).can_stream());
+    assert!(
+        skipped.is_some_and(|count| count > 10),
+        "after a miss, reads stop probing for a while"
+    );
 }
 
 #[test]
