@@ -12,7 +12,7 @@ mod verify;
 
 pub(in crate::kafka) use targets::Targets;
 
-use crate::log::{Incoming, Keys};
+use crate::log::{Incoming, Keys, yield_for};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -51,6 +51,9 @@ use redirect::Redirect;
 use std::cmp::Ordering;
 use targets::Target;
 use verify::Verified;
+
+/// By about this factor, gzip and zstd shrink a batch of text.
+const USUAL_COMPRESSION_RATIO: usize = 8;
 
 /// First version that names topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -266,8 +269,14 @@ async fn append(
     if let Some(job) = target.storing.job(&batch).filter(|_| has_records) {
         batch = Box::pin(job.apply(&batch.share(), decoder)).await?.into();
     }
-    // The log decompresses it.
-    let _turn = if batch.is_slow() { Some(Box::pin(decoder.turn()).await) } else { None };
+    // The log decompresses it, on this worker if it is small. A request may have many such batches.
+    let _turn = match batch.is_slow() {
+        true => {
+            yield_for(batch.bytes().len() * USUAL_COMPRESSION_RATIO).await;
+            Some(Box::pin(decoder.turn()).await)
+        }
+        false => None,
+    };
     let rejected = broker.context.partitions.rejected();
     if sent.is_some_and(|sent| !rejected.admits(sent, &partition)) {
         return Err(match partition.is_leader() {
