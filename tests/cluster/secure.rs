@@ -322,6 +322,21 @@ fn the_documented_steps_lock_out_a_lost_disk() {
 }
 
 #[test]
+fn a_backlog_arrives_whole_through_tls() {
+    let dirs = scratch("backlog-");
+    let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);
+    let admin = Client::admin_of(&node);
+    admin.run("topic create t -p 1");
+    let lines: String = (0..6_000).map(|n| format!("{n:08}").repeat(125) + "\n").collect();
+    admin.produce("t", &lines);
+    // Without the tail cache, a segment in the page cache is streamed.
+    node.terminate();
+    node.restart();
+    std::fs::read(node.data().join("logs/t-0/00000000000000000000.log")).unwrap();
+    assert!(admin.consume("t") == lines);
+}
+
+#[test]
 fn the_administrator_cannot_be_locked_out() {
     let dirs = scratch("lockout-");
     let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);

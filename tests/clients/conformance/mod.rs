@@ -10,6 +10,7 @@
 mod clients;
 mod cluster_round;
 mod cluster_tools;
+mod cutter;
 mod differential;
 mod dump;
 pub mod java;
@@ -93,7 +94,13 @@ fn every_client_logs_in_to_a_secure_cluster() {
 #[test]
 fn every_client_gets_the_right_records_from_a_response_that_meets_corruption() {
     let _alone = alone();
-    padding::every_client_discards_padding();
+    padding::every_client_reads_past_corruption();
+}
+
+#[test]
+fn every_client_gets_the_right_records_from_a_response_that_meets_a_truncation() {
+    let _alone = alone();
+    padding::every_client_reads_past_a_truncation();
 }
 
 #[test]

@@ -13,7 +13,7 @@ use purlin::protocol::records::{BatchBuilder, Compression};
 use purlin::types::Offset;
 
 use super::session::{END_V2, OK, PRODUCE_V2, Session, committed_fetch, node, visible};
-use crate::harness::{Client, Topic, batch, eventually, now, row_of};
+use crate::harness::{Client, TestNode, Topic, batch, eventually, now, row_of};
 
 #[test]
 fn scenario_18_a_moving_high_watermark_exposes_nothing_unstable() {
@@ -50,6 +50,24 @@ fn scenario_19_a_fetch_woken_by_an_abort_lists_it() {
     let aborted = row.aborted_transactions.expect("a list");
     let aborted: Vec<_> = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
     assert_eq!(aborted, [(session.producer.0, Offset(0))]);
+}
+
+#[test]
+fn a_streamed_backlog_hides_aborted_and_open_transactions() {
+    let mut node = TestNode::start(&[("transaction.state.log.num.partitions", "1")]);
+    let (mut session, topic) = Session::on(node.address(), 600_000);
+    let value = |round: usize| format!("{round:04}").repeat(20_000);
+    for round in 0..30 {
+        session.begin(&topic, &value(round));
+        session.finish(END_V2, round % 3 != 0);
+    }
+    session.begin(&topic, &value(30));
+    // Without the tail cache, a segment in the page cache is streamed.
+    node.restart();
+    std::fs::read(node.partition_dir(&topic).join("00000000000000000000.log")).expect("there");
+    let committed: Vec<_> = (0..30).filter(|round| round % 3 != 0).map(value).collect();
+    assert_eq!(visible(&mut node.client(), &topic, false).len(), 31);
+    assert!(visible(&mut node.client(), &topic, true) == committed);
 }
 
 fn offset_at(client: &mut Client, topic: &Topic, timestamp: i64, isolation_level: i8) -> i64 {
