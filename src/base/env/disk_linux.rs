@@ -79,6 +79,14 @@ pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::KEEP_SIZE, bytes.start, length)?)
 }
 
+/// A read that updates the access time may wait for the file system's journal, even with `RWF_NOWAIT`.
+pub(super) fn keep_access_time(file: &fs::File) {
+    if is_linux() {
+        // Only the file's owner may ask for this.
+        let _ = rustix::fs::fcntl_setfl(file, OFlags::NOATIME);
+    }
+}
+
 /// `None` if a page is not cached, or if the file system cannot promise not to wait.
 pub(super) fn read_resident(file: &fs::File, buffer: &mut [u8], position: u64) -> Option<usize> {
     is_linux().then_some(())?;
@@ -197,6 +205,16 @@ mod tests {
         let mut parts = Vec::from_iter(bytes.chunks(3).flat_map(|it| [it, &[]]).map(IoSlice::new));
         RealDisk.open(&path, OpenMode::CreateNew).unwrap().write_parts_at(&mut parts, 5).unwrap();
         assert!(fs::read(path).unwrap()[5..] == bytes);
+    }
+
+    #[test]
+    fn a_read_writes_no_access_time() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "records").unwrap();
+        let long_ago = std::time::SystemTime::UNIX_EPOCH;
+        file.as_file().set_times(fs::FileTimes::new().set_accessed(long_ago)).unwrap();
+        RealDisk.open(file.path(), OpenMode::Read).unwrap().read_at(&mut [0], 0).unwrap();
+        assert!(!is_linux() || file.path().metadata().unwrap().accessed().unwrap() == long_ago);
     }
 
     #[test]
