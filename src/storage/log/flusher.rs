@@ -523,7 +523,7 @@ impl Work {
             }
             Step::Sync(target, job) => vec![self.sync(target, job)],
             Step::Finish(target, job) => {
-                guarded(|| target.finish_flush(job, Ok(())));
+                guarded(|| self.announce(|| target.finish_flush(job, Ok(()))));
                 vec![target]
             }
         };
@@ -597,6 +597,7 @@ impl Work {
             let mut queue = self.queue.lock();
             queue.costs.synced_each(began.elapsed());
             queue.each_only |= job.member.is_some();
+            queue.streams.note_lone(job.bytes);
             drop(queue);
             self.announce(|| target.finish_flush(job, result));
         });

@@ -53,6 +53,10 @@ impl<T> Lane<T> {
         self.policy.note_logged(sync, now);
     }
 
+    pub(in crate::log) fn note_lone(&mut self, bytes: u64) {
+        self.policy.note_lone(bytes);
+    }
+
     /// Oldest first.
     pub(in crate::log) fn waiting(&self) -> impl Iterator<Item = &T> {
         self.turns.iter().map(|turn| &turn.log).chain(self.gathering.logs())
@@ -108,7 +112,12 @@ impl<T> Lane<T> {
     }
 
     fn start_group(&mut self, now: Duration) {
-        self.policy.note_group(self.gathering.bytes(), now);
+        if let Some(rate) = self.policy.note_group(self.gathering.bytes(), now) {
+            purlin_base::info!(
+                mb_per_second = (rate / 1e6).round(),
+                "the disk is short of bandwidth, so larger flushes bypass the write-ahead log"
+            );
+        }
         let (group, logs) = self.gathering.start(now);
         // A barrier must not count on threads that are stuck in an earlier group.
         let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
@@ -120,6 +129,7 @@ impl<T> Lane<T> {
 
     /// See [`Gathering::finish`].
     pub(in crate::log) fn note_synced(&mut self, group: u64, bytes: u64, now: Duration) {
+        self.policy.note_synced(now);
         self.gathering.finish(group, bytes, now);
     }
 

@@ -16,8 +16,10 @@ use std::time::Duration;
 const STALL: Duration = Duration::from_millis(20);
 
 /// The device is short of bandwidth if the second write takes this long, and this share of the time.
+/// A smaller share is enough if it stalls the write-ahead log.
 const CONTENDED_MIN: Duration = Duration::from_millis(500);
-const CONTENDED_SHARE_MIN: f64 = 0.2;
+const CONTENDED_SHARE_MIN: f64 = 0.4;
+const STALLED_SHARE_MIN: f64 = 0.2;
 
 /// Below this many bytes per second, something else keeps the device busy.
 const RATE_MIN: f64 = 12e6;
@@ -101,8 +103,10 @@ impl Period {
     }
 
     fn is_short_of_bandwidth(&self, now: Duration) -> bool {
+        let share = |time: Duration| time.div_duration_f64(self.lasted(now));
         self.contended >= CONTENDED_MIN
-            && self.contended.div_duration_f64(self.lasted(now)) >= CONTENDED_SHARE_MIN
+            && (share(self.contended) >= CONTENDED_SHARE_MIN
+                || share(self.stalled) >= STALLED_SHARE_MIN)
             && self.rate(now) >= RATE_MIN
     }
 
@@ -119,7 +123,7 @@ pub(super) struct StreamPolicy {
     /// When streams end at the latest. Never in the future while the route is the write-ahead log.
     streams_end: Duration,
     period: Period,
-    /// When the route last synced, and whether the second write held the device then.
+    /// When a sync of the route last ended, and whether the second write held the device then.
     last_sync: Duration,
     was_contended: bool,
     next_trial: Duration,
@@ -176,20 +180,42 @@ impl StreamPolicy {
         }
     }
 
-    /// Takes a group of streams that starts.
-    pub(super) fn note_group(&mut self, bytes: u64, now: Duration) {
-        if now >= self.streams_end {
-            return;
+    /// Takes a flush that has synced its segment outside a group. One that is too large for the
+    /// write-ahead log can still be a stream's, so both routes must count it.
+    pub(super) fn note_lone(&mut self, bytes: u64) {
+        if STREAM_FLUSH_BYTES.contains(&bytes) {
+            self.period.bytes += bytes;
         }
-        let since_last = now.saturating_sub(std::mem::replace(&mut self.last_sync, now));
+    }
+
+    /// Takes the end of a stream's sync.
+    pub(super) fn note_synced(&mut self, now: Duration) {
+        self.last_sync = now;
+    }
+
+    /// Takes a group of streams that starts. Returns the rate of the streams if they have won a trial.
+    pub(super) fn note_group(&mut self, bytes: u64, now: Duration) -> Option<f64> {
+        if now >= self.streams_end {
+            return None;
+        }
+        let is_after_pause = now.saturating_sub(self.last_sync) > STREAM_PERIOD;
+        let was_trial = matches!(self.route, Route::Trial { .. });
         self.period.bytes += bytes;
         let rate = self.period.rate(now);
         self.route = match self.route {
-            Route::Logged => return,
+            Route::Logged => return None,
+            // A pause would count against one route, and another load may follow it.
+            Route::Settling(_) | Route::Trial { .. } if is_after_pause => {
+                self.streams_end = now;
+                Route::Logged
+            }
             Route::Settling(0) => Route::Trial { rate_min: self.period.rate_to_beat(now) },
-            Route::Settling(left) => return self.route = Route::Settling(left - 1),
-            route if since_last > STREAM_PERIOD => route,
-            _ if self.period.lasted(now) < STREAM_PERIOD => return,
+            Route::Settling(left) => {
+                self.route = Route::Settling(left - 1);
+                return None;
+            }
+            route if is_after_pause => route,
+            _ if self.period.lasted(now) < STREAM_PERIOD => return None,
             Route::Trial { rate_min } if rate >= rate_min => {
                 (self.term, self.backoff) = (grown(self.term, TERM), Duration::ZERO);
                 self.streams_end = now + self.term;
@@ -207,6 +233,7 @@ impl StreamPolicy {
             }
         };
         self.period = Period::new(now);
+        (was_trial && matches!(self.route, Route::Streams { .. })).then_some(rate)
     }
 
     fn end_streams(&mut self, now: Duration) -> Route {

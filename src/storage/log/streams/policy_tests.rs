@@ -17,6 +17,7 @@ struct Device {
 
 const FAST: Device =
     Device { bytes: 2e9, operations: 1e5, trip: 0.000_3, is_fifo: true, writes_back: false };
+const ORDINARY: Device = Device { bytes: 500e6, is_fifo: false, ..FAST };
 const SLOW_SYNCS: Device = Device { trip: 0.002, ..FAST };
 const CAPPED_BYTES: Device = Device { bytes: 125e6, operations: 3e3, trip: 0.001, ..FAST };
 const CAPPED_OPERATIONS: Device = Device { operations: 500.0, ..CAPPED_BYTES };
@@ -73,6 +74,7 @@ impl Node {
         let owed = std::mem::take(&mut self.deferred) + std::mem::take(&mut self.reclaiming);
         let transfer = (bytes + owed) / device.bytes + 2.0 * device.trip;
         self.now += transfer.max(device.trip + 2.0 * (logs + 1) as f64 / device.operations);
+        self.policy.note_synced(self.time());
     }
 
     fn sync_log(&mut self, device: Device, sizes: &[u64], bytes: f64) {
@@ -96,6 +98,7 @@ fn a_device_with_bandwidth_to_spare_never_leaves_the_write_ahead_log() {
     for (case, device, load) in [
         ("a fast disk", FAST, JAVA),
         ("one partition", FAST, one),
+        ("half of the bandwidth", ORDINARY, Load { rate: 120e6, ..JAVA }),
         ("slow syncs", SLOW_SYNCS, JAVA),
         ("slow syncs, one partition", SLOW_SYNCS, one),
         ("a low rate", CAPPED_BYTES, Load { rate: 10e6, ..one }),
@@ -177,12 +180,40 @@ fn short_bursts_cause_no_trial_and_a_hiccup_wins_none() {
     }
 }
 
-#[test]
-fn a_trial_whose_load_has_left_ends() {
+fn at_start_of_trial(device: Device) -> Node {
     let mut node = Node::default();
     while !node.policy.admits(JAVA.window, node.time()) {
-        node.run(CAPPED_BYTES, JAVA, 0.001);
+        node.run(device, JAVA, 0.001);
     }
+    node
+}
+
+#[test]
+fn a_pause_of_the_clients_wins_no_trial() {
+    let mut node = at_start_of_trial(CAPPED_OPERATIONS);
+    node.now += 10.0;
+    let (share, _) = node.run(CAPPED_OPERATIONS, JAVA, 100.0);
+    assert!(share < 0.1, "{share}");
+}
+
+#[test]
+fn a_long_first_sync_is_no_pause() {
+    let mut node = at_start_of_trial(CAPPED_BYTES);
+    node.deferred = 2.0 * CAPPED_BYTES.bytes;
+    assert!(node.run(CAPPED_BYTES, JAVA, 10.0).0 > 0.999);
+}
+
+#[test]
+fn flushes_that_only_streams_can_take_count_for_both_routes() {
+    let mut node = at_start_of_trial(CAPPED_BYTES);
+    (0..1_000).for_each(|_| node.policy.note_lone(200_000));
+    node.run(CAPPED_BYTES, JAVA, 2.0);
+    assert!(!node.policy.admits(JAVA.window, node.time()), "the other route was faster");
+}
+
+#[test]
+fn a_trial_whose_load_has_left_ends() {
+    let mut node = at_start_of_trial(CAPPED_BYTES);
     node.now += 20.0;
     assert!(!node.policy.admits(JAVA.window, node.time()));
 }
