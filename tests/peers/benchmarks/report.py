@@ -24,7 +24,7 @@ RATIO_MAX = 5
 BUSY, COLD, LARGE = "too busy", "not warm", "(!)"
 MARKS = {
     BUSY: f"latencies are compared only where both systems leave {IDLE_PERCENT_MIN} % of the machine idle",
-    COLD: f"the JVM's compilers took at least {COMPILING_PERCENT_MAX} % of its CPU in every trial; raise --jvm-warm-up",
+    COLD: f"a JVM's compilers took at least {COMPILING_PERCENT_MAX} % of its CPU in every trial; raise --jvm-warm-up",
     LARGE: f"a factor of more than {RATIO_MAX}; find its cause before you quote it",
 }
 
@@ -47,12 +47,17 @@ def median(outcomes: Iterable[Outcome], figure: str) -> float:
     return statistics.median(outcome[figure] for outcome in outcomes)
 
 
+def compiling_percent(outcome: Outcome) -> float:
+    """Of the colder JVM. A cold client would pull every ratio towards 1."""
+    return max(outcome.get(COMPILING, 0), outcome.get(CLIENT_COMPILING, 0))
+
+
 def ratio(figure: str, above: Sequence[Outcome], below: Sequence[Outcome]) -> str:
     """Summarises the ratios between the trials of each turn, without those that were not a fair comparison."""
     turns = [(one, other) for one, other in zip(above, below) if figure in one and other.get(figure, 0) > 0]
     if not turns or figure in CONDITIONS:
         return ""
-    turns = [turn for turn in turns if all(trial.get(COMPILING, 0) < COMPILING_PERCENT_MAX for trial in turn)]
+    turns = [turn for turn in turns if all(compiling_percent(trial) < COMPILING_PERCENT_MAX for trial in turn)]
     if not turns:
         return COLD
     if figure.endswith(", ms"):

@@ -20,8 +20,7 @@ from . import disks, machine
 from .brokers.base import Cluster, Setup
 from .brokers.kafka import Kafka
 from .brokers.purlin import Purlin
-from .meter import CLIENT_COMPILING, COMPILING
-from .report import COMPILING_PERCENT_MAX, Outcome, Pair, Report, Results, number, progress
+from .report import COMPILING_PERCENT_MAX, Outcome, Pair, Report, Results, compiling_percent, number, progress
 
 C = TypeVar("C", bound=Cluster)
 #: Makes a cluster from its folder, the `purlin` that is its client, and its setup.
@@ -133,8 +132,7 @@ class Session:
         """Repeats a trial until the compilers have settled or the time is up. Without a JVM, that is once."""
         began = time.monotonic()
         while not self.given.smoke:
-            outcome = trial()
-            percent = max(outcome.get(COMPILING, 0), outcome.get(CLIENT_COMPILING, 0))
+            percent = compiling_percent(trial())
             seconds = time.monotonic() - began
             progress(f"warming up {what}: {percent:.0f} % compiling after {seconds:.0f} s")
             if percent < COMPILING_PERCENT_MAX or seconds >= (self.given.jvm_warm_up if limit_s is None else limit_s):

@@ -3,12 +3,14 @@
 import contextlib
 import dataclasses
 import functools
+import signal
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
 
 from .. import clients, counts, disks, machine
 from ..brokers.base import Cluster, addresses
+from ..brokers.purlin import Purlin
 from ..meter import CLIENT_COMPILING, Meter, device_reads_mb, memory_mb
 from ..report import Outcome
 from ..session import Session
@@ -20,6 +22,8 @@ RECORD_BYTES = 1024
 BRISK_FETCH_BYTES = 16_384
 #: This much is written to a new node on the cloud volume before its trials.
 FIRST_WRITES_MB = 200
+#: So much follows a cold backlog unread, because Purlin's tail cache would serve it from memory.
+CACHED_MB = 70
 #: The length of the trial that counts system calls.
 COUNTED_S = 0.5
 CLIENTS: dict[str, Callable[[Session], clients.Client]] = {
@@ -65,7 +69,8 @@ class Trials:
             flags = [*plain, f"-bootstrap={cluster.address}"]
             if row.shape in (Shape.BACKLOG, Shape.COLD):
                 backlog = records_in(self._given.backlog_mb)
-                self._client(row.client).run([*flags, "-rate=0", f"-write={backlog}"])
+                unread = min(records_in(CACHED_MB), backlog) if row.shape is Shape.COLD else 0
+                self._client(row.client).run([*flags, "-rate=0", f"-write={backlog + unread}"])
                 plain.append(f"-read={backlog}")
             elif row.shape is Shape.SUSTAINED:
                 plain.append(f"-write={records_in(mb or self._given.cloud_mb)}")
@@ -86,6 +91,11 @@ class Trials:
 
     def measure(self, subject: Subject, row: Row) -> Outcome:
         cluster = subject.cluster
+        if row.shape is Shape.SUSTAINED and isinstance(cluster, Purlin):
+            # A node keeps its route for minutes, and each trial must show that it finds the better one.
+            cluster.kill(1, signal.SIGTERM)
+            cluster.launch(1)
+            cluster.wait(1)
         with self._prepared(subject, row) as flags:
             self._session.settle(cluster)
             meter = Meter(cluster.pids)
@@ -107,8 +117,8 @@ class Trials:
             if row.shape in (Shape.BACKLOG, Shape.COLD):
                 outcome["MB from the device"] = device_reads_mb(cluster.pids) - read_before_mb
             if row.shape is Shape.COLD:
-                is_cold = outcome["MB from the device"] >= self._given.backlog_mb / 2
-                self._session.require(is_cold, f"{subject.system.title} had most of the cold backlog in memory; raise --backlog-mb")
+                is_cold = outcome["MB from the device"] >= self._given.backlog_mb * 0.9
+                self._session.require(is_cold, f"{subject.system.title} had part of the cold backlog in memory; raise --backlog-mb")
             outcome |= self._latencies(subject, row, done)
             outcome["memory, MB"] = memory_mb(cluster.pids)
         outcome["records per request"] = done["records"] / requests
