@@ -17,7 +17,7 @@ def peak_of_run(sink: Sink) -> int:
     with sink.spawn("--exit-at-end") as run:
         while run.poll() is None and time.monotonic() < deadline:
             # A process that has just ended shows no memory.
-            with suppress(TypeError):
+            with suppress(IndexError):
                 peak = run.memory("VmHWM")
             time.sleep(0.05)
         assert run.returncode == 0, run.output
