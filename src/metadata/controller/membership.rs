@@ -43,6 +43,8 @@ pub(super) struct Node {
     pub(super) alive: bool,
     /// Whether it has been down for longer than the node timeout.
     pub(super) dead: bool,
+    /// Whether it has reported a lost history. The metadata may still show it alive.
+    pub(super) diverged: bool,
     pub(super) draining: bool,
     pub(super) rack: Option<String>,
 }
@@ -82,7 +84,8 @@ impl View {
 
     /// Whether a member can be given a vote.
     fn is_promotable(&self, id: u64) -> bool {
-        let alive = self.nodes.get(&id).is_some_and(|node| node.alive && !node.removed);
+        let is_fit = |node: &Node| node.alive && !node.removed && !node.diverged;
+        let alive = self.nodes.get(&id).is_some_and(is_fit);
         let lag = self.members.get(&id).and_then(|member| member.lag);
         alive && lag.is_some_and(|lag| lag <= MEMBERSHIP_LAG_ENTRIES_MAX)
     }
@@ -195,6 +198,7 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
         let lag = matched.map(|log_id| last.saturating_sub(log_id.index));
         (*id, Member { peer: peer.clone(), lag: if *id == own { Some(0) } else { lag } })
     });
+    let diverged = state.diverged_nodes();
     let nodes = state.nodes().map(|node| {
         let broker = state.broker(node.id);
         let alive = broker.is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown);
@@ -203,6 +207,7 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
             removed: node.removed,
             alive,
             dead: state.is_dead(node.id),
+            diverged: diverged.contains(&node.id),
             draining: state.is_draining(node.id),
             rack: broker.and_then(|broker| broker.rack.clone()),
         };
@@ -309,6 +314,7 @@ mod tests {
             removed: false,
             alive: true,
             dead: false,
+            diverged: false,
             draining: false,
             rack: None,
         };
@@ -353,6 +359,13 @@ mod tests {
         let mut voter_down = view(4, &[1, 2, 3], 3);
         voter_down.nodes.get_mut(&2).expect("there").alive = false;
         assert_eq!(next_change(&voter_down), None, "it will be back");
+    }
+
+    #[test]
+    fn a_diverged_node_is_not_promoted() {
+        let mut view = view(4, &[1], 3);
+        view.nodes.get_mut(&2).expect("there").diverged = true;
+        assert_eq!(next_change(&view), voters(&[1, 3, 4]));
     }
 
     #[test]

@@ -256,9 +256,9 @@ impl World {
         } else if members.successors.is_some() {
             Some(Members { voters: goal, successors: None, ..members })
         } else if members.voters != goal {
-            let are_known =
-                goal.minus(members.voters).into_iter().all(|new| matched[new as usize] > 0);
-            are_known.then_some(Members { successors: Some(goal), ..members })
+            let is_promotable = |new| matched[new as usize] > 0 && !self.bars(id, new);
+            let are_promotable = goal.minus(members.voters).into_iter().all(is_promotable);
+            are_promotable.then_some(Members { successors: Some(goal), ..members })
         } else {
             (replaced.count() > 0)
                 .then_some(Members { all: members.all.minus(replaced), ..members })
