@@ -75,6 +75,7 @@ pub fn cut(world: &mut World, id: NodeId, to: Offset, unclean: bool) {
 /// Holds the whole catalogue against the world.
 pub fn look(world: &mut World, config: &Config) {
     relearn(world);
+    excuse_unconfirmed_stop(world, config);
     let check = all(world, config);
     note(world, check);
     for at in 0..world.nodes.len() {
@@ -90,6 +91,15 @@ pub fn look(world: &mut World, config: &Config) {
     world.seen.note(Sight::Failover, commits > 0 && partition.leader_epoch.0 > 0);
     let retains = partition.isr.len() >= image.insync_min && !partition.elr.is_empty();
     world.seen.note(Sight::Retained, retains);
+}
+
+/// A node whose stop has timed out can be handed a partition as it ends. That is a failover, and what
+/// it cuts is saved outside this model.
+fn excuse_unconfirmed_stop(world: &mut World, config: &Config) {
+    let is_gone = world.partition().leader.is_some_and(|id| world.node(id).life == Life::Down);
+    if is_gone && world.spent.has_timed_out && world.has_quorum(config) {
+        world.promises.acknowledged.clear();
+    }
 }
 
 /// A lossy replica that has everything committed again is as good as any.

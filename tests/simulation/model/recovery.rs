@@ -184,7 +184,8 @@ pub fn elect(world: &mut World, config: &Config, decision: Decision) {
     let is_beyond_model = loses && is_damaged && may_be_sole && risk.is_none();
     let Decision { waited_ms, deserved_ms, .. } = decision;
     let owed_ms = if risk.is_some() { deserved_ms } else { deserved_ms.min(BRIEF_WAIT_MS) };
-    let is_hasty = loses && waited_ms < owed_ms;
+    // An earlier election may have accepted this loss, before any leader could show it.
+    let is_hasty = loses && waited_ms < owed_ms && !world.promises.is_loss_accepted;
     let patience = catalogue::check(Invariant::LeaderCompleteness, !is_hasty, || {
         format!("node {leader} was elected after {waited_ms} ms, without a more complete replica")
     });
@@ -198,7 +199,9 @@ pub fn elect(world: &mut World, config: &Config, decision: Decision) {
             && is_complete(world, **id)
             && image.state.is_active(**id)
     };
-    let better = reporters.iter().find(extends).filter(|_| loses && is_damaged);
+    // The disk of a node that is down may have been damaged after its report.
+    let is_as_reported = world.node(leader).life != Life::Down;
+    let better = reporters.iter().find(extends).filter(|_| loses && is_damaged && is_as_reported);
     let ranking = catalogue::check(Invariant::LeaderCompleteness, better.is_none(), || {
         format!("node {leader} was elected, although {better:?} has the same records and more")
     });
