@@ -67,6 +67,8 @@ func check(err error) {
 }
 
 func connect(options ...kgo.Opt) *kgo.Client {
+	// An outside broker creates its topic on first use.
+	options = append(options, kgo.AllowAutoTopicCreation())
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(*bootstrap, ",")...))...)
 	check(err)
 	return client
