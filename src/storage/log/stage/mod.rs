@@ -71,6 +71,10 @@ impl Stage {
         self.allows_direct[usize::from(is_follower)].load(Ordering::Relaxed)
     }
 
+    pub(super) fn allows_any_direct(&self) -> bool {
+        self.allows_direct(false) || self.allows_direct(true)
+    }
+
     /// The queued bytes of all files.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)

@@ -16,6 +16,7 @@
 //! Locks, outermost first: a log's, `Wal::reclaim`, `Wal::unreplayed`, and then either a member's
 //! syncs or `Wal::writer`.
 
+mod buffer;
 mod entry;
 mod fit;
 mod member;
@@ -25,6 +26,7 @@ mod replay;
 mod scan;
 mod writer;
 
+pub(super) use buffer::misalignment;
 pub(super) use entry::{Entry, Place};
 pub(super) use member::Member;
 pub(super) use overlay::{Overlay, overlaid};

@@ -1,6 +1,7 @@
 //! Syncs the segments that have entries, and then reuses or removes the files that held them.
 
 use super::Wal;
+use super::buffer::Buffer;
 use super::member::Member;
 use super::writer::File;
 use crate::env::spawn;
@@ -118,7 +119,7 @@ impl Wal {
 
     fn take_spare(&self) -> Option<File> {
         let mut writer = self.writer.lock();
-        writer.buffer = Vec::new();
+        writer.buffer = Buffer::default();
         writer.spare.pop_back()
     }
 

@@ -1,11 +1,13 @@
 //! Appends groups of entries, each with one sync, and moves from file to file.
 
 use super::Wal;
+use super::buffer::{Buffer, misalignment};
 use super::entry::{Entry, FileId, Header, Place};
 use super::member::Member;
 use crate::env::disk::{DiskFile, OpenMode};
 use crate::limits::wal::{
-    WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX, WAL_RECLAIM_LOG_BYTES,
+    DIRECT_ALIGNMENT_BYTES, WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX,
+    WAL_RECLAIM_LOG_BYTES,
 };
 use crate::log::append::is_full;
 use crate::log::error::is_descriptor_shortage;
@@ -23,7 +25,8 @@ use std::sync::{Arc, LazyLock};
 const WRITES_AHEAD_MIN: u64 = 4;
 
 /// Shared, so that no buffer is cleared each time that a file grows.
-static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; WAL_PREALLOCATED_BYTES_MAX as usize]);
+static ZEROS: LazyLock<Vec<u8>> =
+    LazyLock::new(|| vec![0; WAL_PREALLOCATED_BYTES_MAX as usize + DIRECT_ALIGNMENT_BYTES]);
 
 /// A file of the write-ahead log.
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +43,8 @@ struct Current {
     handle: Arc<dyn DiskFile>,
     position: u64,
     entries: u32,
+    /// Only a replay reads the file, so the page cache would cost a copy for nothing.
+    is_direct: bool,
 }
 
 /// A log that has entries which replay would apply.
@@ -67,7 +72,7 @@ pub(super) struct Writer {
     has_dir: bool,
     /// Whether the last append failed, so that a lasting fault is logged once.
     is_failing: bool,
-    pub(super) buffer: Vec<u8>,
+    pub(super) buffer: Buffer,
 }
 
 /// An entry, or a cancellation.
@@ -220,8 +225,12 @@ impl Wal {
         };
         let opened = open();
         writer.has_dir = opened.is_ok();
+        let is_direct = self.stage.allows_any_direct()
+            && self.bounds.block_bytes.is_multiple_of(DIRECT_ALIGNMENT_BYTES as u64);
         match opened {
-            Ok(handle) => writer.current = Some(Current { file, handle, position: 0, entries: 0 }),
+            Ok(handle) => {
+                writer.current = Some(Current { file, handle, position: 0, entries: 0, is_direct })
+            }
             Err(error) => {
                 if self.disk.exists(&path).unwrap_or(true) {
                     file.is_reusable = false;
@@ -258,25 +267,26 @@ impl Current {
     fn write<'a>(
         &mut self,
         items: impl Iterator<Item = Item<'a>>,
-        buffer: &mut Vec<u8>,
+        buffer: &mut Buffer,
         block_bytes: u64,
     ) -> io::Result<()> {
         let (start, synced, block) = (self.position, self.entries, block_bytes as usize);
-        buffer.clear();
+        // A failed write leaves its bytes behind.
+        buffer.consume(buffer.len());
         for Item { name, topic_id, generation, place, batches } in items {
             let length = batches.iter().map(Bytes::len).sum::<usize>();
             let length = length.try_into().expect("invariant: entries are small");
             let crc = checksum::of_parts(batches);
             let number = self.entries;
             Header { number, synced, length, crc, generation, topic_id, place, name }
-                .encode(self.file.id.salt, buffer);
-            batches.iter().for_each(|batch| buffer.extend_from_slice(batch));
+                .encode(self.file.id.salt, buffer.end());
+            batches.iter().for_each(|batch| buffer.end().extend_from_slice(batch));
             self.entries += 1;
             if buffer.len() >= WAL_BUFFER_BYTES {
                 self.write_out(buffer, buffer.len() / block * block)?;
             }
         }
-        buffer.resize(buffer.len().next_multiple_of(block), 0);
+        buffer.pad_to_multiple_of(block);
         self.write_out(buffer, buffer.len())?;
         if self.position > self.file.length {
             self.preallocate(self.position - start)?;
@@ -284,11 +294,18 @@ impl Current {
         if Planted::WalNotSynced.is_active() { Ok(()) } else { self.handle.sync_data() }
     }
 
-    fn write_out(&mut self, buffer: &mut Vec<u8>, count: usize) -> io::Result<()> {
-        self.handle.write_all_at(&buffer[..count], self.position)?;
+    fn write_out(&mut self, buffer: &mut Buffer, count: usize) -> io::Result<()> {
+        self.write_here(&buffer.aligned()[..count])?;
         self.position += count as u64;
-        buffer.drain(..count);
+        buffer.consume(count);
         Ok(())
+    }
+
+    fn write_here(&self, bytes: &[u8]) -> io::Result<()> {
+        match self.is_direct {
+            true => self.handle.write_direct_at(bytes, self.position),
+            false => self.handle.write_all_at(bytes, self.position),
+        }
     }
 
     /// Extends a file that has just grown by zeros: as many as it has bytes, up to a limit.
@@ -296,7 +313,7 @@ impl Current {
         self.file.length = self.position;
         let ahead = self.position.min(WAL_PREALLOCATED_BYTES_MAX);
         if ahead >= WRITES_AHEAD_MIN * written {
-            self.handle.write_all_at(&ZEROS[..ahead as usize], self.position)?;
+            self.write_here(&ZEROS[misalignment(&ZEROS)..][..ahead as usize])?;
             self.file.length += ahead;
         }
         Ok(())

@@ -189,6 +189,23 @@ fn large_flushes_bypass_the_page_cache_until_a_reader_is_behind() {
 }
 
 #[test]
+fn the_write_ahead_log_bypasses_the_page_cache_unless_that_is_turned_off() {
+    for setting in [DirectWrites::default(), DirectWrites::None] {
+        let node = large_node(false);
+        Arc::clone(&node.shared).with_direct_writes(setting);
+        let mut log = node.open(0);
+        for _ in 0..20 {
+            append(&mut log, plain(1));
+            flush(&mut log);
+        }
+        let writes = node.room.disk.direct_writes();
+        assert_eq!(writes.is_empty(), setting == DirectWrites::None);
+        let is_aligned = |at: u64| at.is_multiple_of(DIRECT_ALIGNMENT_BYTES as u64);
+        assert!(writes.iter().all(|bytes| is_aligned(bytes.start) && is_aligned(bytes.end)));
+    }
+}
+
+#[test]
 fn by_default_only_a_follower_bypasses_the_page_cache() {
     for (setting, expected) in
         [(None, [0, 1]), (Some("none"), [0, 0]), (Some("followers"), [0, 1]), (Some("all"), [1, 2])]
