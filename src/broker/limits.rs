@@ -109,8 +109,11 @@ pub(crate) const PRODUCE_TARGETS_MAX: usize = 32;
 /// Entries of an emptied list whose memory a connection or session keeps for its next request.
 pub(crate) const CONNECTION_ROWS_KEPT: usize = 64;
 
-/// A smaller batch of a large request is copied, because it may stay in the write stage for long.
-pub(crate) const PRODUCE_PART_BYTES_MIN: usize = 160 * 1024;
+/// A smaller batch is copied out of its request, which costs less than sharing it.
+pub(crate) const PRODUCE_PART_BYTES_MIN: usize = 8 * 1024;
+
+/// So is a batch whose request is this many times larger, because it would hold all of that in the write stage.
+pub(crate) const PRODUCE_PARTS_MAX: usize = 50;
 
 /// The most memory that a batch which is not copied can hold, unless it is most of its request.
 pub(crate) const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -12,6 +12,7 @@ use crate::log::append::is_full;
 use crate::log::error::Unwritten;
 use crate::log::error::is_descriptor_shortage;
 use crate::log::flush::Group;
+use crate::log::wal::misalignment;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
 use std::io;
@@ -95,7 +96,8 @@ impl StagedFile {
         }
         let start = if queue.batches.is_empty() { position } else { queue.bytes.start };
         queue.bytes = start..position + length;
-        queue.batches.push(bytes.clone());
+        // A batch may hold the memory of its whole request, and a deferred one stays for long.
+        queue.batches.push(if is_deferred { Bytes::copy_from_slice(bytes) } else { bytes.clone() });
         queue.is_cached = is_cached;
         let is_new = !std::mem::replace(&mut queue.is_enlisted, true);
         drop(queue);
@@ -190,7 +192,7 @@ impl StagedFile {
         const BLOCK: u64 = DIRECT_ALIGNMENT_BYTES as u64;
         let capacity = STAGE_WRITE_BYTES_MAX + DIRECT_ALIGNMENT_BYTES;
         let mut buffer = stage.buffers.take(capacity).unwrap_or_else(|| vec![0; capacity]);
-        let skipped = buffer.as_ptr().addr().wrapping_neg() % DIRECT_ALIGNMENT_BYTES;
+        let skipped = misalignment(&buffer);
         let blocks = bytes.start.next_multiple_of(BLOCK)..bytes.end / BLOCK * BLOCK;
         let mut at = bytes.start;
         while at < bytes.end {

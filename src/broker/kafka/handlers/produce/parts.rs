@@ -2,7 +2,7 @@
 //!
 //! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the rest.
 
-use crate::limits::{PRODUCE_DIVIDED_BYTES_MAX, PRODUCE_PART_BYTES_MIN};
+use crate::limits::{PRODUCE_DIVIDED_BYTES_MAX, PRODUCE_PART_BYTES_MIN, PRODUCE_PARTS_MAX};
 use crate::log::Incoming;
 use crate::partition::Partition;
 use crate::protocol::messages::produce::TopicProduceData;
@@ -14,7 +14,8 @@ use std::sync::Arc;
 pub(super) struct Parts {
     /// One for each partition of the request, or none if it is not divided.
     batches: VecDeque<Incoming>,
-    is_divided: bool,
+    /// Smaller batches have been copied. Zero if the request is not divided.
+    part_bytes_min: usize,
     unstored_bytes: usize,
     /// Some partition that has stored a part.
     holder: Option<Arc<Partition>>,
@@ -28,7 +29,8 @@ impl Parts {
         let unstored_bytes = body.len();
         // Only a batch that is most of a huge buffer may keep it in memory.
         let is_huge = unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX;
-        let part_bytes_min = if is_huge { unstored_bytes / 2 } else { PRODUCE_PART_BYTES_MIN };
+        let parts_max = if is_huge { 2 } else { PRODUCE_PARTS_MAX };
+        let part_bytes_min = (unstored_bytes / parts_max).max(PRODUCE_PART_BYTES_MIN);
         let large: usize = sizes.map(Bytes::len).filter(|it| *it >= part_bytes_min).sum();
         if 2 * large <= unstored_bytes {
             return Self::default();
@@ -50,7 +52,7 @@ impl Parts {
             batches[at] = Incoming::part(rest.split_to(place.len()));
             passed = place.end;
         }
-        Self { batches, is_divided: true, unstored_bytes, holder: None }
+        Self { batches, part_bytes_min, unstored_bytes, holder: None }
     }
 
     /// The batch of the next partition, whose row has these `records` left.
@@ -60,7 +62,7 @@ impl Parts {
 
     /// Whether `batch` can be stored without a copy: as a part, or because it is a copy already.
     pub(super) fn is_own(&self, batch: &Incoming) -> bool {
-        batch.is_part() || (self.is_divided && batch.bytes().len() < PRODUCE_PART_BYTES_MIN)
+        batch.is_part() || batch.bytes().len() < self.part_bytes_min
     }
 
     pub(super) fn stored(&mut self, partition: &Arc<Partition>, bytes: usize) {
@@ -81,6 +83,22 @@ impl Drop for Parts {
 mod tests {
     use super::*;
     use crate::protocol::messages::produce::PartitionProduceData;
+
+    #[test]
+    fn java_batches_stay_in_their_request_unless_one_would_hold_too_much() {
+        const BATCH: usize = 16_000;
+        for (count, are_parts) in [(6, true), (PRODUCE_PARTS_MAX + 1, false)] {
+            let body = Bytes::from(vec![0; count * BATCH]);
+            let row = |at: usize| PartitionProduceData {
+                records: Some(body.slice(at * BATCH..(at + 1) * BATCH)),
+                ..Default::default()
+            };
+            let partition_data = (0..count).map(row).collect();
+            let mut parts =
+                Parts::of(body, &mut [TopicProduceData { partition_data, ..Default::default() }]);
+            assert!((0..count).all(|_| parts.next(None).is_part() == are_parts), "{count}");
+        }
+    }
 
     #[test]
     fn large_batches_stay_where_they_are_unless_the_buffer_is_shared() {
