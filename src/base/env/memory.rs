@@ -33,6 +33,22 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
     }
 }
 
+/// Limits the allocator to one arena for each core, unless `MALLOC_ARENA_MAX` is set. A worker that hands
+/// over continues on another thread, and each arena that it reaches would keep a tail cache's worth of memory.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
+pub fn limit_arenas(cores: usize) {
+    if super::platform::is_linux() && std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+        let count = i32::try_from(cores.max(2)).unwrap_or(i32::MAX);
+        // SAFETY: it takes the allocator's lock, and only changes a limit for later threads.
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, count) };
+    }
+}
+
+/// Does nothing: this is about glibc's allocator.
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+pub fn limit_arenas(_cores: usize) {}
+
 /// Makes the calling thread's heap known to [`give_back_all`].
 pub(crate) fn note_thread() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

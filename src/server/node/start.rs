@@ -114,6 +114,8 @@ pub(super) fn start_unless_signalled(
 fn launch(mut config: NodeConfig, options: throwaway::Options) -> Result<Launched, Error> {
     let throwaway::Options { security, tap, ports } = options;
     let started = Instant::now();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    memory::limit_arenas(cores);
     crate::env::running::watch_for_pauses()
         .map_err(|error| Error::System { what: "the thread that detects pauses", error })?;
     descriptors::raise_limit();
@@ -134,7 +136,6 @@ fn launch(mut config: NodeConfig, options: throwaway::Options) -> Result<Launche
     }
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
     let security = Security::plan(security, &mut config, &dir)?;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let data = runtime(
         "purlin-data",
         cores.min(DATA_THREADS_MAX),
