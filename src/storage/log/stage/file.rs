@@ -44,6 +44,16 @@ struct Queue {
     is_enlisted: bool,
     /// Whether the last write failed. Appends then write for themselves, and so report the error.
     is_failing: bool,
+    /// Whether a batch may hold the memory of its whole request.
+    holds_requests: bool,
+}
+
+impl Queue {
+    fn release_requests(&mut self) {
+        if std::mem::take(&mut self.holds_requests) {
+            self.batches.iter_mut().for_each(|batch| *batch = Bytes::copy_from_slice(batch));
+        }
+    }
 }
 
 /// How a batch is queued.
@@ -96,8 +106,9 @@ impl StagedFile {
         }
         let start = if queue.batches.is_empty() { position } else { queue.bytes.start };
         queue.bytes = start..position + length;
-        // A batch may hold the memory of its whole request, and a deferred one stays for long.
+        // A deferred batch stays too long to hold its request.
         queue.batches.push(if is_deferred { Bytes::copy_from_slice(bytes) } else { bytes.clone() });
+        queue.holds_requests |= !is_deferred;
         queue.is_cached = is_cached;
         let is_new = !std::mem::replace(&mut queue.is_enlisted, true);
         drop(queue);
@@ -114,6 +125,7 @@ impl StagedFile {
 
     pub(super) fn write_in_background(self: &Arc<Self>, stage: &Arc<Stage>) {
         if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_filling(stage.bytes()) {
+            self.queue.lock().release_requests();
             return stage.enlist(Arc::downgrade(self));
         }
         self.queue.lock().is_enlisted = false;
@@ -352,5 +364,30 @@ impl DiskFile for StagedFile {
     fn sync_data(&self) -> io::Result<()> {
         self.write_for_sync()?;
         self.file.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk::{OpenMode, RealDisk};
+    use crate::env::file_cache::FileCache;
+
+    #[test]
+    fn a_batch_whose_file_was_closed_meanwhile_releases_its_request() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = FileCache::new(Some(2)).wrap(Arc::new(RealDisk));
+        let open = |name: u8| disk.open(&dir.path().join(name.to_string()), OpenMode::CreateNew);
+        let stage = Stage::new(1 << 20, false);
+        let file = StagedFile::new(open(0).unwrap(), Some(Arc::clone(&stage)));
+        file.queue.lock().reserved_end = 100;
+        let request = Bytes::from(vec![7; 1_000]);
+        assert!(file.push(&request.slice(..100), 0, Push { is_cached: true, is_deferred: false }));
+        let _others: Vec<_> = (1..9).map(|name| open(name).unwrap()).collect();
+
+        file.write_in_background(&stage);
+        assert_eq!((file.queued_bytes(), request.is_unique()), (100, true));
+        let mut stored = [0; 100];
+        assert_eq!((file.read_at(&mut stored, 0).unwrap(), stored), (100, [7; 100]));
     }
 }

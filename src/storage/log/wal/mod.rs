@@ -66,6 +66,9 @@ pub struct WalBounds {
 }
 
 impl WalBounds {
+    /// On a node, a larger flush syncs its segment, and so leaves the write stage at once.
+    pub const ENTRY_BYTES_MAX: u64 = limits::WAL_ENTRY_BYTES_MAX;
+
     pub const NODE: Self = Self {
         entry_bytes_max: limits::WAL_ENTRY_BYTES_MAX,
         file_bytes: limits::WAL_FILE_BYTES,

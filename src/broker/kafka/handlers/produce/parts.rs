@@ -3,7 +3,7 @@
 //! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the rest.
 
 use crate::limits::{PRODUCE_DIVIDED_BYTES_MAX, PRODUCE_PART_BYTES_MIN, PRODUCE_PARTS_MAX};
-use crate::log::Incoming;
+use crate::log::{Incoming, WalBounds};
 use crate::partition::Partition;
 use crate::protocol::messages::produce::TopicProduceData;
 use bytes::{Buf as _, Bytes};
@@ -26,12 +26,17 @@ impl Parts {
     pub(super) fn of(body: Bytes, topics: &mut [TopicProduceData]) -> Self {
         topics.iter_mut().for_each(|topic| topic.name = topic.name.detach());
         let sizes = topics.iter().flat_map(|it| &it.partition_data).flat_map(|it| &it.records);
+        let sizes = sizes.map(Bytes::len);
         let unstored_bytes = body.len();
         // Only a batch that is most of a huge buffer may keep it in memory.
         let is_huge = unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX;
         let parts_max = if is_huge { 2 } else { PRODUCE_PARTS_MAX };
-        let part_bytes_min = (unstored_bytes / parts_max).max(PRODUCE_PART_BYTES_MIN);
-        let large: usize = sizes.map(Bytes::len).filter(|it| *it >= part_bytes_min).sum();
+        // A batch that stays in the write stage must not hold neighbours that leave it at once.
+        let staged_max = WalBounds::ENTRY_BYTES_MAX as usize;
+        let has_unstaged = sizes.clone().any(|it| it > staged_max);
+        let least = if has_unstaged { staged_max + 1 } else { PRODUCE_PART_BYTES_MIN };
+        let part_bytes_min = (unstored_bytes / parts_max).max(least);
+        let large: usize = sizes.filter(|it| *it >= part_bytes_min).sum();
         if 2 * large <= unstored_bytes {
             return Self::default();
         }
@@ -98,6 +103,16 @@ mod tests {
                 Parts::of(body, &mut [TopicProduceData { partition_data, ..Default::default() }]);
             assert!((0..count).all(|_| parts.next(None).is_part() == are_parts), "{count}");
         }
+    }
+
+    #[test]
+    fn a_small_batch_does_not_hold_a_neighbour_that_is_written_at_once() {
+        let body = Bytes::from(vec![0; 924_000]);
+        let row = |at| PartitionProduceData { records: Some(body.slice(at)), ..Default::default() };
+        let partition_data = [0..900_000, 900_000..924_000].map(row).into();
+        let mut parts =
+            Parts::of(body, &mut [TopicProduceData { partition_data, ..Default::default() }]);
+        assert_eq!([parts.next(None).is_part(), parts.next(None).is_part()], [true, false]);
     }
 
     #[test]
