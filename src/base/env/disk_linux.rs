@@ -33,7 +33,8 @@ static WATCHED: Mutex<Vec<(PathBuf, Arc<fs::File>)>> = Mutex::new(Vec::new());
 
 /// The descriptors for direct writes, oldest first, each with the descriptor of the file that it
 /// belongs to. Opening one for each write would add a fifth to the write's CPU time.
-static DIRECT: Mutex<VecDeque<(RawFd, Arc<fs::File>)>> = Mutex::new(VecDeque::new());
+/// `None` records that the file system has no direct writes.
+static DIRECT: Mutex<VecDeque<(RawFd, Option<Arc<fs::File>>)>> = Mutex::new(VecDeque::new());
 
 pub(super) fn watched(path: &Path) -> io::Result<Arc<fs::File>> {
     let mut watched = WATCHED.lock();
@@ -148,20 +149,25 @@ pub(super) fn write_parts_at(
 pub(super) fn direct(file: &fs::File) -> Option<Arc<fs::File>> {
     let owner = file.as_raw_fd();
     if let Some((_, direct)) = DIRECT.lock().iter().find(|(known, _)| *known == owner) {
-        return Some(Arc::clone(direct));
+        return direct.clone();
     }
-    let (direct, count_max) = (Arc::new(open_direct(file)?), Shares::current().direct_writers());
+    let direct = match is_linux().then(|| open_direct(file))? {
+        Ok(direct) => Some(Arc::new(direct)),
+        Err(rustix::io::Errno::INVAL) => None,
+        Err(_) => return None,
+    };
+    let count_max = Shares::current().direct_writers();
     let mut kept = DIRECT.lock();
     // Another thread may have opened one meanwhile.
     if kept.iter().all(|(known, _)| *known != owner) {
-        kept.push_back((owner, Arc::clone(&direct)));
+        kept.push_back((owner, direct.clone()));
     }
     let surplus = kept.len().saturating_sub(count_max);
     let closed: Vec<_> = kept.drain(..surplus).collect();
     // Closing may wait for the disk.
     drop(kept);
     drop(closed);
-    Some(direct)
+    direct
 }
 
 pub(super) fn close_direct(file: &fs::File) {
@@ -172,10 +178,10 @@ pub(super) fn close_direct(file: &fs::File) {
     drop(closed);
 }
 
-fn open_direct(file: &fs::File) -> Option<fs::File> {
-    let path = is_linux().then(|| format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+fn open_direct(file: &fs::File) -> rustix::io::Result<fs::File> {
+    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
-    rustix::fs::open(path, flags, Mode::empty()).map(fs::File::from).ok()
+    rustix::fs::open(path, flags, Mode::empty()).map(fs::File::from)
 }
 
 #[cfg(test)]

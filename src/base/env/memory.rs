@@ -33,12 +33,14 @@ pub fn reuse_large_blocks(budget_bytes: u64) {
     }
 }
 
-/// Limits the allocator to one arena for each core, unless `MALLOC_ARENA_MAX` is set. A worker that hands
+/// Limits the allocator to one arena for each core, unless the environment sets a limit. A worker that hands
 /// over continues on another thread, and each arena that it reaches would keep a tail cache's worth of memory.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn limit_arenas(cores: usize) {
-    if super::platform::is_linux() && std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+    let is_set = std::env::var_os("MALLOC_ARENA_MAX").is_some()
+        || std::env::var("GLIBC_TUNABLES").is_ok_and(|it| it.contains("glibc.malloc.arena_max"));
+    if super::platform::is_linux() && !is_set {
         let count = i32::try_from(cores.max(2)).unwrap_or(i32::MAX);
         // SAFETY: it takes the allocator's lock, and only changes a limit for later threads.
         unsafe { libc::mallopt(libc::M_ARENA_MAX, count) };
@@ -64,7 +66,7 @@ pub fn give_back_all() {
     give_back();
 }
 
-/// glibc has up to eight arenas per core, and `malloc_trim` leaves the free end of all but the first. Only a large
+/// glibc has several arenas, and `malloc_trim` leaves the free end of all but the first. Only a large
 /// `free` in the same arena returns that. `realloc` stays in a block's arena whichever thread calls it, so one block
 /// from each arena reaches them all.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -1,4 +1,4 @@
-//! Which writes to segments bypass the page cache (decision 042).
+//! Which writes bypass the page cache (decisions 041 and 042).
 
 /// The values of `purlin.direct.writes`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

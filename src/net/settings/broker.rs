@@ -386,7 +386,7 @@ super::key::table! {
     CONSOLE_REMOTE_RECORDS_ENABLE: ReadOnly<bool> = define("purlin.console.remote.records.enable", Boolean, Some("false"), Any,
         "Whether the console of a node without security serves record contents to other machines, and not only on loopback.");
     DIRECT_WRITES: ReadOnly<DirectWrites> = define("purlin.direct.writes", Text, Some("followers"), OneOf(DirectWrites::NAMES),
-        "The replicas whose large writes bypass the page cache while no reader of their partition is behind.");
+        "The replicas whose large writes bypass the page cache while no reader of their partition is behind. With `none`, the write-ahead log uses the page cache too.");
     DISK_TIMEOUT_MS: ClusterWide<u64> = define("purlin.disk.timeout.ms", Long, Some("3000"), AtLeast(500),
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs.")
         .reloadable().since(Feature::DiskDemotion);
