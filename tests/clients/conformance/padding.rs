@@ -124,7 +124,7 @@ pub fn every_client_reads_past_corruption() {
         let segment = segment_of(leader, name);
         let stored = std::fs::read(&segment).expect("the segment");
         let wanted = value(BATCHES / 2);
-        let position = stored.windows(16).position(|bytes| wanted.as_bytes().starts_with(bytes));
+        let position = stored.windows(16).rposition(|bytes| wanted.as_bytes().starts_with(bytes));
         let file = std::fs::OpenOptions::new().write(true).open(&segment).expect("opens");
         file.write_all_at(b"x", position.expect("the record") as u64).expect("written");
         check(leader, name, leader.bootstrap());

@@ -587,6 +587,7 @@ pub fn disconnect(world: &mut World, config: &Config, id: NodeId) {
 
 fn restart(world: &mut World, config: &Config, id: NodeId) {
     Shutdown::note_start(world, config);
+    world.spent.overdue.remove(&id);
     let had_quorum = world.has_quorum(config);
     let node = world.node_mut(id);
     node.life = Life::Starting;

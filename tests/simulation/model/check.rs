@@ -96,8 +96,8 @@ pub fn look(world: &mut World, config: &Config) {
 /// A node whose stop has timed out can be handed a partition as it ends. That is a failover, and what
 /// it cuts is saved outside this model.
 fn excuse_unconfirmed_stop(world: &mut World, config: &Config) {
-    let is_gone = world.partition().leader.is_some_and(|id| world.node(id).life == Life::Down);
-    if is_gone && world.spent.has_timed_out && world.has_quorum(config) {
+    let is_gone = |id| world.node(id).life == Life::Down && world.spent.overdue.contains(&id);
+    if world.partition().leader.is_some_and(is_gone) && world.has_quorum(config) {
         world.promises.acknowledged.clear();
     }
 }

@@ -173,8 +173,10 @@ pub fn elapse(world: &mut World, config: &Config, ms: u32) {
     let is_long = ms == AGE_MS || !world.has_quorum(config);
     let is_overdue =
         |node: &Node| node.process.stop.is_some() && (is_long || !world.is_current(node));
-    if world.nodes.iter().any(is_overdue) {
+    let overdue: Vec<_> = world.nodes.iter().filter(|it| is_overdue(it)).map(|it| it.id).collect();
+    if !overdue.is_empty() {
         world.spent.has_timed_out = true;
+        world.spent.overdue.extend(overdue);
         let running: Vec<_> = world.nodes.iter().filter(|node| node.replica().is_some()).collect();
         let acknowledged = &mut world.promises.acknowledged;
         acknowledged.retain(|value| running.iter().all(|node| node.storage.contains(*value)));

@@ -178,6 +178,8 @@ pub struct Spent {
     pub elapses: u8,
     /// Whether a stop has waited in vain.
     pub has_timed_out: bool,
+    /// The nodes whose stop has, until they start again.
+    pub overdue: BTreeSet<NodeId>,
     /// The one node whose disk was copied or damaged.
     pub bad_node: Option<NodeId>,
     pub is_damaged: bool,
