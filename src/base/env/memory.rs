@@ -83,16 +83,15 @@ mod arenas {
 
     static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 
-    /// The thresholds are at most half of what glibc's own adjustment can reach, and the padding is its default.
+    /// The thresholds are at most half of what glibc's own adjustment can reach. The first arena grows without
+    /// padding, as the others do: `calloc` would clear it, which costs 5 MB for sled's untouched tables.
     #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
     pub(super) fn keep_free_ends(keeps: bool) {
         let reused = super::REUSED_BYTES_MAX.load(super::Relaxed);
-        let (end, padding) = if keeps { (2 * reused, 128 * 1024) } else { (0, 0) };
-        for (parameter, bytes) in [
-            (libc::M_MMAP_THRESHOLD, reused),
-            (libc::M_TRIM_THRESHOLD, end),
-            (libc::M_TOP_PAD, padding),
-        ] {
+        let end = if keeps { 2 * reused } else { 0 };
+        for (parameter, bytes) in
+            [(libc::M_MMAP_THRESHOLD, reused), (libc::M_TRIM_THRESHOLD, end), (libc::M_TOP_PAD, 0)]
+        {
             // SAFETY: it takes the allocator's lock, and only changes thresholds for later calls.
             unsafe { libc::mallopt(parameter, bytes) };
         }
