@@ -69,7 +69,10 @@ pub(super) fn choose(
         .active()
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
         .filter(|one| one.log.corrupt == 0);
-    if let Some(leader) = most_complete(continuous) {
+    if let Some(base) = most_complete(continuous) {
+        // It may have led with a loss, whose records a replica that has returned still holds.
+        let longest = ballot.longest_covering(base);
+        let leader = if longest.log.end > base.log.end { longest } else { base };
         return Some(ballot.choice(leader, Wait::None, None));
     }
     if let Some(leader) = ballot.never_created() {
@@ -174,9 +177,8 @@ impl<'a> Ballot<'a> {
         empty.into_iter().find(|one| applies && self.partition.elr.contains(&one.node))
     }
 
-    /// Elects the longest log that covers the trusted `base`, in case `base` was silently
-    /// truncated.
-    fn extend(&self, base: Candidate<'a>) -> Choice {
+    /// The longest log that covers the trusted `base`, in case `base` was silently truncated.
+    fn longest_covering(&self, base: Candidate<'a>) -> Candidate<'a> {
         let covering = || {
             self.active()
                 .filter(|one| one.log.covers(base.log) && one.log.corrupt <= base.log.corrupt)
@@ -193,7 +195,12 @@ impl<'a> Ballot<'a> {
         let fits =
             |one: &Candidate<'_>| is_sound(one) || (is_alone && one.log.start <= base.log.start);
         let longest = most_complete(covering().filter(fits));
-        let leader = longest.filter(|_| !Planted::LongerLogIgnored.is_active()).unwrap_or(base);
+        longest.filter(|_| !Planted::LongerLogIgnored.is_active()).unwrap_or(base)
+    }
+
+    /// Elects that log, after a wait that depends on the reports which confirm it.
+    fn extend(&self, base: Candidate<'a>) -> Choice {
+        let leader = self.longest_covering(base);
         let elr = self.witnesses();
         let compared =
             || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));

@@ -177,6 +177,18 @@ fn a_sole_replica_and_a_replica_that_kept_running_do_not_wait() {
 }
 
 #[test]
+fn a_replica_that_kept_running_yields_only_to_a_longer_copy_of_its_log() {
+    let other_history = log(&[(0, 0), (1, 9)], 11);
+    for (reported, leader) in [(upto(11), 3), (upto(10), 2), (other_history, 2)] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        assert_eq!(outage.returns(3, &reported), None);
+        outage.script.change(2, false, false).expect("unfences");
+        outage.report(2, &LogReport { trust: Trust::Continuous, ..upto(10) });
+        assert_eq!(outage.after(0), Some(leader), "{reported:?}");
+    }
+}
+
+#[test]
 fn two_eligible_reports_wait_briefly_for_the_rest() {
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.returns(2, &upto(10));
