@@ -33,6 +33,8 @@ impl World {
         let has_recovered = self.run_fairly(true);
         if !has_recovered && self.is_change_stuck() {
             self.judge.note(Rare::ChangeIsStuck);
+        } else if !has_recovered && self.lacks_a_winner() {
+            self.judge.note(Rare::NoHistoryHasQuorum);
         } else if !has_recovered {
             self.judge
                 .fail(Invariant::Progress, "the cluster does not recover although all nodes run");
@@ -49,6 +51,13 @@ impl World {
             !holds(&self.judge.committed, &log[..=last_members(log).0])
         };
         self.judge.fault.is_some() && self.running.into_iter().any(has_open_change)
+    }
+
+    /// Limit: after a fork, a voter has forgotten a commit and truncated it for the other history.
+    fn lacks_a_winner(&self) -> bool {
+        let committed = &self.judge.committed;
+        let holders = self.running.filter(|id| holds(&self.disk(id).log, committed));
+        self.judge.is_forked() && !last_members(committed).1.is_quorum(holders)
     }
 
     /// Whether these nodes are a quorum, agree on the members, and have had no storage fault.
