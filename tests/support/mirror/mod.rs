@@ -87,7 +87,8 @@ pub fn s04_topics_follow_beside_local_ones(pair: &Pair) {
         a topic create $T-own; b topic create $T-own; T=$T-own put a theirs; T=$T-own put b mine
         says "$T-own.*exists here" mirror --dry-run; says min.insync.replicas mirror --dry-run; fails 'no mirror' m describe
         mirror; fails 'already exists' mirror; says 123456789 b topic describe $T; says 5550555 b topic describe $T
-        a topic alter $T -p 3 -c retention.ms=987654321 -d segment.ms; echo x | a produce $T -q -p 2
+        a topic alter $T -p 3 -c retention.ms=987654321 -d segment.ms
+        put_third() { echo x | a produce $T -q -p 2; }; soon put_third
         a topic create $T-new; T=$T-new put a new
         fails "topic:$T-own" m verify; m update --waive topic:$T-own
         soon says 987654321 b topic describe $T; same; [[ $(b topic describe $T) != *5550555* ]]
