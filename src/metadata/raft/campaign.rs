@@ -41,7 +41,7 @@ impl Voter {
                 continue;
             }
             if self.leads() {
-                self.cold_start.end();
+                self.cold_start.end_as_leader();
             }
             if self.log().vote().committed {
                 attempts = Attempts::default();
@@ -117,8 +117,9 @@ impl Voter {
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, survey) {
             let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
         }
-        if rules::misses_a_term(self.id, &self.voters(), survey) {
-            self.skip_terms().await;
+        // A sole voter has decided that when it asked its learners.
+        if !survey.is_empty() {
+            self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
         }
         purlin_base::info!("no controller responds; standing for election");
         let _ = self.raft.trigger().elect().await;

@@ -34,6 +34,7 @@ pub(super) struct ColdStart {
     /// How the previous run ended, if cleanly.
     stop: Option<CleanStop>,
     has_skipped: AtomicBool,
+    has_led: AtomicBool,
 }
 
 /// A vote request for term 0, which older releases reject. It is granted once the cold start is
@@ -57,17 +58,25 @@ impl ColdStart {
         self.stop.filter(|_| !self.is_over())
     }
 
-    /// The term to go on from while a member is absent: see [`TermSkip`].
+    /// The term from which a candidate goes on: see [`TermSkip`].
     pub(super) fn fresh_term(
         &self,
         own: u64,
         vote: Vote,
         trust: Trust,
+        misses_a_term: bool,
         now: TimestampMs,
     ) -> Option<u64> {
-        let has_skipped = self.has_skipped.load(Ordering::Relaxed);
-        let skip =
-            TermSkip { own, vote, trust, is_cold: !self.is_over(), stop: self.stop, has_skipped };
+        let skip = TermSkip {
+            own,
+            vote,
+            trust,
+            is_cold: !self.is_over(),
+            misses_a_term,
+            stop: self.stop,
+            has_skipped: self.has_skipped.load(Ordering::Relaxed),
+            has_led: self.has_led.load(Ordering::Relaxed),
+        };
         let term = skip.fresh_term(now, u64::from(rng::positive_i32().unsigned_abs()))?;
         self.has_skipped.store(true, Ordering::Relaxed);
         Some(term)
@@ -92,6 +101,11 @@ impl ColdStart {
 
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn end_as_leader(&self) {
+        self.has_led.store(true, Ordering::Relaxed);
+        self.end();
     }
 
     pub(super) fn is_over(&self) -> bool {

@@ -136,33 +136,41 @@ impl Hearing {
     }
 }
 
-/// A candidate that misses a member. If its directory is an old copy, the absent member may know a
-/// run with the same terms and leaders, whose entries Raft would take for the new ones.
+/// A candidate. If its directory is an old copy, a member may know a run with the same terms and
+/// leaders, whose entries Raft would take for the new ones. Asking all voters does not rule that out:
+/// the voters may have changed since the copy, or since that run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TermSkip {
     pub(super) own: u64,
     pub(super) vote: Vote,
     pub(super) trust: Trust,
     pub(super) is_cold: bool,
+    /// Whether a member has not told its term.
+    pub(super) misses_a_term: bool,
     /// How the previous run ended, if cleanly.
     pub(super) stop: Option<CleanStop>,
     /// Whether this run has skipped terms before.
     pub(super) has_skipped: bool,
+    /// Whether this run has won an election.
+    pub(super) has_led: bool,
 }
 
 impl TermSkip {
     /// The term to go on from, if it is not the present one.
     pub(super) fn fresh_term(self, now: TimestampMs, random: u64) -> Option<u64> {
         // The leader that ended the cold start may know nothing of the forgotten run either.
-        let is_unconfirmed =
-            self.trust != Trust::Full && !Planted::TermsSkippedOnlyWhenCold.is_active();
-        if !(self.is_cold || is_unconfirmed) || Planted::TermsNotSkipped.is_active() {
+        let is_settled = (self.has_led && self.trust == Trust::Full)
+            || (!self.is_cold && Planted::TermsSkippedOnlyWhenCold.is_active())
+            || (!self.misses_a_term && Planted::TermsSkippedOnlyForAbsentees.is_active());
+        if is_settled || Planted::TermsNotSkipped.is_active() {
             return None;
         }
         let present = self.vote.leader_id.term;
         // A repeated election goes on from a fresh term already, and terms are finite.
         let is_retry = self.has_skipped && self.vote.leader_id.node_id == self.own;
-        match self.stop.filter(|_| self.is_cold).map(|stop| stop.fresh_term(now)) {
+        // A wrong clock uses up many terms, so an ordinary start does not ask it.
+        let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
+        match stop.map(|stop| stop.fresh_term(now)) {
             Some(term) if term > present => Some(term),
             Some(_) if Planted::OvertakenStopSkipsNothing.is_active() => None,
             _ => (!is_retry).then_some(present + 1 + random % RANDOM_TERMS_MAX),
@@ -202,9 +210,12 @@ mod tests {
             vote,
             trust: Trust::Full,
             is_cold: true,
+            misses_a_term: true,
             stop: None,
             has_skipped: false,
+            has_led: false,
         };
+        let warm = TermSkip { is_cold: false, misses_a_term: false, ..cold };
         let stopped_in =
             |term| CleanStop::next(None, false, Vote::new(term, 2), None, TimestampMs(0));
         for (skip, fresh) in [
@@ -213,8 +224,10 @@ mod tests {
             (TermSkip { stop: stopped_in(3), ..cold }, Some(58)),
             (TermSkip { has_skipped: true, ..cold }, Some(58)),
             (TermSkip { has_skipped: true, own: 2, ..cold }, None),
-            (TermSkip { is_cold: false, trust: Trust::Assumed, ..cold }, Some(58)),
-            (TermSkip { is_cold: false, ..cold }, None),
+            (TermSkip { stop: stopped_in(50), misses_a_term: false, ..cold }, Some(58)),
+            (warm, Some(58)),
+            (TermSkip { has_led: true, trust: Trust::Assumed, ..warm }, Some(58)),
+            (TermSkip { has_led: true, misses_a_term: true, ..warm }, None),
         ] {
             assert_eq!(skip.fresh_term(TimestampMs(10_000), 7), fresh, "{skip:?}");
         }

@@ -322,15 +322,15 @@ impl Voter {
             }
         }
         if is_one_absent && !self.is_recovering() {
-            self.skip_terms().await;
+            self.skip_terms(true).await;
         }
     }
 
-    /// Precedes an election that a member misses: see [`ColdStart::fresh_term`].
-    pub(super) async fn skip_terms(&self) {
+    /// Precedes an election: see [`ColdStart::fresh_term`].
+    pub(super) async fn skip_terms(&self, misses_a_term: bool) {
         let trust = self.standing().trust;
-        let now = self.network.clock.now();
-        if let Some(term) = self.cold_start.fresh_term(self.id, self.log().vote(), trust, now) {
+        let (vote, now) = (self.log().vote(), self.network.clock.now());
+        if let Some(term) = self.cold_start.fresh_term(self.id, vote, trust, misses_a_term, now) {
             // An error means that openraft has stopped.
             let _ = self.raft.vote(VoteRequest::new(Vote::new(term, 0), self.log().last())).await;
         }

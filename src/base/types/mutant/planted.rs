@@ -330,16 +330,19 @@ planted! {
     /// A candidate goes on from its own term, although another voter has a higher one.
     #[doc(hidden)]
     SurveyedTermIgnored,
-    /// A candidate that misses a voter skips no terms.
+    /// A candidate skips no terms.
     #[doc(hidden)]
     TermsNotSkipped,
-    /// A voter that never heard the others skips no terms once it has met a leader.
+    /// A voter skips no terms once it has met a leader.
     #[doc(hidden)]
     TermsSkippedOnlyWhenCold,
+    /// A candidate that has heard all of its voters skips no terms, although the voters may have changed.
+    #[doc(hidden)]
+    TermsSkippedOnlyForAbsentees,
     /// A candidate skips no terms if its term is beyond the one that its clean stop gives.
     #[doc(hidden)]
     OvertakenStopSkipsNothing,
-    /// A candidate skips no terms although a voter has withheld its term.
+    /// A voter that has withheld its term counts as heard.
     #[doc(hidden)]
     AbstainerHidesTerm,
     /// After a cold start, a voter stands although another has a longer log.

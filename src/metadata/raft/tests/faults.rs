@@ -438,8 +438,19 @@ async fn slow_syncs_neither_depose_a_busy_controller_nor_prevent_an_election() {
     futures::future::join_all((0..6).map(|_| group.commit(leader))).await;
     assert_eq!(term(&group), before);
     group.kill(leader, None).await;
-    group.commit(follower).await;
-    assert!(term(&group) <= before + 3, "{} elections", term(&group) - before);
+    // Each term takes a slow sync, so none is missed.
+    let mut terms = std::collections::BTreeSet::new();
+    let watch = async {
+        loop {
+            terms.extend(Some(term(&group)).filter(|term| *term > before));
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        _ = group.commit(follower) => {}
+        () = watch => {}
+    }
+    assert!((1..=5).contains(&terms.len()), "three elections and a skip by each voter: {terms:?}");
     group.alive().for_each(|node| node.delay.set("", Duration::ZERO));
     group.stop().await;
 }

@@ -113,8 +113,8 @@ impl World {
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, &survey) {
             self.adopt(id, highest);
         }
-        if rules::misses_a_term(id, &voters, &survey) {
-            self.skip_terms(id, skips_far);
+        if !survey.is_empty() {
+            self.skip_terms(id, rules::misses_a_term(id, &voters, &survey), skips_far);
         }
         self.adopt(id, Vote::new(self.disk(id).vote.leader_id.term + 1, id));
         let counts_rolled_back = verdict == Verdict::StandAfterLoss;
@@ -158,15 +158,17 @@ impl World {
 
     /// The model assumes that neither chance nor the clock hits a term that is in use, and so tries
     /// again if they do.
-    pub(super) fn skip_terms(&mut self, id: u64, is_far: bool) {
+    pub(super) fn skip_terms(&mut self, id: u64, misses_a_term: bool, is_far: bool) {
         let Node { disk, process, .. } = self.node(id);
         let skip = TermSkip {
             own: id,
             vote: disk.vote,
             trust: process.standing.trust,
             is_cold: process.is_cold,
+            misses_a_term,
             stop: process.stop,
             has_skipped: process.has_skipped,
+            has_led: process.has_led,
         };
         let mut fresh = None;
         for attempt in 1..32 {
@@ -235,6 +237,7 @@ impl World {
             process.role = Role::Leader([0; SLOTS]);
             process.has_lease = true;
             process.is_cold = false;
+            process.has_led = true;
             self.note_election(id);
             self.write(id, Fact::Other);
         }

@@ -72,7 +72,6 @@ rare! {
     ProgressAfterFork,
     ChangeIsStuck,
     NoHistoryHasQuorum,
-    TermOfReplacedVoter,
 }
 
 /// The one storage fault.
@@ -128,10 +127,7 @@ impl Judge {
     }
 
     pub(super) fn fail(&mut self, invariant: Invariant, how: &'static str) {
-        // Raft cannot tell the entries of a repeated term apart.
-        if !self.has_seen(Rare::TermOfReplacedVoter) {
-            self.violation.get_or_insert((invariant, how));
-        }
+        self.violation.get_or_insert((invariant, how));
     }
 
     pub(super) fn note(&mut self, rare: Rare) {
@@ -312,9 +308,6 @@ impl World {
             && (self.disk(id).members().voting() != Set::of(id)
                 || self.shape.nodes.into_iter().any(has_trace))
         {
-            if self.has_outlived_witness(id) {
-                self.judge.note(Rare::TermOfReplacedVoter);
-            }
             self.judge.fail(Invariant::OneLeader, "a node is elected twice in one term");
         }
         self.judge.leaderships.push(vote);
@@ -338,12 +331,6 @@ impl World {
             }
             Candidacy::Forks => self.judge.fork("a leader lacks a committed entry"),
         }
-    }
-
-    /// Limit: the node's rollback went undetected, and a voter that could know its terms was replaced since.
-    fn has_outlived_witness(&self, id: u64) -> bool {
-        self.judge.fault.is_some_and(|fault| fault.node == id && fault.limit.is_some())
-            && self.shape.voters.minus(self.disk(id).members().voting()).count() > 0
     }
 
     fn knows_an_undone_start(&self, id: u64) -> bool {

@@ -49,6 +49,7 @@ pub(super) struct Process {
     /// The time since a quorum first supported it during its cold start.
     pub(super) waited: Option<Duration>,
     pub(super) has_skipped: bool,
+    pub(super) has_led: bool,
     pub(super) stop: Option<CleanStop>,
     /// From the metadata at the start: who served, and with which registration this node did.
     pub(super) serving: Set,
@@ -74,6 +75,7 @@ impl Process {
             is_cold: true,
             waited: None,
             has_skipped: false,
+            has_led: false,
             stop: disk.stop.take().filter(|stop| stop.vouches_for(trust, disk.vote, disk.last())),
             serving: brokers.serving,
             served: brokers.served[id as usize].map(broker_epoch),
@@ -154,6 +156,7 @@ impl World {
                 standing: Standing { trust: Trust::Full, target: None },
                 has_lease: true,
                 is_cold: false,
+                has_led: id == 1,
                 ..Process::open(id, &mut disk)
             };
             Node { disk: Disk { vote, ..disk }, process, run: 0 }
@@ -257,7 +260,7 @@ impl World {
         }
         self.note_sole_start(id, present);
         if present != learners && !self.process(id).is_recovering() {
-            self.skip_terms(id, false);
+            self.skip_terms(id, true, false);
         }
     }
 
