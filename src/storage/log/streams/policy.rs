@@ -15,7 +15,8 @@ use std::time::Duration;
 /// A sync of the write-ahead log that takes this long has waited behind other writes.
 const STALL: Duration = Duration::from_millis(20);
 
-/// The device is short of bandwidth if the second write takes this long, and this share of the time.
+/// The device is short of bandwidth if syncs share it with the second write for this long, and for this
+/// share of the time. The time between syncs is the clients', which no other route would shorten.
 /// A smaller share is enough if it stalls the write-ahead log.
 const CONTENDED_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
@@ -46,9 +47,9 @@ const POOR_PERIODS_MAX: u32 = 3;
 const POOR_SHARE: f64 = 2.0 / 3.0;
 
 /// The pause after a lost trial, and the time after which streams that have won must win again.
-/// Each grows while the result stays the same.
+/// Each grows while the result stays the same. A first win may be luck.
 const BACKOFF: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(128);
-const TERM: RangeInclusive<Duration> = Duration::from_secs(120)..=Duration::from_secs(1_920);
+const TERM: RangeInclusive<Duration> = Duration::from_secs(15)..=Duration::from_secs(1_920);
 
 /// How long each route lasts when they alternate.
 const ALTERNATION_MS: u128 = 250;
@@ -83,7 +84,7 @@ struct Period {
     began: Duration,
     /// Of the flushes that could be a stream's.
     bytes: u64,
-    /// The time in which the second write held the device, and in which it held up a sync.
+    /// The time of the syncs that met the second write, and of those that it held up.
     contended: Duration,
     stalled: Duration,
 }
@@ -163,10 +164,10 @@ impl StreamPolicy {
         if !matches!(self.route, Route::Logged) || began > self.last_sync + STREAM_PERIOD {
             (self.route, self.period, self.last_sync) = (Route::Logged, Period::new(began), began);
         }
-        let since_last = now.saturating_sub(std::mem::replace(&mut self.last_sync, now));
+        self.last_sync = now;
         let stalled = if sync.took >= STALL { sync.took } else { Duration::ZERO };
         // The kernel may do the second write by itself, which shows only as stalls.
-        let contended = if sync.is_reclaiming { since_last } else { stalled };
+        let contended = if sync.is_reclaiming { sync.took } else { stalled };
         self.period.bytes += bytes;
         self.period.contended += contended;
         self.period.stalled += stalled;

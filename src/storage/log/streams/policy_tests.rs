@@ -28,9 +28,11 @@ struct Load {
     /// What producers have in flight for each log, and the most that they send.
     window: u64,
     rate: f64,
+    /// From their acknowledgements to their next requests.
+    turnaround: f64,
 }
 
-const JAVA: Load = Load { logs: 6, window: 78_000, rate: 300e6 };
+const JAVA: Load = Load { logs: 6, window: 78_000, rate: 300e6, turnaround: 0.0 };
 
 #[derive(Default)]
 struct Node {
@@ -55,7 +57,8 @@ impl Node {
         // The producers of a steady load catch up after a stall.
         while self.now < began + seconds {
             assert!(!self.policy.admits(1_000, self.time()), "a trickle always shares a sync");
-            let (before, idle) = (self.now, (began + total / load.rate - self.now).max(0.0));
+            let (before, idle) =
+                (self.now, (began + total / load.rate - self.now).max(load.turnaround));
             self.now += idle;
             self.reclaiming = (self.reclaiming - idle * device.bytes).max(0.0);
             if self.policy.admits(load.window, self.time()) {
@@ -110,6 +113,23 @@ fn a_device_with_bandwidth_to_spare_never_leaves_the_write_ahead_log() {
 }
 
 #[test]
+fn a_client_that_warms_up_wins_no_trial_on_an_ordinary_disk() {
+    let mut node = Node::default();
+    for step in 0..100 {
+        let load = Load { turnaround: 0.004 * 0.9_f64.powi(step) + 0.001, ..JAVA };
+        assert_eq!(node.run(ORDINARY, load, 0.2).0, 0.0, "at {} s", node.now);
+    }
+}
+
+#[test]
+fn streams_that_won_against_a_long_hiccup_soon_end() {
+    let mut node = at_start_of_trial(Device { trip: 0.025, ..FAST });
+    assert!(node.run(FAST, JAVA, 5.0).0 > 0.999);
+    node.run(FAST, JAVA, 15.0);
+    assert_eq!(node.run(FAST, JAVA, 60.0).0, 0.0);
+}
+
+#[test]
 fn a_volume_that_is_capped_in_bytes_gets_streams_and_keeps_them() {
     for (case, device, load, rate_min) in [
         ("a queue", CAPPED_BYTES, JAVA, 75e6),
@@ -155,7 +175,7 @@ fn the_route_follows_a_device_whose_cap_changes() {
 #[test]
 fn streams_outlast_pauses_and_dips_but_not_a_load_that_stays_low() {
     let (mut node, low) = (Node::default(), Load { rate: 5e6, ..JAVA });
-    node.run(CAPPED_BYTES, JAVA, 5.0);
+    node.run(CAPPED_BYTES, JAVA, 100.0);
     for pause in [0.3, 0.9, 2.0, 30.0] {
         node.now += pause;
         assert!(node.run(CAPPED_BYTES, JAVA, 3.0).0 > 0.999, "after {pause} s");
