@@ -37,7 +37,7 @@ pub fn together<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// As [`together`], but returns the wakers instead of waking them.
-pub(super) fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
+pub fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
     together(|| {
         work();
         HELD.with_borrow_mut(|held| held.drain(..).collect::<SmallVec<[_; 4]>>()).into_iter()

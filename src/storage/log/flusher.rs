@@ -23,7 +23,7 @@ use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, OnceLock, PoisonError};
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// A log that can be flushed, with its lock inside.
@@ -306,8 +306,12 @@ impl Flusher {
         let mut queue = work.queue.lock();
         let requested = take(&mut queue.requested).into_iter();
         queue.streams.impose(requested.map(|it| (identity(&it.1), it)), Duration::ZERO);
-        while let Next::Flush(turn) = queue.streams.next(Duration::ZERO) {
-            work.flush_stream(queue, turn);
+        loop {
+            match queue.streams.next(Duration::ZERO) {
+                Next::Flush(turn) => work.flush_stream(queue, turn),
+                Next::Announce(wakers) => work.announce_streams(queue, wakers),
+                Next::WaitUntil(_) | Next::Idle => break,
+            }
             queue = work.queue.lock();
         }
         drop(queue);
@@ -404,6 +408,10 @@ impl Work {
                     self.flush_stream(queue, turn);
                     self.queue.lock()
                 }
+                Next::Announce(wakers) => {
+                    self.announce_streams(queue, wakers);
+                    self.queue.lock()
+                }
                 Next::WaitUntil(due) => {
                     let waited = self.more_streams.wait_timeout(queue, due.saturating_sub(now));
                     waited.unwrap_or_else(PoisonError::into_inner).0
@@ -434,17 +442,23 @@ impl Work {
         }
         queue.streams.note_synced(group, bytes, self.started.elapsed());
         drop(queue);
-        if let Some((result, job)) = synced {
-            guarded(|| self.announce(|| target.finish_flush(job, result)));
-        }
+        let wakers = synced.and_then(|(result, job)| {
+            guarded(|| wakeups::withheld(|| target.finish_flush(job, result)))
+        });
         let mut queue = self.queue.lock();
-        queue.streams.leave();
+        queue.streams.leave(group, wakers.into_iter().flatten(), self.started.elapsed());
         self.done(&mut queue, &target);
         let can_collect = queue.can_collect();
         self.unlock(queue);
         if can_collect {
             self.more.notify_one();
         }
+    }
+
+    fn announce_streams(&self, queue: MutexGuard<'_, Queue>, wakers: Vec<Waker>) {
+        // This thread looks at the queue again next, so no other needs to be woken.
+        drop(queue);
+        guarded(|| self.announce(|| wakers.into_iter().for_each(wakeups::wake)));
     }
 
     /// Also wakes the threads that streams need, and ends the collecting thread's delay if something

@@ -3,8 +3,10 @@
 use super::barrier::Seat;
 use super::gathering::Gathering;
 use super::policy::{Logged, StreamPolicy};
+use super::waiters::Waiters;
 use crate::limits::wal::{STREAM_THREADS_MAX, STREAMS_MAX};
 use std::collections::VecDeque;
+use std::task::Waker;
 use std::time::Duration;
 
 /// One log's part in a commit group.
@@ -17,6 +19,8 @@ pub(in crate::log) struct Turn<T> {
 /// What a thread does next.
 pub(in crate::log) enum Next<T> {
     Flush(Turn<T>),
+    /// Wake these, whose flushes have ended.
+    Announce(Vec<Waker>),
     /// Sleep until then, unless it is woken.
     WaitUntil(Duration),
     Idle,
@@ -27,6 +31,7 @@ pub(in crate::log) struct Lane<T> {
     policy: StreamPolicy,
     gathering: Gathering<T>,
     turns: VecDeque<Turn<T>>,
+    waiters: Waiters,
     /// Logs that wait or sync here.
     logs: usize,
     threads: usize,
@@ -38,8 +43,8 @@ pub(in crate::log) struct Lane<T> {
 
 impl<T> Default for Lane<T> {
     fn default() -> Self {
-        let (policy, gathering, turns) = Default::default();
-        Self { policy, gathering, turns, logs: 0, threads: 0, alarm: None, unannounced: 0 }
+        let (policy, gathering, turns, waiters) = Default::default();
+        Self { policy, gathering, turns, waiters, logs: 0, threads: 0, alarm: None, unannounced: 0 }
     }
 }
 
@@ -101,14 +106,21 @@ impl<T> Lane<T> {
 
     pub(in crate::log) fn next(&mut self, now: Duration) -> Next<T> {
         self.alarm = None;
+        if self.waiters.due().is_some_and(|due| due <= now) {
+            return Next::Announce(self.waiters.take());
+        }
         if self.turns.is_empty() {
-            match self.gathering.due() {
+            match self.due() {
                 None => return Next::Idle,
                 Some(due) if due > now => return Next::WaitUntil(*self.alarm.insert(due)),
                 Some(_) => self.start_group(now),
             }
         }
         self.turns.pop_front().map_or(Next::Idle, Next::Flush)
+    }
+
+    fn due(&self) -> Option<Duration> {
+        self.gathering.due().into_iter().chain(self.waiters.due()).min()
     }
 
     fn start_group(&mut self, now: Duration) {
@@ -119,6 +131,7 @@ impl<T> Lane<T> {
             );
         }
         let (group, logs) = self.gathering.start(now);
+        self.waiters.expect(group, logs.len());
         // A barrier must not count on threads that are stuck in an earlier group.
         let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
         self.unannounced = free.min(logs.len()) - 1;
@@ -133,14 +146,21 @@ impl<T> Lane<T> {
         self.gathering.finish(group, bytes, now);
     }
 
-    /// Ends a turn.
-    pub(in crate::log) fn leave(&mut self) {
+    /// Ends a turn, which has left `wakers`. The caller asks for its next step at once.
+    pub(in crate::log) fn leave(
+        &mut self,
+        group: u64,
+        wakers: impl Iterator<Item = Waker>,
+        now: Duration,
+    ) {
         self.logs -= 1;
+        self.waiters.hold(group, wakers, now);
+        self.alarm = self.alarm.into_iter().chain(self.waiters.due()).min();
     }
 
     /// How many sleeping threads the caller has to wake.
     pub(in crate::log) fn take_wake_ups(&mut self) -> usize {
-        let sooner = self.gathering.due().filter(|due| self.alarm.is_none_or(|it| *due < it));
+        let sooner = self.due().filter(|due| self.alarm.is_none_or(|it| *due < it));
         self.alarm = sooner.or(self.alarm);
         std::mem::take(&mut self.unannounced) + usize::from(sooner.is_some())
     }

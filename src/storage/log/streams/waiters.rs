@@ -1,0 +1,81 @@
+//! Holds the wake-ups of a commit group until its last flush has ended, so that the group crosses back
+//! to the workers once. A hung file delays them by a bounded time.
+//!
+//! Pure: times count from the flusher's start.
+
+use crate::limits::wal::STREAM_STRAGGLER_WAIT;
+use std::task::Waker;
+use std::time::Duration;
+
+#[derive(Default)]
+pub(super) struct Waiters {
+    /// The last group's number, and how many of its flushes have not ended.
+    group: u64,
+    absent: usize,
+    wakers: Vec<Waker>,
+    deadline: Duration,
+}
+
+impl Waiters {
+    pub(super) fn expect(&mut self, group: u64, flushes: usize) {
+        (self.group, self.absent) = (group, flushes);
+    }
+
+    /// Takes the wake-ups of a flush of `group` that has ended.
+    pub(super) fn hold(&mut self, group: u64, wakers: impl Iterator<Item = Waker>, now: Duration) {
+        if self.wakers.is_empty() {
+            self.deadline = now + STREAM_STRAGGLER_WAIT;
+        }
+        self.wakers.extend(wakers);
+        self.absent -= usize::from(group == self.group);
+        if group != self.group || self.absent == 0 {
+            self.deadline = Duration::ZERO;
+        }
+    }
+
+    /// When to wake them. `None` if nobody waits.
+    pub(super) fn due(&self) -> Option<Duration> {
+        (!self.wakers.is_empty()).then_some(self.deadline)
+    }
+
+    pub(super) fn take(&mut self) -> Vec<Waker> {
+        std::mem::take(&mut self.wakers)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AT_ONCE: Option<Duration> = Some(Duration::ZERO);
+    const NOW: Duration = Duration::from_secs(1);
+
+    fn end(waiters: &mut Waiters, group: u64, now: Duration) -> Option<Duration> {
+        waiters.hold(group, [Waker::noop().clone()].into_iter(), now);
+        waiters.due()
+    }
+
+    #[test]
+    fn a_group_is_announced_once_when_its_last_flush_ends() {
+        let mut waiters = Waiters::default();
+        waiters.expect(1, 3);
+        let limit = Some(NOW + STREAM_STRAGGLER_WAIT);
+        assert_eq!(end(&mut waiters, 1, NOW), limit);
+        assert_eq!(end(&mut waiters, 1, NOW + Duration::from_millis(5)), limit);
+        assert_eq!(end(&mut waiters, 1, NOW + Duration::from_millis(6)), AT_ONCE);
+        assert_eq!((waiters.take().len(), waiters.due()), (3, None));
+    }
+
+    #[test]
+    fn a_hung_flush_delays_only_its_own_group_and_is_announced_when_it_ends() {
+        let mut waiters = Waiters::default();
+        waiters.expect(1, 2);
+        assert_eq!(end(&mut waiters, 1, NOW), Some(NOW + STREAM_STRAGGLER_WAIT));
+        waiters.take();
+        waiters.expect(2, 1);
+        assert_eq!(end(&mut waiters, 2, 2 * NOW), AT_ONCE);
+        waiters.take();
+        waiters.expect(3, 2);
+        assert_eq!(end(&mut waiters, 1, 3 * NOW), AT_ONCE);
+    }
+}
