@@ -4,7 +4,7 @@
 use super::super::peers::RaftCall;
 use super::super::wire;
 use super::clean_stop::CleanStop;
-use super::hearing::{Audience, Responses, TermSkip};
+use super::hearing::{Audience, Learner, Responses, TermSkip};
 use super::log_store::LogView;
 use super::rules::{Survey, Trust};
 use super::types::Vote;
@@ -15,7 +15,7 @@ use crate::env::sync::Mutex;
 use crate::types::TimestampMs;
 use futures::future::join_all;
 use openraft::raft::{VoteRequest, VoteResponse};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -150,11 +150,12 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
         own: voter.id,
         last,
         applied,
+        change: *membership.log_id(),
         voters: membership.membership().get_joint_config(),
         survey,
         serving: voter.cold_start.serving.get_or_init(BTreeSet::new),
         has_running_voter: false,
-        learners: BTreeMap::new(),
+        learners: Vec::new(),
         silent_learners: Vec::new(),
         stopped_cleanly: BTreeSet::new(),
     };
@@ -167,10 +168,14 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
     }
     let learners = membership.membership().learner_ids();
     let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
-    let responses = join_all(learners.iter().copied().map(&ask)).await;
+    let ask_learner = async |id: u64| {
+        let change = ask(id).await?.last_log_id;
+        Some(Learner { change, last: send(id, super::survey::request()).await?.last_log_id })
+    };
+    let responses = join_all(learners.iter().copied().map(&ask_learner)).await;
     for (id, response) in learners.into_iter().zip(responses) {
         match response {
-            Some(response) => heard.learners.extend([(id, response.last_log_id)]),
+            Some(learner) => heard.learners.push(learner),
             None => heard.silent_learners.push(id),
         }
     }

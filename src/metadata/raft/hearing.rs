@@ -11,7 +11,7 @@ use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::TimestampMs;
 use crate::types::mutant::Planted;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Whether an accepted append ends the cold start of a member whose log now ends at `last`.
@@ -35,20 +35,30 @@ impl Audience {
     }
 }
 
+/// What a learner has told a voter in its cold start.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Learner {
+    /// Its last change of members.
+    pub(super) change: Option<LogId>,
+    /// `None` if it withheld the end of its log.
+    pub(super) last: Option<LogId>,
+}
+
 /// What a voter in its cold start has learned from the other members.
 #[derive(Debug)]
 pub(super) struct Responses<'a> {
     pub(super) own: u64,
     pub(super) last: Option<LogId>,
     pub(super) applied: Option<LogId>,
+    /// Its own last change of members.
+    pub(super) change: Option<LogId>,
     pub(super) voters: &'a Voters,
     pub(super) survey: &'a Survey,
     /// The nodes that served when this one stopped.
     pub(super) serving: &'a BTreeSet<u64>,
     /// Whether a voter in the survey is past its cold start.
     pub(super) has_running_voter: bool,
-    /// The last change of members that each responding learner has.
-    pub(super) learners: BTreeMap<u64, Option<LogId>>,
+    pub(super) learners: Vec<Learner>,
     pub(super) silent_learners: Vec<u64>,
     /// The voters whose cold start follows a clean stop, which may include this one.
     pub(super) stopped_cleanly: BTreeSet<u64>,
@@ -90,10 +100,15 @@ impl Responses<'_> {
             self.stopped_cleanly.contains(&id)
                 && (id == self.own || report(id).is_some_and(|report| !report.rolled_back))
         };
+        // A later leader may have committed a change that is older than this voter's last entry.
+        let contradicts = |learner: &Learner| {
+            let last = learner.last.filter(|_| !Planted::OlderChangeIgnored.is_active());
+            learner.change != self.change && learner.change.max(last) > self.last
+        };
         Hearing {
             longer,
             is_clean: is_clean(self.own) && rules::is_quorum(self.voters, is_clean),
-            is_contradicted: self.learners.values().any(|change| *change > self.last)
+            is_contradicted: self.learners.iter().any(contradicts)
                 && !Planted::NewerMembershipIgnored.is_active(),
             is_staggered: one_left_early
                 && silent_voters.iter().any(served)
@@ -109,7 +124,7 @@ impl Responses<'_> {
 struct Hearing {
     /// Voters with a longer log.
     longer: Vec<u64>,
-    /// Whether a learner has a change of members that this voter lacks.
+    /// Whether a learner with a later log has other members.
     is_contradicted: bool,
     /// Whether the group went on with a silent voter, and without one of those present.
     is_staggered: bool,

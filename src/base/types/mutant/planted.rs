@@ -354,6 +354,9 @@ planted! {
     /// After a cold start, voters ignore a learner's newer membership.
     #[doc(hidden)]
     NewerMembershipIgnored,
+    /// They ignore it if that change is older than their own last entry.
+    #[doc(hidden)]
+    OlderChangeIgnored,
     /// After a cold start, voters do not wait for one that outlived them.
     #[doc(hidden)]
     LastVoterNotAwaited,

@@ -3,12 +3,11 @@
 use super::disk::{Fact, SLOTS, Set};
 use super::judge::{Invariant, Rare};
 use super::world::{Node, Role, World};
-use crate::metadata::raft::hearing::{Responses, TermSkip};
+use crate::metadata::raft::hearing::{Learner, Responses, TermSkip};
 use crate::metadata::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
 use crate::metadata::raft::types::Vote;
 use crate::metadata::raft::{progress, survey};
 use openraft::raft::VoteResponse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl World {
@@ -132,20 +131,23 @@ impl World {
         let members = disk.members();
         let reached = self.reached_voters(id);
         let learners = members.learners().filter(|learner| !self.bars(id, learner));
-        let mut changes = BTreeMap::new();
-        for learner in learners.and(self.reach(id)) {
-            changes.insert(learner, self.disk(learner).members_id());
-        }
+        let ask_learner = |learner| {
+            let Node { disk, process, .. } = self.node(learner);
+            let response =
+                survey::response(process.is_faulty(), disk.vote, disk.last(), process.has_lease);
+            Learner { change: disk.members_id(), last: response.last_log_id }
+        };
         let has_record = |voter| self.process(voter).is_cold && self.process(voter).stop.is_some();
         let heard = Responses {
             own: id,
             last: disk.last(),
             applied: disk.last_applied(),
+            change: disk.members_id(),
             voters: &members.joint_config(),
             survey,
             serving: &process.serving.ids(),
             has_running_voter: reached.into_iter().any(|voter| !self.process(voter).is_cold),
-            learners: changes,
+            learners: learners.and(self.reach(id)).into_iter().map(ask_learner).collect(),
             silent_learners: learners.minus(self.reach(id)).into_iter().collect(),
             stopped_cleanly: reached.or(Set::of(id)).filter(has_record).ids(),
         };

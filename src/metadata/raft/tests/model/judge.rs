@@ -274,13 +274,15 @@ impl World {
         }
         let change = &committed[..=last_members(committed).0];
         let has_change = |node| holds(&self.disk(node).log, change);
+        // In an earlier log, a change looks like one that was never committed.
+        let knows_better = |node| has_change(node) && self.disk(node).last() > disk.last();
         let learners = members.learners();
         let is_clean = members.is_quorum(present.filter(|voter| self.process(voter).was_clean));
         let is_staggered =
             present.minus(process.serving).count() > 0 && silent.and(process.serving).count() > 0;
         if self.shape.audience == Audience::All {
             Some("a cold start does not wait for all voters")
-        } else if !has_change(id) && learners.and(self.reach(id)).into_iter().any(has_change) {
+        } else if !has_change(id) && learners.and(self.reach(id)).into_iter().any(knows_better) {
             Some("a cold start ignores a learner that knows the new members")
         } else if is_clean || has_waited(WAIT_FOR_WITNESS_MS) {
             None
