@@ -18,7 +18,7 @@ pub(crate) const SKIPPED_TERM_MS: u64 = 500;
 /// Terms that are skipped at that rate: six days' worth. As many again follow ever more slowly.
 pub(crate) const SKIPPED_TERMS_MAX: u64 = 1 << 20;
 
-/// A start after a crash skips a random number of terms, up to this.
+/// A candidate that does not go by the clock skips a random number of terms, up to this.
 pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
 
 /// How long a node that has diverged tries to tell the controller, before it gives up its start.

@@ -117,10 +117,7 @@ impl Voter {
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, survey) {
             let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
         }
-        // A sole voter has decided that when it asked its learners.
-        if !survey.is_empty() {
-            self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
-        }
+        self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
         purlin_base::info!("no controller responds; standing for election");
         let _ = self.raft.trigger().elect().await;
         let _ = self.raft.with_raft_state(|_| ()).await;

@@ -33,7 +33,7 @@ pub(super) struct ColdStart {
     serving: OnceLock<BTreeSet<u64>>,
     /// How the previous run ended, if cleanly.
     stop: Option<CleanStop>,
-    has_skipped: AtomicBool,
+    skipped_to: Mutex<Option<u64>>,
     has_led: AtomicBool,
 }
 
@@ -74,11 +74,11 @@ impl ColdStart {
             is_cold: !self.is_over(),
             misses_a_term,
             stop: self.stop,
-            has_skipped: self.has_skipped.load(Ordering::Relaxed),
+            skipped_to: *self.skipped_to.lock(),
             has_led: self.has_led.load(Ordering::Relaxed),
         };
         let term = skip.fresh_term(now, u64::from(rng::positive_i32().unsigned_abs()))?;
-        self.has_skipped.store(true, Ordering::Relaxed);
+        *self.skipped_to.lock() = Some(term);
         Some(term)
     }
 

@@ -164,8 +164,8 @@ pub(super) struct TermSkip {
     pub(super) misses_a_term: bool,
     /// How the previous run ended, if cleanly.
     pub(super) stop: Option<CleanStop>,
-    /// Whether this run has skipped terms before.
-    pub(super) has_skipped: bool,
+    /// The term to which this run last skipped.
+    pub(super) skipped_to: Option<u64>,
     /// Whether this run has won an election.
     pub(super) has_led: bool,
 }
@@ -182,7 +182,9 @@ impl TermSkip {
         }
         let present = self.vote.leader_id.term;
         // A repeated election goes on from a fresh term already, and terms are finite.
-        let is_retry = self.has_skipped && self.vote.leader_id.node_id == self.own;
+        let is_retry = self
+            .skipped_to
+            .is_some_and(|term| term == present || self.vote.leader_id.node_id == self.own);
         // A wrong clock uses up many terms, so an ordinary start does not ask it.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
@@ -227,7 +229,7 @@ mod tests {
             is_cold: true,
             misses_a_term: true,
             stop: None,
-            has_skipped: false,
+            skipped_to: None,
             has_led: false,
         };
         let warm = TermSkip { is_cold: false, misses_a_term: false, ..cold };
@@ -237,8 +239,9 @@ mod tests {
             (cold, Some(58)),
             (TermSkip { stop: stopped_in(50), ..cold }, Some(70)),
             (TermSkip { stop: stopped_in(3), ..cold }, Some(58)),
-            (TermSkip { has_skipped: true, ..cold }, Some(58)),
-            (TermSkip { has_skipped: true, own: 2, ..cold }, None),
+            (TermSkip { skipped_to: Some(40), ..cold }, Some(58)),
+            (TermSkip { skipped_to: Some(50), ..cold }, None),
+            (TermSkip { skipped_to: Some(40), own: 2, ..cold }, None),
             (TermSkip { stop: stopped_in(50), misses_a_term: false, ..cold }, Some(58)),
             (warm, Some(58)),
             (TermSkip { has_led: true, trust: Trust::Assumed, ..warm }, Some(58)),

@@ -112,9 +112,7 @@ impl World {
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, &survey) {
             self.adopt(id, highest);
         }
-        if !survey.is_empty() {
-            self.skip_terms(id, rules::misses_a_term(id, &voters, &survey), skips_far);
-        }
+        self.skip_terms(id, rules::misses_a_term(id, &voters, &survey), skips_far);
         self.adopt(id, Vote::new(self.disk(id).vote.leader_id.term + 1, id));
         let counts_rolled_back = verdict == Verdict::StandAfterLoss;
         self.process_mut(id).role = Role::Candidate { granted: Set::default(), counts_rolled_back };
@@ -169,7 +167,7 @@ impl World {
             is_cold: process.is_cold,
             misses_a_term,
             stop: process.stop,
-            has_skipped: process.has_skipped,
+            skipped_to: process.skipped_to,
             has_led: process.has_led,
         };
         let mut fresh = None;
@@ -181,7 +179,7 @@ impl World {
             }
         }
         if let Some(term) = fresh {
-            self.process_mut(id).has_skipped = true;
+            self.process_mut(id).skipped_to = Some(term);
             self.adopt(id, Vote::new(term, 0));
         }
     }

@@ -48,7 +48,7 @@ pub(super) struct Process {
     pub(super) is_cold: bool,
     /// The time since a quorum first supported it during its cold start.
     pub(super) waited: Option<Duration>,
-    pub(super) has_skipped: bool,
+    pub(super) skipped_to: Option<u64>,
     pub(super) has_led: bool,
     pub(super) stop: Option<CleanStop>,
     /// From the metadata at the start: who served, and with which registration this node did.
@@ -74,7 +74,7 @@ impl Process {
             is_diverged: false,
             is_cold: true,
             waited: None,
-            has_skipped: false,
+            skipped_to: None,
             has_led: false,
             stop: disk.stop.take().filter(|stop| stop.vouches_for(trust, disk.vote, disk.last())),
             serving: brokers.serving,
