@@ -124,6 +124,8 @@ pub enum Feature {
     OffsetsAfterAborts,
     /// Restore points go on without a topic that uploads a backlog.
     SlowUploads,
+    /// A new node at a dead node's address takes over its pinned replicas too.
+    Successors,
 }
 
 impl Feature {
@@ -175,7 +177,7 @@ impl Feature {
             | Self::DivergedNodes => 10,
             Self::RetainedReplicas => 11,
             Self::HandoverRefusals | Self::CopyDetection => 11,
-            Self::OffsetsAfterAborts | Self::SlowUploads => 11,
+            Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
         })
     }
 }

@@ -8,7 +8,9 @@ use super::super::raft::Contacts;
 use super::super::state::handover::Transfer;
 use super::super::state::handover::preparation::{Question, Readiness};
 use super::super::state::proposal::Extension;
-use super::super::state::rebalance::{Action, Change, Driver, LinkPause, Plan, Sizes};
+use super::super::state::rebalance::{
+    Action, Change, Driver, LinkPause, Plan, Sizes, is_rebuilding,
+};
 use super::super::state::{AlterReassignments, Command, Response, State};
 use super::super::{Error, Handle, Image, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
@@ -93,7 +95,8 @@ impl Rebalancer {
             if pause.holds(now_ms, image.state(), &self.contacts.links()) {
                 continue;
             }
-            let automatic = image.state().rebalances_on_join(self.auto_setting(image.state()));
+            let automatic = image.state().rebalances_on_join(self.auto_setting(image.state()))
+                && !is_rebuilding(&self.healing.lock().down);
             match driver.next(now_ms, image.state(), automatic) {
                 Action::Wait => {}
                 Action::Plan => {

@@ -45,6 +45,7 @@ pub mod receipts;
 pub mod record;
 pub mod recovery;
 mod response;
+pub mod succession;
 mod sweep;
 mod topics;
 pub(crate) mod validated;

@@ -15,7 +15,7 @@ mod run;
 pub use disks::Disk;
 pub(super) use disks::shares;
 pub(crate) use driver::{Action, Driver, LinkPause};
-pub(crate) use heal::{Heal, Healer};
+pub(crate) use heal::{Heal, Healer, is_rebuilding};
 pub(super) use heal::{Healing, forget};
 pub(super) use pins::{Pins, pin_new};
 pub(crate) use plan::{Plan, Sizes};

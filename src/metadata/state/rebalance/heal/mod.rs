@@ -5,8 +5,8 @@
 //! the disks are replicated, and a new controller carries on.
 //!
 //! Invariants: a replica is dropped only by a completed reassignment, or if it was still being
-//! added and committed records do not depend on it. A partition that is pinned or has no leader is
-//! never changed.
+//! added and committed records do not depend on it. A partition without a leader is never changed.
+//! A pinned one only passes a node's replica to its successor.
 
 mod failed;
 mod moves;
@@ -14,13 +14,14 @@ mod timers;
 
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::conflict;
-use super::super::{AlterReassignments, Delta, State, reassignments};
+use super::super::{AlterReassignments, Delta, State, reassignments, succession};
 use super::disks::Disk;
 use super::plan::Sizes;
 use super::run::Move;
 use crate::limits::rebalance::SHED_PAUSE_MS;
 use crate::types::NodeId;
 use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
+use crate::types::version::Feature;
 use moves::Planner;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -123,6 +124,12 @@ fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Absence>) {
     Arc::make_mut(&mut state.healing).absences = absences;
 }
 
+/// The node that may take over this one's pinned replicas.
+fn heir(state: &State, id: NodeId) -> Option<NodeId> {
+    succession::successor(state, id)
+        .filter(|_| state.metadata_version().supports(Feature::Successors))
+}
+
 /// Starts the moves whose partitions and nodes are still as they were planned.
 fn start(state: &mut State, moves: &[Move], delta: &mut Delta) -> Vec<Result<(), Refusal>> {
     let is_current = |one: &&Move| {
@@ -130,7 +137,9 @@ fn start(state: &mut State, moves: &[Move], delta: &mut Delta) -> Vec<Result<(),
         let must_go = |id: &NodeId| {
             state.is_missing(*id) || state.sheds(*id) || partition.offline.contains(id)
         };
-        !topic.is_pinned(one.partition)
+        let keeps_place =
+            |(old, new): (&NodeId, &NodeId)| old == new || heir(state, *old) == Some(*new);
+        (!topic.is_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_place))
             && partition.leader.is_some()
             && partition.target() == one.from
             && one.added().all(|id| state.takes_replicas(id))
@@ -143,6 +152,14 @@ fn start(state: &mut State, moves: &[Move], delta: &mut Delta) -> Vec<Result<(),
     // A move keeps the number of target replicas, but the target may be one of a larger factor.
     let command = AlterReassignments { partitions, allow_replication_factor_change: true };
     reassignments::alter(state, command, delta).into_iter().chain(outdated).collect()
+}
+
+/// Whether a dead node's replicas are being rebuilt, or are about to be. They come before a rebalance.
+pub(crate) fn is_rebuilding(down: &[DownNode]) -> bool {
+    down.iter().any(|DownNode { state, progress, .. }| {
+        *state == DownState::Replacing
+            && (progress.moving + progress.queued > 0 || progress.blocked.is_empty())
+    })
 }
 
 /// The controller's memory of self-healing, for one term.

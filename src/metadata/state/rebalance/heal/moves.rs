@@ -1,6 +1,6 @@
 //! Chooses new nodes for the replicas of dead nodes and of crowded disks.
 
-use super::super::super::{Partition, State, Topic};
+use super::super::super::{Partition, State, Topic, succession};
 use super::super::disks::{self, Usage};
 use super::super::plan::Sizes;
 use super::super::run::Move;
@@ -136,10 +136,15 @@ impl<'a> Planner<'a> {
     /// better than a missing replica.
     fn substitute(&self, place: Place<'_>, to: &[NodeId], lost: NodeId) -> Result<NodeId, Delay> {
         let Place { topic, index, partition } = place;
-        if let Some(obstacle) = place.obstacle() {
-            return Err(Delay::Blocked(obstacle));
-        }
-        let spare = self.usable.iter().copied();
+        let heir = match place.obstacle() {
+            None => None,
+            Some(Obstacle::Pinned) => {
+                Some(super::heir(self.state, lost).ok_or(Delay::Blocked(Obstacle::Pinned))?)
+            }
+            Some(obstacle) => return Err(Delay::Blocked(obstacle)),
+        };
+        let successor = succession::successor(self.state, lost);
+        let spare = self.usable.iter().copied().filter(|id| heir.is_none_or(|heir| heir == *id));
         let spare: Vec<NodeId> =
             spare.filter(|id| !to.contains(id) && !partition.offline.contains(id)).collect();
         if spare.is_empty() {
@@ -155,7 +160,7 @@ impl<'a> Planner<'a> {
         let best = fitting.min_by_key(|id| {
             let is_tight = self.usage.spare_bytes(*id) < Some(bytes);
             let loads = [Some(topic.id), None].map(|scope| self.load(scope, *id));
-            (self.rack_mates(to, *id, lost), is_tight, !holds(*id), loads)
+            (self.rack_mates(to, *id, lost), is_tight, !holds(*id), successor != Some(*id), loads)
         });
         let best = best.ok_or(Delay::Blocked(Obstacle::NoSpace))?;
         self.has_slot(best).then_some(best).ok_or(Delay::Queued)

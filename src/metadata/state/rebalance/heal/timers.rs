@@ -2,10 +2,10 @@
 //!
 //! Time counts only while a controller runs, so an outage of the whole cluster condemns nobody.
 //! In a mass outage the timers stop at half the timeout, so that nodes which boot later than the
-//! others still have the second half.
+//! others still have the second half. A node that has a successor is dead at once.
 
-use super::super::super::State;
 use super::super::super::configs::ConfigResource;
+use super::super::super::{State, succession};
 use super::Absence;
 use crate::limits::rebalance::{
     DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_DEFAULT, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX,
@@ -59,14 +59,14 @@ impl Timers {
         let mut absences = BTreeMap::new();
         for id in state.brokers().map(|broker| broker.id).filter(|id| state.is_missing(*id)) {
             let Some(timeout_ms) = timeout_ms(state, Some(id), setting) else { continue };
+            if state.is_dead(id) || succession::successor(state, id).is_some() {
+                absences.insert(id, Absence::Dead);
+                continue;
+            }
             let down_ms = match (committed.get(&id), previous.get(&id)) {
-                (Some(Absence::Dead), _) => {
-                    absences.insert(id, Absence::Dead);
-                    continue;
-                }
                 (_, Some(timer)) => timer.down_ms.saturating_add(elapsed_ms),
                 (Some(Absence::Down(ms)), None) => *ms,
-                (None, None) => 0,
+                _ => 0,
             };
             self.running.insert(id, Timer { down_ms, timeout_ms, paused: false });
         }

@@ -1,7 +1,8 @@
 //! Dead nodes and crowded disks, with the healer and the rebalancer running together.
 
 use super::super::super::record::fingerprint;
-use super::super::{Disk, Heal, Healer};
+use super::super::super::{AdmitNode, succession};
+use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
 use crate::limits::rebalance::{NODE_TIMEOUT_MS_DEFAULT as TIMEOUT, SHED_PAUSE_MS};
 use crate::settings::broker::{MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS};
@@ -59,6 +60,28 @@ impl Cluster {
         self.world.script.change(id, false, false).unwrap();
     }
 
+    fn join_in_place_of(&mut self, old: i32, id: i32) {
+        let rpc = admission(old).rpc;
+        let script = &mut self.world.script;
+        script.apply(Command::AdmitNode(AdmitNode { rpc: rpc.clone(), ..admission(id) }));
+        let features = features::advertised();
+        script.apply(Command::RegisterBroker(RegisterBroker {
+            features,
+            rpc,
+            ..registration(id, 1, true)
+        }));
+        self.revive(id);
+    }
+
+    /// With nodes 1 and 3 and this one as the voters.
+    fn is_in_sync(&self, id: i32, voter: i32) -> bool {
+        succession::is_in_sync(self.state(), &[1, 3, voter].map(NodeId), NodeId(id))
+    }
+
+    fn retired(&self, id: i32) -> Vec<NodeId> {
+        succession::retired(self.state(), &[1, 3, id].map(NodeId), NodeId(id))
+    }
+
     fn set(&mut self, node: Option<i32>, name: &str, value: &str) {
         let resource =
             node.map_or(ConfigResource::BrokerDefault, |id| ConfigResource::Broker(NodeId(id)));
@@ -106,7 +129,9 @@ impl Cluster {
             }
         }
         let state = self.state().clone();
-        match self.world.driver.next(now_ms, &state, state.rebalances_on_join(self.world.setting)) {
+        let automatic = state.rebalances_on_join(self.world.setting)
+            && !is_rebuilding(&self.healer.down_nodes(&state));
+        match self.world.driver.next(now_ms, &state, automatic) {
             Action::Wait => {}
             Action::Plan => self.world.driver.planned(Plan::new(&state, &sizes)),
             Action::Propose(change) => self.world.change(change),
@@ -402,5 +427,47 @@ fn random_deaths_returns_joins_and_failovers_end_whole_and_keep_every_holder() {
             "seed {seed}: {:?}",
             cluster.healer.down_nodes(cluster.state())
         );
+    }
+}
+
+#[test]
+fn a_successor_takes_the_replicas_of_its_predecessor_at_once_and_before_any_other() {
+    for is_pinned in [false, true] {
+        let mut cluster = Cluster::new(5, 20, 3);
+        cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: is_pinned });
+        cluster.kill(2);
+        cluster.join_in_place_of(2, 6);
+        cluster.stall(MINUTE);
+        let moving: Vec<_> = cluster.partitions().filter(|one| one.is_reassigning()).collect();
+        assert!(!moving.is_empty());
+        assert!(moving.iter().all(|one| one.removing == [NodeId(2)] && one.adding == [NodeId(6)]));
+        assert_eq!(cluster.state().rebalance_status(None).run, 0, "missing replicas come first");
+        assert!(!cluster.is_in_sync(6, 6) && cluster.is_in_sync(1, 6));
+        assert_eq!(cluster.retired(6), []);
+        cluster.run(MINUTE);
+        assert_eq!((cluster.held(2), cluster.held(6), cluster.copies), (0, 12, 12));
+        assert!(cluster.is_in_sync(6, 6) && !cluster.is_in_sync(6, 2));
+        assert_eq!(cluster.retired(6), [NodeId(2)]);
+    }
+}
+
+#[test]
+fn a_node_is_not_succeeded_in_maintenance_nor_if_replacement_is_off_nor_from_another_address() {
+    for (setting, place) in [
+        (Some((MAINTENANCE.name, "true")), 2),
+        (Some((REBALANCE_NODE_TIMEOUT_MS.name, "-1")), 2),
+        (None, 4),
+    ] {
+        let mut cluster = Cluster::new(3, 6, 3);
+        setting.into_iter().for_each(|(name, value)| cluster.set(Some(2), name, value));
+        cluster.kill(2);
+        cluster.join_in_place_of(place, 4);
+        cluster.run(MINUTE);
+        assert_eq!(
+            (cluster.held(2), cluster.copies, cluster.retired(4)),
+            (6, 0, vec![]),
+            "{setting:?}"
+        );
+        assert_eq!(cluster.is_in_sync(4, 2), setting.is_none());
     }
 }

@@ -1,0 +1,54 @@
+//! A node that joins at the rpc address of a fenced one: the same machine or pod, with an empty disk.
+//!
+//! The new node is the *successor*, and the old one its *predecessor*. The predecessor counts as dead at
+//! once. It keeps its replicas until their copies are in sync, so a wrong guess only costs copying.
+
+use super::model::{Node, Partition, State};
+use crate::types::NodeId;
+
+fn precedes(old: &Node, new: &Node) -> bool {
+    old.rpc == new.rpc && !old.removed && (old.admitted_at, old.id) < (new.admitted_at, new.id)
+}
+
+/// The running node that has taken this fenced one's place.
+pub(super) fn successor(state: &State, id: NodeId) -> Option<NodeId> {
+    let old = state.node(id).filter(|_| state.broker(id).is_some_and(|broker| broker.fenced))?;
+    let mut running = state.brokers().filter(|broker| broker.is_active());
+    let is_successor = |id| state.node(id).is_some_and(|new| precedes(old, new));
+    running.find(|broker| is_successor(broker.id)).map(|broker| broker.id)
+}
+
+fn predecessors(state: &State, id: NodeId) -> impl Iterator<Item = NodeId> {
+    let new = state.node(id);
+    state.nodes().filter(move |old| new.is_some_and(|new| precedes(old, new))).map(|old| old.id)
+}
+
+fn partitions(state: &State) -> impl Iterator<Item = &Partition> {
+    state.topics().flat_map(|topic| topic.partitions()).map(|(_, partition)| partition)
+}
+
+/// Whether the cluster has all the redundancy that this node's place should give it. Partitions without
+/// a leader do not count, because nobody can catch up with them. Nor do copies that a move adds.
+pub fn is_in_sync(state: &State, voters: &[NodeId], id: NodeId) -> bool {
+    let predecessors: Vec<NodeId> = predecessors(state, id).collect();
+    let is_lacking = |partition: &Partition| {
+        let lags = !partition.isr.contains(&id) && !partition.adding.contains(&id);
+        partition
+            .replicas
+            .iter()
+            .any(|replica| predecessors.contains(replica) || (*replica == id && lags))
+    };
+    state.is_active(id)
+        && !voters.iter().any(|voter| predecessors.contains(voter))
+        && !partitions(state).any(|partition| partition.leader.is_some() && is_lacking(partition))
+}
+
+/// The predecessors of a node that were replaced, and hold neither a vote nor a replica any more.
+pub fn retired(state: &State, voters: &[NodeId], id: NodeId) -> Vec<NodeId> {
+    let is_retired = |old: &NodeId| {
+        (state.is_dead(*old) || state.broker(*old).is_none())
+            && !voters.contains(old)
+            && !partitions(state).any(|partition| partition.replicas.contains(old))
+    };
+    predecessors(state, id).filter(is_retired).collect()
+}
