@@ -171,6 +171,7 @@ fn source(setting: &Setting) -> String {
         _ if !setting.saved => return setting.source_name.clone(),
         Origin::Flag => "saved from a flag",
         Origin::Variable => "saved from the environment",
+        Origin::Kafka => "saved from Kafka's variables",
         Origin::File => "saved from a config file",
         Origin::Default => "saved default",
         Origin::Unknown => "source not recorded",

@@ -22,6 +22,9 @@ use std::time::Duration;
 const STRANGERS_WAIT: Duration = Duration::from_millis(250);
 const STRANGERS_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
 
+/// Stands for the default address, whatever a variable or a file says. The image's health check uses it.
+const OWN_NODE: &str = "self";
+
 /// How to reach the cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Connect {
@@ -47,6 +50,9 @@ pub(super) struct Connect {
     /// The file is read once, because it may be a pipe.
     #[arg(skip)]
     loaded: OnceLock<Loaded>,
+    /// In the image, where the container's node listens.
+    #[arg(skip)]
+    own_node: OnceLock<Option<String>>,
 }
 
 #[derive(Debug, Clone)]
@@ -183,7 +189,13 @@ impl Connect {
             .as_ref()
             .map(|it| it.value.as_str())
             .or(self.loaded()?.settings.bootstrap());
-        Ok(list.unwrap_or(KAFKA_ADDRESS_DEFAULT))
+        if let Some(list) = list.filter(|list| *list != OWN_NODE) {
+            return Ok(list);
+        }
+        let own = self
+            .own_node
+            .get_or_init(|| crate::node::image::own_address().map(|at| at.to_string()));
+        Ok(own.as_deref().unwrap_or(KAFKA_ADDRESS_DEFAULT))
     }
 
     /// How to reach it, for whoever needs several clients.

@@ -21,6 +21,7 @@ impl Interrupts {
     pub(super) fn listen() -> Result<Self, Failure> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
+        crate::env::signals::take_over();
         let (sender, receiver) = watch::channel(0);
         drop(spawn::spawn("interrupts", async move {
             let mut last: Option<Instant> = None;

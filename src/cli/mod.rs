@@ -148,14 +148,15 @@ enum Command {
 /// Parses the process's arguments and runs the command.
 #[must_use]
 pub fn run() -> ExitCode {
-    let parsed = match paths::parse::<Purlin>() {
-        Ok(parsed) => parsed,
-        Err(error) => {
-            // Help and version go to stdout and are no failure; a closed pipe is none either.
-            let _ = error.print();
-            return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
-        }
-    };
+    let parsed =
+        match paths::parse::<Purlin>(node::with_image_command(std::env::args_os().collect())) {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                // Help and version go to stdout and are no failure; a closed pipe is none either.
+                let _ = error.print();
+                return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
+            }
+        };
     ExitCode::from(dispatch(parsed).unwrap_or_else(|failure| {
         failure.report();
         failure.code()
@@ -165,6 +166,7 @@ pub fn run() -> ExitCode {
 /// Runs the command, and returns its exit code.
 fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
     development::plant_from_environment().map_err(failure::Failure::Usage)?;
+    crate::env::signals::end_as_usual()?;
     crate::jq::process::allow();
     crate::env::spawn::silence_shutdown_panics();
     logging::start(

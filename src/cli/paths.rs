@@ -3,11 +3,12 @@
 use crate::bucket::url_scheme;
 use clap::error::{Error, ErrorKind};
 use clap::{ArgMatches, Parser};
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 /// Parses the process's arguments. `s3://bucket` would otherwise become the directory `s3:/bucket`.
-pub(super) fn parse<T: Parser>() -> Result<T, Error> {
-    let mut matches = T::command().try_get_matches()?;
+pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
+    let mut matches = T::command().try_get_matches_from(arguments)?;
     if let Some(url) = first_url(&matches) {
         let url = super::output::printable(&url.to_string_lossy());
         let message =

@@ -1,5 +1,5 @@
-//! Settings of a node: flags, then `PURLIN_*` environment, then a TOML or properties file, then
-//! what is saved in the data directory.
+//! Settings of a node: flags, then `PURLIN_*` environment, then Kafka's variables, then a TOML or
+//! properties file, then what is saved in the data directory, then the image's defaults.
 //!
 //! Floor 0. Reads text, gives values. The addresses and the identity are settings of our own; all
 //! else goes by Kafka's broker config names (`num.partitions`, `log.retention.ms` …), which the
@@ -16,11 +16,14 @@ pub mod client_file;
 mod environment;
 mod file;
 mod history;
+mod image;
 mod kafka_names;
+mod kafka_variables;
 mod layer;
 mod listener_security;
 mod listeners;
 mod properties;
+mod provisions;
 mod released;
 mod saved;
 mod sources;
@@ -28,13 +31,16 @@ pub mod units;
 
 pub use broker::BrokerConfig;
 pub use client_file::read_client_file;
+pub use environment::{IMAGE_VARIABLE, POD_VARIABLE};
 pub use file::decode as decode_text;
+pub use image::Image;
 pub use layer::Origin;
 pub use layer::Setting;
 pub use listener_security::SaslSettings;
 pub use listener_security::Scope as ListenerScope;
 pub use listener_security::split_listener_key;
 pub use listeners::ListenerConfig;
+pub use provisions::{Provisions, WantedTopic};
 pub use sources::OWN_KEYS;
 pub use sources::Resolved;
 pub use sources::Sources;

@@ -1,4 +1,4 @@
-"""Runs what the files in deploy/ would run, on loopback addresses and in temporary directories.
+"""Runs what the Compose files in deploy/ would run, on loopback addresses and in temporary directories.
 
 The commands are taken from the files, word for word. Only places are changed: the host name of a
 compose service (and 0.0.0.0 in it) becomes a loopback address of its own, and the data directory a
@@ -22,23 +22,6 @@ from common import DEPLOY, PURLIN, READY_SECONDS, Node, get, purlin, scratch, un
 from ruamel.yaml import YAML
 
 HOST = "127.0.9.10"
-
-
-def dockerfile(work):
-    """ENTRYPOINT and CMD of the image, twice: a container that is restarted runs them again."""
-    text = (DEPLOY / "Dockerfile").read_text().replace("\\\n", " ")
-    lines = dict(line.split(" ", 1) for line in text.splitlines() if line.startswith(("ENTRYPOINT ", "CMD ")))
-    assert json.loads(lines["ENTRYPOINT"]) == ["/usr/bin/purlin"]
-    words = [
-        word.replace("/var/lib/purlin", f"{work}/image").replace("0.0.0.0", "127.0.9.1").replace("localhost", "127.0.9.1")
-        for word in json.loads(lines["CMD"])
-    ]
-    health = next(line for line in text.splitlines() if line.lstrip().startswith("HEALTHCHECK"))
-    probe = json.loads(health[health.index("[") :])
-    for round in ("first start", "restart"):
-        node = Node(f"image, {round}", words, work / "image.log")
-        print(purlin(*[word.replace("127.0.0.1", "127.0.9.1") for word in probe[1:]]).strip())
-        node.stop()
 
 
 def compose(work, secure=False):
@@ -144,21 +127,7 @@ def relay(outside, inside):
         server.shutdown()
 
 
-def unit(work):
-    """ExecStart with the shipped environment file, twice."""
-    lines = [line for line in (DEPLOY / "purlin.service").read_text().splitlines() if "=" in line]
-    setting = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
-    shipped = [line.split("=", 1) for line in (DEPLOY / "purlin.env").read_text().splitlines() if "=" in line and not line.startswith("#")]
-    command = setting["ExecStart"].removeprefix("/usr/bin/purlin ")
-    for name, value in [*shipped, ("STATE_DIRECTORY", f"{work}/unit")]:
-        command = command.replace(f"${{{name}}}", value).replace(f"${name}", value)
-    command = command.replace("0.0.0.0", "127.0.9.21").replace("localhost", "127.0.9.21")
-    for round in ("first start", "restart"):
-        Node(f"unit, {round}", [*shlex.split(command), "--admin", "127.0.9.21:9644"], work / "unit.log", dict(shipped)).stop()
-
-
 with scratch() as directory:
-    for part in (dockerfile, unit, compose):
-        part(directory)
+    compose(directory)
 with scratch() as directory:
     compose(directory, secure=True)

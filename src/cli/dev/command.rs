@@ -39,6 +39,7 @@ impl Signals {
             .into_iter()
             .chain((!ignores_hangup()).then_some(Signal::HUP));
         let mut signals = SignalsInfo::<WithRawSiginfo>::new(all.map(Signal::as_raw))?;
+        crate::env::signals::take_over();
         let (sender, receiver) = mpsc::channel(1);
         std::thread::Builder::new().spawn(move || {
             for info in signals.forever() {

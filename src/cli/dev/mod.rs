@@ -12,6 +12,7 @@ use super::failure::Failure;
 use super::output::{Format, Output};
 use super::text::counted;
 use crate::client::admin::{Admin, NewTopic, Resource};
+use crate::config::HostPort;
 use crate::env::rng;
 use crate::types::TopicName;
 use crate::types::text::shell_word;
@@ -43,6 +44,12 @@ pub(super) struct DevArgs {
     /// One broker setting under Kafka's name, such as min.insync.replicas=2; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Address on which the nodes accept clients [default: 127.0.0.1; in the container image 0.0.0.0]
+    #[arg(long, value_name = "IP")]
+    listen: Option<std::net::IpAddr>,
+    /// Address that clients are told for the first node; further nodes get the next ports [default: its listener's]
+    #[arg(long, value_name = "HOST:PORT", value_parser = address)]
+    advertise: Option<HostPort>,
     /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
     #[arg(long, value_name = "HOST:PORT", value_parser = super::node::optional_listener(8081))]
     schema_registry: Option<String>,
@@ -68,6 +75,10 @@ pub(super) struct DevArgs {
     /// Be one of the nodes
     #[arg(long, hide = true)]
     as_node: bool,
+}
+
+fn address(text: &str) -> Result<HostPort, &'static str> {
+    HostPort::parse(text).ok_or("write it as HOST:PORT, such as localhost:19092")
 }
 
 fn topic(text: &str) -> Result<NewTopic, String> {
@@ -112,7 +123,7 @@ struct Summary {
 impl Summary {
     /// Also writes the files that the variables of a secure cluster name.
     fn of(nodes: &Nodes, seed: Option<u64>) -> Result<Self, Failure> {
-        let (first, bootstrap) = (&nodes.started()[0].addresses, nodes.bootstrap());
+        let (first, bootstrap) = (nodes.started()[0].addresses.reachable(), nodes.bootstrap());
         let login = nodes.login();
         let scheme = if login.is_some() { "https" } else { "http" };
         let schema_registry = first.registry.map(|at| format!("{scheme}://{at}"));

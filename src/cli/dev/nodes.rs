@@ -8,6 +8,7 @@ use super::settings::Settings;
 use crate::cli::failure::{Failure, warn};
 use crate::cli::output::Format;
 use crate::client::{Address, Cluster, ClusterOptions};
+use crate::config::IMAGE_VARIABLE;
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::{rng, spawn};
 use crate::types::DirectoryId;
@@ -90,7 +91,11 @@ impl Nodes {
     }
 
     pub(super) fn bootstrap(&self) -> String {
-        self.started.iter().map(|it| it.addresses.kafka.to_string()).collect::<Vec<_>>().join(",")
+        self.started
+            .iter()
+            .map(|it| it.addresses.reachable().kafka.to_string())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     pub(super) fn login(&self) -> Option<Login> {
@@ -101,7 +106,8 @@ impl Nodes {
         let bootstrap = self
             .started
             .iter()
-            .map(|it| Address::new(it.addresses.kafka.ip().to_string(), it.addresses.kafka.port()))
+            .map(|node| node.addresses.reachable().kafka)
+            .map(|at| Address::new(at.ip().to_string(), at.port()))
             .collect();
         let options = ClusterOptions {
             bootstrap,
@@ -138,7 +144,7 @@ impl Nodes {
         for name in std::env::vars_os().filter_map(|it| it.0.into_string().ok()) {
             if self.is_for_tests
                 && (name.starts_with("PURLIN_") || name.starts_with("KAFKA_"))
-                && !["PURLIN_LOG", "PURLIN_LOG_FORMAT"].contains(&&*name)
+                && !["PURLIN_LOG", "PURLIN_LOG_FORMAT", IMAGE_VARIABLE].contains(&&*name)
             {
                 command.env_remove(name);
             }

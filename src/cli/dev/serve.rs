@@ -7,18 +7,18 @@ use super::chaos::{Event, NodeTap};
 use super::{DevArgs, secure};
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
-use crate::config::{NodeFlags, StartMode};
+use crate::config::{HostPort, NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::loggers;
 use crate::node::throwaway::{self, Ports};
 use crate::node::{self, RunningNode};
 use crate::settings::broker::{
-    CONSOLE_ACTIONS_ENABLE, GROUP_COORDINATOR_REBALANCE_PROTOCOLS, HTTP_LISTENER,
-    SCHEMA_REGISTRY_LISTENER,
+    CONSOLE_ACTIONS_ENABLE, CONSOLE_REMOTE_RECORDS_ENABLE, GROUP_COORDINATOR_REBALANCE_PROTOCOLS,
+    HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER,
 };
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,8 @@ const KAFKA_PORT: u16 = 9092;
 const ADMIN_PORT: u16 = 9644;
 const REGISTRY_PORT: u16 = 8081;
 const HTTP_PORT: u16 = 8082;
+
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 const REMOVAL_ATTEMPTS_MAX: usize = 100;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
@@ -39,6 +41,22 @@ pub(super) struct Addresses {
     pub(super) admin: SocketAddr,
     pub(super) registry: Option<SocketAddr>,
     pub(super) http: Option<SocketAddr>,
+}
+
+impl Addresses {
+    /// With the loopback address in place of all interfaces.
+    pub(super) fn reachable(self) -> Self {
+        let reach = |at: SocketAddr| {
+            if at.ip().is_unspecified() { SocketAddr::new(LOOPBACK, at.port()) } else { at }
+        };
+        Self {
+            kafka: reach(self.kafka),
+            rpc: self.rpc,
+            admin: reach(self.admin),
+            registry: self.registry.map(reach),
+            http: self.http.map(reach),
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -143,14 +161,26 @@ fn remove(directory: &Path) {
 }
 
 fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
-    let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    // A published port does not lead to a container's loopback address.
+    let is_published = node::image::is_inside() && args.command.is_empty();
+    let ip =
+        args.listen.unwrap_or(if is_published { Ipv4Addr::UNSPECIFIED.into() } else { LOOPBACK });
+    let advertise = match &args.advertise {
+        Some(first) => Some(HostPort {
+            host: first.host.clone(),
+            port: first.port.saturating_add(order.index as u16),
+        }),
+        None => ip.is_unspecified().then(|| HostPort { host: LOOPBACK.to_string(), port: 0 }),
+    };
     // Without a reservation, the next fixture would take the usual ports of a node that is down.
     let is_chaotic_fixture = args.chaos && args.output.format != Format::Table;
-    let usual = |port| local(if args.command.is_empty() && !is_chaotic_fixture { port } else { 0 });
+    let usual = |port| {
+        SocketAddr::new(ip, if args.command.is_empty() && !is_chaotic_fixture { port } else { 0 })
+    };
     let first = |port| usual(if order.index == 0 { port } else { 0 });
     let new = Addresses {
         kafka: usual(KAFKA_PORT + order.index as u16),
-        rpc: local(0),
+        rpc: SocketAddr::new(LOOPBACK, 0),
         admin: first(ADMIN_PORT),
         registry: Some(first(REGISTRY_PORT)),
         http: Some(first(HTTP_PORT)),
@@ -172,6 +202,15 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             ..NodeFlags::default()
         };
         let mut config = node::load_config(mode, &flags)?;
+        config.advertise = if args.advertise.is_some() {
+            advertise.clone()
+        } else {
+            config.advertise.or(advertise.clone())
+        };
+        // Whoever reaches the console reaches the Kafka port too.
+        if !ip.is_loopback() && CONSOLE_REMOTE_RECORDS_ENABLE.given(&config.broker).is_none() {
+            config.broker.set(CONSOLE_REMOTE_RECORDS_ENABLE.name, "true");
+        }
         if CONSOLE_ACTIONS_ENABLE.get(&config.broker).is_none() {
             config.broker.set(CONSOLE_ACTIONS_ENABLE.name, "true");
         }

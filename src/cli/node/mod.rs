@@ -1,6 +1,7 @@
 //! `purlin node …`.
 
 mod advice;
+mod container;
 mod copy;
 mod drain;
 mod list;
@@ -12,12 +13,13 @@ mod secure;
 mod trust;
 
 pub(super) use crate::client::admin::health::name_some;
+pub(super) use container::with_image_command;
 pub(super) use list::{NodeRow, rows as node_rows};
 
 use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use crate::config::{HostPort, NodeFlags, StartMode};
-use crate::node::settings;
+use crate::node::settings::{self, Launch};
 use crate::settings::broker::{HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER};
 
 /// Commands about nodes.
@@ -42,6 +44,11 @@ pub(super) enum NodeCommand {
         purlin node start --data-dir ./data\n  \
         purlin node start --data-dir ./data --config purlin.toml")]
     Start(StartFlags),
+    /// Start or create a node as the container image does, with its defaults and Kafka's variables
+    #[command(after_help = "Examples:\n  \
+        purlin node container\n  \
+        purlin node container --advertise localhost:19092")]
+    Container(InitFlags),
     /// Print an expiring token that lets nodes join a secure cluster
     #[command(after_help = "Examples:\n  \
         purlin node token --command-config data/admin.properties --ttl 15m > token.txt")]
@@ -126,8 +133,17 @@ pub(super) struct NewNode {
     /// Start the node that the directory holds, if it holds one: for containers and units
     #[arg(long)]
     or_start: bool,
+    /// Check the settings, and start nothing
+    #[arg(long)]
+    check: bool,
     #[command(flatten)]
     secure: secure::SecureFlags,
+}
+
+impl NewNode {
+    fn launch(&self) -> Launch {
+        Launch { or_start: self.or_start, is_image: false, only_checks: self.check }
+    }
 }
 
 /// Flags of `node start`.
@@ -180,7 +196,7 @@ pub(super) struct JoinFlags {
 impl NodeCommand {
     /// Whether the process becomes a node.
     pub(super) fn serves(&self) -> bool {
-        matches!(self, Self::Init(_) | Self::Join(_) | Self::Start(_))
+        matches!(self, Self::Init(_) | Self::Join(_) | Self::Start(_) | Self::Container(_))
     }
 }
 
@@ -193,8 +209,14 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
             let node = ports.add_to(node);
             let mut security = secure.options(create_ca)?;
             security.resets_admin = reset_admin;
-            Ok(settings::serve(StartMode::Start, with_seeds(node, &seed), security, false)?)
+            Ok(settings::serve(
+                StartMode::Start,
+                with_seeds(node, &seed),
+                security,
+                Launch::default(),
+            )?)
         }
+        NodeCommand::Container(InitFlags { seed, new }) => container::serve(&seed, new),
         NodeCommand::Token(args) => block_on(trust::token(args)),
         NodeCommand::Ca(command) => block_on(trust::ca(command)),
         NodeCommand::List(args) => block_on(list::run(args)),
@@ -208,9 +230,10 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
 }
 
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
+    let launch = new.launch();
     let security = new.secure.options(false)?;
     let flags = new.ports.add_to(new.node);
-    Ok(settings::serve(mode, with_seeds(flags, &seeds), security, new.or_start)?)
+    Ok(settings::serve(mode, with_seeds(flags, &seeds), security, launch)?)
 }
 
 fn with_seeds(flags: NodeFlags, seeds: &[String]) -> NodeFlags {

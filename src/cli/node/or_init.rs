@@ -2,8 +2,10 @@
 
 use super::{NewNode, with_seeds};
 use crate::cli::failure::Failure;
-use crate::config::{HostPort, StartMode};
-use crate::node::{Error, settings};
+use crate::config::{HostPort, NodeFlags, StartMode};
+use crate::node::Error;
+use crate::node::secure::Options;
+use crate::node::settings::{self, Launch};
 
 /// Creates the cluster if this node is the first seed and no other seed is in one; otherwise joins.
 pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
@@ -16,14 +18,24 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
     let flags = with_seeds(new.ports.add_to(new.node.clone()), &others);
     let security = new.secure.clone().options(false)?;
-    if seeds().next().is_some_and(is_own) {
-        match settings::serve(StartMode::Init, flags.clone(), security.clone(), new.or_start) {
+    Ok(init_or_join(seeds().next().is_some_and(is_own), flags, security, new.launch())?)
+}
+
+/// Only the first seed creates a cluster, so that there is never a second.
+pub(super) fn init_or_join(
+    is_first: bool,
+    flags: NodeFlags,
+    security: Options,
+    launch: Launch,
+) -> Result<(), Error> {
+    if is_first {
+        match settings::serve(StartMode::Init, flags.clone(), security.clone(), launch) {
             // The directory is still untouched.
             Err(Error::ClusterExists { seed, .. }) => {
                 purlin_base::info!(seed, "a cluster exists already; joining it as a new node");
             }
-            result => return Ok(result?),
+            result => return result,
         }
     }
-    Ok(settings::serve(StartMode::Join, flags, security, new.or_start)?)
+    settings::serve(StartMode::Join, flags, security, launch)
 }

@@ -16,7 +16,7 @@ use crate::types::NodeId;
 use crate::types::findings::NO_CONTROLLER;
 use crate::types::health::Report;
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Rounds of planning: topics may come while the first plan is carried out.
@@ -29,8 +29,11 @@ const ELECTION_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct RemoveArgs {
     /// The node
-    #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
-    node: i32,
+    #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..), required_unless_present = "host")]
+    node: Option<i32>,
+    /// Remove whatever nodes advertise these hosts, if any do
+    #[arg(long, value_name = "HOST,…", value_delimiter = ',', conflicts_with_all = ["node", "dry_run"])]
+    host: Vec<String>,
     /// Let topics that have a replica on every node keep one replica fewer
     #[arg(long)]
     lower_replication_factor: bool,
@@ -51,17 +54,92 @@ struct Plan {
 
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
-    let node = NodeId(args.node);
-    let reports = reports(&admin).await?;
-    require_controller(&admin, &reports, node).await?;
+    let (result, text) = match args.node {
+        Some(node) => remove(&admin, &args, NodeId(node)).await?,
+        None => remove_hosts(&admin, &args).await?,
+    };
+    match args.dry_run {
+        true => args.cluster.output.one(&result, |_| Ok(text)),
+        false => args.cluster.output.done(&result, &text),
+    }
+}
+
+/// The result as JSON and as text.
+type Outcome = (serde_json::Value, String);
+
+async fn remove_hosts(admin: &Admin, args: &RemoveArgs) -> Result<Outcome, Failure> {
+    let mut removed = Vec::new();
+    // A pod that is restarted meanwhile can join again.
+    for _ in 0..ROUNDS_MAX {
+        let mut brokers = admin.describe_cluster().await?.brokers;
+        brokers.retain(|broker| !removed.contains(&broker.id));
+        // Nothing can move to a node that is down, so those go first.
+        brokers.sort_by_key(|broker| !broker.fenced);
+        let is_named = |host: &str| args.host.iter().any(|named| named.eq_ignore_ascii_case(host));
+        let (going, staying): (Vec<_>, Vec<_>) =
+            brokers.iter().partition(|broker| is_named(&broker.address.host));
+        if going.is_empty() {
+            let text =
+                format!("{} removed; no node is at these hosts", counted(removed.len(), "node"));
+            return Ok((json!({ "nodes": removed, "removed": true }), text));
+        }
+        let too_large = topics_with_more_replicas(
+            admin,
+            staying.iter().filter(|broker| !broker.fenced).count(),
+        )
+        .await?;
+        if too_large.values().any(|is_internal| !is_internal) && !args.lower_replication_factor {
+            let names: Vec<String> = too_large
+                .into_iter()
+                .filter(|(_, is_internal)| !is_internal)
+                .map(|(name, _)| name)
+                .collect();
+            return Err(Failure::new(
+                format!(
+                    "too few running nodes would remain for the replication factor of {} (nothing was changed)",
+                    name_some(&names)
+                ),
+                "start the nodes that are down; or add --lower-replication-factor",
+            ));
+        }
+        // Otherwise replicas would move to a node that goes next. A lower factor needs those nodes, though.
+        for broker in going.iter().filter(|_| too_large.is_empty()) {
+            drain::mark(admin, broker.id, DRAIN).await?;
+        }
+        for broker in going {
+            note(&remove(admin, args, broker.id).await?.1);
+            removed.push(broker.id);
+        }
+    }
+    Err(Failure::new("nodes keep joining at these hosts", "stop them, and run this again"))
+}
+
+/// Each with whether it is internal.
+async fn topics_with_more_replicas(
+    admin: &Admin,
+    count: usize,
+) -> Result<BTreeMap<String, bool>, Failure> {
+    let topics = admin.all_topics().await?.topics;
+    let large = layout(admin)
+        .await?
+        .partitions
+        .into_iter()
+        .filter(|partition| partition.replicas.len() > count);
+    let is_internal = |name: &str| topics.get(name).is_some_and(|topic| topic.internal);
+    Ok(large.map(|partition| (partition.topic.clone(), is_internal(&partition.topic))).collect())
+}
+
+async fn remove(admin: &Admin, args: &RemoveArgs, node: NodeId) -> Result<Outcome, Failure> {
+    let reports = reports(admin).await?;
+    require_controller(admin, &reports, node).await?;
     // A node whose join was interrupted has an id, but is no broker and holds nothing.
     let mut members = reports.iter().flat_map(|report| &report.versions);
-    let is_broker = match drain::require(&admin, node).await {
+    let is_broker = match drain::require(admin, node).await {
         Err(_) if members.any(|one| one.node == node && one.max.is_none()) => false,
         known => known.map(|()| true)?,
     };
     let Plan { moves: plan, lowered } = match is_broker {
-        true => plan(&admin, &args, "nothing was changed").await?,
+        true => plan(admin, args, node, "nothing was changed").await?,
         false => Plan::default(),
     };
     let moves: Vec<_> = plan
@@ -83,15 +161,15 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
             let to = one.replicas.as_deref().map_or_else(String::new, ids);
             text += &format!("{}-{} -> {to}\n", one.topic, one.partition);
         }
-        return args.cluster.output.one(&result, |_| Ok(text));
+        return Ok((result, text));
     }
     if is_broker {
-        vacate(&admin, &args).await?;
+        vacate(admin, args, node).await?;
     }
     let unregistered = admin.unregister(node).await;
     unregistered.map_err(|error| Failure::of_change(error, "purlin node list"))?;
     // Also waits for the successor of a removed controller, so that the next command finds one.
-    if let Some(quorum) = quorum(&admin, Some(node)).await
+    if let Some(quorum) = quorum(admin, Some(node)).await
         && let [voter] = quorum.voters.as_slice()
         && quorum.learners.iter().any(|learner| learner.id != node)
     {
@@ -107,7 +185,7 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
              disk, follow \"Locking out a lost disk\" in docs/securing/SECURITY.md",
         );
     }
-    args.cluster.output.done(&result, &text)
+    Ok((result, text))
 }
 
 /// What the live nodes say about themselves and the cluster's members.
@@ -151,8 +229,7 @@ async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
 
 /// Drains the node, and takes every replica off it. The drain also keeps the controller from
 /// raising the internal topics onto it again.
-async fn vacate(admin: &Admin, args: &RemoveArgs) -> Result<(), Failure> {
-    let node = NodeId(args.node);
+async fn vacate(admin: &Admin, args: &RemoveArgs, node: NodeId) -> Result<(), Failure> {
     // From here on nothing new is put there, and it leads only what it alone can lead.
     drain::mark(admin, node, DRAIN).await?;
     let so_far = format!(
@@ -161,7 +238,7 @@ async fn vacate(admin: &Admin, args: &RemoveArgs) -> Result<(), Failure> {
     );
     for rounds in 1.. {
         // Planned again after the drain: a rebalance may have moved replicas since the first look.
-        let plan = plan(admin, args, &so_far).await?.moves;
+        let plan = plan(admin, args, node, &so_far).await?.moves;
         if plan.is_empty() && !wait_for_departures(admin, node).await? {
             break;
         }
@@ -193,8 +270,12 @@ async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failur
 }
 
 /// Plans the moves. A refusal says `so_far`: what was done already.
-async fn plan(admin: &Admin, args: &RemoveArgs, so_far: &str) -> Result<Plan, Failure> {
-    let node = NodeId(args.node);
+async fn plan(
+    admin: &Admin,
+    args: &RemoveArgs,
+    node: NodeId,
+    so_far: &str,
+) -> Result<Plan, Failure> {
     let (layout, healing) = (layout(admin).await?, admin.healing().await);
     let topics = admin.all_topics().await?.topics;
     // The controller raises the internal topics as nodes join, so they need no consent to follow

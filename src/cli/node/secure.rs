@@ -142,6 +142,8 @@ impl SecureFlags {
         let token = token.map(|token| Token::parse(token.expose())).transpose();
         let cluster_secret = secret(self.cluster_secret_file, "PURLIN_CLUSTER_SECRET")?;
         let cluster_secret = cluster_secret.map(|it| ClusterSecret::new(it.expose())).transpose();
+        let admin_password_file =
+            path(self.admin_password_file.clone(), "PURLIN_ADMIN_PASSWORD_FILE")?;
         let password = secret(self.admin_password_file, "PURLIN_ADMIN_PASSWORD")?;
         let lifetime = self.cert_lifetime.or(variable("PURLIN_CERT_LIFETIME")?);
         let lifetime_s =
@@ -162,6 +164,7 @@ impl SecureFlags {
             token: token.map_err(|error| Failure::Usage(error.0))?,
             secret: cluster_secret.map_err(|error| Failure::Usage(error.0))?,
             admin_password: password.map(checked_password).transpose()?,
+            admin_password_file,
             names: names(self.cert_name)?,
             lifetime_s: lifetime_s.transpose().map_err(|why| usage("--cert-lifetime", why))?,
             files,

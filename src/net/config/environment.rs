@@ -1,4 +1,4 @@
-//! Settings from `PURLIN_*` variables, and warnings about those of Kafka's container images.
+//! Settings from `PURLIN_*` variables.
 
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, nearest};
 use super::listener_security::listener_key_of_variable;
@@ -10,11 +10,16 @@ use std::collections::BTreeMap;
 
 const PREFIX: &str = "PURLIN_";
 
-/// Of Bitnami's image, and of Apache's and Confluent's.
-const KAFKA_PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
+/// The container image sets it.
+pub const IMAGE_VARIABLE: &str = "PURLIN_IN_IMAGE";
+
+/// The Helm chart sets it to the id of the pod.
+pub const POD_VARIABLE: &str = "PURLIN_POD_UID";
 
 /// Variables of other commands under our prefix.
 const OTHER_VARIABLES: &[&str] = &[
+    IMAGE_VARIABLE,
+    POD_VARIABLE,
     "PURLIN_BOOTSTRAP",
     "PURLIN_COMMAND_CONFIG",
     "PURLIN_CONTEXT",
@@ -45,7 +50,7 @@ const SECURITY_VARIABLES: &[&str] = &[
 ];
 
 /// The variable of a key, without the prefix: `num.partitions` is `NUM_PARTITIONS`.
-fn variable_of(key: &str) -> String {
+pub(super) fn variable_of(key: &str) -> String {
     key.replace(['.', '-'], "_").to_ascii_uppercase()
 }
 
@@ -62,15 +67,7 @@ pub(super) fn read(
     let security = || SECURITY_VARIABLES.iter().filter_map(|name| name.strip_prefix(PREFIX));
     let variables = || keys.keys().map(String::as_str).chain(security().map(|name| name as &str));
     let mut layer = Layer::new();
-    let mut of_kafka = Vec::new();
     for (name, value) in environment {
-        if let Some(short) = KAFKA_PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix)) {
-            let key = keys.get(short).filter(|key| key.contains('.')).map(|key| (*key).to_owned());
-            let renamed = || kafka_names::own_key(&short.to_lowercase().replace('_', "."));
-            let key = key.or_else(|| renamed().map(str::to_owned));
-            of_kafka.extend(key.or_else(|| listener_key_of_variable(short)).map(|key| (key, name)));
-            continue;
-        }
         let Some(short) = name.strip_prefix(PREFIX).filter(|_| !is_foreign(&name)) else {
             continue;
         };
@@ -98,13 +95,6 @@ pub(super) fn read(
                 .warnings
                 .push(format!("ignoring variable {name}, which is not a setting{hint}"));
         }
-    }
-    // They may be meant for a Kafka broker that shares the environment, so they are not applied.
-    for (key, name) in of_kafka.into_iter().filter(|(key, _)| !layer.contains_key(key)) {
-        let (name, own) = (excerpt(&name), excerpt(&variable_of(&key)));
-        problems
-            .warnings
-            .push(format!("ignoring variable {name}; to apply it, name it {PREFIX}{own}"));
     }
     layer
 }

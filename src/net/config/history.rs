@@ -1,7 +1,7 @@
 //! Where a node's settings came from, and what a reload has changed since the start.
 
-use super::BrokerConfig;
 use super::layer::Origin;
+use super::{BrokerConfig, Provisions};
 use crate::env::sync::RwLock;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
     pub(super) origins: BTreeMap<String, Origin>,
+    pub(super) provisions: Provisions,
     /// Shared by all clones. `None` is a setting that was removed.
     reloaded: Arc<RwLock<BTreeMap<String, Option<String>>>>,
     reloads: Arc<AtomicU64>,
@@ -32,6 +33,12 @@ impl BrokerConfig {
         let changes = (self.reload_count() > 0).then(|| self.history.reloaded.read());
         let reloaded = changes.and_then(|all| all.get(name).cloned());
         reloaded.map_or_else(|| self.get(name).map(Cow::from), |value| value.map(Cow::from))
+    }
+
+    /// What the settings ask of the cluster.
+    #[doc(hidden)]
+    pub fn provisions(&self) -> &Provisions {
+        &self.history.provisions
     }
 
     /// Changes settings of the running node, all at once.

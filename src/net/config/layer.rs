@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 pub enum Origin {
     Flag,
     Variable,
+    /// A variable of Kafka's images.
+    Kafka,
     File,
     Default,
     /// In `node.toml` without a note: written by the first release, or by hand.

@@ -187,6 +187,7 @@ impl NodeConfig {
         let rank = |key: &str| {
             settings.get(key).map(|setting| match setting.origin {
                 _ if setting.saved => 0,
+                Origin::Default => 0,
                 Origin::Flag => 3,
                 Origin::Variable => 2,
                 _ => 1,

@@ -17,9 +17,10 @@ const HEADER: &str = "\
 /// Begins the line of a setting that the first release does not know.
 const HIDDEN: &str = "#+ ";
 
-const NOTES: [(Origin, &str); 4] = [
+const NOTES: [(Origin, &str); 5] = [
     (Origin::Flag, "# from flag"),
     (Origin::Variable, "# from environment"),
+    (Origin::Kafka, "# from Kafka's variables"),
     (Origin::File, "# from file"),
     (Origin::Default, "# default"),
 ];

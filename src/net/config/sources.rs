@@ -1,10 +1,15 @@
 //! Merges settings from flags, environment and files, in that order of precedence.
 
 use super::file::{self, Dialect};
+use super::kafka_variables::KafkaVariables;
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
-use super::{BrokerConfig, Error, HostPort, KEPT_SETTINGS_FILE, NodeConfig, StartMode};
+use super::{
+    BrokerConfig, Error, HostPort, Image, KEPT_SETTINGS_FILE, NodeConfig, Provisions, StartMode,
+};
 use super::{environment, kafka_names, saved, split_listener_key, units};
-use crate::settings::broker::{ADVERTISED_LISTENERS, BROKER_RACK, LISTENERS};
+use crate::settings::broker::{
+    ADVERTISED_LISTENERS, BROKER_RACK, KAFKA_VARIABLES_ENABLE, LISTENERS,
+};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -75,7 +80,11 @@ impl KnownBrokerKeys<'_> {
 pub struct Sources {
     /// Flags over variables.
     overrides: Layer,
+    kafka: KafkaVariables,
     file: Option<(PathBuf, Layer)>,
+    image: Option<Image>,
+    /// Whether the Helm chart runs the node.
+    is_pod: bool,
     problems: Problems,
 }
 
@@ -99,7 +108,15 @@ impl Sources {
         let mut problems = Problems::default();
         let names = known.with_own();
         let mut overrides = layer_of_flags(flags, known, &mut problems);
-        add_below(&mut overrides, environment::read(variables, &names, &mut problems));
+        let mut kafka = KafkaVariables::default();
+        let mut is_pod = false;
+        let variables = variables.into_iter().inspect(|(name, value)| {
+            kafka.offer(name, value);
+            is_pod |= name == environment::POD_VARIABLE;
+        });
+        let variables = environment::read(variables, &names, &mut problems);
+        warn_of_overridden(&overrides, &variables, &mut problems);
+        add_below(&mut overrides, variables);
         let variable = overrides.remove("config").map(|setting| PathBuf::from(setting.value));
         let file = flags.config.clone().or(variable).map(|path| {
             let mut layer = layer_of_file(&path, &overrides, &names, &mut problems);
@@ -111,7 +128,13 @@ impl Sources {
             }
             (path, layer)
         });
-        Self { overrides, file, problems }
+        Self { overrides, kafka, file, image: None, is_pod, problems }
+    }
+
+    /// Adds the image's defaults, for a start by its own command.
+    #[must_use]
+    pub fn within(self, image: Option<Image>) -> Self {
+        Self { image, ..self }
     }
 
     /// The config file, if one is given.
@@ -141,7 +164,7 @@ impl Sources {
     /// Merges the sources with `node.toml`, if there is one, and checks every value.
     pub fn merge(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> Resolved {
         let data_dir = self.data_dir();
-        let Self { overrides, file, mut problems } = self;
+        let Self { mut overrides, kafka, mut file, image, is_pod, mut problems } = self;
         let saved_path = data_dir.as_ref().map(|dir| dir.join(KEPT_SETTINGS_FILE));
         let saved_path = saved_path.filter(|_| mode != StartMode::Init);
         let names = known.with_own();
@@ -156,19 +179,52 @@ impl Sources {
             None => Layer::new(),
         };
         reject_unknown(&mut saved, &names, &mut problems);
+        let layers = [Some(&overrides), file.as_ref().map(|(_, layer)| layer), Some(&saved)];
+        let switch =
+            layers.into_iter().flatten().find_map(|layer| layer.get(KAFKA_VARIABLES_ENABLE.name));
+        let is_enabled = switch.map_or(image.is_some_and(|image| image.is_new), |switch| {
+            switch.value.trim().eq_ignore_ascii_case("true")
+        });
+        let mut provisions = Provisions::default();
+        // Outside its container, a node has none of the variables, and keeps what it saved of them.
+        let mut of_kafka = if is_enabled && (image.is_some() || !kafka.is_empty()) {
+            Some(kafka.translate(known.names, &mut provisions, &mut problems))
+        } else {
+            kafka.warn_of_settings(&overrides, known.names, &mut problems);
+            None
+        };
+        if let Some(layer) = &of_kafka {
+            warn_of_overridden(&overrides, layer, &mut problems);
+        }
+        if is_pod || of_kafka.is_some() {
+            let layers =
+                [Some(&mut overrides), of_kafka.as_mut(), file.as_mut().map(|(_, layer)| layer)];
+            layers
+                .into_iter()
+                .flatten()
+                .for_each(|layer| provisions.take_cluster_defaults(layer, &mut problems));
+        }
+        let before = render(&saved);
         let mut settings = overrides.clone();
-        let mut to_save = None;
+        if let Some(layer) = of_kafka {
+            replace_saved_variables(&mut saved, &layer, &mut problems);
+            add_below(&mut settings, layer);
+        }
         if let Some((path, layer)) = file {
-            let replaces = saved_path.is_some_and(|saved| !is_same_file(&saved, &path));
+            let replaces = saved_path.as_ref().is_some_and(|saved| !is_same_file(saved, &path));
             if replaces && problems.errors.is_empty() {
-                let before = render(&saved);
-                replace_saved(&mut saved, (&path, &layer), &overrides, known, &mut problems);
-                to_save = Some(render(&saved)).filter(|after| *after != before);
+                replace_saved(&mut saved, (&path, &layer), &settings, known, &mut problems);
             }
             add_below(&mut settings, layer);
         }
+        let to_save = Some(render(&saved)).filter(|after| saved_path.is_some() && *after != before);
         add_below(&mut settings, saved);
-        let config = build(mode, data_dir.unwrap_or_default(), &settings, known, &mut problems);
+        image.into_iter().for_each(|image| image.complete(&mut settings));
+        let mut config = build(mode, data_dir.unwrap_or_default(), &settings, known, &mut problems);
+        if mode == StartMode::Init {
+            config.node_id = config.node_id.or(provisions.preferred_id);
+        }
+        config.broker.history.provisions = provisions;
         Resolved { config, settings, to_save, problems }
     }
 }
@@ -291,6 +347,41 @@ fn replace_saved(
             problems.warnings.push(format!("{error} (overridden for now)"));
         } else {
             saved.entry(key.clone()).or_insert_with(|| setting.clone());
+        }
+    }
+}
+
+/// Replaces what was saved from Kafka's variables with those that are set now, as Kafka's images do.
+fn replace_saved_variables(saved: &mut Layer, variables: &Layer, problems: &mut Problems) {
+    saved.retain(|key, setting| {
+        let is_replaced = setting.origin == Origin::Kafka;
+        if is_replaced && !variables.contains_key(key) && derived_from(key).is_none() {
+            let value = excerpt(&setting.value);
+            problems.warnings.push(format!(
+                "{key} is not among Kafka's variables, so its saved value {value} no longer applies"
+            ));
+        }
+        !is_replaced
+    });
+    let mut variables = variables.clone();
+    variables.retain(|key, _| !UNSAVED_KEYS.contains(&key.as_str()));
+    add_below(saved, variables);
+}
+
+/// Warns of each variable that loses to a setting of `upper`.
+fn warn_of_overridden(upper: &Layer, variables: &Layer, problems: &mut Problems) {
+    for (key, winner) in upper {
+        if let Some(loser) = variables.get(key).filter(|loser| loser.value != winner.value) {
+            problems
+                .warnings
+                .push(format!("{} overrides {} for {key}", winner.source_name, loser.source_name));
+        }
+        let list = derived_from(key).and_then(|list| variables.get(list));
+        if let Some(loser) = list.filter(|loser| !loser.value.contains(&winner.value)) {
+            let part = if key == "rack" { "" } else { "the first address of " };
+            problems
+                .warnings
+                .push(format!("{} overrides {part}{}", winner.source_name, loser.source_name));
         }
     }
 }

@@ -407,6 +407,8 @@ super::key::table! {
     HTTP_MAX_CONNECTIONS: ClusterWide<usize> = define("purlin.http.max.connections", Int, Some("10000"), FROM_1,
         "Connections that the HTTP port accepts; the open file limit and the memory budget may lower it.")
         .reloadable().since(Feature::Tunnels);
+    KAFKA_VARIABLES_ENABLE: ReadOnly<bool> = define("purlin.kafka.variables.enable", Boolean, Some("false"), Any,
+        "Whether the node reads the KAFKA_* variables of Kafka's images. The image sets it for the nodes that it creates.");
     MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
         .owner(Owner::Command("purlin node maintenance")).since(Feature::SelfHealing);

@@ -13,10 +13,12 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::http::{self, Limits};
 use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
+use crate::metadata::state::succession;
 use crate::types::NodeId;
+use crate::types::findings::DISK_FULL;
 use crate::types::health::{Finding, Impact, is_ready};
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -128,11 +130,29 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
     }
 }
 
-async fn ready(State(probes): State<Arc<Probes>>) -> Response {
-    let findings = probes
-        .services
-        .get()
-        .map_or_else(|| probes.starting(), |services| health::node_findings(services));
+/// Whether an orchestrator may count on this node when it takes another away. If no node is in sync, the
+/// controller passes: clients then still find the cluster, and the others' failures forbid evictions.
+fn is_counted(services: &Services) -> bool {
+    let image = services.metadata.image();
+    let status = services.metadata.status();
+    let is_in_sync = |id| succession::is_in_sync(image.state(), &status.voters, id);
+    is_in_sync(status.node_id)
+        || (status.controller == Some(status.node_id)
+            && !image.brokers().any(|broker| is_in_sync(broker.id)))
+}
+
+async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> Response {
+    let services = probes.services.get();
+    let mut findings =
+        services.map_or_else(|| probes.starting(), |services| health::node_findings(services));
+    if let Some(services) = services.filter(|_| query.as_deref() == Some("in-sync")) {
+        // Such a node still serves reads, and the deletions that free its disk.
+        findings.retain(|finding| finding.code != DISK_FULL.name);
+        if is_ready(&findings) && !is_counted(services) {
+            let reason = "catching up: it lacks replicas or a vote that belong here; see `purlin cluster health`\n";
+            return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
+        }
+    }
     if is_ready(&findings) {
         return "ready\n".into_response();
     }

@@ -9,6 +9,8 @@
 //!                       the seeds, so that a join that was interrupted goes on as the same node
 //! DIR/address           the rpc address at which the node last registered
 //! DIR/barred            there once the node, at another address, has seen that it may be a copy
+//! DIR/cluster-defaults  the cluster's defaults that the node's settings last declared
+//! DIR/pod               the pod of the Helm chart in which the node last served
 //! DIR/reserve           zeros that make way for the metadata when the disk is full
 //! DIR/logs/             one directory `topic-partition` each, and Kafka's checkpoint files
 //! DIR/metadata/raft/    Raft log, votes, snapshots
@@ -343,6 +345,13 @@ pub(super) fn holds_node(root: &Path) -> Result<bool, Error> {
             .map_err(|error| Error::DirNotUsable { dir: root.to_owned(), error })
     };
     Ok(there(META_PROPERTIES)? && !there(INITIALISING)? && !there(JOINING)?)
+}
+
+/// Whether a directory holds a node, or the beginnings of one.
+pub(super) fn has_begun(root: &Path) -> bool {
+    [META_PROPERTIES, INITIALISING, JOINING]
+        .iter()
+        .any(|name| RealDisk.exists(&root.join(name)).unwrap_or(true))
 }
 
 /// Renames a directory to `NAME.MARK.SUFFIX` beside it, and returns the new path. Long names are cut,

@@ -228,6 +228,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the node was removed from its cluster. This enum cannot gain a variant for that.
+    pub(super) fn is_removal(&self) -> bool {
+        matches!(self, Self::NotAMember(reason) if reason.contains("was removed from"))
+    }
+
     /// The exit code for the command: 2 for what another start would not change (used wrongly, or
     /// refused by the cluster for good), 1 for what failed.
     #[must_use]

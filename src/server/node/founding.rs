@@ -6,18 +6,49 @@
 //! Must never: take silence for a cluster. At a true first start nobody answers.
 
 use super::Error;
-use super::join::other_protocol;
+use super::join::{PAUSE, no_seed_answers, other_protocol};
 use crate::config::{HostPort, NodeConfig};
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
 use crate::rpc;
 use futures::future::join_all;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+
+/// How long the first of Kafka's voters waits for the others.
+const VOTERS_WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Kafka's variables cannot say whether a cluster is new. So their first voter creates one only while a
+/// majority of the voters runs, of which any member of an earlier cluster would respond.
+async fn await_voters(seeds: &[HostPort]) -> Result<(), Error> {
+    let begun = Instant::now();
+    let listens = async |seed: &HostPort| {
+        let connecting = TcpStream::connect((seed.host.as_str(), seed.port));
+        matches!(
+            tokio::time::timeout(Duration::from_millis(FOUNDING_ANSWER_MS_MAX), connecting).await,
+            Ok(Ok(_))
+        )
+    };
+    purlin_base::info!("waiting for the other voters, which may belong to a cluster already");
+    while begun.elapsed() < VOTERS_WAIT_MAX {
+        let running =
+            join_all(seeds.iter().map(&listens)).await.into_iter().filter(|runs| *runs).count();
+        if 2 * (running + 1) > seeds.len() + 1 {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    let tried = seeds.iter().map(|seed| (seed.to_string(), "too few of the voters run".to_owned()));
+    Err(no_seed_answers(tried.collect(), begun))
+}
 
 /// Asks the seeds, all at the same time, who they are.
 ///
 /// # Errors
 /// When one of them is a member of a cluster, or no node at all: that one could never warn.
 pub(super) async fn refuse_if_there_is_a_cluster(config: &NodeConfig) -> Result<(), Error> {
+    if config.broker.provisions().is_first_voter == Some(true) {
+        await_voters(&config.seeds).await?;
+    }
     let answers = join_all(config.seeds.iter().map(|seed| look(seed, config))).await;
     answers.into_iter().collect()
 }

@@ -4,6 +4,7 @@ use super::Error;
 use super::data_dir::DataDir;
 use crate::config::HostPort;
 use crate::limits::JOIN_MS_MAX;
+use crate::metadata::state::RefusalKind;
 use crate::metadata::{self, Admission, Admitted};
 use crate::rpc;
 use crate::security::trust::Trust;
@@ -23,6 +24,8 @@ pub(super) struct Joiner<'a> {
     pub(super) rpc: &'a str,
     /// The id that it would like to have.
     pub(super) wanted: Option<NodeId>,
+    /// Without `wanted`, the id that it takes if that is free.
+    pub(super) preferred: Option<NodeId>,
     pub(super) trust: Option<&'a Trust>,
 }
 
@@ -31,6 +34,8 @@ enum Asked {
     Admitted(Admitted),
     /// Asking again, there or elsewhere, may help.
     NotNow(String),
+    /// The id that it asked for belongs to another directory.
+    Taken(Error),
     /// No other answer is to be expected.
     Never(Error),
 }
@@ -41,9 +46,10 @@ enum Asked {
 pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(), Error> {
     let joining = dir.joining().expect("invariant: only a joining node asks to be let in").clone();
     let known = dir.has_identity().then(|| dir.identity().clone());
-    let admission = Admission {
+    let wanted = known.as_ref().map(|known| known.node_id).or(joiner.wanted);
+    let mut admission = Admission {
         directory: joining.directory_id,
-        wanted: known.as_ref().map(|known| known.node_id).or(joiner.wanted),
+        wanted: wanted.or(joiner.preferred),
         rpc: joiner.rpc.to_owned(),
     };
     let begun = Instant::now();
@@ -86,7 +92,13 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(),
                         purlin_base::info!(%seed, reason, "the seed does not let this node in yet");
                     }
                 }
-                Asked::Never(error) => return Err(error),
+                Asked::Taken(_) if admission.wanted != wanted => {
+                    purlin_base::warn!(
+                        "the node id of Kafka's variables was in use; joining under a new one"
+                    );
+                    admission.wanted = None;
+                }
+                Asked::Taken(error) | Asked::Never(error) => return Err(error),
             }
         }
         if let Some(error) = foreign.filter(|_| !has_own_seed) {
@@ -146,7 +158,9 @@ async fn ask(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> Ask
     match metadata::admission_answer(&payload) {
         Ok(Ok(admitted)) => Asked::Admitted(admitted),
         Ok(Err(refusal)) => {
-            Asked::Never(Error::NotAdmitted { seed: address, reason: refusal.message })
+            let is_taken = refusal.kind == RefusalKind::DuplicateBroker;
+            let error = Error::NotAdmitted { seed: address, reason: refusal.message };
+            if is_taken { Asked::Taken(error) } else { Asked::Never(error) }
         }
         Err(error) => Asked::NotNow(error.to_string()),
     }

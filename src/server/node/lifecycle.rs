@@ -82,10 +82,10 @@ impl Signals {
     /// Must be called within a runtime.
     pub(super) fn listen() -> Result<Self, Error> {
         let refused = |error| Error::System { what: "signal handlers", error };
-        Ok(Self {
-            terminate: signal(SignalKind::terminate()).map_err(refused)?,
-            interrupt: signal(SignalKind::interrupt()).map_err(refused)?,
-        })
+        let terminate = signal(SignalKind::terminate()).map_err(refused)?;
+        let interrupt = signal(SignalKind::interrupt()).map_err(refused)?;
+        crate::env::signals::take_over();
+        Ok(Self { terminate, interrupt })
     }
 
     pub(super) async fn next(&mut self) -> &'static str {

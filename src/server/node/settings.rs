@@ -3,10 +3,11 @@
 mod ineffective;
 pub(super) mod remote;
 
+use super::pod::Pod;
 use super::reconcile::Reconciler;
 use super::{Error, secure};
 use crate::config::{
-    self, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
+    self, Image, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
 };
 use crate::env::disk::RealDisk;
 use crate::env::spawn;
@@ -57,14 +58,56 @@ fn read(flags: &NodeFlags) -> Sources {
     with_known_keys(|known| Sources::read(flags, variables(), known))
 }
 
+/// The data directory that the flags, the variables or the config file name.
+pub(super) fn given_data_dir(flags: &NodeFlags) -> Option<PathBuf> {
+    read(flags).data_dir()
+}
+
+fn with_image_defaults(sources: Sources, is_image: bool) -> Sources {
+    let is_new =
+        || sources.data_dir().is_none_or(|dir| super::holds_node(&dir).is_ok_and(|holds| !holds));
+    let image = is_image.then(|| Image { is_new: is_new() });
+    sources.within(image)
+}
+
 /// The settings that `node start` would use. Changes nothing, and needs no data directory.
 pub fn inspect(flags: &NodeFlags, is_secure: bool) -> Resolved {
-    let merged = with_known_keys(|known| read(flags).merge(StartMode::Start, known));
+    inspect_in(flags, is_secure, false)
+}
+
+/// As [`inspect`], and with `is_image` for the image's own command.
+pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> Resolved {
+    let sources = with_image_defaults(read(flags), is_image);
+    let merged = with_known_keys(|known| sources.merge(StartMode::Start, known));
     let mut resolved = reviewed(merged, is_secure);
-    // The service may have variables that this process lacks.
     let unusable = remote::unusable(&resolved);
-    resolved.problems.warnings.extend(unusable.map(|error| error.to_string()));
+    // A service may have variables that this process lacks. The chart's check has those of its nodes.
+    match std::env::var_os(config::POD_VARIABLE) {
+        Some(_) => {
+            resolved.problems.errors.extend(unusable.or_else(|| shared_port(&resolved.config)))
+        }
+        None => resolved.problems.warnings.extend(unusable.map(|error| error.to_string())),
+    }
     resolved
+}
+
+/// The error for a port that two of a pod's listeners want. A start would find it taken.
+fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
+    let listeners = config.listeners().unwrap_or_default();
+    let mut taken = BTreeSet::from([config.rpc.port, config.admin.port]);
+    taken.extend(listeners.iter().map(|listener| listener.bind.port));
+    [settings::broker::HTTP_LISTENER.name, settings::broker::SCHEMA_REGISTRY_LISTENER.name]
+        .into_iter()
+        .find_map(|key| {
+            let value = config.broker.get(key)?;
+            let port = config::HostPort::parse(value)?.port;
+            (port != 0 && !taken.insert(port)).then(|| config::Error::BadValue {
+                key: key.to_owned(),
+                value: value.to_owned(),
+                source_name: "the node's settings".to_owned(),
+                reason: "another listener has that port".to_owned(),
+            })
+        })
 }
 
 /// Adds the problems that no single definition shows.
@@ -73,22 +116,42 @@ fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
     let is_secure = is_secure || (!dir.as_os_str().is_empty() && store::is_secure(dir));
     let warnings = ineffective::warnings(&resolved, is_secure);
     resolved.problems.warnings.extend(warnings);
+    if let Some(source) =
+        resolved.config.broker.provisions().secured_by.clone().filter(|_| !is_secure)
+    {
+        resolved.problems.errors.push(config::Error::BadValue {
+            key: "the protocol between nodes".to_owned(),
+            value: "TLS or SASL".to_owned(),
+            source_name: source,
+            reason: "nodes of Purlin secure that traffic by themselves; give all the same PURLIN_CLUSTER_SECRET".to_owned(),
+        });
+    }
     resolved.problems.errors.extend(remote::invalid(&resolved));
     resolved.problems.errors.extend(remote::url_as_data_dir(&resolved));
     resolved
 }
 
-/// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP. With `or_start`, a
-/// directory that holds a node is started whatever `mode` says, unless it was to join and has
-/// created a cluster of its own.
+/// How a command wants its node to start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Launch {
+    /// A directory that holds a node is started whatever the mode says, unless it was to join and has
+    /// created a cluster of its own.
+    pub or_start: bool,
+    /// The image's defaults apply.
+    pub is_image: bool,
+    /// The settings are checked, and nothing starts.
+    pub only_checks: bool,
+}
+
+/// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP.
 pub fn serve(
     mode: StartMode,
     flags: NodeFlags,
     security: secure::Options,
-    or_start: bool,
+    Launch { or_start, is_image, only_checks }: Launch,
 ) -> Result<(), Error> {
     let hangups = listen_for_hangups()?;
-    let sources = read(&flags);
+    let sources = with_image_defaults(read(&flags), is_image);
     let file = sources.file().map(Path::to_owned);
     let is_join = mode == StartMode::Join;
     let mode = match sources.data_dir() {
@@ -102,6 +165,9 @@ pub fn serve(
     resolved.problems.errors.extend(remote::unusable(&resolved));
     let Resolved { config, to_save, problems, .. } = resolved;
     problems.log()?;
+    if only_checks {
+        return Ok(super::check_certificates(&config)?);
+    }
     let (data_dir, running) = (config.data_dir.clone(), config.values());
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
@@ -112,10 +178,13 @@ pub fn serve(
         // A new node has just saved all its settings.
         save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
         let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
-        let reloader = Reloader { flags, file, data_dir, running, reconciler, metadata };
+        let reloader = Reloader { flags, is_image, file, data_dir, running, reconciler, metadata };
         spawn::spawn("reload", reloader.run(hangups));
     })
-    .inspect_err(|end| secure::forget_password_if_removed(&root, end))
+    .inspect_err(|end| {
+        secure::forget_password_if_removed(&root, end);
+        Pod::of(&root).iter().for_each(|pod| pod.clear_if_removed(end));
+    })
 }
 
 /// Installs the handler before the node has a runtime, so that a SIGHUP during a long recovery is
@@ -143,6 +212,7 @@ fn save(data_dir: &Path, text: Option<String>) {
 
 struct Reloader {
     flags: NodeFlags,
+    is_image: bool,
     file: Option<PathBuf>,
     data_dir: PathBuf,
     /// The values in force.
@@ -171,7 +241,8 @@ impl Reloader {
         if !path.is_file() {
             return Err(format!("{} is missing, or is not a regular file", path.display()));
         }
-        let Resolved { config, to_save, problems, .. } = inspect(&self.flags, false);
+        let Resolved { config, to_save, problems, .. } =
+            inspect_in(&self.flags, false, self.is_image);
         problems.log().map_err(|error: config::Error| error.to_string())?;
         if config.data_dir != self.data_dir {
             return Err("data-dir changed, which needs a restart".to_owned());
@@ -196,6 +267,11 @@ impl Reloader {
             self.reconciler.reconfigure(&self.metadata);
         }
         save(&self.data_dir, to_save);
+        if config.broker.provisions().cluster_defaults
+            != self.reconciler.config.provisions().cluster_defaults
+        {
+            purlin_base::warn!("the changed defaults of the cluster need a restart");
+        }
         if !deferred.is_empty() {
             let keys = deferred.into_keys().collect::<Vec<_>>().join(", ");
             purlin_base::warn!("these changed settings need a restart: {keys}");

@@ -19,6 +19,8 @@ use super::outage;
 use super::ownership::{Applicant, Ownership};
 use super::peers::PoolPeers;
 use super::petitions;
+use super::pod::Pod;
+use super::provisioning::Provisioner;
 use super::reconcile::{Reconciler, removal};
 use super::running::Services;
 use super::secure::{self, Security, Upkeep};
@@ -86,7 +88,7 @@ pub(super) fn start_with(
     config: NodeConfig,
     options: throwaway::Options,
 ) -> Result<RunningNode, Error> {
-    let mut node = launch(config, options)?;
+    let mut node = launch(config, options, || ())?;
     node.become_ready(std::future::pending())?;
     Ok(node.into_running())
 }
@@ -97,7 +99,8 @@ pub(super) fn start_unless_signalled(
     security: secure::Options,
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
-    let mut node = launch(config, throwaway::Options { security, ..Default::default() })?;
+    let mut node =
+        launch(config, throwaway::Options { security, ..Default::default() }, notify_systemd)?;
     let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
     node.startup.control.block_on(async { launched(&node.parts) });
     let signalled = async {
@@ -110,8 +113,20 @@ pub(super) fn start_unless_signalled(
     }
 }
 
-/// Starts everything that needs no controller.
-fn launch(mut config: NodeConfig, options: throwaway::Options) -> Result<Launched, Error> {
+/// "Started" means that the settings are accepted and the ports bound. Recovery and the wait for a quorum
+/// come later, so that they never time out.
+fn notify_systemd() {
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        purlin_base::warn!(%error, "cannot tell systemd that the node has started");
+    }
+}
+
+/// Starts everything that needs no controller. Calls `bound` once the ports are.
+fn launch(
+    mut config: NodeConfig,
+    options: throwaway::Options,
+    bound: fn(),
+) -> Result<Launched, Error> {
     let throwaway::Options { security, tap, ports } = options;
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -146,6 +161,7 @@ fn launch(mut config: NodeConfig, options: throwaway::Options) -> Result<Launche
     let listeners = data.block_on(Listeners::bind(&config, ports))?;
     let rpc = control.block_on(listen(&config.rpc, "rpc", ports))?;
     let admin = control.block_on(listen(&config.admin, "admin", ports))?;
+    bound();
 
     let startup = Startup {
         incarnation: IncarnationId(rng::id_bytes()),
@@ -384,6 +400,7 @@ impl Startup {
             incarnation: self.incarnation,
             rpc: &self.advertised_rpc,
             wanted: self.config.node_id,
+            preferred: self.config.broker.provisions().preferred_id,
             trust: trust.as_deref(),
         };
         self.control.block_on(join::ask_in(&mut self.dir, &joiner))
@@ -767,21 +784,51 @@ impl Launched {
         if !registered {
             return Ok(Outcome::Interrupted);
         }
+        let is_new = startup.dir.is_initialising() || startup.dir.joining().is_some();
+        let mut provisioner =
+            Provisioner::new(startup.config.broker.provisions(), startup.dir.root(), is_new);
         startup.dir.initialised()?;
         startup.dir.joined()?;
         let taken = startup.follow_metadata(parts);
         ownership.registered(&startup.dir.version_gate());
+        let preparing = async {
+            take_up(parts, taken).await?;
+            // Before a client can create one of the topics with other settings.
+            Box::pin(provisioner.attempt(&parts.services)).await;
+            Ok(Outcome::Ready)
+        };
         let outcome = startup.control.block_on(async {
             tokio::select! {
                 () = &mut interrupt => Ok(Outcome::Interrupted),
                 error = parts.broker.ended() => Err(error),
-                result = take_up(parts, taken) => result.map(|()| Outcome::Ready),
+                result = preparing => result,
             }
         })?;
         if matches!(outcome, Outcome::Ready) {
+            self.follow_deployment(provisioner);
             self.serve()?;
         }
         Ok(outcome)
+    }
+
+    /// Starts the tasks that act on what a chart or an image has given the node.
+    fn follow_deployment(&mut self, provisioner: Provisioner) {
+        let Self { startup, parts, .. } = self;
+        let services = || Arc::clone(&parts.services);
+        let stop = || parts.stop_background.clone();
+        parts
+            .tasks
+            .push(startup.spawn_control("provisioning", provisioner.finish(services(), stop())));
+        if let Some(pod) = Pod::of(startup.dir.root()) {
+            parts.tasks.push(startup.spawn_control("pod", pod.run(services(), stop())));
+        }
+        if let Some(security) = &startup.security {
+            let file = security.admin_file(&startup.config.broker, &startup.listeners.endpoints());
+            parts.tasks.push(
+                startup
+                    .spawn_control("admin password", file.follow(parts.metadata.clone(), stop())),
+            );
+        }
     }
 
     /// Starts the periodic work, and lets clients in.

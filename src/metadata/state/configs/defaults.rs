@@ -170,7 +170,7 @@ pub(super) fn publish(
 }
 
 /// The command that sets these configs, and deletes those without a value.
-fn alter(resource: ConfigResource, values: Vec<(&str, Option<&str>)>) -> Command {
+pub(super) fn alter(resource: ConfigResource, values: Vec<(&str, Option<&str>)>) -> Command {
     let op = |(name, value): (&str, Option<&str>)| ConfigOp {
         name: name.into(),
         kind: if value.is_some() { ConfigOpKind::Set } else { ConfigOpKind::Delete },

@@ -3,6 +3,7 @@
 pub mod advertised;
 mod change;
 pub mod condition;
+pub mod declared;
 pub mod defaults;
 mod effective;
 mod effects;

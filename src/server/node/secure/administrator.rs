@@ -1,11 +1,15 @@
 //! The first user of a secure cluster, and its client configuration `admin.properties`.
+//!
+//! Invariant: a password that a start is given never changes an existing user, unless that start resets it.
 
 use super::{Security, unusable};
 use crate::config::{BrokerConfig, HostPort};
+use crate::env::shutdown::Shutdown;
+use crate::env::{pulse, spawn};
 use crate::metadata::{self, state::Endpoint};
 use crate::node::Error;
-use crate::security::access::{Change, ScramCredential, ScramMechanism};
-use crate::security::login::Protocol;
+use crate::security::access::{Change, Rules, ScramCredential, ScramMechanism};
+use crate::security::login::{Protocol, verify_password};
 use crate::security::random;
 use crate::security::tls::{self, Secret};
 use crate::security::trust::store;
@@ -13,6 +17,7 @@ use crate::settings::broker::{SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::path::PathBuf;
+use std::time::Duration;
 use zeroize::Zeroizing;
 
 pub(super) const NAME: &str = "admin";
@@ -23,6 +28,20 @@ const BOOTSTRAP: &str = "bootstrap.servers=";
 const FOLLOWS: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
 
+/// How often the given password is compared with the user's.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+fn is_usable(endpoint: &&Endpoint) -> bool {
+    endpoint.security_protocol == Protocol::SaslSsl as i16
+}
+
+fn credentials(rules: &Rules) -> Vec<ScramCredential> {
+    ScramMechanism::ALL
+        .into_iter()
+        .filter_map(|mechanism| rules.credential(NAME, mechanism).cloned())
+        .collect()
+}
+
 impl Security {
     /// Creates the administrator if this start secures the cluster or resets it, and keeps
     /// `admin.properties` pointing at the node's SASL_SSL listener.
@@ -32,28 +51,20 @@ impl Security {
         settings: &BrokerConfig,
         endpoints: &[Endpoint],
     ) -> Result<(), Error> {
-        let is_usable =
-            |endpoint: &&Endpoint| endpoint.security_protocol == Protocol::SaslSsl as i16;
-        let usable = endpoints.iter().find(is_usable);
-        if usable.is_none() && self.is_founder {
+        if !endpoints.iter().any(|endpoint| is_usable(&endpoint)) && self.is_founder {
             purlin_base::warn!("{FILE} needs a SASL_SSL listener; add one to `listeners`");
         }
-        let endpoint = usable.or(endpoints.first()).expect("invariant: a node has a listener");
-        let bootstrap = &HostPort { host: endpoint.host.clone(), port: endpoint.port };
+        let file = self.admin_file(settings, endpoints);
         let image = metadata.image();
-        let exists = |mechanism| image.state().access().credential(NAME, mechanism).is_some();
-        let is_missing = self.is_founder && !ScramMechanism::ALL.into_iter().any(exists);
+        let is_missing = self.is_founder && credentials(image.state().access()).is_empty();
         if !is_missing && !self.options.resets_admin {
-            // The file is a convenience here, and a full disk must not stop a node.
-            if let Err(error) = self.update_file(settings, bootstrap) {
-                purlin_base::warn!(%error, "{FILE} is out of date");
-            }
+            file.update(image.state().access());
             return Ok(());
         }
         let generated = || Secret::new(URL_SAFE_NO_PAD.encode(random::<24>()));
         let password = self.options.admin_password.clone().unwrap_or_else(generated);
         // The file comes first: a crash must not leave a user whose password nobody has.
-        self.write(&self.properties(settings, bootstrap, &password))?;
+        file.write(&file.properties(&password))?;
         let changes = ScramMechanism::ALL.map(|mechanism| Change::SetCredential {
             user: NAME.to_owned(),
             mechanism,
@@ -64,37 +75,21 @@ impl Security {
         })?;
         purlin_base::info!(
             "set the password of the user {NAME}; pass --command-config {} to commands",
-            self.file().display()
+            file.path.display()
         );
         Ok(())
     }
 
-    fn file(&self) -> PathBuf {
-        self.root.join(FILE)
-    }
-
-    fn write(&self, text: &str) -> Result<(), Error> {
-        store::replace(&self.file(), text.as_bytes(), store::PRIVATE).map_err(unusable)
-    }
-
-    fn update_file(&self, settings: &BrokerConfig, bootstrap: &HostPort) -> Result<(), Error> {
-        if let Some(password) = &self.options.admin_password {
-            return self.write(&self.properties(settings, bootstrap, password));
-        }
-        let Ok(bytes) = tls::read_file(&self.file()) else { return Ok(()) };
-        let marker = format!("{FOLLOWS}\n{BOOTSTRAP}");
-        let parts = std::str::from_utf8(&bytes).ok().and_then(|text| text.split_once(&marker));
-        let Some((before, rest)) = parts else { return Ok(()) };
-        let after = rest.split_once('\n').map_or("", |(_, after)| after);
-        self.write(&Zeroizing::new(format!("{before}{marker}{bootstrap}\n{after}")))
-    }
-
-    fn properties(
+    pub(in crate::node) fn admin_file(
         &self,
         settings: &BrokerConfig,
-        bootstrap: &HostPort,
-        password: &Secret,
-    ) -> Zeroizing<String> {
+        endpoints: &[Endpoint],
+    ) -> AdminFile {
+        let endpoint = endpoints
+            .iter()
+            .find(is_usable)
+            .or(endpoints.first())
+            .expect("invariant: a node has a listener");
         // A listener with the operator's certificate is verified by its CA, or the system's.
         let ca = match settings.get(SSL_KEYSTORE_LOCATION.name) {
             Some(path) if !path.is_empty() && self.trust().keyring().is_some() => {
@@ -102,8 +97,113 @@ impl Security {
             }
             _ => Some(self.root.join(store::CA_FILE)),
         };
-        let ca = ca.and_then(|path| std::path::absolute(path).ok());
-        let ca = ca.map(|path| format!("ssl.ca.location={}\n", path.display())).unwrap_or_default();
+        AdminFile {
+            path: self.root.join(FILE),
+            bootstrap: HostPort { host: endpoint.host.clone(), port: endpoint.port },
+            ca: ca.and_then(|path| std::path::absolute(path).ok()),
+            given: self.options.admin_password.clone(),
+            source: self.options.admin_password_file.clone(),
+        }
+    }
+}
+
+/// A node's `admin.properties`.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct AdminFile {
+    path: PathBuf,
+    bootstrap: HostPort,
+    ca: Option<PathBuf>,
+    /// The password that the node was given, and the file that has it.
+    given: Option<Secret>,
+    source: Option<PathBuf>,
+}
+
+impl AdminFile {
+    /// Updates the file whenever the given password or the user's changes, until the shutdown.
+    pub(in crate::node) async fn follow(
+        mut self,
+        metadata: metadata::Handle,
+        mut shutdown: Shutdown,
+    ) {
+        let following = async {
+            let mut known = credentials(metadata.image().state().access());
+            while self.given.is_some() {
+                pulse::sleep(CHECK_INTERVAL).await;
+                let image = metadata.image();
+                let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
+                let has_changed = earlier != known;
+                let mut file = self.clone();
+                let check = move || {
+                    if file.reread() || has_changed {
+                        file.update(image.state().access());
+                    }
+                    file
+                };
+                self = spawn::blocking("admin password", check).await.unwrap_or(self);
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = shutdown.wait() => {}
+            () = following => {}
+        }
+    }
+
+    /// Returns whether the given password has changed. A pipe has nothing more to say.
+    fn reread(&mut self) -> bool {
+        let read = self
+            .source
+            .as_deref()
+            .filter(|path| path.is_file())
+            .and_then(|path| Secret::read(path).ok());
+        let Some(read) = read else { return false };
+        let has_changed = self.given.as_ref().map(Secret::expose) != Some(read.expose());
+        self.given = Some(read);
+        has_changed
+    }
+
+    /// Stores the given password if it works, and otherwise keeps the one that is stored.
+    fn update(&self, rules: &Rules) {
+        // A node can join before the first one has created the user.
+        let works = |given: &&Secret| {
+            credentials(rules).is_empty() || verify_password(rules, NAME, given.expose())
+        };
+        let working = self.given.as_ref().filter(works);
+        if self.given.is_some() && working.is_none() {
+            let source = self.source.as_ref().map_or("FILE".into(), |path| path.to_string_lossy());
+            purlin_base::warn!(
+                "the admin password that this node is given is not that of the user {NAME}, and is not used; to make \
+                 it so, run `purlin user set-password {NAME} --password-file {source}`"
+            );
+        }
+        let written = working
+            .map_or_else(|| self.update_address(), |given| self.write(&self.properties(given)));
+        // The file is a convenience here, and a full disk must not stop a node.
+        if let Err(error) = written {
+            purlin_base::warn!(%error, "{FILE} is out of date");
+        }
+    }
+
+    fn write(&self, text: &str) -> Result<(), Error> {
+        store::replace(&self.path, text.as_bytes(), store::PRIVATE).map_err(unusable)
+    }
+
+    fn update_address(&self) -> Result<(), Error> {
+        let Ok(bytes) = tls::read_file(&self.path) else { return Ok(()) };
+        let marker = format!("{FOLLOWS}\n{BOOTSTRAP}");
+        let parts = std::str::from_utf8(&bytes).ok().and_then(|text| text.split_once(&marker));
+        let Some((before, rest)) = parts else { return Ok(()) };
+        let after = rest.split_once('\n').map_or("", |(_, after)| after);
+        self.write(&Zeroizing::new(format!("{before}{marker}{}\n{after}", self.bootstrap)))
+    }
+
+    fn properties(&self, password: &Secret) -> Zeroizing<String> {
+        let bootstrap = &self.bootstrap;
+        let ca = self
+            .ca
+            .as_ref()
+            .map(|path| format!("ssl.ca.location={}\n", path.display()))
+            .unwrap_or_default();
         Zeroizing::new(format!(
             "# The cluster's administrator, for `purlin --command-config` and `kcat -F`. Keep it secret.\n\
              {FOLLOWS}\n\

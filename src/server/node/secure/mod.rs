@@ -32,6 +32,8 @@ pub struct Options {
     pub token: Option<Token>,
     pub secret: Option<ClusterSecret>,
     pub admin_password: Option<Secret>,
+    /// Where that was read from, if from a file.
+    pub admin_password_file: Option<PathBuf>,
     pub names: Vec<String>,
     pub lifetime_s: Option<i64>,
     pub files: Option<PeerFiles>,
@@ -234,8 +236,7 @@ impl Security {
 /// Deletes `admin.properties` if the node ended because it was removed. It may know that only from
 /// a peer, whose word is not enough to delete the CA's key.
 pub(super) fn forget_password_if_removed(dir: &Path, end: &Error) {
-    // [`Error`] cannot gain a variant for this.
-    if matches!(end, Error::NotAMember(reason) if reason.contains("was removed from"))
+    if end.is_removal()
         && store::is_secure(dir)
         && let Err(error) = store::erase_password(dir)
     {

@@ -1,0 +1,75 @@
+//! The file systems that are mounted for this process.
+
+use std::path::{Path, PathBuf};
+
+#[derive(Debug)]
+struct Mount {
+    point: PathBuf,
+    /// The directory of its file system that it shows.
+    root: PathBuf,
+    is_in_memory: bool,
+}
+
+/// Only Linux tells them, so there are none elsewhere.
+#[derive(Debug, Default)]
+pub struct Mounts(Vec<Mount>);
+
+impl Mounts {
+    pub fn read() -> Self {
+        Self::parse(&std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())
+    }
+
+    fn parse(table: &str) -> Self {
+        let mount = |line: &str| {
+            let mut paths =
+                line.split(' ').skip(3).map(|path| PathBuf::from(path.replace("\\040", " ")));
+            let root = paths.next()?;
+            let kind = line.split_once(" - ")?.1.split(' ').next()?;
+            Some(Mount {
+                root,
+                point: paths.next()?,
+                is_in_memory: ["tmpfs", "ramfs"].contains(&kind),
+            })
+        };
+        Self(table.lines().filter_map(mount).collect())
+    }
+
+    fn volume_of(&self, path: &Path) -> Option<&Mount> {
+        let holders = self.0.iter().filter(|mount| path.starts_with(&mount.point));
+        let innermost = holders.max_by_key(|mount| mount.point.as_os_str().len());
+        innermost.filter(|mount| mount.point.parent().is_some() && !mount.is_in_memory)
+    }
+
+    /// Whether `path` is on a volume that outlasts its container. Docker and Podman give an anonymous
+    /// one a name of 64 hexadecimal digits.
+    pub fn is_lasting(&self, path: &Path) -> bool {
+        let is_random = |name: &std::ffi::OsStr| {
+            name.len() == 64 && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)
+        };
+        self.volume_of(path).is_some_and(|mount| {
+            !(mount.root.ends_with("_data")
+                && mount.root.parent().and_then(Path::file_name).is_some_and(is_random))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_named_volume_on_a_disk_lasts() {
+        let random = "a".repeat(64);
+        let mounts = Mounts::parse(&format!(
+            "1 0 0:1 / / rw - overlay overlay rw\n\
+             2 1 0:2 / /tmp rw shared:1 - tmpfs tmpfs rw\n\
+             3 1 8:1 /volumes/{random}/_data /anonymous rw - ext4 /dev/sda1 rw\n\
+             4 2 8:1 /volumes/logs/_data /tmp/my\\040logs rw - ext4 /dev/sda1 rw\n"
+        ));
+        let paths = ["/var", "/tmp/logs", "/anonymous", "/tmp/my logs/kafka"];
+        assert_eq!(
+            paths.map(|path| mounts.is_lasting(Path::new(path))),
+            [false, false, false, true]
+        );
+    }
+}

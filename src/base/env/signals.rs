@@ -1,0 +1,36 @@
+//! SIGTERM and SIGINT for process 1 of a container, to which the kernel applies no default action.
+
+use super::spawn;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::signal::unix::{SignalKind, signal};
+
+static IS_HANDLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes these signals end process 1 as they end any other, until [`take_over`].
+pub fn end_as_usual() -> io::Result<()> {
+    if std::process::id() != 1 {
+        return Ok(());
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let (mut terminate, mut interrupt) = {
+        let _inside = runtime.enter();
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+    };
+    let watch = async move {
+        let kind = tokio::select! {
+            _ = terminate.recv() => SignalKind::terminate(),
+            _ = interrupt.recv() => SignalKind::interrupt(),
+        };
+        if !IS_HANDLED.load(Ordering::Relaxed) {
+            // As a shell reports a process that the signal has ended.
+            std::process::exit(128 + kind.as_raw_value());
+        }
+    };
+    spawn::thread("signals", move || runtime.block_on(watch)).map(drop)
+}
+
+/// Says that the caller now listens for both signals.
+pub fn take_over() {
+    IS_HANDLED.store(true, Ordering::Relaxed);
+}

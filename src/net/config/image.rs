@@ -1,0 +1,41 @@
+//! The container image's defaults. Whatever a user sets outranks them.
+
+use super::layer::{Layer, Origin, Setting};
+use crate::settings::broker::{ADVERTISED_LISTENERS, KAFKA_VARIABLES_ENABLE, LISTENERS};
+
+/// A start by the image's own command.
+#[derive(Debug, Clone, Copy)]
+pub struct Image {
+    /// Whether the data directory holds no node yet.
+    pub is_new: bool,
+}
+
+fn default(key: &str, value: &str) -> (String, Setting) {
+    (key.to_owned(), Setting::new(value, "the image's defaults", Origin::Default))
+}
+
+impl Image {
+    /// Adds the defaults that `settings` leave open. A saved default is no user's choice.
+    pub(super) fn complete(self, settings: &mut Layer) {
+        let mut defaults = vec![
+            default("kafka", "0.0.0.0:9092"),
+            default("rpc", "0.0.0.0:9192"),
+            default("admin", "0.0.0.0:9644"),
+        ];
+        // Kafka advertises a listener under the host's name.
+        let follows_kafka =
+            settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka);
+        if !follows_kafka && !settings.contains_key(ADVERTISED_LISTENERS.name) {
+            defaults.push(default("advertise", "localhost:0"));
+        }
+        // An older node has ignored Kafka's variables, and a leftover retention would delete its records.
+        if self.is_new {
+            defaults.push(default(KAFKA_VARIABLES_ENABLE.name, "true"));
+        }
+        for (key, setting) in defaults {
+            if settings.get(&key).is_none_or(|given| given.origin == Origin::Default) {
+                settings.insert(key, setting);
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Kafka's listeners and voters as a node's addresses. The rpc port takes the place of the controller's listener.
+
+use crate::config::layer::{Layer, Problems, Setting};
+use crate::config::{HostPort, Provisions};
+use crate::env::platform;
+use crate::settings::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
+use crate::settings::entries as items;
+
+const VOTERS: &str = "controller.quorum.voters";
+const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+
+/// `NAME://HOST:PORT`, whose host may be empty. The node's own checks report a malformed one.
+#[derive(Debug, Clone)]
+struct Listener(String);
+
+impl Listener {
+    fn name(&self) -> &str {
+        self.0.split("://").next().unwrap_or_default()
+    }
+
+    fn is_among(&self, names: &str) -> bool {
+        items(names).any(|name| name.eq_ignore_ascii_case(self.name()))
+    }
+
+    fn address(&self) -> Option<HostPort> {
+        let (_, address) = self.0.split_once("://")?;
+        let everywhere = if address.starts_with(':') { "0.0.0.0" } else { "" };
+        HostPort::parse(&format!("{everywhere}{address}"))
+    }
+
+    fn on_all_interfaces(&self) -> Self {
+        self.address().map_or_else(
+            || self.clone(),
+            |at| Self(format!("{}://0.0.0.0:{}", self.name(), at.port)),
+        )
+    }
+}
+
+fn listeners(setting: Option<&Setting>) -> Vec<Listener> {
+    setting
+        .iter()
+        .flat_map(|list| items(&list.value))
+        .map(|item| Listener(item.to_owned()))
+        .collect()
+}
+
+fn with_value(source: &Setting, value: String) -> Setting {
+    Setting { value, ..source.clone() }
+}
+
+/// Leaves the clients' listeners in `layer`, and returns the settings of the rpc port.
+pub(super) fn translate(
+    layer: &mut Layer,
+    provisions: &mut Provisions,
+    problems: &mut Problems,
+) -> Layer {
+    check_roles(layer, problems);
+    let mut take = |key: &str, default: &str| {
+        layer.remove(key).map_or(default.to_owned(), |given| given.value)
+    };
+    let controllers = take("controller.listener.names", "CONTROLLER");
+    let between_brokers = take("inter.broker.listener.name", "PLAINTEXT");
+    let port = take("advertised.port", "9092");
+    if let Some(host) = layer.remove("advertised.host.name") {
+        let list = format!("PLAINTEXT://{}:{port}", host.value);
+        layer.entry(ADVERTISED.to_owned()).or_insert(with_value(&host, list));
+        layer
+            .entry(LISTENERS.to_owned())
+            .or_insert(with_value(&host, "PLAINTEXT://:9092".to_owned()));
+    }
+    let advertised = listeners(layer.get(ADVERTISED));
+    let mut bound = listeners(layer.get(LISTENERS));
+    let hosts = bound.iter().chain(&advertised).filter_map(Listener::address).map(|at| at.host);
+    let hosts: Vec<String> = hosts.chain([platform::host_name()]).collect();
+    if let Some(source) = layer.get(ADVERTISED).filter(|_| bound.is_empty()).cloned() {
+        bound = advertised.iter().map(Listener::on_all_interfaces).collect();
+        layer.insert(LISTENERS.to_owned(), source);
+    }
+    let controller =
+        bound.iter().find(|listener| listener.is_among(&controllers)).and_then(Listener::address);
+    for (key, mut list) in [(LISTENERS, bound), (ADVERTISED, advertised)] {
+        list.retain(|listener| !listener.is_among(&controllers));
+        // The first listener gives its host to the other ports, so it must be one that the nodes reach.
+        list.sort_by_key(|listener| !listener.is_among(&between_brokers));
+        let list: Vec<String> = list.into_iter().map(|listener| listener.0).collect();
+        if let Some(source) = layer.remove(key).filter(|_| !list.is_empty()) {
+            layer.insert(key.to_owned(), with_value(&source, list.join(",")));
+        }
+    }
+    match Quorum::take(layer, problems) {
+        Some(quorum) => quorum.settings(controller, &hosts, provisions),
+        None => {
+            check_zookeeper(layer, provisions, problems);
+            Layer::new()
+        }
+    }
+}
+
+/// Brokers that would have met in ZooKeeper must not each create a cluster.
+fn check_zookeeper(layer: &Layer, provisions: &Provisions, problems: &mut Problems) {
+    let Some(zookeeper) = layer.get("zookeeper.connect") else { return };
+    let mut factors =
+        layer.iter().filter(|(key, _)| key.ends_with("replication.factor")).peekable();
+    let has_peers = match factors.peek() {
+        Some(_) => {
+            factors.any(|(_, factor)| factor.value.parse().is_ok_and(|count: i16| count > 1))
+        }
+        None => provisions.preferred_id.is_some_and(|id| id.0 > 1),
+    };
+    if has_peers {
+        let reason = "nodes of Purlin do not meet in ZooKeeper; give all the same KAFKA_CONTROLLER_QUORUM_VOTERS, such as \
+                      1@kafka1:9192,2@kafka2:9192,3@kafka3:9192, or remove this variable from a single node";
+        problems.errors.push(zookeeper.invalid("zookeeper.connect", reason));
+    }
+}
+
+fn check_roles(layer: &mut Layer, problems: &mut Problems) {
+    if let Some(roles) = layer
+        .remove("process.roles")
+        .filter(|roles| items(&roles.value).all(|role| role != "broker"))
+    {
+        let reason = "every node of Purlin is a broker too; remove this service, and name the brokers as the voters";
+        problems.errors.push(roles.invalid("process.roles", reason));
+    }
+}
+
+/// Kafka's voters, each with its id if that is given.
+struct Quorum {
+    voters: Vec<(Option<i32>, HostPort)>,
+    source: Setting,
+}
+
+impl Quorum {
+    fn take(layer: &mut Layer, problems: &mut Problems) -> Option<Self> {
+        let [voters, servers] = [VOTERS, BOOTSTRAP_SERVERS].map(|key| layer.remove(key));
+        let source = voters.or(servers)?;
+        let voter = |item: &str| match item.split_once('@') {
+            Some((id, address)) => Some((Some(id.parse().ok()?), HostPort::parse(address)?)),
+            None => Some((None, HostPort::parse(item)?)),
+        };
+        let Some(mut voters) = items(&source.value).map(voter).collect::<Option<Vec<_>>>() else {
+            problems.errors.push(source.invalid(VOTERS, "write it as ID@HOST:PORT,ID@HOST:PORT"));
+            return None;
+        };
+        // All nodes must agree on the first, in whatever order each lists them.
+        voters.sort_by_key(|(id, address)| (*id, address.to_string()));
+        Some(Self { voters, source })
+    }
+
+    /// `controller` is the address of the controller's listener, and `hosts` are this node's names.
+    fn settings(
+        mut self,
+        controller: Option<HostPort>,
+        hosts: &[String],
+        provisions: &mut Provisions,
+    ) -> Layer {
+        let is_own = |(id, address): &(Option<i32>, HostPort)| match id.zip(provisions.preferred_id)
+        {
+            Some((id, own)) => id == own.0,
+            None => {
+                controller.as_ref().is_none_or(|own| own.port == address.port)
+                    && (address.is_loopback()
+                        || hosts.iter().any(|host| host.eq_ignore_ascii_case(&address.host)))
+            }
+        };
+        let is_sole_controller = self.voters.len() == 1 && controller.is_some();
+        let position = self.voters.iter().position(is_own).or(is_sole_controller.then_some(0));
+        let mut own = Layer::new();
+        let mut set =
+            |key: &str, value: String| own.insert(key.to_owned(), with_value(&self.source, value));
+        if let Some((_, address)) = position.map(|position| self.voters.remove(position)) {
+            set(
+                "rpc",
+                controller.map_or(format!("0.0.0.0:{}", address.port), |bound| bound.to_string()),
+            );
+            set("advertise-rpc", address.to_string());
+        }
+        if !self.voters.is_empty() {
+            provisions.is_first_voter = Some(position == Some(0));
+            let seeds: Vec<String> =
+                self.voters.iter().map(|(_, address)| address.to_string()).collect();
+            set("seed", seeds.join(","));
+        }
+        own
+    }
+}

@@ -1,0 +1,179 @@
+//! The `KAFKA_*` variables of Apache's, Confluent's and Bitnami's images, as settings of a node.
+
+mod addresses;
+mod security;
+#[cfg(test)]
+mod tests;
+
+use super::environment::variable_of;
+use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, misspelled, unknown};
+use super::listener_security::listener_key_of_variable;
+use super::{Provisions, WantedTopic, kafka_names};
+use crate::settings::entries as items;
+use crate::types::{NodeId, TopicName};
+
+/// Bitnami's comes first, because it wins.
+const PREFIXES: [&str; 2] = ["KAFKA_CFG_", "KAFKA_"];
+
+/// The cluster id of Apache's and Confluent's images.
+const CLUSTER_ID: &str = "CLUSTER_ID";
+
+/// Those of one process, by name.
+#[derive(Debug, Default)]
+pub(super) struct KafkaVariables(Vec<(String, String)>);
+
+fn without_prefix(name: &str) -> Option<&str> {
+    PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix))
+}
+
+/// The broker setting that a variable names, if there is one.
+fn known_key(short: &str, names: &[&str]) -> Option<String> {
+    let key = names.iter().find(|key| variable_of(key) == short);
+    key.map(|key| (*key).to_owned()).or_else(|| listener_key_of_variable(short))
+}
+
+/// Whether Kubernetes sets it for a Service whose name begins with `kafka`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let is_port = |(_, rest): (&str, &str)| rest.starts_with(|first: char| first.is_ascii_digit());
+    name.contains("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.ends_with("_PORT") && value.contains("://"))
+        || name.split_once("_PORT_").is_some_and(is_port)
+}
+
+impl KafkaVariables {
+    /// Keeps the variable if it is one of Kafka's. Templates leave one empty to say that it is not set.
+    pub(super) fn offer(&mut self, name: &str, value: &str) {
+        if (without_prefix(name).is_some() || name == CLUSTER_ID)
+            && !value.trim().is_empty()
+            && !is_service_link(name, value)
+        {
+            self.0.push((name.to_owned(), value.trim().to_owned()));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.iter().all(|(name, _)| name == CLUSTER_ID)
+    }
+
+    /// For a node that does not read them. They may be meant for a Kafka broker in the same environment.
+    pub(super) fn warn_of_settings(
+        &self,
+        overrides: &Layer,
+        names: &[&str],
+        problems: &mut Problems,
+    ) {
+        for (name, _) in &self.0 {
+            let Some(short) = without_prefix(name) else { continue };
+            let renamed = || kafka_names::own_key(&short.to_lowercase().replace('_', "."));
+            let key = known_key(short, names).or_else(|| renamed().map(str::to_owned));
+            if let Some(key) = key.filter(|key| !overrides.contains_key(key)) {
+                let own = excerpt(&variable_of(&key));
+                let name = excerpt(name);
+                problems
+                    .warnings
+                    .push(format!("ignoring variable {name}; to apply it, name it PURLIN_{own}"));
+            }
+        }
+    }
+
+    /// The settings that they stand for. `names` are the broker settings that exist.
+    pub(super) fn translate(
+        &self,
+        names: &[&str],
+        provisions: &mut Provisions,
+        problems: &mut Problems,
+    ) -> Layer {
+        let mut layer = Layer::new();
+        for (name, value) in &self.0 {
+            let short = without_prefix(name).unwrap_or(name);
+            let dotted =
+                || short.to_lowercase().replace("___", "-").replace('_', ".").replace("..", "_");
+            let key = known_key(short, names).unwrap_or_else(dotted);
+            if name.starts_with(PREFIXES[0]) || !layer.contains_key(&key) {
+                layer.insert(
+                    key,
+                    Setting::new(value, &format!("variable {}", excerpt(name)), Origin::Kafka),
+                );
+            }
+        }
+        // The image chooses the data directory.
+        layer.retain(|key, _| kafka_names::own_key(key) != Some("data-dir"));
+        provisions.preferred_id = take_id(&mut layer, problems);
+        provisions.topics = take_topics(&mut layer, problems);
+        provisions.secured_by = security::between_nodes(&layer);
+        let own = addresses::translate(&mut layer, provisions, problems);
+        drop_unknown(&mut layer, names, problems);
+        layer.extend(own);
+        layer
+    }
+}
+
+fn take_id(layer: &mut Layer, problems: &mut Problems) -> Option<NodeId> {
+    let [node, broker] = ["node.id", "broker.id"].map(|key| layer.remove(key));
+    let setting = node.or(broker)?;
+    let id: Option<i32> = setting.value.parse().ok();
+    problems
+        .errors
+        .extend(id.is_none().then(|| setting.invalid("node.id", "a node id is a number")));
+    // Kafka chooses one for -1.
+    id.filter(|id| *id >= 0).map(NodeId)
+}
+
+fn take_topics(layer: &mut Layer, problems: &mut Problems) -> Vec<WantedTopic> {
+    let separator =
+        layer.remove("create.topics.separator").map_or(",".to_owned(), |given| given.value);
+    let Some(setting) = layer.remove("create.topics") else { return Vec::new() };
+    let entries = setting.value.split(&separator).flat_map(str::lines).map(str::trim);
+    let mut topics = Vec::new();
+    for entry in entries.filter(|entry| !entry.is_empty()) {
+        match topic(entry) {
+            Some(topic) => topics.push(topic),
+            None => {
+                let reason = format!(
+                    "write '{}' as NAME:PARTITIONS:REPLICAS, with :compact after it if you like",
+                    excerpt(entry)
+                );
+                problems.errors.push(setting.invalid("create.topics", reason));
+            }
+        }
+    }
+    topics
+}
+
+fn topic(entry: &str) -> Option<WantedTopic> {
+    let mut parts = entry.splitn(4, ':').map(str::trim);
+    let name = TopicName::new(parts.next()?).ok()?.to_string();
+    let partitions = parts.next()?.parse().ok().filter(|count| *count > 0)?;
+    let replicas = parts.next()?.parse().ok().filter(|count| *count > 0)?;
+    let cleanup_policy = parts.next().map(str::to_owned);
+    let is_valid = cleanup_policy
+        .iter()
+        .flat_map(|list| items(list))
+        .all(|one| ["compact", "delete"].contains(&one));
+    is_valid.then_some(WantedTopic { name, partitions, replicas, cleanup_policy })
+}
+
+/// Kafka ignores what it does not know. Here that is an error where it could lose or expose data.
+fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
+    let mut ignored = Vec::new();
+    layer.retain(|key, setting| {
+        if is_known(key, names) {
+            return true;
+        }
+        let names = || names.iter().copied();
+        if let Some(error) = security::refusal(key, setting) {
+            problems.errors.push(error);
+        } else if key.starts_with("log.retention") || misspelled(key, names()).is_some() {
+            problems.errors.push(unknown(key, &setting.source_name, names()));
+        } else {
+            ignored.push(setting.source_name.trim_start_matches("variable ").to_owned());
+        }
+        false
+    });
+    if !ignored.is_empty() {
+        problems
+            .warnings
+            .push(format!("ignoring Kafka's variables that do not apply: {}", ignored.join(", ")));
+    }
+}

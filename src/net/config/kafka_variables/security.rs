@@ -1,0 +1,66 @@
+//! Kafka's security settings that Purlin lacks. Ignoring one would leave a node open that its user takes for closed.
+
+use crate::config::Error;
+use crate::config::layer::{Layer, Setting};
+use crate::settings::broker::names::LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP;
+use crate::settings::entries as items;
+
+/// Beginnings of keys. The last ones are Bitnami's own.
+const ABOUT_SECURITY: &[&str] = &[
+    "alter.config.policy.",
+    "authorizer.",
+    "create.topic.policy.",
+    "delegation.",
+    "listener.name.",
+    "principal.",
+    "sasl.",
+    "security.",
+    "ssl.",
+    "certificate.password",
+    "client.passwords",
+    "client.users",
+    "tls.",
+];
+
+/// These matter only between nodes, whose protocol [`between_nodes`] checks.
+const BETWEEN_NODES: &[&str] = &[
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+    "security.inter.broker.protocol",
+    "ssl.endpoint.identification.algorithm",
+];
+
+/// The error for a key that is no setting of Purlin's, if it is about security.
+pub(super) fn refusal(key: &str, setting: &Setting) -> Option<Error> {
+    let is_harmless = BETWEEN_NODES.contains(&key)
+        || setting.value.eq_ignore_ascii_case("PLAINTEXT")
+        || (key.ends_with(".type") && setting.value.eq_ignore_ascii_case("PEM"));
+    let is_about_security = ABOUT_SECURITY.iter().any(|start| key.starts_with(start))
+        || (key == "opts" && setting.value.contains("java.security.auth.login.config"));
+    // The value may be a password.
+    let hidden = Setting { value: "(hidden)".to_owned(), ..setting.clone() };
+    let reason = "Purlin does not support this security setting, and does not start without what it asks for; \
+                  remove it, and see \"Replacing Kafka's image\" in docs/operating/CONTAINERS.md";
+    (is_about_security && !is_harmless).then(|| hidden.invalid(key, reason))
+}
+
+/// The variable that asks for TLS or logins between brokers or controllers, if one does.
+pub(super) fn between_nodes(layer: &Layer) -> Option<String> {
+    let is_plain = |protocol: &str| protocol.trim().eq_ignore_ascii_case("PLAINTEXT");
+    if let Some(protocol) =
+        layer.get("security.inter.broker.protocol").filter(|given| !is_plain(&given.value))
+    {
+        return Some(protocol.source_name.clone());
+    }
+    let map = layer.get(PROTOCOL_MAP).map_or("", |map| &map.value);
+    let is_secured = |name: &str| {
+        let mut pairs = items(map).filter_map(|pair| pair.split_once(':'));
+        let mapped = pairs.find(|(mapped, _)| mapped.trim().eq_ignore_ascii_case(name));
+        let protocol = mapped.map_or(name, |(_, protocol)| protocol.trim()).to_ascii_uppercase();
+        protocol.contains("SSL") || protocol.contains("SASL")
+    };
+    let mut lists = ["inter.broker.listener.name", "controller.listener.names"]
+        .into_iter()
+        .filter_map(|key| layer.get(key));
+    lists.find(|list| items(&list.value).any(is_secured)).map(|list| list.source_name.clone())
+}

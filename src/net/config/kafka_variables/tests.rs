@@ -1,0 +1,186 @@
+//! Kafka's variables, as a start of the image resolves and saves them.
+
+use crate::config::{
+    Image, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
+};
+use crate::settings::{self, Owner};
+use std::path::Path;
+
+/// Starts as the image does, with `NAME=VALUE` words, and saves what a node would.
+fn start(dir: &Path, variables: &str) -> Resolved {
+    let rows = settings::BROKER.iter().filter(|row| row.owner != Owner::Derived);
+    let names: Vec<&str> = rows.map(|row| row.name()).collect();
+    let check =
+        |name: &str, value: &str| settings::broker(name).unwrap().definition.check_setting(value);
+    let known = KnownBrokerKeys { names: &names, check: &check };
+    let variables = variables.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let flags = NodeFlags { data_dir: Some(dir.to_owned()), ..NodeFlags::default() };
+    let file = dir.join(KEPT_SETTINGS_FILE);
+    let is_new = !file.exists();
+    let mode = if is_new { StartMode::Init } else { StartMode::Start };
+    let resolved =
+        Sources::read(&flags, variables, known).within(Some(Image { is_new })).merge(mode, known);
+    let saved =
+        if is_new { Some(resolved.config.kept_settings()) } else { resolved.to_save.clone() };
+    saved.into_iter().for_each(|text| std::fs::write(&file, text).unwrap());
+    resolved
+}
+
+fn first_start(variables: &str) -> Resolved {
+    start(tempfile::tempdir().unwrap().path(), variables)
+}
+
+fn assert_values(resolved: &Resolved, expected: &str) {
+    assert!(resolved.problems.errors.is_empty(), "{:?}", resolved.problems.errors);
+    let values = resolved.config.values();
+    for (key, value) in expected.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
+        assert_eq!(values.get(key).map_or("", String::as_str), value, "{key}");
+    }
+}
+
+const VOTERS: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS=3@c:9093,1@a:9093,2@b:9093";
+
+#[test]
+fn listeners_and_voters_become_addresses_and_seeds() {
+    for (variables, expected, is_first) in [
+        ("", "kafka=0.0.0.0:9092 advertise=localhost:0 rpc=0.0.0.0:9192 seed=", false),
+        (
+            &*format!(
+                "{VOTERS} KAFKA_NODE_ID=2 KAFKA_LISTENERS=HOST://:9092,CONTROLLER://:9093,PLAINTEXT://:19092 \
+                 KAFKA_ADVERTISED_LISTENERS=HOST://localhost:39092,PLAINTEXT://b:19092 \
+                 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST:PLAINTEXT,CONTROLLER:PLAINTEXT"
+            ),
+            "listeners=PLAINTEXT://:19092,HOST://:9092 advertise=b:19092 rpc=0.0.0.0:9093 advertise-rpc=b:9093 \
+             seed=a:9093,c:9093 node-id=2",
+            false,
+        ),
+        (
+            &format!("{VOTERS} KAFKA_BROKER_ID=1 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:29092"),
+            "listeners=PLAINTEXT://0.0.0.0:29092 rpc=0.0.0.0:9093 seed=b:9093,c:9093",
+            true,
+        ),
+        (
+            &format!(
+                "{VOTERS} KAFKA_NODE_ID=4 KAFKA_PROCESS_ROLES=broker KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://d:9092"
+            ),
+            "rpc=0.0.0.0:9192 advertise-rpc= seed=a:9093,b:9093,c:9093",
+            false,
+        ),
+        (
+            "KAFKA_CFG_NODE_ID=0 KAFKA_NODE_ID=7 KAFKA_CFG_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=b:9093,a:9093 \
+             KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://a:9092",
+            "node-id=0 advertise-rpc=a:9093 seed=b:9093",
+            true,
+        ),
+        ("KAFKA_CFG_LISTENERS=PLAINTEXT://:9092", "advertise=", false),
+        (
+            "KAFKA_ZOOKEEPER_CONNECT=z:2181 KAFKA_BROKER_ID=101 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1",
+            "seed=",
+            false,
+        ),
+        (
+            "KAFKA_ADVERTISED_HOST_NAME=h KAFKA_ADVERTISED_PORT=1",
+            "kafka=0.0.0.0:9092 advertise=h:1",
+            false,
+        ),
+        (
+            "PURLIN_ADVERTISED_LISTENERS=PLAINTEXT://h:1 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://k:9092",
+            "advertise=h:1",
+            false,
+        ),
+        (
+            "PURLIN_LISTENERS=A://:29092,PLAINTEXT://:9092 PURLIN_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT",
+            "kafka=0.0.0.0:29092",
+            false,
+        ),
+    ] {
+        let resolved = first_start(variables);
+        assert_values(&resolved, expected);
+        assert_eq!(
+            resolved.config.broker.provisions().is_first_voter == Some(true),
+            is_first,
+            "{variables}"
+        );
+    }
+}
+
+#[test]
+fn what_cannot_be_obeyed_is_an_error_if_it_matters_and_shows_no_password() {
+    for variable in [
+        "KAFKA_SSL_KEYSTORE_PASSWORD=hunter2",
+        "KAFKA_SSL_KEYSTORE_TYPE=JKS",
+        "KAFKA_LISTENER_NAME_HOST_PLAIN_SASL_JAAS_CONFIG=hunter2",
+        "KAFKA_OPTS=-Djava.security.auth.login.config=/hunter2",
+        "KAFKA_CLIENT_PASSWORDS=hunter2",
+        "KAFKA_SSL_CLIENT_AUHT=required",
+        "KAFKA_LOG_RETENTION_DAYS=30",
+        "KAFKA_PROCESS_ROLES=controller",
+        "KAFKA_CONTROLLER_QUORUM_VOTERS=one@a",
+        "KAFKA_CREATE_TOPICS=orders:many:1",
+        "KAFKA_MIN_INSYNC_REPLICAS=0",
+        "KAFKA_ZOOKEEPER_CONNECT=z:2181 KAFKA_BROKER_ID=2",
+        "KAFKA_ZOOKEEPER_CONNECT=z:2181 KAFKA_BROKER_ID=1 KAFKA_DEFAULT_REPLICATION_FACTOR=3",
+    ] {
+        let errors: Vec<_> =
+            first_start(variable).problems.errors.iter().map(ToString::to_string).collect();
+        let name = variable.split('=').next().unwrap();
+        assert!(
+            matches!(&errors[..], [only] if only.contains(name) && !only.contains("hunter2")),
+            "{errors:?}"
+        );
+    }
+    let secured = first_start(
+        "KAFKA_INTER_BROKER_LISTENER_NAME=IN KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=IN:SSL",
+    );
+    assert!(secured.config.broker.provisions().secured_by.is_some());
+    let usual = first_start(
+        "KAFKA_HEAP_OPTS=-Xmx1G CLUSTER_ID=x KAFKA_SECURITY_INTER_BROKER_PROTOCOL=PLAINTEXT KAFKA_JMX_PORT=9101 \
+         KAFKA_PORT=tcp://10.0.0.1:9092 KAFKA_PORT_9092_TCP_PORT=9092 KAFKA_SERVICE_HOST=10.0.0.1 KAFKA_NUM_PARTITIONS=",
+    );
+    assert_values(&usual, "num.partitions=");
+    assert_eq!(usual.config.broker.provisions().secured_by, None);
+    let ignored =
+        "CLUSTER_ID, KAFKA_HEAP_OPTS, KAFKA_JMX_PORT, KAFKA_SECURITY_INTER_BROKER_PROTOCOL";
+    assert_eq!(
+        usual.problems.warnings,
+        [format!("ignoring Kafka's variables that do not apply: {ignored}")]
+    );
+}
+
+#[test]
+fn topics_and_defaults_of_the_cluster_are_no_settings_of_the_node() {
+    let resolved =
+        first_start("KAFKA_MIN_INSYNC_REPLICAS=2 KAFKA_CREATE_TOPICS=a:3:1,b:1:2:compact");
+    assert_values(&resolved, "min.insync.replicas=");
+    let provisions = resolved.config.broker.provisions();
+    assert_eq!(provisions.cluster_defaults.as_ref().unwrap()["min.insync.replicas"], "2");
+    let topics = provisions
+        .topics
+        .iter()
+        .map(|one| (&*one.name, one.partitions, one.replicas, one.cleanup_policy.as_deref()));
+    assert_eq!(Vec::from_iter(topics), [("a", 3, 1, None), ("b", 1, 2, Some("compact"))]);
+}
+
+#[test]
+fn a_node_of_this_release_follows_the_variables_and_an_older_one_ignores_them() {
+    let new = tempfile::tempdir().unwrap();
+    assert_values(
+        &start(new.path(), "KAFKA_NUM_PARTITIONS=4 KAFKA_NODE_ID=5"),
+        "num.partitions=4 node-id=5",
+    );
+    let later = start(new.path(), "KAFKA_LOG_RETENTION_MS=1 KAFKA_NODE_ID=6");
+    assert_values(&later, "num.partitions= log.retention.ms=1 node-id=");
+    assert!(later.problems.warnings[0].contains("num.partitions"));
+    assert_values(&start(new.path(), ""), "log.retention.ms=");
+
+    let old = tempfile::tempdir().unwrap();
+    let saved =
+        "kafka = \"0.0.0.0:9092\" # from flag\nadvertise = \"localhost:9092\" # from flag\n";
+    std::fs::write(old.path().join(KEPT_SETTINGS_FILE), saved).unwrap();
+    let resolved = start(old.path(), "KAFKA_LOG_RETENTION_MS=1 KAFKA_SSL_KEYSTORE_PASSWORD=x");
+    assert_values(&resolved, "log.retention.ms= advertise=localhost:9092 admin=0.0.0.0:9644");
+    assert!(resolved.problems.warnings[0].contains("PURLIN_LOG_RETENTION_MS"));
+    let consent = "KAFKA_LOG_RETENTION_MS=1 PURLIN_PURLIN_KAFKA_VARIABLES_ENABLE=true";
+    assert_values(&start(old.path(), consent), "log.retention.ms=1");
+}

@@ -1,0 +1,47 @@
+//! What a node's settings ask of its cluster, besides the node's own configuration.
+
+use super::layer::{Layer, Problems};
+use super::units;
+use crate::settings::{self, Owner};
+use crate::types::NodeId;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Provisions {
+    /// Defaults that all nodes must agree on. `None` if this node's settings have no say in them.
+    pub cluster_defaults: Option<BTreeMap<String, String>>,
+    /// Created at each start, unless they exist.
+    pub topics: Vec<WantedTopic>,
+    /// The id that a new node takes if it is free.
+    pub preferred_id: Option<NodeId>,
+    /// Whether the node is the first of Kafka's voters, which creates the cluster. `None` if they name no other node.
+    pub is_first_voter: Option<bool>,
+    /// A variable that asks for TLS or logins between the nodes.
+    pub secured_by: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WantedTopic {
+    pub name: String,
+    pub partitions: i32,
+    pub replicas: i16,
+    pub cleanup_policy: Option<String>,
+}
+
+impl Provisions {
+    /// Moves the settings that belong to the cluster out of `layer`. Earlier layers win.
+    pub(super) fn take_cluster_defaults(&mut self, layer: &mut Layer, problems: &mut Problems) {
+        let defaults = self.cluster_defaults.get_or_insert_default();
+        layer.retain(|key, setting| {
+            let row = settings::broker(key)
+                .filter(|row| matches!(row.owner, Owner::Cluster | Owner::TopicOrCluster));
+            let Some(row) = row else { return true };
+            let plain = units::plain_value(key, setting.value.trim());
+            match plain.and_then(|value| row.definition.check(&value).map(|()| value)) {
+                Ok(value) => _ = defaults.entry(key.clone()).or_insert(value),
+                Err(reason) => problems.errors.push(setting.invalid(key, reason)),
+            }
+            false
+        });
+    }
+}

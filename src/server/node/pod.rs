@@ -1,0 +1,88 @@
+//! What a node of the Helm chart does by itself, where an operator would do it on a machine.
+//!
+//! A pod's volume outlives a scale-down, and its address outlives its volume. So a pod that finds the
+//! directory of a removed node joins again, and one that has replaced a node removes it.
+
+use super::running::Services;
+use super::{Error, data_dir};
+use crate::config::POD_VARIABLE;
+use crate::env::disk::{Disk, RealDisk};
+use crate::env::shutdown::Shutdown;
+use crate::env::{pulse, spawn};
+use crate::log::{read_small, replace_small};
+use crate::metadata::Command;
+use crate::metadata::state::{UnregisterBroker, succession};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Names the pod in which the directory's node last served.
+const FILE: &str = "pod";
+
+/// A replaced node is removed when two checks in a row find it so. A script that removes it comes first.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Pod {
+    uid: String,
+    data_dir: PathBuf,
+}
+
+impl Pod {
+    pub(super) fn of(data_dir: &Path) -> Option<Self> {
+        Some(Self { uid: std::env::var(POD_VARIABLE).ok()?, data_dir: data_dir.to_owned() })
+    }
+
+    /// Runs from when the node serves until the shutdown.
+    pub(super) async fn run(self, services: Arc<Services>, mut shutdown: Shutdown) {
+        let work = async {
+            let record =
+                move || replace_small(&RealDisk, &self.data_dir.join(FILE), self.uid.as_bytes());
+            if let Some(Err(error)) = spawn::blocking("pod", record).await {
+                purlin_base::warn!(%error, "cannot record this pod in the data directory");
+            }
+            remove_predecessors(&services).await;
+        };
+        tokio::select! {
+            () = shutdown.wait() => {}
+            () = work => {}
+        }
+    }
+
+    /// Makes way for a new node if this one ended because it was removed. The pod in which it was
+    /// removed is about to go, and must not join again.
+    pub(super) fn clear_if_removed(&self, end: &Error) {
+        let served_in = read_small(&RealDisk, &self.data_dir.join(FILE)).ok().flatten();
+        if !end.is_removal() || served_in.as_deref() == Some(self.uid.as_bytes()) {
+            return;
+        }
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+        match data_dir::rename_aside(&disk, &self.data_dir, "removed", "old") {
+            Ok(aside) => purlin_base::warn!(
+                aside = %aside.display(),
+                "set the directory of a removed node aside; the next start joins as a new node"
+            ),
+            Err(error) => {
+                purlin_base::error!(%error, "cannot set the directory of a removed node aside; delete this pod's claim")
+            }
+        }
+    }
+}
+
+async fn remove_predecessors(services: &Services) {
+    let mut earlier = Vec::new();
+    loop {
+        let status = services.metadata.status();
+        let retired =
+            succession::retired(services.metadata.image().state(), &status.voters, status.node_id);
+        for &node_id in retired.iter().filter(|id| earlier.contains(*id)) {
+            let outcome = services
+                .metadata
+                .propose(Command::UnregisterBroker(UnregisterBroker { node_id }))
+                .await;
+            purlin_base::info!(node = %node_id, ?outcome, "removing the node that this pod has replaced");
+        }
+        earlier = retired;
+        pulse::sleep(CHECK_INTERVAL).await;
+    }
+}

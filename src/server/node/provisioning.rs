@@ -1,0 +1,180 @@
+//! Gives the cluster the defaults and the topics that this node's settings ask for.
+
+use super::running::Services;
+use crate::config::{Provisions, WantedTopic};
+use crate::env::disk::RealDisk;
+use crate::env::shutdown::Shutdown;
+use crate::env::{pulse, rng, spawn};
+use crate::log::{read_small, replace_small};
+use crate::metadata::state::configs::{ConfigResource, declared};
+use crate::metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
+use crate::metadata::{Command, Response};
+use crate::settings::topic::CLEANUP_POLICY;
+use crate::types::TopicId;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The cluster's defaults that this node last declared, as lines of `KEY=VALUE`.
+const FILE: &str = "cluster-defaults";
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The work that is left.
+#[derive(Debug)]
+pub(super) struct Provisioner {
+    file: PathBuf,
+    /// `None` for a new node.
+    earlier: Option<ConfigMap>,
+    declared: Option<ConfigMap>,
+    topics: Vec<WantedTopic>,
+    /// Why it is left, as last logged.
+    obstacle: String,
+}
+
+impl Provisioner {
+    pub(super) fn new(provisions: &Provisions, data_dir: &Path, is_new: bool) -> Self {
+        let file = data_dir.join(FILE);
+        let bytes = read_small(&RealDisk, &file).ok().flatten().unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        let earlier = (!is_new)
+            .then(|| pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+        Self {
+            file,
+            earlier,
+            declared: provisions.cluster_defaults.clone(),
+            topics: provisions.topics.clone(),
+            obstacle: String::new(),
+        }
+    }
+
+    /// Returns whether all is done. A topic may have to wait for further nodes.
+    pub(super) async fn attempt(&mut self, services: &Services) -> bool {
+        let outcome = self.declare(services).await.and(self.create_topics(services).await);
+        let Err(obstacle) = outcome else { return true };
+        if obstacle != self.obstacle {
+            purlin_base::warn!("{obstacle}; trying again");
+            self.obstacle = obstacle;
+        }
+        false
+    }
+
+    /// Repeats the attempt until it succeeds, and ends with the shutdown.
+    pub(super) async fn finish(mut self, services: Arc<Services>, mut shutdown: Shutdown) {
+        let work = async {
+            while !self.attempt(&services).await {
+                pulse::sleep(RETRY_PAUSE).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = shutdown.wait() => {}
+            () = work => {}
+        }
+    }
+
+    async fn declare(&mut self, services: &Services) -> Result<(), String> {
+        let Some(declared) = &self.declared else { return Ok(()) };
+        let failed = |cause: String| format!("cannot set the cluster's defaults: {cause}");
+        if let Some(command) =
+            declared::change(services.metadata.image().state(), self.earlier.as_ref(), declared)
+        {
+            let response = services
+                .metadata
+                .propose(command)
+                .await
+                .map_err(|error| failed(error.to_string()))?;
+            if let Response::AlterConfigs(results) = response {
+                results
+                    .into_iter()
+                    .try_for_each(|result| result.map_err(|refusal| failed(refusal.message)))?;
+            }
+            purlin_base::info!(?declared, "set the cluster's defaults");
+        }
+        let image = services.metadata.image();
+        for (key, value) in declared {
+            if image.state().configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(key))
+                != Some(value)
+            {
+                purlin_base::warn!(
+                    "{key} was changed in the cluster, so this node's value does not apply; to go back to it, run \
+                     `purlin cluster config set {key}={value}`"
+                );
+            }
+        }
+        if self.earlier.as_ref().unwrap_or(&ConfigMap::new()) != declared {
+            let text: String =
+                declared.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+            let file = self.file.clone();
+            let record = move || replace_small(&RealDisk, &file, text.as_bytes());
+            if let Some(Err(error)) = spawn::blocking("cluster defaults", record).await {
+                purlin_base::warn!(%error, "cannot record the cluster's defaults; the next start sets them again");
+            }
+        }
+        self.declared = None;
+        Ok(())
+    }
+
+    async fn create_topics(&mut self, services: &Services) -> Result<(), String> {
+        let image = services.metadata.image();
+        self.topics.retain(|topic| image.topic_by_name(&topic.name).is_none());
+        // A topic that waits for nodes must not fill the metadata log with refusals.
+        let nodes = image.brokers_alive().count();
+        let (due, waiting): (Vec<_>, Vec<_>) =
+            self.topics.iter().partition(|topic| topic.replicas as usize <= nodes);
+        let mut obstacle = waiting
+            .first()
+            .map(|topic| format!("topic {} waits for {} nodes", topic.name, topic.replicas));
+        if !due.is_empty() {
+            let command = Command::CreateTopics(CreateTopics {
+                topics: due.into_iter().map(new_topic).collect(),
+                partitions_default: 1,
+                replication_factor_default: -1,
+                validate_only: false,
+                now: services.reconciler.clock.now(),
+            });
+            let response = services
+                .metadata
+                .propose(command)
+                .await
+                .map_err(|error| format!("cannot create topics: {error}"))?;
+            let Response::CreateTopics(results) = response else {
+                return Err("cannot create topics".to_owned());
+            };
+            for result in results {
+                match result.outcome {
+                    Err(refusal) if refusal.kind == RefusalKind::InvalidReplicationFactor => {
+                        obstacle = Some(refusal.message);
+                        continue;
+                    }
+                    Err(refusal) if refusal.kind == RefusalKind::TopicExists => {}
+                    Err(refusal) => purlin_base::error!(
+                        topic = result.name,
+                        reason = refusal.message,
+                        "cannot create a topic"
+                    ),
+                    Ok(_) => purlin_base::info!(
+                        topic = result.name,
+                        "created a topic of KAFKA_CREATE_TOPICS"
+                    ),
+                }
+                self.topics.retain(|topic| topic.name != result.name);
+            }
+        }
+        obstacle.map_or(Ok(()), Err)
+    }
+}
+
+fn new_topic(wanted: &WantedTopic) -> NewTopic {
+    let policy =
+        wanted.cleanup_policy.clone().map(|policy| (CLEANUP_POLICY.name.to_owned(), Some(policy)));
+    NewTopic {
+        name: wanted.name.clone(),
+        id: TopicId(rng::id_bytes()),
+        partitions: wanted.partitions,
+        replication_factor: wanted.replicas,
+        assignments: Vec::new(),
+        configs: policy.into_iter().collect(),
+    }
+}
