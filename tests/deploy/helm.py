@@ -15,6 +15,7 @@ import shutil
 import ssl
 import subprocess
 import threading
+import uuid
 
 from common import DEPLOY, PURLIN, STOP_SECONDS, eventually, get, purlin, scratch, until_healthy
 from ruamel.yaml import YAML
@@ -89,6 +90,7 @@ class Pod:
     def __init__(self, release, ordinal):
         self.release, self.ordinal = release, ordinal
         self.name, self.root = f"purlin-{ordinal}", release.work / f"purlin-{ordinal}"
+        self.uid = str(uuid.uuid4())
         spec = release.stateful_set["spec"]["template"]["spec"]
         (self.root / "data/lost+found").mkdir(parents=True, exist_ok=True)
         for volume in spec["volumes"]:
@@ -111,7 +113,7 @@ class Pod:
         return text
 
     def environment(self, container):
-        fields = {"metadata.name": self.name, "spec.nodeName": f"worker-{self.ordinal}", f"metadata.labels['{ZONE}']": zone(self.ordinal)}
+        fields = {"metadata.name": self.name, "metadata.uid": self.uid, "spec.nodeName": f"worker-{self.ordinal}", f"metadata.labels['{ZONE}']": zone(self.ordinal)}
         given = {one["name"]: one.get("value") or fields[one["valueFrom"]["fieldRef"]["fieldPath"]] for one in container["env"]}
         for source in container.get("envFrom", []):
             given = {name: base64.b64decode(data).decode() for name, data in self.release.secrets[source["secretRef"]["name"]].items()} | given

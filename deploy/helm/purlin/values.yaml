@@ -1,6 +1,6 @@
 # docs/reference/HELM.md explains these values.
 
-# Remove a node with `purlin node remove` before you lower this.
+# When you lower this, `helm upgrade` first moves the replicas off the pods that go.
 replicas: 3
 
 # Build it with deploy/package or from deploy/Dockerfile, and push it to your registry.
@@ -18,6 +18,7 @@ bootstrap: true
 clusterDomain: cluster.local
 
 # Broker settings under Kafka's names, such as `log.retention.ms: 604800000`. A change restarts the pods.
+# Those that all nodes share, such as min.insync.replicas, become the cluster's defaults.
 config: {}
 
 # text or json.
@@ -30,6 +31,8 @@ security:
   existingSecret: ""
   # More DNS names or addresses for the nodes' certificates.
   certificateNames: []
+  # A Secret with tls.crt, tls.key and ca.crt. Clients then see that certificate instead of the built-in ones.
+  tlsSecret: ""
 
 rack:
   # Where a pod finds its zone:
@@ -47,7 +50,10 @@ external:
   # Clients are told POD.DOMAIN:PORT. You create those DNS records.
   domain: ""
   port: 9094
+  # LoadBalancer, NodePort or ClusterIP.
   serviceType: LoadBalancer
+  # With NodePort, pod N has this port plus N. It ends in 0. Without a domain, clients are told the machine's address.
+  firstNodePort: 30090
   # Local keeps the clients' addresses, for host ACLs, quotas and login throttling. Cluster replaces them with a node's.
   externalTrafficPolicy: Local
   annotations: {}
@@ -81,6 +87,13 @@ serviceAccount:
   # For a cloud identity, such as eks.amazonaws.com/role-arn.
   annotations: {}
 
+# The pods' user and group. With `assigned`, the platform chooses them, as OpenShift does.
+runAs:
+  user: 65532
+  group: 65532
+  assigned: false
+
+# Set limits.memory too: a node sizes its buffers for three quarters of that, or else of the whole machine.
 resources:
   requests:
     cpu: "1"
@@ -94,8 +107,16 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
-# Seconds for a restarted pod to catch up before a rolling update takes the next one.
+# Jobs that check the settings before an upgrade, and remove nodes before a scale-down.
+hooks:
+  enabled: true
+  # Those of the nodes, if this is empty. Add one that keeps a service mesh from adding a sidecar, with which a job never ends.
+  podAnnotations: {}
+
+# Seconds for which a pod must be ready before it counts as available.
 minReadySeconds: 30
 terminationGracePeriodSeconds: 90
 

@@ -58,6 +58,12 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if hasKey $.Values.config "purlin.remote.url" }}{{ fail "set tieredStorage.url or purlin.remote.url in config, not both" }}{{ end }}
 "purlin.remote.url" = {{ toJson . }}
 {{- end }}
+{{- if .Values.security.tlsSecret }}
+{{- if not .Values.security.enabled }}{{ fail "security.tlsSecret needs security.enabled" }}{{ end }}
+"ssl.keystore.location" = "/etc/purlin-tls/tls.crt"
+"ssl.key.location" = "/etc/purlin-tls/tls.key"
+"ssl.truststore.location" = "/etc/purlin-tls/ca.crt"
+{{- end }}
 {{- if (.Values.tieredStorage).instanceCredentials }}
 "purlin.remote.instance.credentials" = true
 {{- end }}
@@ -68,4 +74,116 @@ allowPrivilegeEscalation: false
 readOnlyRootFilesystem: true
 capabilities:
   drop: [ALL]
+{{- end -}}
+
+{{- define "purlin.isNodePort" -}}
+{{ if and .Values.external.enabled (eq .Values.external.serviceType "NodePort") }}true{{ end }}
+{{- end -}}
+
+{{/* `helm upgrade --reuse-values` does not add the defaults of a newer chart. */}}
+{{- define "purlin.firstNodePort" -}}
+{{ .Values.external.firstNodePort | default 30090 | int }}
+{{- end -}}
+
+{{- define "purlin.externalAddress" -}}
+{{- with .Values.external -}}
+{{- if include "purlin.isNodePort" $ -}}
+{{- if gt (int $.Values.replicas) 10 }}{{ fail "external.serviceType NodePort takes at most 10 replicas" }}{{ end -}}
+{{- if semverCompare "<1.28.0-0" $.Capabilities.KubeVersion.Version }}{{ fail "external.serviceType NodePort needs Kubernetes 1.28" }}{{ end -}}
+{{- /* A pod cannot add, so its ordinal becomes the port's last digit. */ -}}
+{{ if .domain }}$(POD_NAME).{{ .domain }}{{ else }}$(HOST_IP){{ end }}:{{ div (include "purlin.firstNodePort" $) 10 }}$(POD_INDEX)
+{{- else -}}
+$(POD_NAME).{{ required "external.domain is required with external.enabled" .domain }}:{{ int .port }}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The arguments that a node and the check of its settings share. */}}
+{{- define "purlin.settings" -}}
+{{- $protocol := ternary "SASL_SSL" "PLAINTEXT" .Values.security.enabled -}}
+{{- $external := .Values.external -}}
+- --config=/etc/purlin/purlin.toml
+- --set=listeners=INTERNAL://0.0.0.0:9092{{ if $external.enabled }},EXTERNAL://0.0.0.0:{{ int $external.port }}{{ end }}
+- --set=advertised.listeners=INTERNAL://$(POD_NAME).{{ include "purlin.domain" . }}:9092{{ if $external.enabled }},EXTERNAL://{{ include "purlin.externalAddress" . }}{{ end }}
+- --set=listener.security.protocol.map=INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }}
+{{- end -}}
+
+{{/* The variables that they share. */}}
+{{- define "purlin.variables" -}}
+- name: POD_NAME
+  valueFrom:
+    fieldRef: { fieldPath: metadata.name }
+- name: PURLIN_POD_UID
+  valueFrom:
+    fieldRef: { fieldPath: metadata.uid }
+{{- if include "purlin.isNodePort" . }}
+- name: HOST_IP
+  valueFrom:
+    fieldRef: { fieldPath: status.hostIP }
+- name: POD_INDEX
+  valueFrom:
+    fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+{{- end }}
+{{- with (.Values.tieredStorage).region }}
+- { name: AWS_REGION, value: {{ . | quote }} }
+{{- end }}
+{{- with (.Values.tieredStorage).endpoint }}
+- { name: AWS_ENDPOINT_URL, value: {{ . | quote }} }
+{{- end }}
+{{- end -}}
+
+{{- define "purlin.image" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- include "purlin.containerSecurity" . | nindent 2 }}
+{{- end -}}
+
+{{/* What every pod of the chart has. */}}
+{{- define "purlin.pod" -}}
+{{- $runAs := .Values.runAs | default dict -}}
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  {{- if not $runAs.assigned }}
+  runAsUser: {{ dig "user" 65532 $runAs | int }}
+  runAsGroup: {{ dig "group" 65532 $runAs | int }}
+  fsGroup: {{ dig "group" 65532 $runAs | int }}
+  {{- end }}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . | quote }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* The volumes that settings may name. 288 is mode 0440. */}}
+{{- define "purlin.userVolumes" -}}
+{{- with .Values.security.tlsSecret }}
+- name: tls
+  secret: { secretName: {{ . | quote }}, defaultMode: 288 }
+{{- end }}
+{{- with .Values.extraVolumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- define "purlin.userMounts" -}}
+{{- if .Values.security.tlsSecret }}
+- { name: tls, mountPath: /etc/purlin-tls, readOnly: true }
+{{- end }}
+{{- with .Values.extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
 {{- end -}}

@@ -45,7 +45,9 @@ metadata:
   name: {{ $name }}-{{ $ordinal }}-external
   labels: {{- include "purlin.labels" $ | nindent 4 }}
   annotations:
-    external-dns.alpha.kubernetes.io/hostname: {{ $name }}-{{ $ordinal }}.{{ $.Values.external.domain }}
+    {{- with $.Values.external.domain }}
+    external-dns.alpha.kubernetes.io/hostname: {{ $name }}-{{ $ordinal }}.{{ . }}
+    {{- end }}
     {{- with $.Values.external.annotations }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   type: {{ $.Values.external.serviceType }}
@@ -57,6 +59,10 @@ spec:
   selector: {{- include "purlin.selector" $ | nindent 4 }}
     statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $ordinal }}
   ports:
-    - { name: kafka, port: {{ $.Values.external.port }} }
+    - name: kafka
+      port: {{ $.Values.external.port }}
+      {{- if include "purlin.isNodePort" $ }}
+      nodePort: {{ add (include "purlin.firstNodePort" $) $ordinal }}
+      {{- end }}
 {{- end }}
 {{- end }}

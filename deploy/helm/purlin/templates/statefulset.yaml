@@ -2,14 +2,6 @@
 {{- $host := printf "$(POD_NAME).%s" (include "purlin.domain" .) -}}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled -}}
 {{- $readsNode := eq .Values.rack.source "nodeLabel" -}}
-{{- $listeners := "INTERNAL://0.0.0.0:9092" -}}
-{{- $protocol := ternary "SASL_SSL" "PLAINTEXT" .Values.security.enabled -}}
-{{- $advertised := printf "INTERNAL://%s:9092" $host -}}
-{{- with .Values.external }}{{ if .enabled }}
-{{- $domain := required "external.domain is required with external.enabled" .domain -}}
-{{- $listeners = printf "%s,EXTERNAL://0.0.0.0:%d" $listeners (int .port) -}}
-{{- $advertised = printf "%s,EXTERNAL://$(POD_NAME).%s:%d" $advertised $domain (int .port) -}}
-{{- end }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -32,30 +24,8 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}
-      enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ . | quote }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . | quote }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "purlin.pod" . | nindent 6 }}
       {{- if .Values.requireSeparateNodes }}
       affinity:
         podAntiAffinity:
@@ -99,9 +69,7 @@ spec:
       {{- end }}
       containers:
         - name: purlin
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          securityContext: {{- include "purlin.containerSecurity" . | nindent 12 }}
+          {{- include "purlin.image" . | nindent 10 }}
           args:
             - node
             - join
@@ -111,10 +79,7 @@ spec:
             {{- end }}
             - --seed={{ include "purlin.seeds" . }}
             - --data-dir=/var/lib/purlin/data
-            - --config=/etc/purlin/purlin.toml
-            - --set=listeners={{ $listeners }}
-            - --set=advertised.listeners={{ $advertised }}
-            - --set=listener.security.protocol.map=INTERNAL:{{ $protocol }},EXTERNAL:{{ $protocol }}
+            {{- include "purlin.settings" . | nindent 12 }}
             - --rpc=0.0.0.0:9192
             - --advertise-rpc={{ $host }}:9192
             - --admin=0.0.0.0:9644
@@ -125,9 +90,7 @@ spec:
             - --cert-name={{ include "purlin.certificateNames" . }}
             {{- end }}
           env:
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: { fieldPath: metadata.name }
+            {{- include "purlin.variables" . | nindent 12 }}
             {{- if eq .Values.rack.source "podLabel" }}
             - name: PURLIN_RACK
               valueFrom:
@@ -137,12 +100,6 @@ spec:
             # Commands under `kubectl exec` log in as admin.
             - name: PURLIN_COMMAND_CONFIG
               value: /var/lib/purlin/data/admin.properties
-            {{- end }}
-            {{- with (.Values.tieredStorage).region }}
-            - { name: AWS_REGION, value: {{ . | quote }} }
-            {{- end }}
-            {{- with (.Values.tieredStorage).endpoint }}
-            - { name: AWS_ENDPOINT_URL, value: {{ . | quote }} }
             {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- with (.Values.tieredStorage).existingSecret }}
@@ -173,8 +130,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 6
+          # Evictions and rolling updates count ready pods, so a pod is ready only with its replicas in sync.
           readinessProbe:
-            httpGet: { path: /readyz, port: admin, scheme: {{ $scheme }} }
+            httpGet: { path: "/readyz?in-sync", port: admin, scheme: {{ $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
@@ -185,7 +143,9 @@ spec:
             {{- if .Values.security.enabled }}
             - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
             {{- end }}
+            {{- with include "purlin.userMounts" . | trim }}{{ . | nindent 12 }}{{ end }}
       volumes:
+        {{- with include "purlin.userVolumes" . | trim }}{{ . | nindent 8 }}{{ end }}
         - name: config
           configMap: { name: {{ $name }} }
         {{- if .Values.security.enabled }}

@@ -1,0 +1,148 @@
+{{- define "purlin.hook" -}}
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+helm.sh/hook-output-log-policy: hook-failed
+{{- end -}}
+
+{{- define "purlin.hookPod" -}}
+metadata:
+  # Not the nodes' labels, which would add this pod to their Services and their disruption budget.
+  labels:
+    app.kubernetes.io/name: purlin-hook
+    app.kubernetes.io/instance: {{ .Release.Name | quote }}
+    apps.kubernetes.io/pod-index: "0"
+    {{- with omit (.Values.podLabels | default dict) "app.kubernetes.io/name" }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- with (.Values.hooks).podAnnotations | default .Values.podAnnotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  {{- include "purlin.pod" . | nindent 2 }}
+{{- end -}}
+
+{{- define "purlin.hookResources" -}}
+resources:
+  requests: { cpu: 50m, memory: 64Mi }
+  limits: { cpu: 500m, memory: 256Mi }
+{{- end -}}
+
+{{- if dig "enabled" true (.Values.hooks | default dict) }}
+{{- $name := include "purlin.name" . }}
+# A setting that a node would refuse fails the upgrade, before any pod stops.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-check
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-install,pre-upgrade
+    helm.sh/hook-weight: "0"
+    {{- include "purlin.hook" . | nindent 4 }}
+data:
+  purlin.toml: |
+    {{- include "purlin.config" . | nindent 4 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-check
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: post-install,pre-upgrade
+    helm.sh/hook-weight: "1"
+    {{- include "purlin.hook" . | nindent 4 }}
+spec:
+  backoffLimit: 0
+  # For tools that apply it as a plain Job, whose template cannot change.
+  ttlSecondsAfterFinished: 600
+  template:
+    {{- include "purlin.hookPod" . | nindent 4 }}
+      {{- /* A cloud identity belongs to the service account. One that comes with this upgrade cannot be checked. */}}
+      {{- $hasAccount := lookup "v1" "ServiceAccount" .Release.Namespace $name }}
+      {{- if $hasAccount }}
+      serviceAccountName: {{ $name }}
+      {{- end }}
+      containers:
+        - name: check
+          {{- include "purlin.image" . | nindent 10 }}
+          {{- include "purlin.hookResources" . | nindent 10 }}
+          args:
+            - config
+            - check
+            {{- include "purlin.settings" . | nindent 12 }}
+            {{- if and (.Values.tieredStorage).url (or (.Values.serviceAccount).annotations (not $hasAccount)) }}
+            - --set=purlin.remote.instance.credentials=true
+            {{- end }}
+            {{- if .Values.security.enabled }}
+            - --secure
+            {{- end }}
+          env:
+            {{- include "purlin.variables" . | nindent 12 }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with (.Values.tieredStorage).existingSecret }}
+          envFrom:
+            - secretRef: { name: {{ . | quote }} }
+          {{- end }}
+          volumeMounts:
+            - { name: config, mountPath: /etc/purlin, readOnly: true }
+            {{- if .Values.security.enabled }}
+            - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
+            {{- end }}
+            {{- with include "purlin.userMounts" . | trim }}{{ . | nindent 12 }}{{ end }}
+      volumes:
+        - name: config
+          configMap: { name: {{ $name }}-check }
+        {{- if .Values.security.enabled }}
+        - name: secret
+          secret: { secretName: {{ include "purlin.secret" . | quote }}, defaultMode: 288, optional: true }
+        {{- end }}
+        {{- with include "purlin.userVolumes" . | trim }}{{ . | nindent 8 }}{{ end }}
+{{- /* No replicas means a pause, in which every node keeps its place. */}}
+{{- $running := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) | int }}
+{{- $wanted := int .Values.replicas }}
+{{- if and (gt $wanted 0) (gt $running $wanted) }}
+{{- $hosts := list }}
+{{- range untilStep $wanted $running 1 }}
+{{- $hosts = append $hosts (printf "%s-%d.%s" $name . (include "purlin.domain" $)) }}
+{{- end }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-scale-down
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-weight: "2"
+    {{- include "purlin.hook" . | nindent 4 }}
+spec:
+  backoffLimit: 1
+  template:
+    {{- include "purlin.hookPod" . | nindent 4 }}
+      containers:
+        - name: remove
+          {{- include "purlin.image" . | nindent 10 }}
+          {{- include "purlin.hookResources" . | nindent 10 }}
+          args:
+            - node
+            - remove
+            - --host={{ join "," $hosts }}
+            - --bootstrap={{ $name }}-0.{{ include "purlin.domain" . }}:9092
+            - --connect-timeout=30
+          {{- if .Values.security.enabled }}
+            - --command-config=/var/lib/purlin/data/admin.properties
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/purlin, readOnly: true }
+      # It logs in as commands in pod 0 do. Only a pod on the same machine can share that volume.
+      volumes:
+        - name: data
+          persistentVolumeClaim: { claimName: data-{{ $name }}-0 }
+      affinity:
+        podAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { statefulset.kubernetes.io/pod-name: {{ $name }}-0 }
+          {{- end }}
+{{- end }}
+{{- end }}
