@@ -85,6 +85,7 @@ class Plan:
             install("clients-tools"),
             install("privileged-tools"),
             install("deploy-tools"),
+            install("box-tools"),
             install("console-tools"),
             install("downloads", needs=("clients-tools",)),
             install("http-tools"),
@@ -109,6 +110,8 @@ class Plan:
             self.tier("privileged", "tiers", "privileged-tools"),
             script("tour", needs=("build",)),
             script("deploy", needs=("build", "deploy-tools")),
+            # Kubernetes takes both cores, and starved pods would lose their controller.
+            step("box", needs=("build", "box-tools"), after=("test",), root=True, alone=True, limit=1200),
             script("console", needs=("build", "console-tools"), load=BUSY_LOAD, group="busy"),
             script("http", needs=("build", "http-tools")),
             script("tables", needs=("build", "tables-tools")),

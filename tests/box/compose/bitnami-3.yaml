@@ -1,0 +1,37 @@
+x-shared: &shared
+  KAFKA_CFG_PROCESS_ROLES: controller,broker
+  KAFKA_CFG_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093,EXTERNAL://:9094
+  KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,EXTERNAL:PLAINTEXT
+  KAFKA_CFG_CONTROLLER_QUORUM_VOTERS: 0@kafka-0:9093,1@kafka-1:9093,2@kafka-2:9093
+  KAFKA_CFG_CONTROLLER_LISTENER_NAMES: CONTROLLER
+  KAFKA_CFG_INTER_BROKER_LISTENER_NAME: PLAINTEXT
+  KAFKA_CFG_OFFSETS_TOPIC_REPLICATION_FACTOR: 3
+  KAFKA_CFG_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 3
+  KAFKA_CFG_TRANSACTION_STATE_LOG_MIN_ISR: 2
+  KAFKA_KRAFT_CLUSTER_ID: AAAAAAAAAAAAAAAAAAAAAg
+
+services:
+  kafka-0:
+    image: bitnami/kafka
+    ports: [19094:9094]
+    volumes: [data0:/bitnami/kafka]
+    environment:
+      <<: *shared
+      KAFKA_CFG_NODE_ID: 0
+      KAFKA_CFG_ADVERTISED_LISTENERS: PLAINTEXT://:9092,EXTERNAL://localhost:19094
+  kafka-1:
+    image: bitnami/kafka
+    ports: [29094:9094]
+    volumes: [data1:/bitnami/kafka]
+    environment:
+      <<: *shared
+      KAFKA_CFG_NODE_ID: 1
+      KAFKA_CFG_ADVERTISED_LISTENERS: PLAINTEXT://:9092,EXTERNAL://localhost:29094
+  kafka-2:
+    image: bitnami/kafka
+    ports: [39094:9094]
+    volumes: [data2:/bitnami/kafka]
+    environment:
+      <<: *shared
+      KAFKA_CFG_NODE_ID: 2
+      KAFKA_CFG_ADVERTISED_LISTENERS: PLAINTEXT://:9092,EXTERNAL://localhost:39094

@@ -1,0 +1,279 @@
+"""The chart on Kubernetes. The tests run no command of Purlin's that changes the cluster's nodes."""
+
+import base64
+import json
+import time
+
+import kubernetes
+import pytest
+from box import BOX, CURRENT, PREVIOUS, Load, attempt, build_image, manual, sh, succeeds, write
+from kubernetes import api
+from purlin_cluster import eventually
+
+PAGE = "reference/HELM.md"
+DEFAULT = "/api/v1/namespaces/default"
+SERVICE = "purlin.default.svc.cluster.local:9092"
+short = pytest.mark.short
+
+#: What one small machine without a registry needs.
+SMALL = "--set image.repository=localhost/purlin,rack.image=localhost/curl:1,requireSeparateNodes=false,resources.requests.cpu=300m,resources.requests.memory=100Mi"
+
+
+@pytest.fixture(scope="module", autouse=True)
+def cluster():
+    kubernetes.start()
+    kubernetes.image_of("localhost/curl:1", "sh sed curl cp", "--change 'ENV PATH=/usr/bin'")
+    kubernetes.load_image(build_image(CURRENT, "localhost/purlin:current"))
+
+
+@pytest.fixture(autouse=True)
+def release(request):
+    failures = request.session.testsfailed
+    yield
+    if request.session.testsfailed > failures:
+        print(attempt("kubectl get pods,pdb,pvc; kubectl get events | tail -n 20").stdout)
+        for name in pods():
+            print(f"-- {name}\n" + attempt(f"kubectl logs {name} --all-containers --tail 25").stdout)
+    # The box ends with the last test.
+    if request.node is not request.session.items[-1]:
+        attempt("helm uninstall purlin; kubectl delete jobs,pods,pvc,secrets --all --grace-period 1")
+
+
+def pods():
+    kubernetes.check_programs()
+    return {pod["metadata"]["name"]: pod for pod in api(f"{DEFAULT}/pods")[1]["items"]}
+
+
+def is_ready(pod):
+    conditions = {one["type"]: one["status"] for one in pod["status"].get("conditions", [])}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
+
+
+def await_rollout(count=3):
+    def is_done():
+        current = api("/apis/apps/v1/namespaces/default/statefulsets/purlin")[1]
+        nodes = [pod for pod in pods().values() if pod["metadata"].get("labels", {}).get("app.kubernetes.io/name") == "purlin"]
+        is_updated = [is_ready(pod) and pod["metadata"]["labels"]["controller-revision-hash"] == current["status"].get("updateRevision") for pod in nodes]
+        return current["status"].get("observedGeneration") == current["metadata"]["generation"] and is_updated == [True] * count
+
+    eventually(is_done, f"{count} ready pods", 300)
+
+
+def inside(command, ordinal=0):
+    return sh(f"kubectl exec purlin-{ordinal} -c purlin -- purlin {command}")
+
+
+def await_healthy():
+    succeeds("kubectl exec purlin-0 -c purlin -- purlin cluster health")
+
+
+def nodes():
+    return json.loads(inside("node list -o json"))
+
+
+def is_fully_replicated():
+    """Whether three running nodes hold every partition."""
+    counts = [row["replicas"] for row in nodes() if row["state"] == "active"]
+    return counts[0] >= 6 and counts == counts[:1] * 3
+
+
+def install(flags="", staged=CURRENT, count=3):
+    sh(f"helm install purlin {staged}/deploy/helm/purlin {SMALL} --set image.tag={staged.name},replicas={count} {flags}")
+    await_rollout(count)
+    await_healthy()
+    inside(f"topic create orders -p 6 -r {min(count, 3)}")
+
+
+def upgrade(flags):
+    return attempt(f"helm upgrade purlin deploy/helm/purlin --reuse-values {flags}")
+
+
+def roll_out(flags, count=3):
+    done = upgrade(flags)
+    assert done.returncode == 0, done.stderr
+    await_rollout(count)
+
+
+def login(ca=None):
+    """The settings of a client, as the manual gets them."""
+    password = base64.b64decode(api(f"{DEFAULT}/secrets/purlin")[1]["data"]["admin-password"]).decode()
+    ca = ca or write(BOX / "ca.pem", inside("node ca show --pem") + "\n")
+    return {"security.protocol": "SASL_SSL", "ssl.ca.location": str(ca), "sasl.mechanism": "SCRAM-SHA-256", "sasl.username": "admin", "sasl.password": password}
+
+
+def evict(ordinal, dry_run=False):
+    name = f"purlin-{ordinal}"
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+    status, response = api(f"{DEFAULT}/pods/{name}/eviction" + "?dryRun=All" * dry_run, eviction)
+    assert status in (201, 429), response
+    return status == 201
+
+
+def replace(ordinal):
+    """Evicts a pod as soon as the budget allows it, and takes its volume, as the loss of a machine with a local disk does."""
+    name = f"purlin-{ordinal}"
+    old = pods()[name]["metadata"]["uid"]
+    # The claim stays for as long as the pod uses it.
+    api(f"{DEFAULT}/persistentvolumeclaims/data-{name}", method="DELETE")
+    eventually(lambda: evict(ordinal), f"the eviction of {name}", 180)
+    eventually(lambda: name in pods() and pods()[name]["metadata"]["uid"] != old, f"a new {name}")
+
+
+def claims():
+    return api(f"{DEFAULT}/persistentvolumeclaims")[1]["items"]
+
+
+@short
+def test_a_pod_that_loses_its_volume_is_whole_again_before_the_next_eviction():
+    install()
+    assert {row["rack"] for row in nodes()} == {"north"}
+    with Load(SERVICE, "orders", login()):
+        replace(2)
+        eventually(lambda: evict(1, dry_run=True), "room in the budget", 180)
+        held = {(row["role"], row["replicas"]) for row in nodes() if row["state"] == "active"}
+        assert held == {("voter", 6)}, nodes()
+        before = {name: pod["metadata"]["uid"] for name, pod in pods().items() if is_ready(pod)}
+        refused = upgrade("--set-json 'config={\"log.retenton.ms\":1}'")
+        assert refused.returncode != 0 and "did you mean 'log.retention.ms'" in sh("kubectl logs job/purlin-check"), refused
+        assert {name: pod["metadata"]["uid"] for name, pod in pods().items() if is_ready(pod)} == before
+
+
+def test_an_upgrade_scaling_and_the_replacement_of_every_pod_lose_nothing():
+    kubernetes.load_image(build_image(PREVIOUS, "localhost/purlin:previous"))
+    install("--set-json 'config={\"log.retention.hours\":48}'", PREVIOUS)
+    with Load(SERVICE, "orders", login()) as load:
+        roll_out("--set bootstrap=false")
+        roll_out("--set image.tag=current")
+        for count in (5, 3, 4, 3):
+            roll_out(f"--set replicas={count}", count)
+            eventually(lambda: [bool(row["replicas"]) for row in nodes()] == [True] * count, f"replicas on {count} nodes")
+            load.advances()
+        old = {row["node"] for row in nodes()}
+        for ordinal in range(3):
+            replace(ordinal)
+        await_rollout()
+        eventually(lambda: not old & {row["node"] for row in nodes()}, "the removal of the old ids")
+    assert [(row["state"], row["role"]) for row in nodes()] == [("active", "voter")] * 3
+    assert is_fully_replicated()
+    await_healthy()
+
+
+def test_a_scale_down_that_would_cost_replicas_changes_nothing():
+    install("--set security.enabled=false")
+    assert upgrade("--set replicas=2").returncode != 0
+    assert "replication factor of orders" in sh("kubectl logs job/purlin-scale-down").replace("'", "")
+    assert [row["state"] for row in nodes()] == ["active"] * 3
+
+
+def test_no_pod_is_evicted_while_a_node_in_maintenance_is_not_replaced():
+    install()
+    [old] = [row["node"] for row in nodes() if row["address"].startswith("purlin-2.")]
+    inside(f"node maintenance {old}")
+    replace(2)
+    eventually(lambda: [row["state"] for row in nodes()].count("active") == 3, "the new node")
+    for _ in range(15):
+        assert not evict(1, dry_run=True)
+        time.sleep(1)
+    inside(f"node maintenance {old} --undo")
+    eventually(lambda: evict(1, dry_run=True), "room in the budget")
+
+
+def test_clients_read_and_delete_while_all_volumes_are_full_and_the_volumes_grow():
+    install("--set storage.size=300Mi,security.enabled=false")
+    inside("topic create junk -p 1 -r 3")
+    with Load(SERVICE, "orders") as load:
+        pass
+    for claim in claims():
+        attempt(f"cat /dev/zero >{kubernetes.volume_of(claim)}/other")
+    eventually(lambda: all("disk_full" in row["findings"] for row in nodes()), "full disks")
+    # Longer than the readiness probe takes to fail.
+    time.sleep(10)
+    load.check()
+    sh(f"purlin topic delete junk -b {SERVICE}")
+    sh(manual(PAGE, "--cascade=orphan"))
+    await_rollout()
+    with Load(SERVICE, "other"):
+        await_healthy()
+    load.check()
+    assert {claim["status"]["capacity"]["storage"] for claim in claims()} == {"200Gi"}
+
+
+def test_a_default_of_the_cluster_follows_the_values_but_not_over_an_operators_change():
+    def value():
+        [row] = json.loads(inside("cluster config get min.insync.replicas -o json"))
+        return None if row["source"] == "default" else row["value"]
+
+    install(count=1)
+    roll_out("--set-json 'config={\"min.insync.replicas\":3}'", 1)
+    assert value() == "3"
+    inside("cluster config set min.insync.replicas=2")
+    sh("kubectl delete pod purlin-0")
+    await_rollout(1)
+    assert value() == "2"
+    inside("cluster config set min.insync.replicas=3")
+    sh(f"helm upgrade purlin deploy/helm/purlin {SMALL} --reset-values --set image.tag=current,replicas=1")
+    await_rollout(1)
+    assert value() is None
+    for refused in ("--set tieredStorage.url=s3://bucket/without-keys", "--set-json 'config={\"purlin.http.listener\":\"0.0.0.0:9644\"}'"):
+        assert upgrade(refused).returncode != 0
+        assert "error:" in sh("kubectl logs job/purlin-check")
+
+
+def test_the_admin_password_changes_only_by_a_command():
+    def set_secret(password):
+        api(f"{DEFAULT}/secrets/purlin", {"stringData": {"admin-password": password}}, "PATCH")
+
+    def logs_in(settings):
+        file = write(BOX / "client.properties", "".join(f"{key}={value}\n" for key, value in settings.items()))
+        return attempt(f"purlin topic list -b {SERVICE} --command-config {file}").returncode == 0
+
+    def restart():
+        sh("kubectl delete pod purlin-0")
+        await_rollout(1)
+
+    install(count=1)
+    first = login()
+    set_secret("second-password")
+    restart()
+    second = login()
+    assert logs_in(first) and not logs_in(second)
+    advice = "purlin user set-password admin --password-file /etc/purlin-secret/admin-password"
+    assert advice in sh("kubectl logs purlin-0 -c purlin")
+    sh(manual(PAGE, advice))
+    await_healthy()
+    set_secret(first["sasl.password"])
+    restart()
+    await_healthy()
+    assert logs_in(second) and not logs_in(first)
+
+
+def test_node_ports_own_certificates_extra_volumes_a_memory_limit_and_any_user():
+    tls = BOX / "tls"
+    sh(f"""
+        mkdir {tls}; cd {tls}
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=purlin -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key \
+            -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:*.purlin-nodes.default.svc.cluster.local,IP:{kubernetes.ADDRESS}'
+        kubectl create secret generic own --from-file tls.crt --from-file tls.key --from-file ca.crt
+    """)
+    values = write(BOX / "values.json", json.dumps({
+        "external": {"enabled": True, "serviceType": "NodePort"}, "security": {"tlsSecret": "own"}, "runAs": {"user": 1000720000, "group": 0},
+        "extraVolumes": [{"name": "scratch", "emptyDir": {}}], "extraVolumeMounts": [{"name": "scratch", "mountPath": "/scratch"}],
+        "resources": {"limits": {"memory": "1Gi"}},
+    }))
+    install(f"--values {values}")
+    with Load(f"{kubernetes.ADDRESS}:30091", "orders", login(tls / "ca.crt")):
+        inside("cluster backup /scratch/backup")
+    assert {(kubernetes.volume_of(claim) / "data").stat().st_uid for claim in claims()} == {1000720000}
+
+
+def test_the_manuals_recovery_brings_back_a_cluster_that_lost_two_volumes():
+    install()
+    with Load(SERVICE, "orders", login()) as load:
+        pass
+    sh("kubectl delete pvc data-purlin-0 data-purlin-2 --wait=false; kubectl delete pod purlin-0 purlin-2")
+    sh(manual(PAGE, "node\", \"recover\""), seconds=400)
+    await_rollout()
+    await_healthy()
+    eventually(is_fully_replicated, "three replicas")
+    load.check()
