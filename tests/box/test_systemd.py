@@ -48,7 +48,9 @@ class Machine:
             --machine=m{self.number} --hostname={self.name} --network-namespace-path=/run/netns/m{self.number} --directory={self.root}
             systemd.unit=multi-user.target"""
         # Each systemd needs a cgroup of its own.
-        move = f"for root in /sys/fs/cgroup /sys/fs/cgroup/{{systemd,unified}}; do [[ ! -e $root/cgroup.procs ]] || {{ mkdir $root/m$$; echo $$ >$root/m$$/cgroup.procs; }}; done"
+        move = """for root in /sys/fs/cgroup /sys/fs/cgroup/{systemd,unified}; do
+            if [[ -e $root/cgroup.procs ]]; then mkdir $root/m$$; echo $$ >$root/m$$/cgroup.procs; fi
+        done"""
         self.process = subprocess.Popen(["bash", "-c", f"{move}; exec {' '.join(words.split())}"], stdin=subprocess.DEVNULL)
         pid = eventually(lambda: attempt(f"pgrep --parent {self.process.pid} --exact systemd").stdout.strip(), "systemd")
         write(BOX / f"bin/on-{self.name}", f'#!/bin/sh\nexec nsenter --all --target {pid} env -i PATH=/usr/bin:/usr/sbin sh -c "$*"\n', 0o755)
