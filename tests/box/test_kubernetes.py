@@ -116,7 +116,7 @@ def replace(ordinal):
     # The claim stays for as long as the pod uses it.
     api(f"{DEFAULT}/persistentvolumeclaims/data-{name}", method="DELETE")
     eventually(lambda: evict(ordinal), f"the eviction of {name}", 180)
-    eventually(lambda: name in pods() and pods()[name]["metadata"]["uid"] != old, f"a new {name}")
+    eventually(lambda: (pod := pods().get(name)) and pod["metadata"]["uid"] != old, f"a new {name}")
 
 
 def claims():
