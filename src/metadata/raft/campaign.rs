@@ -41,7 +41,7 @@ impl Voter {
                 continue;
             }
             if self.leads() {
-                self.cold_start.end_as_leader();
+                self.cold_start.end();
             }
             if self.log().vote().committed {
                 attempts = Attempts::default();

@@ -6,7 +6,7 @@ use super::super::wire;
 use super::clean_stop::CleanStop;
 use super::hearing::{Audience, Learner, Responses, TermSkip};
 use super::log_store::LogView;
-use super::rules::{Survey, Trust};
+use super::rules::Survey;
 use super::types::Vote;
 use super::voter::Voter;
 use crate::env::rng;
@@ -33,8 +33,7 @@ pub(super) struct ColdStart {
     serving: OnceLock<BTreeSet<u64>>,
     /// How the previous run ended, if cleanly.
     stop: Option<CleanStop>,
-    skipped_to: Mutex<Option<u64>>,
-    has_led: AtomicBool,
+    stood_from: Mutex<Option<u64>>,
 }
 
 /// A vote request for term 0, which older releases reject. It is granted once the cold start is
@@ -61,25 +60,21 @@ impl ColdStart {
     /// The term from which a candidate goes on: see [`TermSkip`].
     pub(super) fn fresh_term(
         &self,
-        own: u64,
-        vote: Vote,
-        trust: Trust,
+        term: u64,
         misses_a_term: bool,
         now: TimestampMs,
     ) -> Option<u64> {
+        let mut stood_from = self.stood_from.lock();
         let skip = TermSkip {
-            own,
-            vote,
-            trust,
+            term,
             is_cold: !self.is_over(),
             misses_a_term,
             stop: self.stop,
-            skipped_to: *self.skipped_to.lock(),
-            has_led: self.has_led.load(Ordering::Relaxed),
+            stood_from: *stood_from,
         };
-        let term = skip.fresh_term(now, u64::from(rng::positive_i32().unsigned_abs()))?;
-        *self.skipped_to.lock() = Some(term);
-        Some(term)
+        let fresh = skip.fresh_term(now, u64::from(rng::positive_i32().unsigned_abs()));
+        *stood_from = fresh.or(Some(term));
+        fresh
     }
 
     /// What a clean stop records now.
@@ -101,11 +96,6 @@ impl ColdStart {
 
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn end_as_leader(&self) {
-        self.has_led.store(true, Ordering::Relaxed);
-        self.end();
     }
 
     pub(super) fn is_over(&self) -> bool {

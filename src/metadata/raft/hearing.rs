@@ -5,8 +5,8 @@
 //! A quorum of voters that stopped cleanly has forgotten nothing, and need not wait for them.
 
 use super::clean_stop::CleanStop;
-use super::rules::{self, Survey, Trust, Voters};
-use super::types::{LogId, Vote};
+use super::rules::{self, Survey, Voters};
+use super::types::LogId;
 use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::TimestampMs;
@@ -153,38 +153,31 @@ impl Hearing {
 
 /// A candidate. If its directory is an old copy, a member may know a run with the same terms and
 /// leaders, whose entries Raft would take for the new ones. Asking all voters does not rule that out:
-/// the voters may have changed since the copy, or since that run.
+/// the voters may have changed since the copy, or since that run. Nor does having followed or led.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TermSkip {
-    pub(super) own: u64,
-    pub(super) vote: Vote,
-    pub(super) trust: Trust,
+    pub(super) term: u64,
     pub(super) is_cold: bool,
     /// Whether a member has not told its term.
     pub(super) misses_a_term: bool,
     /// How the previous run ended, if cleanly.
     pub(super) stop: Option<CleanStop>,
-    /// The term to which this run last skipped.
-    pub(super) skipped_to: Option<u64>,
-    /// Whether this run has won an election.
-    pub(super) has_led: bool,
+    /// The term from which this run's last candidacy went on.
+    pub(super) stood_from: Option<u64>,
 }
 
 impl TermSkip {
     /// The term to go on from, if it is not the present one.
     pub(super) fn fresh_term(self, now: TimestampMs, random: u64) -> Option<u64> {
-        // The leader that ended the cold start may know nothing of the forgotten run either.
-        let is_settled = (self.has_led && self.trust == Trust::Full)
+        if Planted::TermsNotSkipped.is_active()
             || (!self.is_cold && Planted::TermsSkippedOnlyWhenCold.is_active())
-            || (!self.misses_a_term && Planted::TermsSkippedOnlyForAbsentees.is_active());
-        if is_settled || Planted::TermsNotSkipped.is_active() {
+            || (!self.misses_a_term && Planted::TermsSkippedOnlyForAbsentees.is_active())
+        {
             return None;
         }
-        let present = self.vote.leader_id.term;
+        let present = self.term;
         // A repeated election goes on from a fresh term already, and terms are finite.
-        let is_retry = self
-            .skipped_to
-            .is_some_and(|term| term == present || self.vote.leader_id.node_id == self.own);
+        let is_retry = self.stood_from.is_some_and(|term| (term..=term + 1).contains(&present));
         // A wrong clock uses up many terms, so an ordinary start does not ask it.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
@@ -197,6 +190,7 @@ impl TermSkip {
 
 #[cfg(test)]
 mod tests {
+    use super::super::types::Vote;
     use super::*;
 
     #[test]
@@ -220,18 +214,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_run_that_may_have_forgotten_terms_skips_some() {
-        let vote = Vote::new(50, 2);
-        let cold = TermSkip {
-            own: 1,
-            vote,
-            trust: Trust::Full,
-            is_cold: true,
-            misses_a_term: true,
-            stop: None,
-            skipped_to: None,
-            has_led: false,
-        };
+    fn a_candidate_skips_terms_unless_it_goes_on_from_its_own() {
+        let cold =
+            TermSkip { term: 50, is_cold: true, misses_a_term: true, stop: None, stood_from: None };
         let warm = TermSkip { is_cold: false, misses_a_term: false, ..cold };
         let stopped_in =
             |term| CleanStop::next(None, false, Vote::new(term, 2), None, TimestampMs(0));
@@ -239,13 +224,11 @@ mod tests {
             (cold, Some(58)),
             (TermSkip { stop: stopped_in(50), ..cold }, Some(70)),
             (TermSkip { stop: stopped_in(3), ..cold }, Some(58)),
-            (TermSkip { skipped_to: Some(40), ..cold }, Some(58)),
-            (TermSkip { skipped_to: Some(50), ..cold }, None),
-            (TermSkip { skipped_to: Some(40), own: 2, ..cold }, None),
+            (TermSkip { stood_from: Some(48), ..cold }, Some(58)),
+            (TermSkip { stood_from: Some(49), ..cold }, None),
+            (TermSkip { stood_from: Some(50), ..cold }, None),
             (TermSkip { stop: stopped_in(50), misses_a_term: false, ..cold }, Some(58)),
             (warm, Some(58)),
-            (TermSkip { has_led: true, trust: Trust::Assumed, ..warm }, Some(58)),
-            (TermSkip { has_led: true, misses_a_term: true, ..warm }, None),
         ] {
             assert_eq!(skip.fresh_term(TimestampMs(10_000), 7), fresh, "{skip:?}");
         }

@@ -130,7 +130,7 @@ pub(super) async fn grant_vote(group: &Group, id: i32, vote: Vote) {
 }
 
 /// Nodes 1 and 3 have gone on without entries that the stopped node 2 has applied. With
-/// `outranks`, those are of a later term than their own.
+/// `outranks`, those are of a later term than their own, and otherwise of an earlier one.
 async fn forked(outranks: bool) -> Group {
     fork_with(outranks, async |group| group.kill(NodeId(2), None).await).await
 }
@@ -159,6 +159,9 @@ async fn fork_with(outranks: bool, silence_witness: impl AsyncFnOnce(&mut Group)
     group.kill(NodeId(3), None).await;
     group.restore(NodeId(3), copy);
     group.restart(NodeId(1)).await;
+    if !outranks {
+        raise_term(&group, 1, 100 * RANDOM_TERMS_MAX).await;
+    }
     group.restart(NodeId(3)).await;
     group.commit(NodeId(1)).await;
     register(group.node(1)).await;

@@ -161,14 +161,11 @@ impl World {
     pub(super) fn skip_terms(&mut self, id: u64, misses_a_term: bool, is_far: bool) {
         let Node { disk, process, .. } = self.node(id);
         let skip = TermSkip {
-            own: id,
-            vote: disk.vote,
-            trust: process.standing.trust,
+            term: disk.vote.leader_id.term,
             is_cold: process.is_cold,
             misses_a_term,
             stop: process.stop,
-            skipped_to: process.skipped_to,
-            has_led: process.has_led,
+            stood_from: process.stood_from,
         };
         let mut fresh = None;
         for attempt in 1..32 {
@@ -178,8 +175,8 @@ impl World {
                 break;
             }
         }
+        self.process_mut(id).stood_from = fresh.or(Some(skip.term));
         if let Some(term) = fresh {
-            self.process_mut(id).skipped_to = Some(term);
             self.adopt(id, Vote::new(term, 0));
         }
     }
@@ -237,7 +234,6 @@ impl World {
             process.role = Role::Leader([0; SLOTS]);
             process.has_lease = true;
             process.is_cold = false;
-            process.has_led = true;
             self.note_election(id);
             self.write(id, Fact::Other);
         }

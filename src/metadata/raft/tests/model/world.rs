@@ -48,8 +48,7 @@ pub(super) struct Process {
     pub(super) is_cold: bool,
     /// The time since a quorum first supported it during its cold start.
     pub(super) waited: Option<Duration>,
-    pub(super) skipped_to: Option<u64>,
-    pub(super) has_led: bool,
+    pub(super) stood_from: Option<u64>,
     pub(super) stop: Option<CleanStop>,
     /// From the metadata at the start: who served, and with which registration this node did.
     pub(super) serving: Set,
@@ -74,8 +73,7 @@ impl Process {
             is_diverged: false,
             is_cold: true,
             waited: None,
-            skipped_to: None,
-            has_led: false,
+            stood_from: None,
             stop: disk.stop.take().filter(|stop| stop.vouches_for(trust, disk.vote, disk.last())),
             serving: brokers.serving,
             served: brokers.served[id as usize].map(broker_epoch),
@@ -156,7 +154,6 @@ impl World {
                 standing: Standing { trust: Trust::Full, target: None },
                 has_lease: true,
                 is_cold: false,
-                has_led: id == 1,
                 ..Process::open(id, &mut disk)
             };
             Node { disk: Disk { vote, ..disk }, process, run: 0 }
