@@ -60,20 +60,22 @@ impl ColdStart {
     /// The term from which a candidate goes on: see [`TermSkip`].
     pub(super) fn fresh_term(
         &self,
-        term: u64,
+        own: u64,
+        vote: Vote,
         misses_a_term: bool,
         now: TimestampMs,
     ) -> Option<u64> {
         let mut stood_from = self.stood_from.lock();
         let skip = TermSkip {
-            term,
+            own,
+            vote,
             is_cold: !self.is_over(),
             misses_a_term,
             stop: self.stop,
             stood_from: *stood_from,
         };
         let fresh = skip.fresh_term(now, u64::from(rng::positive_i32().unsigned_abs()));
-        *stood_from = fresh.or(Some(term));
+        *stood_from = fresh.or(Some(vote.leader_id.term));
         fresh
     }
 

@@ -6,7 +6,7 @@
 
 use super::clean_stop::CleanStop;
 use super::rules::{self, Survey, Voters};
-use super::types::LogId;
+use super::types::{LogId, Vote};
 use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::TimestampMs;
@@ -156,7 +156,8 @@ impl Hearing {
 /// the voters may have changed since the copy, or since that run. Nor does having followed or led.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TermSkip {
-    pub(super) term: u64,
+    pub(super) own: u64,
+    pub(super) vote: Vote,
     pub(super) is_cold: bool,
     /// Whether a member has not told its term.
     pub(super) misses_a_term: bool,
@@ -175,9 +176,12 @@ impl TermSkip {
         {
             return None;
         }
-        let present = self.term;
+        let present = self.vote.leader_id.term;
         // A repeated election goes on from a fresh term already, and terms are finite.
-        let is_retry = self.stood_from.is_some_and(|term| (term..=term + 1).contains(&present));
+        // One that has yielded to a rival skips again, or the two could stay in step.
+        let is_retry = self.stood_from.is_some_and(|term| {
+            term == present || self.vote.leader_id == Vote::new(term + 1, self.own).leader_id
+        });
         // A wrong clock uses up many terms, so an ordinary start does not ask it.
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
@@ -190,7 +194,6 @@ impl TermSkip {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::Vote;
     use super::*;
 
     #[test]
@@ -215,8 +218,14 @@ mod tests {
 
     #[test]
     fn a_candidate_skips_terms_unless_it_goes_on_from_its_own() {
-        let cold =
-            TermSkip { term: 50, is_cold: true, misses_a_term: true, stop: None, stood_from: None };
+        let cold = TermSkip {
+            own: 2,
+            vote: Vote::new(50, 2),
+            is_cold: true,
+            misses_a_term: true,
+            stop: None,
+            stood_from: None,
+        };
         let warm = TermSkip { is_cold: false, misses_a_term: false, ..cold };
         let stopped_in =
             |term| CleanStop::next(None, false, Vote::new(term, 2), None, TimestampMs(0));
@@ -226,6 +235,7 @@ mod tests {
             (TermSkip { stop: stopped_in(3), ..cold }, Some(58)),
             (TermSkip { stood_from: Some(48), ..cold }, Some(58)),
             (TermSkip { stood_from: Some(49), ..cold }, None),
+            (TermSkip { stood_from: Some(49), own: 1, ..cold }, Some(58)),
             (TermSkip { stood_from: Some(50), ..cold }, None),
             (TermSkip { stop: stopped_in(50), misses_a_term: false, ..cold }, Some(58)),
             (warm, Some(58)),

@@ -328,8 +328,8 @@ impl Voter {
 
     /// Precedes an election: see [`ColdStart::fresh_term`].
     pub(super) async fn skip_terms(&self, misses_a_term: bool) {
-        let (present, now) = (self.log().vote().leader_id.term, self.network.clock.now());
-        if let Some(term) = self.cold_start.fresh_term(present, misses_a_term, now) {
+        let (vote, now) = (self.log().vote(), self.network.clock.now());
+        if let Some(term) = self.cold_start.fresh_term(self.id, vote, misses_a_term, now) {
             // An error means that openraft has stopped.
             let _ = self.raft.vote(VoteRequest::new(Vote::new(term, 0), self.log().last())).await;
         }

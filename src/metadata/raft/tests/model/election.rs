@@ -161,7 +161,8 @@ impl World {
     pub(super) fn skip_terms(&mut self, id: u64, misses_a_term: bool, is_far: bool) {
         let Node { disk, process, .. } = self.node(id);
         let skip = TermSkip {
-            term: disk.vote.leader_id.term,
+            own: id,
+            vote: disk.vote,
             is_cold: process.is_cold,
             misses_a_term,
             stop: process.stop,
@@ -175,7 +176,7 @@ impl World {
                 break;
             }
         }
-        self.process_mut(id).stood_from = fresh.or(Some(skip.term));
+        self.process_mut(id).stood_from = fresh.or(Some(skip.vote.leader_id.term));
         if let Some(term) = fresh {
             self.adopt(id, Vote::new(term, 0));
         }
