@@ -5,7 +5,7 @@
 //! `PURLIN_PAUSE_ROUNDS` and `PURLIN_PAUSE_MS` change how often and how long; `faults.sh` runs 20
 //! rounds of 10 s. `PURLIN_PAUSE_SHORT_ROUNDS` is how often a node stands still for a moment.
 
-use crate::common::cluster::{Cluster, PartitionView, View, metric};
+use crate::common::cluster::{Cluster, PartitionView, View};
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::history::{Id, Outcome, Sent};
 use crate::common::load::{Plan, Run, value_of};
@@ -138,11 +138,8 @@ fn short_pauses_leave_the_group_with_a_controller() {
     let mut cluster = Cluster::start(3);
     // Leaderships that move are entries of the metadata.
     cluster.create_topic(TOPIC, 50, 3, &[("min.insync.replicas", "2")]);
-    let terms = |cluster: &mut Cluster| {
-        let ids = cluster.ids();
-        let term = |id: i32| metric(&cluster.node(id).ready().admin, "purlin_metadata_term");
-        ids.into_iter().filter_map(term).max().expect("somebody answers")
-    };
+    // Candidates skip terms, so the term does not count elections.
+    let elections = |cluster: &Cluster| cluster.logs().matches("standing for election").count();
     let controller = |cluster: &Cluster| {
         let deadline = Wait::up_to(PATIENCE).start();
         loop {
@@ -155,7 +152,7 @@ fn short_pauses_leave_the_group_with_a_controller() {
     for round in 0..rounds {
         let ids = cluster.ids();
         let place = usize::try_from(round).expect("small") % ids.len();
-        let before = terms(&mut cluster);
+        let before = elections(&cluster);
         let victim = if round % 3 == 2 { ids[place] } else { controller(&cluster) };
         let pause = Duration::from_millis(600 + round * 397 % 1150);
         cluster.node(victim).signal(Signal::STOP);
@@ -163,10 +160,13 @@ fn short_pauses_leave_the_group_with_a_controller() {
         cluster.node(victim).signal(Signal::CONT);
         std::thread::sleep(Duration::from_millis(500));
         let found = controller(&cluster);
-        let begun = terms(&mut cluster) - before;
-        println!("node {victim} slept {pause:?}; then {found} is the controller, {begun} terms on");
-        assert!(begun <= 20, "{begun} terms without a controller\n{}", cluster.logs());
+        let begun = elections(&cluster) - before;
+        println!(
+            "node {victim} slept {pause:?}; {found} is the controller after {begun} elections"
+        );
+        assert!(begun <= 20, "{begun} elections without a controller\n{}", cluster.logs());
     }
+    assert!(elections(&cluster) > 0, "no pause caused an election\n{}", cluster.logs());
     cluster.wait_in_sync(PATIENCE);
     cluster.assert_alive();
 }
