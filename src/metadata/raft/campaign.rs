@@ -80,8 +80,9 @@ impl Voter {
         let enough = |survey: &Survey| {
             rules::is_quorum(&voters, |id| id == self.id || survey.contains_key(&id))
         };
-        let survey = self.survey(backed_off(PAUSE, attempts.surveys), enough).await;
+        let mut survey = self.survey(backed_off(PAUSE, attempts.surveys), enough).await;
         let round_trip = began.elapsed();
+        self.apply_waivers(&mut survey).await;
         let silence = self.heard().at.elapsed();
         let candidate = Candidate {
             id: self.id,

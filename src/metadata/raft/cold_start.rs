@@ -1,8 +1,6 @@
 //! Asks the other members before a voter stands for election after a start (decision 021).
 //! `hearing` has the rules.
 
-use super::super::peers::RaftCall;
-use super::super::wire;
 use super::clean_stop::CleanStop;
 use super::hearing::{Audience, Learner, Responses, TermSkip};
 use super::log_store::LogView;
@@ -14,12 +12,11 @@ use crate::env::running::RunningInstant;
 use crate::env::sync::Mutex;
 use crate::types::TimestampMs;
 use futures::future::join_all;
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::VoteRequest;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::timeout;
 
 /// Lasts until this process has led, or has caught up with a leader.
 #[derive(Debug, Default)]
@@ -129,14 +126,8 @@ impl ColdStart {
 
 /// Asks only as many members as the rules need, and returns those to wait for.
 async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Duration) -> Vec<u64> {
-    let (membership, last, within) =
-        (voter.membership(), voter.log().last(), voter.timing().overdue());
-    let send = async |id: u64, request: VoteRequest<u64>| {
-        let address = &membership.membership().get_node(&id)?.rpc;
-        let call = voter.network.call(id, address, RaftCall::Vote(wire::pack(&request)), within);
-        wire::unpack::<VoteResponse<u64>>(&timeout(within, call).await.ok()?.ok()?).ok()
-    };
-    let ask = |id: u64| send(id, request());
+    let (membership, last) = (voter.membership(), voter.log().last());
+    let ask = |id: u64| voter.probe(id, request());
     let applied = voter.raft.data_metrics().borrow().last_applied;
     let mut heard = Responses {
         own: voter.id,
@@ -162,7 +153,7 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
     let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
     let ask_learner = async |id: u64| {
         let change = ask(id).await?.last_log_id;
-        Some(Learner { change, last: send(id, super::survey::request()).await?.last_log_id })
+        Some(Learner { change, last: voter.probe(id, super::survey::request()).await?.last_log_id })
     };
     let responses = join_all(learners.iter().copied().map(&ask_learner)).await;
     for (id, response) in learners.into_iter().zip(responses) {
@@ -174,7 +165,8 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
     if voter.cold_start.stop().is_some() {
         heard.stopped_cleanly.insert(voter.id);
         for id in survey.keys() {
-            if send(*id, stop_request()).await.is_some_and(|response| response.vote_granted) {
+            if voter.probe(*id, stop_request()).await.is_some_and(|response| response.vote_granted)
+            {
                 heard.stopped_cleanly.insert(*id);
             }
         }

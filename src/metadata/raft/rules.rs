@@ -1,7 +1,7 @@
 //! When a member may vote or stand for election. Pure: `voter` and `campaign` act on it.
 //!
-//! Raft assumes that a member never forgets. These rules only withhold votes and candidacies, so
-//! they cannot break Raft; they keep it safe when one member did forget.
+//! Raft assumes that a member never forgets. These rules withhold votes and candidacies, to keep it
+//! safe when one member did forget. Only [`Seat`] grants a vote that openraft would refuse.
 
 use super::types::{LogId, Vote};
 use crate::types::mutant::Planted;
@@ -288,6 +288,31 @@ impl Candidate {
         } else {
             Verdict::Wait
         }
+    }
+}
+
+/// A member's place in the quorum, by its own log.
+///
+/// openraft lets only a voter stand. So a member that an uncommitted change has made a learner could
+/// block the election with a longer log, while the others still need its vote.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Seat {
+    pub(super) is_voter: bool,
+    pub(super) last: Option<LogId>,
+    pub(super) committed: Option<LogId>,
+    /// The last change of members that is known to be committed.
+    pub(super) committed_change: Option<LogId>,
+}
+
+impl Seat {
+    /// Whether the member accepts a candidate although that has a shorter log. Every entry after the
+    /// committed change needs a majority of voters without this member, and so does the candidate.
+    pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
+        let change = self.committed_change.filter(|_| !Planted::LearnerWaivesChange.is_active());
+        !self.is_voter
+            && last < self.last
+            && last >= self.committed.max(change)
+            && !Planted::LearnerBlocksElection.is_active()
     }
 }
 

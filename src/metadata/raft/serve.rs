@@ -130,7 +130,7 @@ impl Service {
         }
     }
 
-    async fn vote(&self, request: VoteRequest<u64>) -> Result<VoteResponse<u64>, Declined> {
+    async fn vote(&self, mut request: VoteRequest<u64>) -> Result<VoteResponse<u64>, Declined> {
         let voter = &self.voter;
         if request == survey::request() {
             return Ok(voter.report());
@@ -149,8 +149,15 @@ impl Service {
         if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
         }
+        let seat = voter.seat().await.filter(|seat| seat.waives_log_for(request.last_log_id));
+        if request == survey::waiver_request(request.last_log_id) {
+            return Ok(VoteResponse::new(voter.log().vote(), voter.log().last(), seat.is_some()));
+        }
         if voter.is_known_as_diverged(request.vote.leader_id.node_id) {
             return Err(declined("the candidate holds another history"));
+        }
+        if let Some(seat) = seat {
+            request.last_log_id = seat.last;
         }
         let response = voter.raft.vote(request).await.map_err(declined)?;
         if response.vote_granted {

@@ -10,14 +10,21 @@ use super::rules::{Report, Survey};
 use super::types::{LogId, Vote};
 use super::voter::Voter;
 use futures::StreamExt as _;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use openraft::raft::{VoteRequest, VoteResponse};
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The request that asks for a report.
 pub(super) fn request() -> VoteRequest<u64> {
     VoteRequest::new(Vote::default(), None)
+}
+
+/// Another such request. It is granted if the member would vote for a log that ends at `last`, although
+/// its own is longer.
+pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest<u64> {
+    VoteRequest::new(Vote::new(0, 3), last)
 }
 
 /// No real vote of term 0 is committed.
@@ -89,6 +96,31 @@ impl Voter {
         drop(calls);
         self.conflicts.sift(self, &mut survey).await;
         survey
+    }
+
+    /// Shortens the reported logs of the voters that would vote for this member's anyway.
+    pub(super) async fn apply_waivers(&self, survey: &mut Survey) {
+        let last = self.log().last();
+        let reports = survey.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));
+        let longer = reports.filter(|(_, report)| report.leaderless && report.last > last);
+        let asking = longer.map(async |(id, report)| {
+            if self.probe(id, waiver_request(last)).await.is_some_and(|it| it.vote_granted) {
+                report.last = last;
+            }
+        });
+        join_all(asking).await;
+    }
+
+    /// Sends a member a vote request for term 0.
+    pub(super) async fn probe(
+        &self,
+        id: u64,
+        request: VoteRequest<u64>,
+    ) -> Option<VoteResponse<u64>> {
+        let (membership, within) = (self.membership(), self.timing().overdue());
+        let address = &membership.membership().get_node(&id)?.rpc;
+        let call = self.network.call(id, address, RaftCall::Vote(wire::pack(&request)), within);
+        wire::unpack(&timeout(within, call).await.ok()?.ok()?).ok()
     }
 
     /// One member's report, if it responds.

@@ -8,7 +8,7 @@ use super::divergence::{self, Starts, Witness};
 use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
-use super::rules::{self, Standing, Trust, Voters};
+use super::rules::{self, Seat, Standing, Trust, Voters};
 use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
@@ -108,6 +108,18 @@ impl Voter {
 
     pub(super) fn voters(&self) -> Voters {
         self.membership().membership().get_joint_config().clone()
+    }
+
+    /// `None` if openraft has stopped.
+    pub(super) async fn seat(&self) -> Option<Seat> {
+        let (id, last) = (self.id, self.log().last());
+        let reading = self.raft.with_raft_state(move |state| Seat {
+            is_voter: state.membership_state.effective().voter_ids().any(|voter| voter == id),
+            last,
+            committed: state.committed,
+            committed_change: *state.membership_state.committed().log_id(),
+        });
+        reading.await.ok()
     }
 
     pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {

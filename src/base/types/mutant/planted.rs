@@ -348,6 +348,12 @@ planted! {
     /// After a cold start, a voter stands although another has a longer log.
     #[doc(hidden)]
     LongerLogNotAwaited,
+    /// A member that its own log makes a learner refuses every candidate with a shorter log.
+    #[doc(hidden)]
+    LearnerBlocksElection,
+    /// It accepts a candidate that lacks the last committed change of members.
+    #[doc(hidden)]
+    LearnerWaivesChange,
     /// After a cold start, voters do not wait for a learner that may have replaced one of them.
     #[doc(hidden)]
     SilentLearnerNotAwaited,

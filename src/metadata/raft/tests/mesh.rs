@@ -6,6 +6,7 @@ use super::super::super::{
     SnapshotOptions, StartAs, start,
 };
 use super::super::store::Owner;
+use super::super::types::TypeConfig;
 use super::slow_disk::{Delay, SlowDisk};
 use super::{CLUSTER, Dice};
 use crate::env::clock::{Clock, ManualClock};
@@ -13,10 +14,13 @@ use crate::env::disk_memory::MemoryDisk;
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::metadata::state::{Command, features};
+use crate::metadata::wire;
 use crate::rpc::{self, Alive, Disconnected, Identity, Payload};
 use crate::types::version::MetadataVersion;
 use crate::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
 use futures::future::BoxFuture;
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +49,8 @@ struct State {
     pieces: u64,
     /// After so many pieces of snapshots, the next is lost.
     lose_piece_after: Option<u64>,
+    /// Appends are lost if they have the entry that ends a change of voters.
+    loses_new_voters: bool,
 }
 
 impl Mesh {
@@ -57,6 +63,7 @@ impl Mesh {
             slow_ms: 0,
             pieces: 0,
             lose_piece_after: None,
+            loses_new_voters: false,
         })))
     }
 
@@ -79,6 +86,10 @@ impl Mesh {
 
     pub(super) fn lose_piece_after(&self, count: u64) {
         self.0.lock().lose_piece_after = Some(count);
+    }
+
+    pub(super) fn lose_new_voters(&self, loses: bool) {
+        self.0.lock().loses_new_voters = loses;
     }
 
     /// Cuts a node off from all others, both ways, or heals it.
@@ -125,6 +136,13 @@ struct Fate {
     answer_lost: bool,
 }
 
+fn has_uniform_members(request: &Payload) -> bool {
+    let request: AppendEntriesRequest<TypeConfig> = wire::unpack(request).expect("an append");
+    request.entries.iter().any(|entry| {
+        matches!(&entry.payload, EntryPayload::Membership(members) if members.get_joint_config().len() == 1)
+    })
+}
+
 impl Side {
     fn fate(&self, address: &str, call: Option<&RaftCall>) -> Result<Fate, rpc::Error> {
         let address = address.to_owned();
@@ -143,7 +161,10 @@ impl Side {
                 return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
         }
-        if let Some(RaftCall::Append(_)) = call {
+        if let Some(RaftCall::Append(request)) = call {
+            if state.loses_new_voters && has_uniform_members(request) {
+                return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
+            }
             before_ms = state.slow_ms;
         }
         let (mut twice, mut answer_lost) = (false, false);

@@ -4,7 +4,7 @@ use super::super::types::Vote;
 use super::faults::grant_vote;
 use super::members::{cut_the_log, register};
 use super::mesh::{Group, wait};
-use crate::metadata::state::{AllocateProducerIds, Command};
+use crate::metadata::state::{AllocateProducerIds, Command, UnregisterBroker};
 use crate::types::NodeId;
 use std::time::Duration;
 
@@ -75,5 +75,27 @@ async fn a_start_that_a_voter_knows_only_from_a_snapshot_exposes_a_rollback() {
     group.restart(NodeId(3)).await;
     assert!(group.elects_nobody().await);
     assert_eq!(group.node(1).handle().faults().rolled_back, [NodeId(3)]);
+    group.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_alone_knows_of_its_demotion_still_helps_to_elect_another() {
+    let mut group = Group::new(4, 3).await;
+    let leaving = group.controller().await;
+    let leader = group.node(leaving.0).handle().clone();
+    let voters = leader.status().voters;
+    let others: Vec<NodeId> = voters.into_iter().filter(|id| *id != leaving).collect();
+    group.mesh.lose_new_voters(true);
+    let removal = Command::UnregisterBroker(UnregisterBroker { node_id: leaving });
+    assert!(leader.propose_within(removal, Duration::from_millis(500)).await.is_err());
+    assert!(leader.status().learners.contains(&leaving));
+    assert!(group.node(others[1].0).handle().status().voters_change);
+
+    drop(leader);
+    group.kill(leaving, None).await;
+    group.kill(others[0], None).await;
+    group.mesh.lose_new_voters(false);
+    group.restart(leaving).await;
+    group.commit(others[1]).await;
     group.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use crate::metadata::raft::clean_stop::CleanStop;
 use crate::metadata::raft::divergence::{History, Starts};
-use crate::metadata::raft::rules::{self, Voters};
+use crate::metadata::raft::rules::{self, Seat, Voters};
 use crate::metadata::raft::types::{LogId, Vote, node_id};
 use crate::types::{BrokerEpoch, IncarnationId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -280,6 +280,19 @@ impl Disk {
     /// The entry of the last change of members.
     pub(super) fn members_id(&self) -> Option<LogId> {
         Some(self.log[last_members(&self.log).0].id)
+    }
+
+    /// A change is proposed only once the one before it is committed.
+    pub(super) fn seat(&self, own: u64) -> Seat {
+        let (index, members) = last_members(&self.log);
+        let committed =
+            if index < self.applied { index } else { last_members(&self.log[..index]).0 };
+        Seat {
+            is_voter: members.voting().has(own),
+            last: self.last(),
+            committed: self.last_applied(),
+            committed_change: Some(self.log[committed].id),
+        }
     }
 
     pub(super) fn has_peers(&self, own: u64) -> bool {

@@ -94,8 +94,16 @@ impl World {
     /// only ever withholds a candidacy. `skips_far` chooses the random number of skipped terms.
     pub(super) fn stand(&mut self, id: u64, skips_far: bool) {
         self.process_mut(id).has_lease = false;
-        let survey = self.survey(id);
+        let mut survey = self.survey(id);
         let disk = self.disk(id);
+        for (other, report) in &mut survey {
+            if let Some(report) = report.as_mut().filter(|report| report.leaderless)
+                && self.process(*other).standing.may_vote_for(disk.last())
+                && self.disk(*other).seat(*other).waives_log_for(disk.last())
+            {
+                report.last = disk.last();
+            }
+        }
         let voters = disk.members().joint_config();
         let candidate = Candidate {
             id,
@@ -191,7 +199,8 @@ impl World {
         }
         // openraft does not renew a leader's lease on itself.
         let is_leased = disk.vote.committed && process.has_lease && !self.leads(id);
-        let is_granted = !is_leased && last >= disk.last() && vote >= disk.vote;
+        let has_log = last >= disk.last() || disk.seat(id).waives_log_for(last);
+        let is_granted = !is_leased && has_log && vote >= disk.vote;
         if is_granted {
             self.adopt(id, vote);
             self.process_mut(id).has_lease = true;

@@ -70,7 +70,6 @@ rare! {
     DivergenceRecorded,
     DivergenceHiddenByPurge,
     ProgressAfterFork,
-    ChangeIsStuck,
     NoHistoryHasQuorum,
 }
 

@@ -31,9 +31,7 @@ impl World {
         self.shape.nodes.minus(self.running).into_iter().for_each(|id| self.start(id));
         let was_forked = self.judge.is_forked();
         let has_recovered = self.run_fairly(true);
-        if !has_recovered && self.is_change_stuck() {
-            self.judge.note(Rare::ChangeIsStuck);
-        } else if !has_recovered && self.lacks_a_winner() {
+        if !has_recovered && self.lacks_a_winner() {
             self.judge.note(Rare::NoHistoryHasQuorum);
         } else if !has_recovered {
             self.judge
@@ -43,16 +41,6 @@ impl World {
         }
     }
 
-    /// Limit: openraft lets a node stand only if its own log makes it a voter. While a change of voters
-    /// is uncommitted and one voter is faulty, the others may need a longer log that does not.
-    fn is_change_stuck(&self) -> bool {
-        let has_open_change = |id| {
-            let log = &self.disk(id).log;
-            !holds(&self.judge.committed, &log[..=last_members(log).0])
-        };
-        self.judge.fault.is_some() && self.running.into_iter().any(has_open_change)
-    }
-
     /// Limit: after a fork, a voter has forgotten a commit and truncated it for the other history.
     fn lacks_a_winner(&self) -> bool {
         let committed = &self.judge.committed;
@@ -60,17 +48,19 @@ impl World {
         self.judge.is_forked() && !last_members(committed).1.is_quorum(holders)
     }
 
-    /// Whether these nodes are a quorum, agree on the members, and have had no storage fault.
+    /// Whether these nodes are a quorum by the log of each, and have had no storage fault. Changes of
+    /// members by rival leaders look like a replacement, for which a cold start waits.
     pub(super) fn can_return(&self, returning: Set) -> bool {
-        let Some(first) = returning.into_iter().next() else { return false };
-        let members = self.disk(first).members();
-        self.judge.fault.is_none()
-            && members.is_quorum(returning)
-            && (self.shape.audience != Audience::All
-                || members.voting().minus(returning).count() == 0)
-            && returning
-                .into_iter()
-                .all(|id| self.disk(id).members_id() == self.disk(first).members_id())
+        let disks = returning.into_iter().map(|id| self.disk(id));
+        let Some(latest) = disks.max_by_key(|disk| disk.last()) else { return false };
+        let is_enough = |id| {
+            let members = self.disk(id).members();
+            members.is_quorum(returning)
+                && self.disk(id).members_id().is_some_and(|change| latest.includes(change))
+                && (self.shape.audience != Audience::All
+                    || members.voting().minus(returning).count() == 0)
+        };
+        self.judge.fault.is_none() && returning.into_iter().all(is_enough)
     }
 
     /// All nodes stop cleanly, and some start again. They wait for the others only if one had crashed.
