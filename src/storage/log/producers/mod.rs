@@ -321,12 +321,13 @@ impl Producers {
     /// Notes that the records below `start` are deleted.
     pub(super) fn note_start(&mut self, start: Offset) {
         self.undecided.take_if(|(_, end)| *end <= start);
-        // No repair will show which producers wrote in that range, so their sequences are unknown.
+        // No repair will show which producers wrote in that range, so their sequences are unknown, and
+        // so is whether their transactions ended there.
         if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
             self.by_id.retain(|producer| {
-                producer.transaction_start.is_some()
-                    || producer.batches.back().is_none_or(|seen| seen.last_offset >= end)
+                producer.batches.back().is_none_or(|seen| seen.last_offset >= end)
             });
+            self.open.retain(|_, id| self.by_id.contains_key(id));
         }
     }
 

@@ -472,6 +472,80 @@ fn a_corrupt_abort_marker_never_makes_its_transaction_stable() {
     assert_eq!(log.last_stable_offset(Offset(4)), Offset(4));
 }
 
+/// The offsets of the records that a `read_committed` consumer gets.
+fn committed_offsets(log: &Log) -> Vec<i64> {
+    let (start, stable) = (log.log_start_offset(), log.last_stable_offset(log.log_end_offset()));
+    let is_visible = |header: &BatchHeader| {
+        let at = header.base_offset;
+        let aborted = log.aborted_transactions(at, at.plus(1)).expect("read");
+        let is_aborted = aborted.iter().any(|one| one.producer_id == header.producer_id);
+        !header.is_control() && at < stable && !is_aborted
+    };
+    read_all(log, start).into_iter().filter(is_visible).map(|header| header.base_offset.0).collect()
+}
+
+#[test]
+fn transactions_keep_their_outcomes_once_a_corrupt_range_is_deleted() {
+    use super::compacting::{in_transaction, marker};
+    use crate::protocol::records::ControlKind;
+    for seed in 0..300 {
+        let mut dice = Seeded::new(seed);
+        let mut node = Node::new(MetadataVersion::LATEST);
+        let mut log = node.open();
+        let (mut open, mut sequences) = (BTreeMap::<i64, Vec<i64>>::new(), [0; 4]);
+        let (mut committed, mut batches) = (Vec::new(), Vec::new());
+        while batches.len() < 40 || !open.is_empty() {
+            let id = dice.below(4) as i64;
+            let is_late = batches.len() >= 40;
+            let done = if open.contains_key(&id) && (is_late || dice.chance(40)) {
+                let records = open.remove(&id).expect("open");
+                let kind = if dice.chance(50) { ControlKind::Commit } else { ControlKind::Abort };
+                committed.extend(records.into_iter().filter(|_| kind == ControlKind::Commit));
+                log.append_as_leader(marker(id, kind), LeaderEpoch(0), Origin::Coordinator)
+                    .expect("marked")
+            } else if is_late {
+                continue;
+            } else {
+                let done = append(&mut log, in_transaction(id, sequences[id as usize], "key"));
+                sequences[id as usize] += 1;
+                open.entry(id).or_default().push(done.base_offset.0);
+                done
+            };
+            batches.push(done.bytes);
+        }
+        flush(&mut log);
+        log.record_flushed();
+        drop(log);
+
+        let victim = dice.below(batches.len() as u64 - 1) as usize;
+        for (path, bytes) in node.files() {
+            if let Some(at) =
+                bytes.windows(batches[victim].len()).position(|it| it == batches[victim])
+            {
+                node.alter(&path, |bytes| bytes[at + BatchHeader::SIZE + 2] ^= 1);
+            } else if path.extension().is_some_and(|it| it == "snapshot") && dice.chance(50) {
+                node.room.disk.remove_file(&path).expect("removed");
+            }
+        }
+        let mut log = node.open();
+        let start = victim as i64 + 1 + dice.below((batches.len() - victim - 1) as u64) as i64;
+        log.raise_log_start(Offset(start)).expect("deleted");
+        committed.retain(|offset| *offset >= start);
+        committed.sort_unstable();
+        for is_clean in [seed % 2 == 0, true] {
+            assert_eq!(
+                log.last_stable_offset(log.log_end_offset()),
+                log.log_end_offset(),
+                "seed {seed}"
+            );
+            assert_eq!(committed_offsets(&log), committed, "seed {seed}");
+            log.close().expect("close");
+            node.room.hints.clean_shutdown = is_clean;
+            log = node.open();
+        }
+    }
+}
+
 #[test]
 fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     use super::compacting::{in_transaction, marker};
