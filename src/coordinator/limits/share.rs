@@ -12,8 +12,8 @@ pub(crate) const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long joins are deferred for an offset change that never reports its end.
 pub(crate) const HOLD_MS_MAX: i64 = 10_000;
 
-/// Interval at which a member's heartbeat verifies that its topics have stored state.
-pub(crate) const STATE_VERIFY_MS: i64 = 30_000;
+/// Interval at which a member is sent its assignment again, and its topics are checked for stored state.
+pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
 
 /// Ranges in the state of one share-partition: two for each unfinished record.
 pub(crate) const RANGES_MAX: usize = 3_200_000;

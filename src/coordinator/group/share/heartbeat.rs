@@ -11,7 +11,8 @@ use crate::coordinator::group::step::Step;
 use crate::coordinator::group::timers::Timer;
 use crate::coordinator::group::{Caller, Groups, Topics};
 use crate::limits::share::{
-    GROUP_BYTES_MAX, HELPER_HEARTBEAT_MS, MEMBER_BYTES_MAX, MEMBER_ID_CHARS_MAX, STATE_VERIFY_MS,
+    ASSIGNMENT_REPEAT_MS, GROUP_BYTES_MAX, HELPER_HEARTBEAT_MS, MEMBER_BYTES_MAX,
+    MEMBER_ID_CHARS_MAX,
 };
 use crate::limits::{GROUP_NAME_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
 use crate::protocol::messages::consumer_group_heartbeat::{
@@ -189,14 +190,17 @@ impl Groups {
         let may_help = super::helpers::widen(&mut assigned, &subscribed, backlogs, step.topics);
         let topics = by_topic(&assigned);
         let is_reassigned = assigned != member.assigned;
+        let now_ms = step.now.monotonic_ms;
         // A member that joins, missed a response or sends its subscription gets the whole assignment.
         let is_sent = is_reassigned
             || request.member_epoch != member.epoch
-            || request.subscribed_topic_names.is_some();
-        let now_ms = step.now.monotonic_ms;
+            || request.subscribed_topic_names.is_some()
+            || member.sent_at_ms.is_none_or(|at_ms| now_ms - at_ms >= ASSIGNMENT_REPEAT_MS);
         let mut to_initialize = Vec::new();
-        if is_sent || member.verified_at_ms.is_none_or(|at_ms| now_ms - at_ms >= STATE_VERIFY_MS) {
-            member.verified_at_ms = Some(now_ms);
+        if is_sent {
+            // Nothing shows whether a change within an epoch has arrived, so the next response repeats it.
+            let is_untraceable = is_reassigned && epoch == request.member_epoch;
+            member.sent_at_ms = (!is_untraceable).then_some(now_ms);
             to_initialize.extend(topics.keys().copied());
         }
         if is_reassigned || epoch != member.epoch {

@@ -7,6 +7,8 @@ mod assignor;
 mod heartbeat;
 mod helpers;
 mod state;
+#[cfg(test)]
+mod tests;
 
 pub(super) use state::ShareGroup;
 

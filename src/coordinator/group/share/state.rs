@@ -39,8 +39,8 @@ pub(super) struct Member {
     /// What the member was last sent.
     pub(super) assigned: Assignment,
     pub(super) target: Assignment,
-    /// When its topics' state was last initialised. Not stored.
-    pub(super) verified_at_ms: Option<i64>,
+    /// When it was last sent its assignment, and its topics' state was initialised. Not stored.
+    pub(super) sent_at_ms: Option<i64>,
 }
 
 pub(super) fn member_bytes(metadata: &ShareMemberValue) -> usize {
