@@ -1,8 +1,10 @@
 //! The files of a directory's [`AddressRecord`]: `address`, and `barred`.
 //!
-//! Older releases ignore both. `barred` counts by its existence, so no corruption lifts a bar.
+//! Older releases ignore both. `barred` counts by its existence, so no corruption lifts a bar, and a
+//! full disk can store one.
 
-use crate::env::disk::Disk;
+use super::reserve;
+use crate::env::disk::{Disk, OpenMode};
 use crate::log::{read_small, replace_small};
 use crate::metadata::ownership::AddressRecord;
 use std::io;
@@ -15,13 +17,19 @@ const ADDRESS_PREFIX: &str = "version=1\nrpc=";
 /// The stored address. `None` if the file is missing or corrupt; the metadata then has the address.
 pub(in crate::node) fn read(disk: &dyn Disk, root: &Path) -> Option<String> {
     let text = read_text(disk, &root.join(ADDRESS))?;
+    if text.is_empty() && disk.exists(&root.join(BARRED)).ok()? {
+        return Some(text);
+    }
     Some(text.strip_prefix(ADDRESS_PREFIX)?.strip_suffix('\n')?.to_owned())
 }
 
 /// Why the directory is barred, if it is.
 pub(in crate::node) fn read_bar(disk: &dyn Disk, root: &Path) -> io::Result<Option<String>> {
     let path = root.join(BARRED);
-    let evidence = || read_text(disk, &path).unwrap_or_default().trim().to_owned();
+    let evidence = || {
+        let text = read_text(disk, &path).filter(|text| !text.is_empty());
+        text.map_or("the details could not be stored".to_owned(), |text| text.trim().to_owned())
+    };
     Ok(disk.exists(&path)?.then(evidence))
 }
 
@@ -34,17 +42,29 @@ pub(in crate::node) fn save(
 ) -> io::Result<()> {
     // The bar comes first, because it matters more if only one write succeeds.
     if record.is_barred() {
-        replace_small(disk, &root.join(BARRED), format!("{evidence}\n").as_bytes())?;
+        let path = root.join(BARRED);
+        replace_small(disk, &path, format!("{evidence}\n").as_bytes())
+            .or_else(|_| empty(disk, root, BARRED))
+            // Some file systems need space even for an empty file, but not to rename one.
+            .or_else(|_| reserve::give_up(disk, root, &path))?;
     } else {
         lift_bar(disk, root)?;
     }
     match record.stored().filter(|stored| read(disk, root).as_ref() != Some(*stored)) {
         Some(stored) => {
             let text = format!("{ADDRESS_PREFIX}{stored}\n");
-            replace_small(disk, &root.join(ADDRESS), text.as_bytes())
+            let written = replace_small(disk, &root.join(ADDRESS), text.as_bytes());
+            written.or_else(
+                |error| if stored.is_empty() { empty(disk, root, ADDRESS) } else { Err(error) },
+            )
         }
         None => Ok(()),
     }
+}
+
+fn empty(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<()> {
+    disk.open(&root.join(name), OpenMode::CreateOrTruncate)?.sync_data()?;
+    disk.sync_dir(root)
 }
 
 /// Removes the bar, and returns whether there was one.
@@ -70,4 +90,44 @@ fn remove(disk: &dyn Disk, root: &Path, name: &str) -> io::Result<bool> {
 
 fn read_text(disk: &dyn Disk, path: &Path) -> Option<String> {
     String::from_utf8(read_small(disk, path).ok()??).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk_memory::MemoryDisk;
+    use crate::metadata::ownership::Start;
+
+    #[test]
+    fn a_bar_on_a_full_disk_outlasts_a_power_loss() {
+        let root = Path::new("/data");
+        let home = "home:9192".to_owned();
+        for (stored, can_create, at_home) in [
+            (home.as_str(), true, Start::Proceed),
+            (home.as_str(), false, Start::Proceed),
+            ("", true, Start::Refuse),
+        ] {
+            let disk = MemoryDisk::new();
+            disk.create_dir_all(root).expect("made");
+            disk.sync_dir(Path::new("/")).expect("synced");
+            replace_small(&disk, &root.join("reserve"), b"").expect("written");
+            save(&disk, root, &AddressRecord::new(Some(home.clone()), false), "").expect("saved");
+            disk.set_capacity(0);
+            for _ in (0..2).filter(|_| !can_create) {
+                disk.fail(
+                    crate::env::disk_memory::OpKind::CreateFile,
+                    BARRED,
+                    0,
+                    io::ErrorKind::StorageFull,
+                );
+            }
+            save(&disk, root, &AddressRecord::new(Some(stored.to_owned()), true), "why")
+                .expect("barred");
+            disk.crash(0);
+            let is_barred = read_bar(&disk, root).expect("read").is_some();
+            let mut record = AddressRecord::new(read(&disk, root), is_barred);
+            assert_eq!(record.start_at(&"staging:9192".to_owned()), Start::Refuse);
+            assert_eq!(record.start_at(&home), at_home);
+        }
+    }
 }

@@ -39,6 +39,13 @@ pub(super) fn release(disk: &dyn Disk, root: &Path, kept: u64) -> io::Result<()>
     Ok(())
 }
 
+/// Turns the reserve into an empty file at `path`.
+pub(super) fn give_up(disk: &dyn Disk, root: &Path, path: &Path) -> io::Result<()> {
+    disk.open(&root.join(FILE), OpenMode::Write)?.set_len(0)?;
+    disk.rename(&root.join(FILE), path)?;
+    disk.sync_dir(root)
+}
+
 fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     if disk.space(root)?.available_bytes < DISK_RESERVE_BYTES + RESERVE_FILE_BYTES {
         return Ok(());
