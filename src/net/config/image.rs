@@ -15,6 +15,11 @@ fn default(key: &str, value: &str) -> (String, Setting) {
 }
 
 impl Image {
+    /// Whether the listeners come from Kafka's variables.
+    pub fn has_kafkas_listeners(settings: &Layer) -> bool {
+        settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka)
+    }
+
     /// Adds the defaults that `settings` leave open. A saved default is no user's choice.
     pub(super) fn complete(self, settings: &mut Layer) {
         let mut defaults = vec![
@@ -23,9 +28,9 @@ impl Image {
             default("admin", "0.0.0.0:9644"),
         ];
         // Kafka advertises a listener under the host's name.
-        let follows_kafka =
-            settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka);
-        if !follows_kafka && !settings.contains_key(ADVERTISED_LISTENERS.name) {
+        if !Self::has_kafkas_listeners(settings)
+            && !settings.contains_key(ADVERTISED_LISTENERS.name)
+        {
             defaults.push(default("advertise", "localhost:0"));
         }
         // An older node has ignored Kafka's variables, and a leftover retention would delete its records.

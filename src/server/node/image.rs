@@ -3,10 +3,9 @@
 //! Invariant: a directory that holds anything of Kafka's is never written to.
 
 use super::{data_dir, settings};
-use crate::config::{HostPort, IMAGE_VARIABLE, NodeFlags, Origin, Resolved};
+use crate::config::{HostPort, IMAGE_VARIABLE, Image, NodeFlags, Resolved};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::mounts::Mounts;
-use crate::settings::broker::LISTENERS;
 use rustix::fs::Access;
 use std::path::{Path, PathBuf};
 
@@ -85,9 +84,9 @@ pub fn own_address() -> Option<HostPort> {
     let (plan, resolved) = is_inside().then(|| Plan::with_settings(&NodeFlags::default()))?;
     let listeners =
         resolved.config.listeners().ok().filter(|_| data_dir::has_begun(&plan.data_dir))?;
-    let follows_kafka =
-        resolved.settings.get(LISTENERS.name).is_some_and(|list| list.origin == Origin::Kafka);
-    if !follows_kafka && listeners.iter().any(|listener| listener.bind.port == 9092) {
+    if !Image::has_kafkas_listeners(&resolved.settings)
+        && listeners.iter().any(|listener| listener.bind.port == 9092)
+    {
         return None;
     }
     let bound = listeners.into_iter().next()?.bind;
