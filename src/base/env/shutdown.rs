@@ -31,6 +31,15 @@ impl Shutdown {
         *self.0.borrow()
     }
 
+    /// Runs `work` until the shutdown, and returns only then.
+    #[doc(hidden)]
+    pub async fn bound(mut self, work: impl Future<Output = ()>) {
+        tokio::select! {
+            () = self.wait() => {}
+            () = work => self.wait().await,
+        }
+    }
+
     /// Waits until the shutdown begins, or until the trigger is gone, which means the same.
     pub async fn wait(&mut self) {
         // An error means that the trigger was dropped: the node is gone, so stop too.

@@ -126,6 +126,8 @@ pub enum Feature {
     SlowUploads,
     /// A new node at a dead node's address takes over its pinned replicas too.
     Successors,
+    /// A node whose admin password does not work gets the login that another node has stored.
+    SharedLogin,
 }
 
 impl Feature {
@@ -176,7 +178,7 @@ impl Feature {
             | Self::MirrorSites
             | Self::DivergedNodes => 10,
             Self::RetainedReplicas => 11,
-            Self::HandoverRefusals | Self::CopyDetection => 11,
+            Self::HandoverRefusals | Self::CopyDetection | Self::SharedLogin => 11,
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
         })
     }

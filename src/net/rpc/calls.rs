@@ -24,6 +24,7 @@ pub enum Service {
     Audit,
     Bucket,
     Delivery,
+    Login,
     Mirror,
     Registry,
     Transaction,

@@ -136,6 +136,16 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no bucket".to_owned())))
     }
 
+    /// A call for the administrator's login. Declined by default.
+    #[doc(hidden)]
+    fn login(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node has no login".to_owned())))
+    }
+
     /// The time that other nodes compare their clocks with. By default there is none.
     fn wall_clock(&self) -> Option<TimestampMs> {
         None

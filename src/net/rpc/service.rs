@@ -73,6 +73,8 @@ pub(super) trait Cluster {
     async fn ticket(call: Call) -> Answer;
     /// Dead letters and figures of share groups.
     async fn delivery(call: Call) -> Answer;
+    /// The administrator's login, for a node that has none.
+    async fn login(call: Call) -> Answer;
 }
 
 /// Between members of the Raft group.
@@ -133,7 +135,7 @@ macro_rules! numbered {
 }
 
 numbered!(ClusterRequest, ClusterResponse, {
-    10 => Registry, 11 => Bucket, 12 => Mirror,
+    10 => Registry, 11 => Bucket, 12 => Mirror, 13 => Login,
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
     7 => Ping, 8 => Ticket, 9 => Delivery,
 });
@@ -301,6 +303,11 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     async fn mirror(self, _: Context, call: Call) -> Answer {
         self.check_member()?;
         self.handler.mirror(self.caller, call.payload).await
+    }
+
+    async fn login(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.login(self.caller, call.payload).await
     }
 
     async fn bucket(self, _: Context, call: Call) -> Answer {

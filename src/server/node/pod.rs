@@ -7,11 +7,10 @@ use super::running::Services;
 use super::{Error, data_dir};
 use crate::config::POD_VARIABLE;
 use crate::env::disk::{Disk, RealDisk};
-use crate::env::shutdown::Shutdown;
 use crate::env::{pulse, spawn};
 use crate::log::{read_small, replace_small};
-use crate::metadata::Command;
 use crate::metadata::state::{UnregisterBroker, succession};
+use crate::metadata::{Command, Response};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,20 +32,14 @@ impl Pod {
         Some(Self { uid: std::env::var(POD_VARIABLE).ok()?, data_dir: data_dir.to_owned() })
     }
 
-    /// Runs from when the node serves until the shutdown.
-    pub(super) async fn run(self, services: Arc<Services>, mut shutdown: Shutdown) {
-        let work = async {
-            let record =
-                move || replace_small(&RealDisk, &self.data_dir.join(FILE), self.uid.as_bytes());
-            if let Some(Err(error)) = spawn::blocking("pod", record).await {
-                purlin_base::warn!(%error, "cannot record this pod in the data directory");
-            }
-            remove_predecessors(&services).await;
-        };
-        tokio::select! {
-            () = shutdown.wait() => {}
-            () = work => {}
+    /// Runs while the node serves.
+    pub(super) async fn run(self, services: Arc<Services>) {
+        let record =
+            move || replace_small(&RealDisk, &self.data_dir.join(FILE), self.uid.as_bytes());
+        if let Some(Err(error)) = spawn::blocking("pod", record).await {
+            purlin_base::warn!(%error, "cannot record this pod in the data directory");
         }
+        remove_predecessors(&services).await;
     }
 
     /// Makes way for a new node if this one ended because it was removed. The pod in which it was
@@ -80,7 +73,14 @@ async fn remove_predecessors(services: &Services) {
                 .metadata
                 .propose(Command::UnregisterBroker(UnregisterBroker { node_id }))
                 .await;
-            purlin_base::info!(node = %node_id, ?outcome, "removing the node that this pod has replaced");
+            match outcome {
+                Ok(Response::UnregisterBroker(Ok(()))) => {
+                    purlin_base::info!(node = %node_id, "removed the node that this pod has replaced");
+                }
+                _ => {
+                    purlin_base::warn!(node = %node_id, ?outcome, "cannot remove the node that this pod has replaced; trying again")
+                }
+            }
         }
         earlier = retired;
         pulse::sleep(CHECK_INTERVAL).await;

@@ -3,7 +3,6 @@
 use super::running::Services;
 use crate::config::{Provisions, WantedTopic};
 use crate::env::disk::RealDisk;
-use crate::env::shutdown::Shutdown;
 use crate::env::{pulse, rng, spawn};
 use crate::log::{read_small, replace_small};
 use crate::metadata::state::configs::{ConfigResource, declared};
@@ -60,17 +59,10 @@ impl Provisioner {
         false
     }
 
-    /// Repeats the attempt until it succeeds, and ends with the shutdown.
-    pub(super) async fn finish(mut self, services: Arc<Services>, mut shutdown: Shutdown) {
-        let work = async {
-            while !self.attempt(&services).await {
-                pulse::sleep(RETRY_PAUSE).await;
-            }
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = shutdown.wait() => {}
-            () = work => {}
+    /// Repeats the attempt until it succeeds.
+    pub(super) async fn finish(mut self, services: Arc<Services>) {
+        while !self.attempt(&services).await {
+            pulse::sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -4,6 +4,7 @@ use super::audit::Auditor;
 use super::clock::CheckedClock;
 use super::links;
 use super::running::Services;
+use super::secure::AdminFile;
 use crate::delivery::Delivery;
 use crate::handles::Handles;
 use crate::partition::serve::ReplicaServer;
@@ -29,6 +30,8 @@ pub(super) struct ControlService {
     pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) registry: Arc<Registry>,
     pub(super) services: OnceLock<Weak<Services>>,
+    /// Present on a secure node.
+    pub(super) admin_file: Option<AdminFile>,
 }
 
 impl ControlHandler for ControlService {
@@ -60,6 +63,11 @@ impl ControlHandler for ControlService {
 
     async fn mirror(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         crate::mirror::serve_peer(&self.mirrors, &request).await
+    }
+
+    async fn login(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        let is_open = || Declined("this node is not secure".to_owned());
+        self.admin_file.as_ref().ok_or_else(is_open)?.serve_peer(&request).await
     }
 
     async fn delivery(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

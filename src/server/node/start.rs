@@ -23,7 +23,7 @@ use super::pod::Pod;
 use super::provisioning::Provisioner;
 use super::reconcile::{Reconciler, removal};
 use super::running::Services;
-use super::secure::{self, Security, Upkeep};
+use super::secure::{self, AdminFile, Security, Upkeep};
 use super::services::{ControlService, ReplicaService};
 use super::throwaway::{self, Ports};
 use super::{Error, defaults, discovery, registry, replenish, version};
@@ -313,6 +313,7 @@ impl Startup {
             clock: Arc::clone(&self.checked_clock),
             links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
             auditor: OnceLock::new(),
+            admin_file: self.admin_file(),
             services: OnceLock::new(),
             registry: Arc::clone(&registry.registry),
         });
@@ -371,6 +372,10 @@ impl Startup {
             tasks,
         };
         Ok(self.serve_clients(ownership, parts, upkeep))
+    }
+
+    fn admin_file(&self) -> Option<AdminFile> {
+        Some(self.security.as_ref()?.admin_file(&self.config.broker, &self.listeners.endpoints()))
     }
 
     fn trust(&self) -> Option<Arc<Trust>> {
@@ -816,18 +821,16 @@ impl Launched {
         let Self { startup, parts, .. } = self;
         let services = || Arc::clone(&parts.services);
         let stop = || parts.stop_background.clone();
-        parts
-            .tasks
-            .push(startup.spawn_control("provisioning", provisioner.finish(services(), stop())));
+        parts.tasks.push(
+            startup.spawn_control("provisioning", stop().bound(provisioner.finish(services()))),
+        );
         if let Some(pod) = Pod::of(startup.dir.root()) {
-            parts.tasks.push(startup.spawn_control("pod", pod.run(services(), stop())));
+            parts.tasks.push(startup.spawn_control("pod", stop().bound(pod.run(services()))));
         }
-        if let Some(security) = &startup.security {
-            let file = security.admin_file(&startup.config.broker, &startup.listeners.endpoints());
-            parts.tasks.push(
-                startup
-                    .spawn_control("admin password", file.follow(parts.metadata.clone(), stop())),
-            );
+        if let Some(file) = startup.admin_file() {
+            let following =
+                file.follow(parts.metadata.clone(), parts.services.handles.peers.clone());
+            parts.tasks.push(startup.spawn_control("admin password", stop().bound(following)));
         }
     }
 

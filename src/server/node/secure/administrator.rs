@@ -2,21 +2,25 @@
 //!
 //! Invariant: a password that a start is given never changes an existing user, unless that start resets it.
 
-use super::{Security, unusable};
+use super::{Security, login, unusable};
 use crate::config::{BrokerConfig, HostPort};
-use crate::env::shutdown::Shutdown;
 use crate::env::{pulse, spawn};
 use crate::metadata::{self, state::Endpoint};
 use crate::node::Error;
+use crate::rpc::Peers;
+use crate::rpc::{Declined, Payload};
 use crate::security::access::{Change, Rules, ScramCredential, ScramMechanism};
 use crate::security::login::{Protocol, verify_password};
 use crate::security::random;
 use crate::security::tls::{self, Secret};
 use crate::security::trust::store;
 use crate::settings::broker::{SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION};
+use crate::types::NodeId;
+use crate::types::version::Feature;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -24,6 +28,7 @@ pub(super) const NAME: &str = "admin";
 
 const FILE: &str = store::ADMIN_FILE;
 const BOOTSTRAP: &str = "bootstrap.servers=";
+const PASSWORD: &str = "sasl.password=";
 /// Marks the line that each start updates.
 const FOLLOWS: &str =
     "# The next line follows this node's address. Delete this comment to keep your own.";
@@ -119,34 +124,57 @@ pub(in crate::node) struct AdminFile {
 }
 
 impl AdminFile {
-    /// Updates the file whenever the given password or the user's changes, until the shutdown.
-    pub(in crate::node) async fn follow(
-        mut self,
-        metadata: metadata::Handle,
-        mut shutdown: Shutdown,
-    ) {
-        let following = async {
-            let mut known = credentials(metadata.image().state().access());
-            while self.given.is_some() {
-                pulse::sleep(CHECK_INTERVAL).await;
-                let image = metadata.image();
-                let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
-                let has_changed = earlier != known;
-                let mut file = self.clone();
-                let check = move || {
-                    if file.reread() || has_changed {
-                        file.update(image.state().access());
-                    }
-                    file
-                };
-                self = spawn::blocking("admin password", check).await.unwrap_or(self);
+    /// Updates the file whenever the given password or the user's changes.
+    pub(in crate::node) async fn follow(mut self, metadata: metadata::Handle, peers: Peers) {
+        let mut known = credentials(metadata.image().state().access());
+        let mut round = 0;
+        while self.given.is_some() {
+            let image = metadata.image();
+            let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
+            let has_changed = earlier != known;
+            let (mut file, rules) = (self.clone(), Arc::clone(image.state().access()));
+            let check = move || {
+                if file.reread() || has_changed {
+                    file.update(&rules);
+                }
+                (file.path.exists(), file)
+            };
+            let exists;
+            (exists, self) = spawn::blocking("admin password", check).await.unwrap_or((true, self));
+            if !exists && image.state().metadata_version().supports(Feature::SharedLogin) {
+                let others = image.brokers_alive().filter(|other| other.id != peers.node_id());
+                let others: Vec<NodeId> = others.map(|other| other.id).collect();
+                if let Some(other) = others.get(round % others.len().max(1)) {
+                    self.borrow_login(&peers, *other, Arc::clone(image.state().access())).await;
+                }
             }
-            std::future::pending::<()>().await;
-        };
-        tokio::select! {
-            () = shutdown.wait() => {}
-            () = following => {}
+            round += 1;
+            pulse::sleep(CHECK_INTERVAL).await;
         }
+    }
+
+    /// Stores the password that another node has, if it works.
+    async fn borrow_login(&self, peers: &Peers, node: NodeId, rules: Arc<Rules>) {
+        let Some(password) = login::ask(peers, node).await else { return };
+        let file = self.clone();
+        let store = move || {
+            if verify_password(&rules, NAME, password.expose()) {
+                // The next check tries again.
+                let _ = file.write(&file.properties(&password));
+            }
+        };
+        spawn::blocking("admin password", store).await;
+    }
+
+    /// A node that was given no password keeps the one that it generated to itself.
+    pub(in crate::node) async fn serve_peer(&self, request: &Payload) -> Result<Payload, Declined> {
+        let path = self.given.as_ref().map(|_| self.path.clone());
+        let read = move || {
+            let bytes = tls::read_file(&path?).ok()?;
+            let mut lines = std::str::from_utf8(&bytes).ok()?.lines();
+            lines.find_map(|line| line.strip_prefix(PASSWORD)).map(Secret::new)
+        };
+        login::respond(request, spawn::blocking("admin password", read).await.flatten().as_ref())
     }
 
     /// Returns whether the given password has changed. A pipe has nothing more to say.
@@ -212,7 +240,7 @@ impl AdminFile {
              {ca}\
              sasl.mechanism=SCRAM-SHA-256\n\
              sasl.username={NAME}\n\
-             sasl.password={}\n",
+             {PASSWORD}{}\n",
             password.expose()
         ))
     }

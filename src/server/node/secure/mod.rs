@@ -5,8 +5,10 @@
 
 mod administrator;
 mod enrol;
+mod login;
 mod upkeep;
 
+pub(super) use administrator::AdminFile;
 pub(super) use upkeep::Upkeep;
 
 use super::Error;
