@@ -88,7 +88,10 @@ impl Failure {
 
     /// Tells it on stderr. If even that is gone, the exit code has to do.
     pub(super) fn report(&self) {
-        let mut out = io::stderr().lock();
+        self.report_to(&mut io::stderr().lock());
+    }
+
+    pub(super) fn report_to(&self, out: &mut dyn io::Write) {
         let _ = match self {
             Self::Usage(cause) | Self::Failed { cause, next: None } => {
                 writeln!(out, "error: {}", escaped(cause))

@@ -165,6 +165,40 @@ def test_a_scale_down_that_would_cost_replicas_changes_nothing():
     assert [row["state"] for row in nodes()] == ["active"] * 3
 
 
+def test_pods_that_other_tools_scale_away_move_their_replicas_first():
+    def is_done():
+        return [row["state"] for row in nodes()] == ["active"] * 3
+
+    install()
+    roll_out("--set replicas=5", 5)
+    inside("topic create single -p 10 -r 1")
+    with Load(SERVICE, "single", login()) as load:
+        sh("kubectl scale statefulset purlin --replicas 4")
+        await_rollout(4)
+        load.advances()
+        sh("kubectl scale statefulset purlin --replicas 5")
+        await_rollout(5)
+        sh("helm rollback purlin 1 --force-conflicts")
+        await_rollout()
+        assert is_done(), nodes()
+        load.advances()
+        sh("kubectl scale statefulset purlin --replicas 2")
+        eventually(lambda: "replication factor of orders" in sh("kubectl logs purlin-2 -c purlin").replace("'", ""), "the refusal")
+        assert is_done(), nodes()
+        load.advances()
+        sh("kubectl scale statefulset purlin --replicas 3")
+        await_rollout()
+    await_healthy()
+
+
+def test_a_pod_with_a_new_volume_logs_in_although_the_secret_is_stale():
+    install()
+    api(f"{DEFAULT}/secrets/purlin", {"stringData": {"admin-password": "not-yet-in-use"}}, "PATCH")
+    replace(2)
+    await_rollout()
+    succeeds("kubectl exec purlin-2 -c purlin -- purlin topic describe orders")
+
+
 def test_no_pod_is_evicted_while_a_node_in_maintenance_is_not_replaced():
     install()
     [old] = [row["node"] for row in nodes() if row["address"].startswith("purlin-2.")]

@@ -1,6 +1,6 @@
 # docs/reference/HELM.md explains these values.
 
-# When you lower this, `helm upgrade` first moves the replicas off the pods that go.
+# When you lower this, the replicas first move off the pods that go.
 replicas: 3
 
 # Build it with deploy/package or from deploy/Dockerfile, and push it to your registry.
@@ -115,6 +115,13 @@ hooks:
   enabled: true
   # Those of the nodes, if this is empty. Add one that keeps a service mesh from adding a sidecar, with which a job never ends.
   podAnnotations: {}
+
+scaleDown:
+  # Whether a pod that is scaled away moves its replicas before it stops, whichever tool has scaled it.
+  # It needs a Role, so without a value it is on only if rack.source is nodeLabel.
+  drain:
+  # How long that may take. This is added to terminationGracePeriodSeconds.
+  seconds: 1800
 
 # Seconds for which a pod must be ready before it counts as available.
 minReadySeconds: 30

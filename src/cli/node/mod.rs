@@ -7,6 +7,7 @@ mod drain;
 mod list;
 mod maintenance;
 mod or_init;
+mod pre_stop;
 mod recover;
 mod remove;
 mod secure;
@@ -74,6 +75,9 @@ pub(super) enum NodeCommand {
         purlin node remove 3\n  \
         purlin node remove 3 --lower-replication-factor  # from three nodes to two")]
     Remove(remove::RemoveArgs),
+    /// Remove this pod's node if its StatefulSet has shrunk, as the Helm chart does before a pod stops
+    #[command(hide = true)]
+    PreStop(pre_stop::PreStopArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
     #[command(after_help = "Examples:\n  \
         purlin node recover --data-dir ./data                          # show the changes\n  \
@@ -223,6 +227,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Drain(args) => block_on(drain::run(args)),
         NodeCommand::Maintenance(args) => block_on(maintenance::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
+        NodeCommand::PreStop(args) => block_on(pre_stop::run(args)),
         NodeCommand::Recover(args) => block_on(recover::run(args)),
         NodeCommand::Separate(args) => block_on(copy::separate(args)),
         NodeCommand::ConfirmMove(args) => copy::confirm_move(&args),

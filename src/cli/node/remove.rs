@@ -31,9 +31,12 @@ pub(in crate::cli) struct RemoveArgs {
     /// The node
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..), required_unless_present = "host")]
     node: Option<i32>,
-    /// Remove whatever nodes advertise these hosts, if any do
+    /// Remove whatever nodes advertise these hosts
     #[arg(long, value_name = "HOST,…", value_delimiter = ',', conflicts_with_all = ["node", "dry_run"])]
     host: Vec<String>,
+    /// Succeed also if no node advertises one of the hosts
+    #[arg(long, requires = "host")]
+    if_exists: bool,
     /// Let topics that have a replica on every node keep one replica fewer
     #[arg(long)]
     lower_replication_factor: bool,
@@ -42,6 +45,14 @@ pub(in crate::cli) struct RemoveArgs {
     dry_run: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
+}
+
+/// How nodes are removed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Choices<'a> {
+    pub(super) cluster: &'a ClusterArgs,
+    pub(super) lower_replication_factor: bool,
+    pub(super) dry_run: bool,
 }
 
 /// What has to move off the node.
@@ -54,9 +65,18 @@ struct Plan {
 
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
+    let RemoveArgs { ref cluster, lower_replication_factor, dry_run, .. } = args;
+    let choices = Choices { cluster, lower_replication_factor, dry_run };
     let (result, text) = match args.node {
-        Some(node) => remove(&admin, &args, NodeId(node)).await?,
-        None => remove_hosts(&admin, &args).await?,
+        Some(node) => remove(&admin, choices, NodeId(node)).await?,
+        None => {
+            if !args.if_exists {
+                require_hosts(&admin, &args.host).await?;
+            }
+            let is_named =
+                |host: &str| args.host.iter().any(|named| named.eq_ignore_ascii_case(host));
+            remove_hosts(&admin, choices, &is_named).await?
+        }
     };
     match args.dry_run {
         true => args.cluster.output.one(&result, |_| Ok(text)),
@@ -67,7 +87,24 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
 /// The result as JSON and as text.
 type Outcome = (serde_json::Value, String);
 
-async fn remove_hosts(admin: &Admin, args: &RemoveArgs) -> Result<Outcome, Failure> {
+async fn require_hosts(admin: &Admin, hosts: &[String]) -> Result<(), Failure> {
+    let brokers = admin.describe_cluster().await?.brokers;
+    let is_unknown =
+        |host: &&String| !brokers.iter().any(|one| one.address.host.eq_ignore_ascii_case(host));
+    hosts.iter().find(is_unknown).map_or(Ok(()), |host| {
+        Err(Failure::new(
+            format!("no node advertises the host {host} (nothing was changed)"),
+            "purlin node list shows the hosts; or add --if-exists",
+        ))
+    })
+}
+
+/// Removes every node whose advertised host `is_named`.
+pub(super) async fn remove_hosts(
+    admin: &Admin,
+    args: Choices<'_>,
+    is_named: &dyn Fn(&str) -> bool,
+) -> Result<Outcome, Failure> {
     let mut removed = Vec::new();
     // A pod that is restarted meanwhile can join again.
     for _ in 0..ROUNDS_MAX {
@@ -75,7 +112,6 @@ async fn remove_hosts(admin: &Admin, args: &RemoveArgs) -> Result<Outcome, Failu
         brokers.retain(|broker| !removed.contains(&broker.id));
         // Nothing can move to a node that is down, so those go first.
         brokers.sort_by_key(|broker| !broker.fenced);
-        let is_named = |host: &str| args.host.iter().any(|named| named.eq_ignore_ascii_case(host));
         let (going, staying): (Vec<_>, Vec<_>) =
             brokers.iter().partition(|broker| is_named(&broker.address.host));
         if going.is_empty() {
@@ -129,7 +165,7 @@ async fn topics_with_more_replicas(
     Ok(large.map(|partition| (partition.topic.clone(), is_internal(&partition.topic))).collect())
 }
 
-async fn remove(admin: &Admin, args: &RemoveArgs, node: NodeId) -> Result<Outcome, Failure> {
+async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcome, Failure> {
     let reports = reports(admin).await?;
     require_controller(admin, &reports, node).await?;
     // A node whose join was interrupted has an id, but is no broker and holds nothing.
@@ -229,7 +265,7 @@ async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
 
 /// Drains the node, and takes every replica off it. The drain also keeps the controller from
 /// raising the internal topics onto it again.
-async fn vacate(admin: &Admin, args: &RemoveArgs, node: NodeId) -> Result<(), Failure> {
+async fn vacate(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<(), Failure> {
     // From here on nothing new is put there, and it leads only what it alone can lead.
     drain::mark(admin, node, DRAIN).await?;
     let so_far = format!(
@@ -272,7 +308,7 @@ async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failur
 /// Plans the moves. A refusal says `so_far`: what was done already.
 async fn plan(
     admin: &Admin,
-    args: &RemoveArgs,
+    args: Choices<'_>,
     node: NodeId,
     so_far: &str,
 ) -> Result<Plan, Failure> {

@@ -112,6 +112,14 @@ fn the_only_voter_of_two_nodes_can_be_removed() {
 #[test]
 fn a_removed_learner_ends_although_the_removal_commits_without_it() {
     let mut cluster = Cluster::start(2);
+    cluster.wait_for_output(
+        &["node", "remove", "--host", "misspelled"],
+        "no node advertises the host",
+    );
+    assert_eq!(
+        cluster.json("node remove --host misspelled --if-exists")["nodes"],
+        serde_json::json!([])
+    );
     cluster.output("node remove 2");
     eventually("its end", || (!cluster.node(2).runs()).then_some(()));
     assert_eq!(cluster.node(2).exit_code(), Some(2));

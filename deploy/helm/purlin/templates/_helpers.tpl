@@ -187,3 +187,9 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{ toYaml . }}
 {{- end }}
 {{- end -}}
+
+{{/* Seconds for which a pod that is scaled away may drain, or nothing. That takes a Role, so by default only where the chart grants rights anyway. */}}
+{{- define "purlin.drainSeconds" -}}
+{{- $values := .Values.scaleDown | default dict -}}
+{{- if ternary $values.drain (eq .Values.rack.source "nodeLabel") (kindIs "bool" $values.drain) }}{{ dig "seconds" 1800 $values | int }}{{ end -}}
+{{- end -}}

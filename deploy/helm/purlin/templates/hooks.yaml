@@ -127,6 +127,7 @@ spec:
             - node
             - remove
             - --host={{ join "," $hosts }}
+            - --if-exists
             - --bootstrap={{ $name }}-0.{{ include "purlin.domain" . }}:9092
             - --connect-timeout=30
           {{- if .Values.security.enabled }}

@@ -2,6 +2,7 @@
 {{- $host := printf "$(POD_NAME).%s" (include "purlin.domain" .) -}}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled -}}
 {{- $readsNode := eq .Values.rack.source "nodeLabel" -}}
+{{- $drainSeconds := include "purlin.drainSeconds" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -24,7 +25,7 @@ spec:
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       serviceAccountName: {{ $name }}
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds $drainSeconds }}
       {{- include "purlin.pod" . | nindent 6 }}
       {{- if .Values.requireSeparateNodes }}
       affinity:
@@ -119,17 +120,33 @@ spec:
             {{- if .Values.external.enabled }}
             - { name: external, containerPort: {{ .Values.external.port }} }
             {{- end }}
+          {{- if $drainSeconds }}
+          # It returns at once, unless the pod is scaled away.
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - purlin
+                  - node
+                  - pre-stop
+                  - --scale-url=https://kubernetes.default.svc/apis/apps/v1/namespaces/{{ .Release.Namespace }}/statefulsets/{{ $name }}/scale
+                  - --credentials=/var/run/api
+                  - --log=/proc/1/fd/2
+                  - --domain={{ include "purlin.domain" . }}
+          {{- end }}
           # Liveness never depends on the quorum: a restart would not bring it back.
           startupProbe:
             httpGet: { path: /livez, port: admin, scheme: {{ $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 6
             failureThreshold: 150
+            terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
           livenessProbe:
             httpGet: { path: /livez, port: admin, scheme: {{ $scheme }} }
             periodSeconds: 10
             timeoutSeconds: 6
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
           # Evictions and rolling updates count ready pods, so a pod is ready only with its replicas in sync.
           readinessProbe:
             httpGet: { path: "/readyz?in-sync", port: admin, scheme: {{ $scheme }} }
@@ -142,6 +159,9 @@ spec:
             - { name: {{ ternary "config-with-rack" "config" $readsNode }}, mountPath: /etc/purlin, readOnly: true }
             {{- if .Values.security.enabled }}
             - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
+            {{- end }}
+            {{- if $drainSeconds }}
+            - { name: api, mountPath: /var/run/api, readOnly: true }
             {{- end }}
             {{- with include "purlin.userMounts" . | trim }}{{ . | nindent 12 }}{{ end }}
       volumes:
@@ -156,7 +176,8 @@ spec:
         {{- if $readsNode }}
         - name: config-with-rack
           emptyDir: {}
-        # Only the init container gets a token.
+        {{- end }}
+        {{- if or $readsNode $drainSeconds }}
         - name: api
           projected:
             sources:
