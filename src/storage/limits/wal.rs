@@ -23,6 +23,11 @@ pub(crate) const STREAM_GATHER_WAIT: Duration = Duration::from_millis(3);
 /// How long streams wait for one whose file or lock is stuck.
 pub(crate) const STREAM_STRAGGLER_WAIT: Duration = Duration::from_millis(20);
 
+/// The batches of one producer that a sync of the write-ahead log waits for, and for how long. The
+/// Java producer has no more in flight.
+pub(crate) const PIPELINED_BATCHES_MAX: u32 = 5;
+pub(crate) const PIPELINED_WAIT: Duration = Duration::from_millis(1);
+
 /// A request of at most this size appends to all its partitions before it asks for a flush.
 pub(crate) const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 

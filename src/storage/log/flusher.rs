@@ -8,6 +8,7 @@ use super::durable::DurableUpdate;
 use super::flush::{FlushJob, Group};
 use super::flush_batch;
 use super::flush_delay::FlushDelay;
+use super::pipelining::Pipelining;
 use super::streams::{Lane, Logged, Next, Turn};
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
@@ -85,6 +86,7 @@ struct Queue {
     due: Option<RunningInstant>,
     /// Whether the collecting thread waits for that.
     is_delaying: bool,
+    pipelining: Pipelining<RunningInstant>,
     /// The emptied lists of the last round, which take their place in the next.
     spare_requested: VecDeque<(RunningInstant, Target)>,
     spare_started: Vec<(Target, FlushJob)>,
@@ -266,15 +268,22 @@ impl Flusher {
         let mut queue = work.queue.lock();
         // Otherwise a thread is on its way, or will look again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
-        if !can_wait || queue.requested.is_empty() {
-            queue.due = work.delay.get().filter(|_| can_wait).map(|delay| now + delay);
+        if can_wait && queue.requested.is_empty() {
+            queue.due = work.delay.get().map(|delay| now + delay);
         }
+        let (mut logs, mut total) = (0, 0);
         for (target, bytes) in targets {
+            (logs, total) = (logs + 1, bytes.saturating_add(total));
             match queue.phases.get_mut(&identity(target)) {
                 Some(Phase::Queued) => queue.streams.grow(identity(target), bytes),
                 Some(phase) => *phase = Phase::RunningAgain(bytes),
                 None => _ = work.route(&mut queue, target, bytes, now),
             }
+        }
+        // A flush that can wait has a delay of its own.
+        queue.pipelining.note_request(logs, if can_wait { 0 } else { total }, now);
+        if !can_wait {
+            queue.due = queue.pipelining.due();
         }
         let wakes = was_idle && queue.can_collect();
         work.unlock(queue);
@@ -371,7 +380,7 @@ impl Work {
         if let Some(Phase::RunningAgain(bytes)) = queue.phases.remove(&identity(target))
             && self.route(queue, target, bytes, RunningInstant::now())
         {
-            queue.due = None;
+            queue.due = queue.pipelining.due();
         }
     }
 
@@ -490,6 +499,7 @@ impl Work {
     fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
         if queue.can_collect() && (takes_requests || !queue.started.is_empty()) {
             (queue.is_collecting, queue.due) = (true, None);
+            queue.pipelining.start_sync();
             let requested = replace(&mut queue.requested, take(&mut queue.spare_requested));
             let started = replace(&mut queue.started, take(&mut queue.spare_started));
             requested.iter().for_each(|(_, target)| queue.set(target, Phase::Running));
@@ -597,6 +607,7 @@ impl Work {
             let sync = Logged { sizes: &sizes, took, is_reclaiming };
             queue.streams.note_logged(sync, self.started.elapsed());
         }
+        queue.pipelining.end_sync();
         queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
         done.iter().for_each(|target| self.done(&mut queue, target));
         queue.is_collecting = false;

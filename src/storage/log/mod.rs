@@ -55,6 +55,7 @@ mod moves;
 mod offline;
 mod open;
 mod page_window;
+mod pipelining;
 mod placeholder;
 mod producers;
 mod quarantine;

@@ -1,0 +1,110 @@
+//! When a sync of the write-ahead log waits for a producer's next batches.
+//!
+//! A producer of one partition has several full batches in flight. On a fast device each would get a
+//! sync of its own, which costs more CPU than the batch. So a sync waits for some of them, but only
+//! while further ones keep arriving during the syncs: that shows that the producer is not held up.
+//!
+//! Pure: `T` is an instant.
+
+use crate::limits::wal::{PIPELINED_BATCHES_MAX, PIPELINED_WAIT, STREAM_FLUSH_BYTES};
+use std::ops::Add;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct Pipelining<T> {
+    /// The batches that a sync waits for, beside its first.
+    wanted: u32,
+    /// Since the last sync began: the batches, and when the first came.
+    arrived: u32,
+    since: Option<T>,
+    /// Whether another kind of flush waits too.
+    is_mixed: bool,
+}
+
+impl<T> Default for Pipelining<T> {
+    fn default() -> Self {
+        Self { wanted: 0, arrived: 0, since: None, is_mixed: false }
+    }
+}
+
+impl<T: Copy + Add<Duration, Output = T>> Pipelining<T> {
+    /// Takes a request for the flush of `logs` logs, with `bytes` in all.
+    pub(super) fn note_request(&mut self, logs: usize, bytes: u64, now: T) {
+        self.is_mixed |= logs > 1 || !STREAM_FLUSH_BYTES.contains(&bytes);
+        self.arrived = self.arrived.saturating_add(1);
+        self.since.get_or_insert(now);
+    }
+
+    /// Until when the next sync waits. `None` if it starts at once.
+    pub(super) fn due(&self) -> Option<T> {
+        let waits = !self.is_mixed && self.arrived <= self.wanted;
+        self.since.filter(|_| waits).map(|since| since + PIPELINED_WAIT)
+    }
+
+    pub(super) fn start_sync(&mut self) {
+        let wanted = self.wanted.min(self.arrived.saturating_sub(1));
+        *self = Self { wanted, ..Self::default() };
+    }
+
+    pub(super) fn end_sync(&mut self) {
+        self.wanted = match self.arrived > 0 && !self.is_mixed {
+            true => (self.wanted + 1).min(PIPELINED_BATCHES_MAX - 1),
+            false => self.wanted.saturating_sub(1),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BATCH: u64 = 16_000;
+    const NOW: Duration = Duration::ZERO;
+
+    /// The mean number of requests in a sync, and the number of syncs that waited in vain, if the
+    /// producer sends its next request during each sync that leaves it room for one.
+    fn syncs(in_flight: u32, logs: usize, bytes: u64) -> (f64, u32) {
+        let mut pipelining = Pipelining::default();
+        let (mut queued, mut total, mut in_vain) = (0, 0, 0);
+        for _ in 0..100 {
+            while queued == 0 || (queued < in_flight && pipelining.due().is_some()) {
+                pipelining.note_request(logs, bytes, NOW);
+                queued += 1;
+            }
+            in_vain += u32::from(pipelining.due().is_some());
+            pipelining.start_sync();
+            total += queued;
+            queued = u32::from(queued < in_flight);
+            if queued > 0 {
+                pipelining.note_request(logs, bytes, NOW);
+            }
+            pipelining.end_sync();
+        }
+        (f64::from(total) / 100.0, in_vain)
+    }
+
+    #[test]
+    fn a_sync_waits_only_for_full_batches_that_are_on_their_way() {
+        assert!(matches!(syncs(5, 1, BATCH), (4.0..=5.0, 0)));
+        assert!(matches!(syncs(2, 1, BATCH), (1.0..=2.0, 0)));
+        assert_eq!(syncs(1, 1, BATCH), (1.0, 0));
+        assert_eq!(syncs(5, 1, 1_000), (1.0, 0));
+        assert_eq!(syncs(5, 6, 6 * BATCH), (1.0, 0));
+    }
+
+    #[test]
+    fn another_flush_ends_the_wait_and_a_pause_costs_one() {
+        let mut pipelining = Pipelining { wanted: 4, ..Pipelining::default() };
+        pipelining.note_request(1, BATCH, NOW);
+        assert_eq!(pipelining.due(), Some(PIPELINED_WAIT));
+        pipelining.note_request(1, 100, NOW);
+        assert_eq!(pipelining.due(), None);
+
+        pipelining = Pipelining { wanted: 4, ..Pipelining::default() };
+        pipelining.note_request(1, BATCH, NOW);
+        pipelining.start_sync();
+        pipelining.end_sync();
+        pipelining.note_request(1, BATCH, NOW);
+        assert_eq!(pipelining.due(), None);
+    }
+}
