@@ -96,6 +96,7 @@ async fn a_voter_that_alone_knows_of_its_demotion_still_helps_to_elect_another()
     group.kill(others[0], None).await;
     group.mesh.lose_new_voters(false);
     group.restart(leaving).await;
+    assert!(!group.elects_nobody().await);
     group.commit(others[1]).await;
     group.stop().await;
 }
