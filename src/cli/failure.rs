@@ -91,6 +91,7 @@ impl Failure {
         self.report_to(&mut io::stderr().lock());
     }
 
+    /// Tells it on `out`.
     pub(super) fn report_to(&self, out: &mut dyn io::Write) {
         let _ = match self {
             Self::Usage(cause) | Self::Failed { cause, next: None } => {

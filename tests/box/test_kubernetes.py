@@ -144,6 +144,7 @@ def test_an_upgrade_scaling_and_the_replacement_of_every_pod_lose_nothing():
     with Load(SERVICE, "orders", login()) as load:
         roll_out("--set bootstrap=false")
         roll_out("--set image.tag=current")
+        assert "lifecycle" not in pods()["purlin-0"]["spec"]["containers"][0], "an upgrade grants no rights"
         for count in (5, 3, 4, 3):
             roll_out(f"--set replicas={count}", count)
             eventually(lambda: [bool(row["replicas"]) for row in nodes()] == [True] * count, f"replicas on {count} nodes")
@@ -186,8 +187,12 @@ def test_pods_that_other_tools_scale_away_move_their_replicas_first():
         eventually(lambda: "replication factor of orders" in sh("kubectl logs purlin-2 -c purlin").replace("'", ""), "the refusal")
         assert is_done(), nodes()
         load.advances()
+        # As the hook leaves it if it has begun to move replicas.
+        [leaving] = [row["node"] for row in nodes() if row["address"].startswith("purlin-2.")]
+        attempt(f"kubectl exec purlin-0 -c purlin -- purlin node drain {leaving}")
         sh("kubectl scale statefulset purlin --replicas 3")
         await_rollout()
+        assert is_done(), nodes()
     await_healthy()
 
 

@@ -1,6 +1,6 @@
 # docs/reference/HELM.md explains these values.
 
-# When you lower this, the replicas first move off the pods that go.
+# When you lower this, `helm upgrade` first moves the replicas off the pods that go. See scaleDown for other tools.
 replicas: 3
 
 # Build it with deploy/package or from deploy/Dockerfile, and push it to your registry.
@@ -118,7 +118,7 @@ hooks:
 
 scaleDown:
   # Whether a pod that is scaled away moves its replicas before it stops, whichever tool has scaled it.
-  # It needs a Role, so without a value it is on only if rack.source is nodeLabel.
+  # It needs a Role, so without a value it is on only if rack.source is nodeLabel, and not after an upgrade from 0.1.3.
   drain:
   # How long that may take. This is added to terminationGracePeriodSeconds.
   seconds: 1800

@@ -2,17 +2,22 @@
 //!
 //! Kubernetes tells a pod that it is to stop, but not why. Only the size of its StatefulSet shows that.
 
+use super::drain;
 use super::remove::{self, Choices};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
+use crate::client::Admin;
 use crate::connect::http_client;
+use crate::metadata::state::configs::DRAIN;
+use std::fmt;
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Every stop of a pod waits this long for an API server that does not respond.
 const API_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
@@ -56,67 +61,135 @@ impl Surplus<'_> {
     }
 }
 
+/// The log of the pod. A message is not repeated.
+struct Log<'a> {
+    path: &'a Path,
+    last: Vec<u8>,
+}
+
+impl Log<'_> {
+    fn write(&mut self, text: &str, failure: Option<&Failure>) {
+        let mut text = format!("{text}\n").into_bytes();
+        failure.inspect(|failure| failure.report_to(&mut text));
+        if text != self.last {
+            let file = std::fs::OpenOptions::new().append(true).open(self.path);
+            let _ = file.and_then(|mut file| file.write_all(&text));
+            self.last = text;
+        }
+    }
+}
+
 /// Returns once the pod may stop. Kubernetes ends it with the pod's grace period.
 pub(super) async fn run(args: PreStopArgs) -> Result<(), Failure> {
     let pod = std::env::var("POD_NAME").unwrap_or_default();
+    let mut log = Log { path: &args.log, last: Vec::new() };
+    let outcome = leave_if_surplus(&args, &pod, &mut log).await;
+    outcome
+        .inspect_err(|failure| log.write("this pod stops without removing its node", Some(failure)))
+}
+
+async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> Result<(), Failure> {
     let Some((set, _)) = pod.rsplit_once('-') else {
         return Err(Failure::Usage("POD_NAME does not name a pod of a StatefulSet".to_owned()));
     };
-    let replicas = replicas(&args).await.map_err(|cause| {
+    let unknown = |cause: ApiError| {
         let cause = format!("cannot tell whether this pod is scaled away: {cause}");
         Failure::new(cause, "if it is, run purlin node remove in another pod")
-    })?;
-    let mut surplus = Surplus { set, domain: &args.domain, replicas };
-    let mut logged = Vec::new();
-    while surplus.has_pod(&pod) {
-        let removing = async {
-            let admin = args.cluster.admin_to_change().await?;
-            let choices =
-                Choices { cluster: &args.cluster, lower_replication_factor: false, dry_run: false };
-            remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await
+    };
+    let mut surplus =
+        Surplus { set, domain: &args.domain, replicas: replicas(args).await.map_err(unknown)? };
+    if !surplus.has_pod(pod) {
+        return Ok(());
+    }
+    log.write("this pod is scaled away; removing its node before it stops", None);
+    let admin = connect(&args.cluster).await?;
+    let choices =
+        Choices { cluster: &args.cluster, lower_replication_factor: false, dry_run: false };
+    while surplus.has_pod(pod) {
+        let is_surplus = |host: &str| surplus.has_host(host);
+        let size = tokio::select! {
+            size = next_size(args, surplus.replicas) => size,
+            outcome = remove::remove_hosts(&admin, choices, &is_surplus) => {
+                let Err(failure) = outcome else { return Ok(()) };
+                // The other surplus pods do the same work, so this may only be a race with them.
+                log.write("this pod keeps running until its node is removed", Some(&failure));
+                sleep(RETRY_PAUSE).await;
+                match replicas(args).await {
+                    Err(error @ ApiError::Denied(_)) => return Err(unknown(error)),
+                    size => size.unwrap_or(surplus.replicas),
+                }
+            }
         };
-        let outcome = tokio::select! {
-            outcome = removing => outcome,
-            () = until_paused(&args) => return Ok(()),
-        };
-        // The other surplus pods do the same work, so a failure may only be a race with them.
-        let Err(failure) = outcome else { break };
-        let mut text =
-            b"this pod is scaled away, but keeps running until its node is removed\n".to_vec();
-        failure.report_to(&mut text);
-        if text != logged {
-            let log = std::fs::OpenOptions::new().append(true).open(&args.log);
-            let _ = log.and_then(|mut log| log.write_all(&text));
-            logged = text;
-        }
-        sleep(RETRY_PAUSE).await;
-        surplus.replicas = self::replicas(&args).await.unwrap_or(surplus.replicas);
+        surplus.replicas = size;
+    }
+    log.write("the StatefulSet was scaled again, so this pod keeps its node", None);
+    let host = format!("{pod}.{}", args.domain);
+    let brokers = admin.describe_cluster().await?.brokers;
+    for own in brokers.iter().filter(|broker| broker.address.host == host && surplus.replicas > 0) {
+        drain::unmark(&admin, own.id, DRAIN).await?;
     }
     Ok(())
 }
 
-async fn until_paused(args: &PreStopArgs) {
-    while replicas(args).await != Ok(0) {
-        sleep(RETRY_PAUSE).await;
+/// A pod that has never joined has no login, and must not wait for all of its grace period.
+async fn connect(cluster: &ClusterArgs) -> Result<Admin, Failure> {
+    let began = Instant::now();
+    loop {
+        match cluster.admin_to_change().await {
+            Err(_) if began.elapsed() < CONNECT_MAX => sleep(RETRY_PAUSE).await,
+            outcome => return outcome,
+        }
     }
 }
 
-/// The size of the StatefulSet. It is zero once the chart is uninstalled.
-async fn replicas(args: &PreStopArgs) -> Result<u64, String> {
+/// Waits until the StatefulSet is known to have another size.
+async fn next_size(args: &PreStopArgs, present: u64) -> u64 {
+    loop {
+        sleep(RETRY_PAUSE).await;
+        if let Some(size) = replicas(args).await.ok().filter(|size| *size != present) {
+            return size;
+        }
+    }
+}
+
+#[derive(Debug)]
+enum ApiError {
+    /// The token has expired, or the chart is being uninstalled.
+    Denied(u16),
+    Other(String),
+}
+
+impl fmt::Display for ApiError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Denied(status) => {
+                write!(f, "the API server denies the request with status {status}")
+            }
+            Self::Other(cause) => f.write_str(cause),
+        }
+    }
+}
+
+/// The size of the StatefulSet, which is zero once that is deleted.
+async fn replicas(args: &PreStopArgs) -> Result<u64, ApiError> {
+    let failed = |error| ApiError::Other(http_client::cause(error));
     let client = http_client::build(Some(&args.credentials.join("ca.crt")), API_TIMEOUT)
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| ApiError::Other(error.to_string()))?;
     let token = std::fs::read_to_string(args.credentials.join("token"))
-        .map_err(|error| format!("cannot read the token: {error}"))?;
-    let request = client.get(&args.scale_url).bearer_auth(token.trim());
-    let response = request.send().await.map_err(http_client::cause)?;
+        .map_err(|error| ApiError::Other(format!("cannot read the token: {error}")))?;
+    let response =
+        client.get(&args.scale_url).bearer_auth(token.trim()).send().await.map_err(failed)?;
     match response.status().as_u16() {
         200 => {}
-        401 | 403 | 404 => return Ok(0),
-        status => return Err(format!("the API server responded with status {status}")),
+        404 => return Ok(0),
+        status @ (401 | 403) => return Err(ApiError::Denied(status)),
+        status => {
+            return Err(ApiError::Other(format!("the API server responded with status {status}")));
+        }
     }
-    let body = http_client::body(response, RESPONSE_BYTES_MAX).await.map_err(http_client::cause)?;
+    let body = http_client::body(response, RESPONSE_BYTES_MAX).await.map_err(failed)?;
     let scale: serde_json::Value =
-        serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+        serde_json::from_slice(&body).map_err(|error| ApiError::Other(error.to_string()))?;
     Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0))
 }
 

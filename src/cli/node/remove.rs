@@ -135,7 +135,7 @@ pub(super) async fn remove_hosts(
                     "too few running nodes would remain for the replication factor of {} (nothing was changed)",
                     name_some(&names)
                 ),
-                "start the nodes that are down; or add --lower-replication-factor",
+                "start the nodes that are down; or lower the factor, with purlin topic alter or --lower-replication-factor",
             ));
         }
         // Otherwise replicas would move to a node that goes next. A lower factor needs those nodes, though.

@@ -188,8 +188,13 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
 
-{{/* Seconds for which a pod that is scaled away may drain, or nothing. That takes a Role, so by default only where the chart grants rights anyway. */}}
+{{/* Seconds for which a pod that is scaled away may drain, or nothing.
+That takes a Role, so the default needs a release that grants rights anyway. An upgrade grants no new ones. */}}
 {{- define "purlin.drainSeconds" -}}
 {{- $values := .Values.scaleDown | default dict -}}
-{{- if ternary $values.drain (eq .Values.rack.source "nodeLabel") (kindIs "bool" $values.drain) }}{{ dig "seconds" 1800 $values | int }}{{ end -}}
+{{- $drains := $values.drain -}}
+{{- if and (not (kindIs "bool" $drains)) (eq .Values.rack.source "nodeLabel") -}}
+{{- $drains = or .Release.IsInstall (lookup "rbac.authorization.k8s.io/v1" "Role" .Release.Namespace (printf "%s-scale" (include "purlin.name" .))) -}}
+{{- end -}}
+{{- if $drains }}{{ dig "seconds" 1800 $values | int }}{{ end -}}
 {{- end -}}

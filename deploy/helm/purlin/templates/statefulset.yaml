@@ -133,6 +133,7 @@ spec:
                   - --credentials=/var/run/api
                   - --log=/proc/1/fd/2
                   - --domain={{ include "purlin.domain" . }}
+                  - --bootstrap={{ include "purlin.seeds" . | replace ":9192" ":9092" }}
           {{- end }}
           # Liveness never depends on the quorum: a restart would not bring it back.
           startupProbe:
@@ -181,7 +182,8 @@ spec:
         - name: api
           projected:
             sources:
-              - serviceAccountToken: { path: token, expirationSeconds: 600 }
+              # It is renewed with a fifth of its time left, and not at all once the pod terminates.
+              - serviceAccountToken: { path: token, expirationSeconds: {{ add 600 (mul 5 $drainSeconds) }} }
               - configMap: { name: kube-root-ca.crt }
         {{- end }}
   volumeClaimTemplates:

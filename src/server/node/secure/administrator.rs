@@ -158,9 +158,11 @@ impl AdminFile {
         let Some(password) = login::ask(peers, node).await else { return };
         let file = self.clone();
         let store = move || {
-            if verify_password(&rules, NAME, password.expose()) {
-                // The next check tries again.
-                let _ = file.write(&file.properties(&password));
+            // After a failure, the next check tries again.
+            if verify_password(&rules, NAME, password.expose())
+                && file.write(&file.properties(&password)).is_ok()
+            {
+                purlin_base::info!(%node, "stored another node's login in {FILE}");
             }
         };
         spawn::blocking("admin password", store).await;
