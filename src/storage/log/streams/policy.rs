@@ -17,11 +17,12 @@ const STALL: Duration = Duration::from_millis(20);
 
 /// The device is short of bandwidth if syncs share it with the second write for this long, and for this
 /// share of the time. The time between syncs is the clients', which no other route would shorten.
-const CONTENDED_MIN: Duration = Duration::from_millis(200);
+const CONTENDED_MIN: Duration = Duration::from_millis(500);
 const CONTENDED_SHARE_MIN: f64 = 0.4;
 
-/// The kernel may do the second write by itself, which shows only as stalls. So does a hiccup.
-const STALLED_MIN: Duration = Duration::from_millis(500);
+/// A smaller share is enough if the write-ahead log stalls. So is a shorter time, if it stalls behind a
+/// background sync: any other stall may be a hiccup.
+const STALLED_MIN: Duration = Duration::from_millis(200);
 const STALLED_SHARE_MIN: f64 = 0.2;
 
 /// Below this many bytes per second, something else keeps the device busy.
@@ -86,9 +87,11 @@ struct Period {
     began: Duration,
     /// Of the flushes that could be a stream's.
     bytes: u64,
-    /// The time of the syncs that met a background sync, and of those that stalled.
+    /// The time of the syncs that met the second write, of those that it held up, and of those among
+    /// them that met a background sync.
     contended: Duration,
     stalled: Duration,
+    stalled_by_reclaim: Duration,
 }
 
 impl Period {
@@ -107,10 +110,12 @@ impl Period {
 
     fn is_short_of_bandwidth(&self, now: Duration) -> bool {
         let share = |time: Duration| time.div_duration_f64(self.lasted(now));
-        let is_contended =
-            self.contended >= CONTENDED_MIN && share(self.contended) >= CONTENDED_SHARE_MIN;
-        let is_stalled = self.stalled >= STALLED_MIN && share(self.stalled) >= STALLED_SHARE_MIN;
-        (is_contended || is_stalled) && self.rate(now) >= RATE_MIN
+        let is_stalled = share(self.stalled) >= STALLED_SHARE_MIN;
+        let has_lasted = self.contended >= CONTENDED_MIN
+            || (is_stalled && self.stalled_by_reclaim >= STALLED_MIN);
+        has_lasted
+            && (is_stalled || share(self.contended) >= CONTENDED_SHARE_MIN)
+            && self.rate(now) >= RATE_MIN
     }
 
     /// What streams must reach to replace the write-ahead log of this period.
@@ -168,12 +173,14 @@ impl StreamPolicy {
         }
         self.last_sync = now;
         let stalled = if sync.took >= STALL { sync.took } else { Duration::ZERO };
-        let contended = if sync.is_reclaiming { sync.took } else { Duration::ZERO };
+        // The kernel may do the second write by itself, which shows only as stalls.
+        let contended = if sync.is_reclaiming { sync.took } else { stalled };
         self.period.bytes += bytes;
         self.period.contended += contended;
         self.period.stalled += stalled;
-        let is_contended = sync.is_reclaiming || !stalled.is_zero();
-        let ends_cycle = std::mem::replace(&mut self.was_contended, is_contended) && !is_contended;
+        self.period.stalled_by_reclaim += stalled * u32::from(sync.is_reclaiming);
+        let ends_cycle = self.was_contended && contended.is_zero();
+        self.was_contended = !contended.is_zero();
         let length = if ends_cycle { LOGGED_PERIOD.start() } else { LOGGED_PERIOD.end() };
         if now >= self.next_trial && self.period.is_short_of_bandwidth(now) {
             (self.route, self.streams_end) = (Route::Settling(SETTLING_GROUPS), now + TRIAL_MAX);

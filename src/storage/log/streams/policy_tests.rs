@@ -237,3 +237,10 @@ fn a_trial_whose_load_has_left_ends() {
     node.now += 20.0;
     assert!(!node.policy.admits(JAVA.window, node.time()));
 }
+
+#[test]
+fn the_first_background_sync_shows_a_capped_volume() {
+    let mut node = Node::default();
+    node.run(CAPPED_BYTES, Load { turnaround: 0.003, ..JAVA }, 0.8);
+    assert!(node.policy.admits(JAVA.window, node.time()));
+}
