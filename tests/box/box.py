@@ -133,6 +133,9 @@ class Load:
                 elif record.error().code() == KafkaError._PARTITION_EOF:
                     unread.discard(record.partition())
         consumer.close()
-        assert set(self.acknowledged) - set(read) == set(), "acknowledged records are lost"
+        # librdkafka reports no offset for a batch whose own response failed, if a later one has succeeded.
+        stored = {*read, *((partition, None, value) for partition, _, value in read)}
+        lost = [record for record in self.acknowledged if record not in stored]
+        assert not lost, f"{len(lost)} acknowledged records are lost: {lost[:20]}"
         assert len({value for _, _, value in read}) == len(read), "records are repeated"
-        print(f"{self.topic}: {len(self.acknowledged)} acknowledged, and all read back")
+        print(f"{self.topic}: {len(self.acknowledged)} acknowledged, {sum(offset is None for _, offset, _ in self.acknowledged)} without an offset, and all read back")
