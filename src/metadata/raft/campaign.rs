@@ -80,9 +80,10 @@ impl Voter {
         let enough = |survey: &Survey| {
             rules::is_quorum(&voters, |id| id == self.id || survey.contains_key(&id))
         };
-        let mut survey = self.survey(backed_off(PAUSE, attempts.surveys), enough).await;
+        let survey = self.survey(backed_off(PAUSE, attempts.surveys), enough).await;
         let round_trip = began.elapsed();
-        self.apply_waivers(&mut survey).await;
+        // A cold start still waits for a longer log, which may have what a rollback has lost.
+        let waived = self.with_waivers(survey.clone()).await;
         let silence = self.heard().at.elapsed();
         let candidate = Candidate {
             id: self.id,
@@ -92,7 +93,7 @@ impl Voter {
             defers: attempts.surveys < DEFERRALS_MAX,
         };
         attempts.surveys = attempts.surveys.saturating_add(1);
-        let verdict = candidate.decide(&voters, &survey);
+        let verdict = candidate.decide(&voters, &waived);
         let stands = verdict != Verdict::Wait && self.cold_start.permits(self, &survey).await;
         // A write in flight is a vote for another candidate, or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);

@@ -308,12 +308,23 @@ impl Seat {
     /// Whether the member accepts a candidate although that has a shorter log. Every entry after the
     /// committed change needs a majority of voters without this member, and so does the candidate.
     pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
-        let change = self.committed_change.filter(|_| !Planted::LearnerWaivesChange.is_active());
         !self.is_voter
             && last < self.last
-            && last >= self.committed.max(change)
+            && last >= self.floor()
             && !Planted::LearnerBlocksElection.is_active()
     }
+
+    /// The last entry that such a candidate must have.
+    pub(super) fn floor(&self) -> Option<LogId> {
+        let change = self.committed_change.filter(|_| !Planted::LearnerWaivesChange.is_active());
+        self.committed.max(change)
+    }
+}
+
+/// Whether a log that ends at `last` has the entry `floor`. After a fork, a later log may lack it.
+/// `found` is the log's entry at that index, unless that is purged.
+pub(super) fn has_floor(floor: LogId, found: Option<LogId>, last: Option<LogId>) -> bool {
+    found.map_or(last.is_some_and(|last| last.index >= floor.index), |found| found == floor)
 }
 
 /// Whether no single log can hold both entries.

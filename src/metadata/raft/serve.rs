@@ -151,7 +151,8 @@ impl Service {
         }
         let seat = voter.seat().await.filter(|seat| seat.waives_log_for(request.last_log_id));
         if request == survey::waiver_request(request.last_log_id) {
-            return Ok(VoteResponse::new(voter.log().vote(), voter.log().last(), seat.is_some()));
+            let floor = seat.and_then(|seat| seat.floor());
+            return Ok(VoteResponse::new(voter.log().vote(), floor, seat.is_some()));
         }
         if voter.is_known_as_diverged(request.vote.leader_id.node_id) {
             return Err(declined("the candidate holds another history"));

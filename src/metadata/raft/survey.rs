@@ -6,9 +6,10 @@
 
 use super::super::peers::RaftCall;
 use super::super::wire;
-use super::rules::{Report, Survey};
+use super::rules::{self, Report, Survey};
 use super::types::{LogId, Vote};
 use super::voter::Voter;
+use crate::env::spawn;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -22,7 +23,7 @@ pub(super) fn request() -> VoteRequest<u64> {
 }
 
 /// Another such request. It is granted if the member would vote for a log that ends at `last`, although
-/// its own is longer.
+/// its own is longer. The response names an entry that the candidate must have.
 pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest<u64> {
     VoteRequest::new(Vote::new(0, 3), last)
 }
@@ -99,16 +100,21 @@ impl Voter {
     }
 
     /// Shortens the reported logs of the voters that would vote for this member's anyway.
-    pub(super) async fn apply_waivers(&self, survey: &mut Survey) {
+    pub(super) async fn with_waivers(&self, mut survey: Survey) -> Survey {
         let last = self.log().last();
         let reports = survey.iter_mut().filter_map(|(id, report)| Some((*id, report.as_mut()?)));
         let longer = reports.filter(|(_, report)| report.leaderless && report.last > last);
         let asking = longer.map(async |(id, report)| {
-            if self.probe(id, waiver_request(last)).await.is_some_and(|it| it.vote_granted) {
+            let waiver = self.probe(id, waiver_request(last)).await.filter(|it| it.vote_granted);
+            let Some(floor) = waiver.and_then(|waiver| waiver.last_log_id) else { return };
+            let log = self.log().clone();
+            let found = spawn::blocking("metadata history", move || log.id_at(floor.index)).await;
+            if rules::has_floor(floor, found.flatten(), last) {
                 report.last = last;
             }
         });
         join_all(asking).await;
+        survey
     }
 
     /// Sends a member a vote request for term 0.

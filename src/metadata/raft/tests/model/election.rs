@@ -94,12 +94,16 @@ impl World {
     /// only ever withholds a candidacy. `skips_far` chooses the random number of skipped terms.
     pub(super) fn stand(&mut self, id: u64, skips_far: bool) {
         self.process_mut(id).has_lease = false;
-        let mut survey = self.survey(id);
+        let survey = self.survey(id);
         let disk = self.disk(id);
-        for (other, report) in &mut survey {
+        let mut waived = survey.clone();
+        for (other, report) in &mut waived {
+            let seat = self.disk(*other).seat(*other);
             if let Some(report) = report.as_mut().filter(|report| report.leaderless)
                 && self.process(*other).standing.may_vote_for(disk.last())
-                && self.disk(*other).seat(*other).waives_log_for(disk.last())
+                && seat.waives_log_for(disk.last())
+                && let Some(floor) = seat.floor()
+                && rules::has_floor(floor, disk.id_at(floor.index), disk.last())
             {
                 report.last = disk.last();
             }
@@ -112,7 +116,7 @@ impl World {
             believes_leader: false,
             defers: false,
         };
-        let verdict = candidate.decide(&voters, &survey);
+        let verdict = candidate.decide(&voters, &waived);
         if verdict == Verdict::Wait || !self.is_permitted(id, &survey) {
             return;
         }

@@ -63,13 +63,16 @@ impl World {
         self.judge.fault.is_none() && returning.into_iter().all(is_enough)
     }
 
-    /// All nodes stop cleanly, and some start again. They wait for the others only if one had crashed.
+    /// All nodes stop cleanly, and some start again. They wait for the others only if one had crashed,
+    /// or if the members were changing.
     pub(super) fn restart_cluster(&mut self, returning: Set) {
         self.side = Set::default();
         self.running.into_iter().for_each(|id| self.stop(id));
         let is_clean = returning.into_iter().all(|id| self.disk(id).is_clean);
+        let changes = Vec::from_iter(returning.into_iter().map(|id| self.disk(id).members_id()));
+        let is_changing = changes.iter().any(|change| *change != changes[0]);
         returning.into_iter().for_each(|id| self.start(id));
-        if !self.run_fairly(!is_clean) {
+        if !self.run_fairly(!is_clean || is_changing) {
             self.judge.fail(
                 Invariant::Progress,
                 "a majority that returns after a clean stop has no leader",
