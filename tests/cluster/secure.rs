@@ -322,6 +322,27 @@ fn the_documented_steps_lock_out_a_lost_disk() {
 }
 
 #[test]
+fn a_stored_password_that_does_not_work_gives_way_to_that_of_another_node() {
+    let dirs = scratch("borrow-");
+    let path = |name: &str| dirs.path().join(name);
+    let (right, stale) = (path("right"), path("stale"));
+    std::fs::write(&right, "the-right-password").unwrap();
+    std::fs::write(&stale, "a-stale-password").unwrap();
+    let first = start(&path("1"), &["init", "--secure", "--admin-password-file", text(&right)]);
+    let (token, seed) = (Client::admin_of(&first).run("node token"), first.ready().rpc.clone());
+    let join = ["join", "--seed", &seed, "--token", token.trim(), "--admin-password-file"];
+    start(&path("2"), &[&join[..], &[text(&right)]].concat()).terminate();
+
+    // As release 0.1.3 leaves it, which stores whatever it is given.
+    let stored = || std::fs::read_to_string(path("2/admin.properties")).unwrap();
+    let wrong = stored().replace("the-right-password", "a-stale-password");
+    std::fs::write(path("2/admin.properties"), wrong).unwrap();
+    let second = start(&path("2"), &["start", "--admin-password-file", text(&stale)]);
+    WAIT.until("a login that works", || stored().contains("the-right-password"));
+    Client::admin_of(&second).run("node list");
+}
+
+#[test]
 fn a_backlog_arrives_whole_through_tls() {
     let dirs = scratch("backlog-");
     let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a password that a start is given never changes an existing user, unless that start resets it.
 
-use super::{Security, login, unusable};
+use super::login::{self, Borrower};
+use super::{Security, unusable};
 use crate::config::{BrokerConfig, HostPort};
 use crate::env::{pulse, spawn};
 use crate::metadata::{self, state::Endpoint};
@@ -15,8 +16,6 @@ use crate::security::random;
 use crate::security::tls::{self, Secret};
 use crate::security::trust::store;
 use crate::settings::broker::{SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION};
-use crate::types::NodeId;
-use crate::types::version::Feature;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::path::PathBuf;
@@ -28,6 +27,7 @@ pub(super) const NAME: &str = "admin";
 
 const FILE: &str = store::ADMIN_FILE;
 const BOOTSTRAP: &str = "bootstrap.servers=";
+const USER: &str = "sasl.username=";
 const PASSWORD: &str = "sasl.password=";
 /// Marks the line that each start updates.
 const FOLLOWS: &str =
@@ -124,58 +124,71 @@ pub(in crate::node) struct AdminFile {
 }
 
 impl AdminFile {
-    /// Updates the file whenever the given password or the user's changes.
+    /// Updates the file whenever the given password or the user's changes. While it has no password
+    /// that works, this asks the other nodes for theirs.
     pub(in crate::node) async fn follow(mut self, metadata: metadata::Handle, peers: Peers) {
         let mut known = credentials(metadata.image().state().access());
-        let mut round = 0;
+        let (mut borrower, mut had_login) = (Borrower::new(peers), None);
         while self.given.is_some() {
             let image = metadata.image();
             let earlier = std::mem::replace(&mut known, credentials(image.state().access()));
             let has_changed = earlier != known;
+            let offered = match had_login {
+                Some(false) => borrower.ask(&image).await,
+                _ => None,
+            };
             let (mut file, rules) = (self.clone(), Arc::clone(image.state().access()));
             let check = move || {
-                if file.reread() || has_changed {
+                let is_outdated = file.reread() || has_changed;
+                if is_outdated {
                     file.update(&rules);
                 }
-                (file.path.exists(), file)
+                let is_stored = offered.is_some_and(|password| file.adopt(&rules, &password));
+                // Verifying a password is slow on purpose.
+                let is_due = is_outdated || is_stored || !file.path.exists();
+                let has_login = had_login.filter(|_| !is_due);
+                (Some(has_login.unwrap_or_else(|| file.has_login(&rules))), file)
             };
-            let exists;
-            (exists, self) = spawn::blocking("admin password", check).await.unwrap_or((true, self));
-            if !exists && image.state().metadata_version().supports(Feature::SharedLogin) {
-                let others = image.brokers_alive().filter(|other| other.id != peers.node_id());
-                let others: Vec<NodeId> = others.map(|other| other.id).collect();
-                if let Some(other) = others.get(round % others.len().max(1)) {
-                    self.borrow_login(&peers, *other, Arc::clone(image.state().access())).await;
-                }
+            let checked = spawn::blocking("admin password", check).await;
+            (had_login, self) = checked.unwrap_or((had_login, self));
+            if had_login == Some(true) {
+                borrower.reset();
             }
-            round += 1;
             pulse::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    /// Stores the password that another node has, if it works.
-    async fn borrow_login(&self, peers: &Peers, node: NodeId, rules: Arc<Rules>) {
-        let Some(password) = login::ask(peers, node).await else { return };
-        let file = self.clone();
-        let store = move || {
-            // After a failure, the next check tries again.
-            if verify_password(&rules, NAME, password.expose())
-                && file.write(&file.properties(&password)).is_ok()
-            {
-                purlin_base::info!(%node, "stored another node's login in {FILE}");
-            }
-        };
-        spawn::blocking("admin password", store).await;
+    /// Stores another node's password, if it works and ours does not. Returns whether it did.
+    fn adopt(&self, rules: &Rules, password: &Secret) -> bool {
+        let is_stored = verify_password(rules, NAME, password.expose())
+            && !self.has_login(rules)
+            && self.write(&self.properties(password)).is_ok();
+        if is_stored {
+            purlin_base::info!("stored another node's login in {FILE}");
+        }
+        is_stored
+    }
+
+    /// A file that was edited to name another user counts as a login.
+    fn has_login(&self, rules: &Rules) -> bool {
+        let is_ours = self.stored(USER).is_some_and(|user| user.expose() == NAME);
+        match self.stored(PASSWORD).filter(|_| is_ours) {
+            Some(password) => verify_password(rules, NAME, password.expose()),
+            None => self.path.exists(),
+        }
+    }
+
+    /// The rest of the file's line that begins with `prefix`.
+    fn stored(&self, prefix: &str) -> Option<Secret> {
+        let bytes = tls::read_file(&self.path).ok()?;
+        let mut lines = std::str::from_utf8(&bytes).ok()?.lines();
+        lines.find_map(|line| line.strip_prefix(prefix)).map(Secret::new)
     }
 
     /// A node that was given no password keeps the one that it generated to itself.
     pub(in crate::node) async fn serve_peer(&self, request: &Payload) -> Result<Payload, Declined> {
-        let path = self.given.as_ref().map(|_| self.path.clone());
-        let read = move || {
-            let bytes = tls::read_file(&path?).ok()?;
-            let mut lines = std::str::from_utf8(&bytes).ok()?.lines();
-            lines.find_map(|line| line.strip_prefix(PASSWORD)).map(Secret::new)
-        };
+        let file = self.given.as_ref().map(|_| self.clone());
+        let read = move || file?.stored(PASSWORD);
         login::respond(request, spawn::blocking("admin password", read).await.flatten().as_ref())
     }
 
@@ -241,7 +254,7 @@ impl AdminFile {
              security.protocol=SASL_SSL\n\
              {ca}\
              sasl.mechanism=SCRAM-SHA-256\n\
-             sasl.username={NAME}\n\
+             {USER}{NAME}\n\
              {PASSWORD}{}\n",
             password.expose()
         ))

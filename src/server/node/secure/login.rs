@@ -1,14 +1,19 @@
-//! Passes the administrator's login to a node that has none, such as a pod with a new volume whose
-//! Secret is stale. The calls need `Feature::SharedLogin`.
+//! Passes the administrator's login to a node that has none that works, such as a pod with a new volume
+//! whose Secret is stale. The calls need `Feature::SharedLogin`.
 //!
 //! Every member can already set that password. The node that asks stores only one that still works.
 
+use crate::metadata::Image;
 use crate::rpc::{Declined, Payload};
 use crate::rpc::{Message, Peers, Reply, Request, Service};
 use crate::security::tls::Secret;
 use crate::types::NodeId;
+use crate::types::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+/// After this many nodes were asked in vain, only one call of [`Borrower::ask`] in as many asks another.
+const EAGER_ASKS: usize = 16;
 
 #[derive(Serialize, Deserialize)]
 enum Call {
@@ -23,9 +28,34 @@ impl Message for Call {
     }
 }
 
-/// The password that another node has stored, if it responds with one.
-pub(super) async fn ask(peers: &Peers, node: NodeId) -> Option<Secret> {
-    peers.call(node, Request::new(Call::Password)).await.ok()?.map(Secret::new)
+/// Asks the other nodes in turn.
+pub(super) struct Borrower {
+    peers: Peers,
+    asked: usize,
+    calls: usize,
+}
+
+impl Borrower {
+    pub(super) fn new(peers: Peers) -> Self {
+        Self { peers, asked: 0, calls: 0 }
+    }
+
+    /// The password that the next node has stored, if it responds with one.
+    pub(super) async fn ask(&mut self, image: &Image) -> Option<Secret> {
+        image.state().metadata_version().supports(Feature::SharedLogin).then_some(())?;
+        self.calls += 1;
+        (self.asked < EAGER_ASKS || self.calls.is_multiple_of(EAGER_ASKS)).then_some(())?;
+        let alive = image.brokers_alive().map(|other| other.id);
+        let others: Vec<NodeId> = alive.filter(|id| *id != self.peers.node_id()).collect();
+        let node = *others.get(self.asked.checked_rem(others.len())?)?;
+        self.asked += 1;
+        self.peers.call(node, Request::new(Call::Password)).await.ok()?.map(Secret::new)
+    }
+
+    /// The next need is served at once again.
+    pub(super) fn reset(&mut self) {
+        self.asked = 0;
+    }
 }
 
 pub(super) fn respond(request: &Payload, password: Option<&Secret>) -> Result<Payload, Declined> {
