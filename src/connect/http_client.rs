@@ -2,7 +2,8 @@
 
 use super::error::Error;
 use crate::security::tls::{self, Anchor, TrustStore};
-use reqwest::{Client, Response, redirect};
+pub use reqwest::Client;
+use reqwest::{Response, redirect};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;

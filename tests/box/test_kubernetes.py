@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import time
 
 import kubernetes
@@ -189,10 +190,31 @@ def test_pods_that_other_tools_scale_away_move_their_replicas_first():
         load.advances()
         # As the hook leaves it if it has begun to move replicas.
         [leaving] = [row["node"] for row in nodes() if row["address"].startswith("purlin-2.")]
+        # It fails for the partitions that have no other replica, but leaves its mark.
         attempt(f"kubectl exec purlin-0 -c purlin -- purlin node drain {leaving}")
+        assert [row["node"] for row in nodes() if row["state"] == "draining"] == [leaving]
         sh("kubectl scale statefulset purlin --replicas 3")
         await_rollout()
         assert is_done(), nodes()
+    await_healthy()
+
+
+def test_a_rollback_takes_no_external_service_from_a_running_node():
+    install("--set external.enabled=true,external.serviceType=NodePort")
+    roll_out("--set replicas=4", 4)
+    inside("topic create single -p 8 -r 1")
+    with Load(f"{kubernetes.ADDRESS}:30091", "single", login()) as load:
+        assert attempt("helm rollback purlin 1").returncode != 0
+        sh("kubectl get service purlin-3-external")
+        await_rollout(4)
+        load.advances()
+        [advice] = re.findall(r"run (kubectl .*);", sh("kubectl logs job/purlin-check-size"))
+        sh(advice)
+        eventually(lambda: not is_ready(pods()["purlin-3"]), "the end of the removed node")
+        sh("helm rollback purlin 1")
+        await_rollout()
+        # A rollback that keeps all pods needs no hand.
+        sh("helm rollback purlin 1")
     await_healthy()
 
 

@@ -7,6 +7,7 @@ mod drain;
 mod list;
 mod maintenance;
 mod or_init;
+mod pre_scale;
 mod pre_stop;
 mod recover;
 mod remove;
@@ -78,6 +79,9 @@ pub(super) enum NodeCommand {
     /// Remove this pod's node if its StatefulSet has shrunk, as the Helm chart does before a pod stops
     #[command(hide = true)]
     PreStop(pre_stop::PreStopArgs),
+    /// Fail if pods beyond a size run nodes, as the Helm chart does before a rollback
+    #[command(hide = true)]
+    PreScale(pre_scale::PreScaleArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
     #[command(after_help = "Examples:\n  \
         purlin node recover --data-dir ./data                          # show the changes\n  \
@@ -228,6 +232,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Maintenance(args) => block_on(maintenance::run(args)),
         NodeCommand::Remove(args) => block_on(remove::run(args)),
         NodeCommand::PreStop(args) => block_on(pre_stop::run(args)),
+        NodeCommand::PreScale(args) => block_on(pre_scale::run(args)),
         NodeCommand::Recover(args) => block_on(recover::run(args)),
         NodeCommand::Separate(args) => block_on(copy::separate(args)),
         NodeCommand::ConfirmMove(args) => copy::confirm_move(&args),

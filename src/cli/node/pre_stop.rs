@@ -96,8 +96,9 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
         let cause = format!("cannot tell whether this pod is scaled away: {cause}");
         Failure::new(cause, "if it is, run purlin node remove in another pod")
     };
-    let mut surplus =
-        Surplus { set, domain: &args.domain, replicas: replicas(args).await.map_err(unknown)? };
+    let scale = Scale::new(args).map_err(unknown)?;
+    let replicas = scale.replicas().await.map_err(unknown)?;
+    let mut surplus = Surplus { set, domain: &args.domain, replicas };
     if !surplus.has_pod(pod) {
         return Ok(());
     }
@@ -108,13 +109,13 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
     while surplus.has_pod(pod) {
         let is_surplus = |host: &str| surplus.has_host(host);
         let size = tokio::select! {
-            size = next_size(args, surplus.replicas) => size,
+            size = scale.next_size(surplus.replicas) => size,
             outcome = remove::remove_hosts(&admin, choices, &is_surplus) => {
                 let Err(failure) = outcome else { return Ok(()) };
                 // The other surplus pods do the same work, so this may only be a race with them.
                 log.write("this pod keeps running until its node is removed", Some(&failure));
                 sleep(RETRY_PAUSE).await;
-                match replicas(args).await {
+                match scale.replicas().await {
                     Err(error @ ApiError::Denied(_)) => return Err(unknown(error)),
                     size => size.unwrap_or(surplus.replicas),
                 }
@@ -142,16 +143,6 @@ async fn connect(cluster: &ClusterArgs) -> Result<Admin, Failure> {
     }
 }
 
-/// Waits until the StatefulSet is known to have another size.
-async fn next_size(args: &PreStopArgs, present: u64) -> u64 {
-    loop {
-        sleep(RETRY_PAUSE).await;
-        if let Some(size) = replicas(args).await.ok().filter(|size| *size != present) {
-            return size;
-        }
-    }
-}
-
 #[derive(Debug)]
 enum ApiError {
     /// The token has expired, or the chart is being uninstalled.
@@ -170,27 +161,50 @@ impl fmt::Display for ApiError {
     }
 }
 
-/// The size of the StatefulSet, which is zero once that is deleted.
-async fn replicas(args: &PreStopArgs) -> Result<u64, ApiError> {
-    let failed = |error| ApiError::Other(http_client::cause(error));
-    let client = http_client::build(Some(&args.credentials.join("ca.crt")), API_TIMEOUT)
-        .map_err(|error| ApiError::Other(error.to_string()))?;
-    let token = std::fs::read_to_string(args.credentials.join("token"))
-        .map_err(|error| ApiError::Other(format!("cannot read the token: {error}")))?;
-    let response =
-        client.get(&args.scale_url).bearer_auth(token.trim()).send().await.map_err(failed)?;
-    match response.status().as_u16() {
-        200 => {}
-        404 => return Ok(0),
-        status @ (401 | 403) => return Err(ApiError::Denied(status)),
-        status => {
-            return Err(ApiError::Other(format!("the API server responded with status {status}")));
+/// The StatefulSet's scale at the API server.
+struct Scale<'a> {
+    args: &'a PreStopArgs,
+    client: http_client::Client,
+}
+
+impl<'a> Scale<'a> {
+    fn new(args: &'a PreStopArgs) -> Result<Self, ApiError> {
+        let client = http_client::build(Some(&args.credentials.join("ca.crt")), API_TIMEOUT);
+        Ok(Self { args, client: client.map_err(|error| ApiError::Other(error.to_string()))? })
+    }
+
+    /// The size, which is zero once the StatefulSet is deleted.
+    async fn replicas(&self) -> Result<u64, ApiError> {
+        let failed = |error| ApiError::Other(http_client::cause(error));
+        // Kubernetes renews the token.
+        let token = std::fs::read_to_string(self.args.credentials.join("token"))
+            .map_err(|error| ApiError::Other(format!("cannot read the token: {error}")))?;
+        let request = self.client.get(&self.args.scale_url).bearer_auth(token.trim());
+        let response = request.send().await.map_err(failed)?;
+        match response.status().as_u16() {
+            200 => {}
+            404 => return Ok(0),
+            status @ (401 | 403) => return Err(ApiError::Denied(status)),
+            status => {
+                let cause = format!("the API server responded with status {status}");
+                return Err(ApiError::Other(cause));
+            }
+        }
+        let body = http_client::body(response, RESPONSE_BYTES_MAX).await.map_err(failed)?;
+        let scale: serde_json::Value =
+            serde_json::from_slice(&body).map_err(|error| ApiError::Other(error.to_string()))?;
+        Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0))
+    }
+
+    /// Waits until the StatefulSet is known to have another size.
+    async fn next_size(&self, present: u64) -> u64 {
+        loop {
+            sleep(RETRY_PAUSE).await;
+            if let Some(size) = self.replicas().await.ok().filter(|size| *size != present) {
+                return size;
+            }
         }
     }
-    let body = http_client::body(response, RESPONSE_BYTES_MAX).await.map_err(failed)?;
-    let scale: serde_json::Value =
-        serde_json::from_slice(&body).map_err(|error| ApiError::Other(error.to_string()))?;
-    Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -146,4 +146,33 @@ spec:
                 matchLabels: { statefulset.kubernetes.io/pod-name: {{ $name }}-0 }
           {{- end }}
 {{- end }}
+{{- /* A rollback and Argo CD cannot run that job. A pod can drain by itself, but not without its external Service. */}}
+{{- if and (gt $wanted 0) (or .Values.external.enabled (not (include "purlin.drainSeconds" .))) }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-check-size
+  labels: {{- include "purlin.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-rollback{{ if eq $running 0 }},pre-upgrade{{ end }}
+    helm.sh/hook-weight: "2"
+    {{- include "purlin.hook" . | nindent 4 }}
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 600
+  template:
+    {{- include "purlin.hookPod" . | nindent 4 }}
+      containers:
+        - name: check
+          {{- include "purlin.image" . | nindent 10 }}
+          {{- include "purlin.hookResources" . | nindent 10 }}
+          args:
+            - node
+            - pre-scale
+            - --stateful-set={{ $name }}
+            - --replicas={{ $wanted }}
+            - --domain={{ include "purlin.domain" . }}
+            - --port=9092
+{{- end }}
 {{- end }}

@@ -1,0 +1,79 @@
+//! `purlin node pre-scale`: the chart's check before a rollback, or a sync of Argo CD.
+//!
+//! Those tools delete the external Service of a pod at once, while its node may still have the only
+//! replica of a partition. The check has no login, so that it can run whatever state the cluster is in.
+
+use crate::cli::failure::Failure;
+use futures::future::join_all;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// The search ends after this many pods in a row that run no node.
+const PODS_AT_ONCE: u32 = 16;
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// Flags of `node pre-scale`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct PreScaleArgs {
+    /// The name of the StatefulSet
+    #[arg(long, value_name = "NAME")]
+    stateful_set: String,
+    /// The size that it is about to get
+    #[arg(long)]
+    replicas: u16,
+    /// Each pod advertises POD.DOMAIN
+    #[arg(long)]
+    domain: String,
+    /// The Kafka port of a pod
+    #[arg(long)]
+    port: u16,
+}
+
+/// Fails if a pod beyond the size runs a node.
+pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
+    let PreScaleArgs { stateful_set: set, replicas, domain, port } = args;
+    let host = |ordinal| format!("{set}-{ordinal}.{domain}");
+    let runs = async |ordinal| {
+        let connected = timeout(CONNECT_MAX, TcpStream::connect((host(ordinal), port))).await;
+        matches!(connected, Ok(Ok(_)))
+    };
+    let hosts: Vec<_> = running(replicas.into(), runs).await.into_iter().map(host).collect();
+    if hosts.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        "this change would take away pods that still run a node (nothing was changed)",
+        format!(
+            "run kubectl exec {set}-0 -c purlin -- purlin node remove --host {}; then repeat the change",
+            hosts.join(",")
+        ),
+    ))
+}
+
+/// The ordinals from `first` on whose pod `runs` a node.
+async fn running(first: u32, runs: impl AsyncFn(u32) -> bool) -> Vec<u32> {
+    let mut found = Vec::new();
+    for start in (first..u16::MAX.into()).step_by(PODS_AT_ONCE as usize) {
+        let ordinals = start..start + PODS_AT_ONCE;
+        let answers = join_all(ordinals.clone().map(|ordinal| runs(ordinal))).await;
+        let before = found.len();
+        found.extend(ordinals.zip(answers).filter_map(|(ordinal, runs)| runs.then_some(ordinal)));
+        if found.len() == before {
+            break;
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_pod_that_is_down_hides_no_later_one() {
+        let runs = async |ordinal| [0, 2, 4, 18, 20].contains(&ordinal);
+        assert_eq!(running(3, runs).await, [4, 18, 20]);
+        assert_eq!(running(21, runs).await, [0; 0]);
+    }
+}
