@@ -123,18 +123,25 @@ impl Voter {
         id: u64,
         request: VoteRequest<u64>,
     ) -> Option<VoteResponse<u64>> {
-        let (membership, within) = (self.membership(), self.timing().overdue());
-        let address = &membership.membership().get_node(&id)?.rpc;
-        let call = self.network.call(id, address, RaftCall::Vote(wire::pack(&request)), within);
+        let membership = self.membership();
+        self.request_vote(id, &membership.membership().get_node(&id)?.rpc, &request).await
+    }
+
+    async fn request_vote(
+        &self,
+        id: u64,
+        address: &str,
+        request: &VoteRequest<u64>,
+    ) -> Option<VoteResponse<u64>> {
+        let within = self.timing().overdue();
+        let call = self.network.call(id, address, RaftCall::Vote(wire::pack(request)), within);
         wire::unpack(&timeout(within, call).await.ok()?.ok()?).ok()
     }
 
     /// One member's report, if it responds.
     pub(super) async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
         let held = self.log().progress().held(id);
-        let call = RaftCall::Vote(wire::pack(&request()));
-        let payload = self.network.call(id, address, call, self.timing().overdue()).await.ok()?;
-        let response: VoteResponse<u64> = wire::unpack(&payload).ok()?;
+        let response = self.request_vote(id, address, &request()).await?;
         let is_rolled_back = || self.log().progress().check(id, held, response.last_log_id);
         Some((id, read(&response, self.is_known_as_diverged(id), is_rolled_back)))
     }
