@@ -256,25 +256,38 @@ pub(super) fn heard(
     report: Report,
     effects: &mut Vec<Effect>,
 ) {
+    if count(state, follower, leader_epoch, report, effects) {
+        watermark::advance(state, effects);
+    }
+}
+
+/// As [`heard`], but leaves the high watermark to the caller. Returns whether the report counts.
+pub(super) fn count(
+    state: &mut State,
+    follower: NodeId,
+    leader_epoch: LeaderEpoch,
+    report: Report,
+    effects: &mut Vec<Effect>,
+) -> bool {
     let log = state.log;
-    let Role::Leader(leader) = &mut state.role else { return };
+    let Role::Leader(leader) = &mut state.role else { return false };
     let stale = leader_epoch != leader.epoch && !Mutant::OldEpochFetchCounted.is_active();
     if stale || report.end > log.end {
-        return;
+        return false;
     }
-    let Some(progress) = leader.followers.get_mut(&follower) else { return };
+    let Some(progress) = leader.followers.get_mut(&follower) else { return false };
     let current = progress.broker_epoch == Some(report.broker_epoch);
     if !current && !Mutant::BrokerEpochNotCheckedOnFetch.is_active() {
-        return;
+        return false;
     }
     // A report may have been sent before the follower cut what this log does not have; a fetch
     // in this epoch has shown that it is past that.
     let early = !report.fetch && !progress.accepts_reports();
     if early && !Mutant::ReportBeforeFetchCounted.is_active() {
-        return;
+        return false;
     }
     progress.note(report, log);
     isr::consider_loss(state, follower, effects);
     isr::consider_joining(state, follower, effects);
-    watermark::advance(state, effects);
+    true
 }

@@ -23,7 +23,7 @@ impl Markers {
 }
 
 /// The rule for one partition at one time.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Counting {
     pub(super) is_cached: bool,
     pub(super) markers: Markers,

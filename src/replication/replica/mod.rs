@@ -1,7 +1,7 @@
 //! The replication rules of one partition, pure: inputs in, effects out.
 //!
-//! Floor 2. [`step`] is the only thing that changes a [`State`]. The same code runs in production,
-//! in scripts, in the simulator and in the model.
+//! Floor 2. Only [`step`] and the steps of the short path change a [`State`]. The same code runs in
+//! production, in scripts, in the simulator and in the model.
 //!
 //! Invariants:
 //! - The high watermark never goes back (`MonotonicHighWatermark`).
@@ -28,6 +28,8 @@ mod markers;
 mod retained;
 #[doc(hidden)]
 pub mod seal;
+#[doc(hidden)]
+pub mod short;
 mod watermark;
 
 pub use effect::{Effect, FlushReport};
@@ -240,6 +242,10 @@ impl State {
             })
     }
 
+    fn note_flushed(&mut self, upto: Offset) {
+        self.log.flushed = self.log.flushed.max(upto).min(self.log.end);
+    }
+
     fn isr_needed(&self, leader: &Leader) -> usize {
         self.settings.min_insync_replicas.min(leader.replica_count()).max(1)
     }
@@ -289,7 +295,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         }
         Input::Flushed { upto } => {
             let before = state.log.flushed;
-            state.log.flushed = state.log.flushed.max(upto).min(state.log.end);
+            state.note_flushed(upto);
             watermark::advance(state, effects);
             if state.log.flushed > before {
                 follower::report(state, effects);

@@ -10,6 +10,7 @@ use super::sights::Sight;
 use super::world::{Message, World};
 use purlin::metadata::state::{Command, ElectLeaders, ElectionKind};
 use purlin::replica::seal::{Handover, Intake};
+use purlin::replica::short::News;
 use purlin::replica::{self, Follower, Input, Role};
 use purlin::types::NodeId;
 use purlin_base::types::version::{Feature, MetadataVersion};
@@ -378,7 +379,8 @@ fn of_replica(world: &World, config: &Config, node: &Node, actions: &mut Vec<Act
 /// Whether a fetch could tell either side anything.
 fn has_news(world: &World, node: &Node, follower: &Follower) -> bool {
     let leader = world.node(follower.leader());
-    let progress = leader.replica().and_then(|replica| replica.leader()?.progress(node.id));
+    let replica = leader.process.settled();
+    let progress = replica.as_ref().and_then(|replica| replica.leader()?.progress(node.id));
     progress.is_some_and(|progress| {
         progress.flushed != Some(leader.storage.end())
             || node.high_watermark() < leader.high_watermark()
@@ -437,13 +439,21 @@ fn settle(world: &mut World, config: &Config) {
 
 /// Returns false if a wait has only gone on.
 fn perform(world: &mut World, config: &Config, action: Action) -> bool {
+    if !matches!(action, Action::Flush(_) | Action::Fetch(_) | Action::Deliver { .. }) {
+        // It may look at a replica, and whoever does empties the inbox first.
+        for at in 0..world.nodes.len() {
+            replication::settle(world, world.nodes[at].id);
+        }
+    }
     match action {
         Action::Produce(id) => produce(world, config, id),
         Action::Flush(id) => {
             let node = world.node_mut(id);
             node.storage.flush();
             let upto = node.storage.view().flushed;
-            step(world, id, Input::Flushed { upto });
+            if !replication::tally(world, id, News::Flushed(upto)) {
+                step(world, id, Input::Flushed { upto });
+            }
         }
         Action::Fetch(id) => replication::fetch(world, id),
         Action::Deliver { at, again } => {

@@ -166,7 +166,10 @@ pub fn races() -> Vec<Config> {
     let crashes = Config { crashes_max: 3, fences_max: 0, repeats_max: 0, ..small("crashes") };
     let version = MetadataVersion::INITIAL;
     vec![
-        small("defaults"),
+        Config {
+            sights: vec![Sight::TwoCommits, Sight::Failover, Sight::Tallied],
+            ..small("defaults")
+        },
         Config { insync_min: Some(1), fences_max: 2, ..small("minimum-1") },
         Config { crashes_max: 0, fences_max: 3, shrinks_max: 2, ..small("fences") },
         crashes.clone(),

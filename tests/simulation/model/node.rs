@@ -4,6 +4,7 @@ use super::planned::Stop;
 use super::storage::{Storage, offset};
 use super::world::Image;
 use purlin::replica::seal::Handover;
+use purlin::replica::short::{self, Tally};
 use purlin::replica::{self, IsrProposal};
 use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_base::types::version::Feature;
@@ -53,6 +54,8 @@ pub enum Trace {
 pub struct Process {
     /// `None` while the node is no replica, or has stepped aside.
     pub replica: Option<replica::State>,
+    /// What a leader has heard since its last step.
+    pub tally: Option<Tally>,
     pub handover: Handover,
     pub provenance: Provenance,
     pub departures: Departures,
@@ -63,6 +66,16 @@ pub struct Process {
     pub has_stepped_aside: bool,
     pub was_reopened: bool,
     pub stop: Option<Stop>,
+}
+
+impl Process {
+    /// The replica as it will be once it has taken what its tally holds.
+    pub fn settled(&self) -> Option<replica::State> {
+        let mut replica = self.replica.clone()?;
+        let flushed = self.tally.as_ref().map(Tally::flushed);
+        short::settle(&mut replica, self.tally.clone().as_mut(), flushed, &mut Vec::new());
+        Some(replica)
+    }
 }
 
 /// One node.

@@ -8,11 +8,13 @@ use super::storage::{Storage, index};
 use super::world::{Alter, Image, Message, PARTITION, TOPIC, Told, World};
 use super::{check, recovery};
 use purlin::metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
+use purlin::replica::short::{self, Extension, News, Tallied, Tally};
 use purlin::replica::{self, Effect, FetchClaim, Input, Settings, Verdict};
 use purlin::types::{LeaderEpoch, NodeId, Offset};
 
 /// What the node makes of the metadata that it has applied.
 pub fn learn(world: &mut World, config: &Config, id: NodeId) {
+    settle(world, id);
     let image = world.image_of(id);
     let node = world.node_mut(id);
     // A process acts on nothing that was decided before it registered: in an old epoch it could
@@ -25,6 +27,7 @@ pub fn learn(world: &mut World, config: &Config, id: NodeId) {
     let node = world.node_mut(id);
     if !image.partition.replicas.contains(&id) {
         node.process.replica = None;
+        node.process.tally = None;
         node.process.proposal = None;
         node.process.handover = Default::default();
         node.process.provenance = Default::default();
@@ -153,16 +156,22 @@ pub fn deliver(world: &mut World, config: &Config, message: Message) {
 
 /// A fetch reaches a node that may lead.
 fn fetched(world: &mut World, to: NodeId, claim: FetchClaim, flushed: Offset) {
+    let now_ms = world.now_ms();
+    let is_tallied = tally(world, to, News::Fetched { claim, flushed, now_ms });
     let node = world.node(to);
     let Some(replica) = node.replica() else { return };
-    let verdict = replica.judge(&claim, node.storage.epoch_end(claim.last_epoch));
+    let verdict = match is_tallied {
+        true => Verdict::Serve,
+        false => replica.judge(&claim, node.storage.epoch_end(claim.last_epoch)),
+    };
     let told = match verdict {
         Verdict::Serve => {
             let FetchClaim { follower, broker_epoch, leader_epoch, end, .. } = claim;
-            let now_ms = world.now_ms();
             let input =
                 Input::Fetched { follower, leader_epoch, broker_epoch, end, flushed, now_ms };
-            step(world, to, input);
+            if !is_tallied {
+                step(world, to, input);
+            }
             let node = world.node(to);
             let Some(replica) = node.replica() else { return };
             let from = index(end).min(node.storage.records.len());
@@ -190,8 +199,15 @@ fn fetched(world: &mut World, to: NodeId, claim: FetchClaim, flushed: Offset) {
 /// A leader's answer reaches a follower.
 fn answered(world: &mut World, to: NodeId, epoch: LeaderEpoch, asked: Offset, told: &Told) {
     let node = world.node(to);
-    if node.replica().is_none() {
-        return;
+    let Some(replica) = node.replica() else { return };
+    if let Told::Records { high_watermark, records } = told
+        && short::continues(replica, epoch, asked, Offset::ZERO)
+    {
+        let storage = &mut world.node_mut(to).storage;
+        records.iter().for_each(|(epoch, value)| storage.append(*epoch, *value));
+        let (end, high_watermark) = (storage.end(), *high_watermark);
+        let extension = Extension { end, flushed: None, high_watermark };
+        return run(world, to, &[], |replica, effects| short::extend(replica, extension, effects));
     }
     let answer = told.answer(&node.storage);
     let records = match told {
@@ -255,10 +271,53 @@ pub fn step(world: &mut World, id: NodeId, input: Input) {
 
 /// Feeds the replica, and carries out what it says, as `purlin::partition` does.
 fn step_with(world: &mut World, id: NodeId, input: Input, records: &[(LeaderEpoch, u8)]) {
-    let Some(replica) = world.node_mut(id).process.replica.as_mut() else { return };
-    for effect in replica::step(replica, input) {
+    settle(world, id);
+    run(world, id, records, |replica, effects| *effects = replica::step(replica, input));
+}
+
+fn run(
+    world: &mut World,
+    id: NodeId,
+    records: &[(LeaderEpoch, u8)],
+    rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>),
+) {
+    let node = world.node_mut(id);
+    let Some(replica) = node.process.replica.as_mut() else { return };
+    let mut effects = Vec::new();
+    rule(replica, &mut effects);
+    let is_current = node.storage.latest_epoch() <= replica.leader_epoch();
+    node.process.tally = Tally::of(replica).filter(|_| is_current);
+    for effect in effects {
         carry_out(world, id, effect, records);
     }
+}
+
+/// The short path of a leader. Returns false if `news` needs the general one.
+pub fn tally(world: &mut World, id: NodeId, news: News) -> bool {
+    let Some(tally) = &mut world.node_mut(id).process.tally else { return false };
+    match tally.hold(news) {
+        Tallied::Held => {}
+        Tallied::Irregular => return false,
+        Tallied::Due => {
+            let has_waited = tally.has_fetches();
+            tally.add(news);
+            settle(world, id);
+            world.seen.note(Sight::Tallied, has_waited);
+        }
+    }
+    true
+}
+
+/// Gives a leader what its tally holds.
+pub fn settle(world: &mut World, id: NodeId) {
+    let process = &mut world.node_mut(id).process;
+    let known = process.replica.as_ref().map(|replica| replica.log().flushed);
+    let has_news = |tally: &mut Tally| tally.has_fetches() || Some(tally.flushed()) != known;
+    let Some(mut tally) = process.tally.take_if(has_news) else { return };
+    let flushed = Some(tally.flushed());
+    run(world, id, &[], |replica, effects| {
+        short::settle(replica, Some(&mut tally), flushed, effects);
+    });
 }
 
 fn carry_out(world: &mut World, id: NodeId, effect: Effect, records: &[(LeaderEpoch, u8)]) {

@@ -462,6 +462,18 @@ planted! {
     /// A clean stop vouches for a replica that has not been in sync since a crash.
     #[doc(hidden)]
     AnyStopTrusted,
+    /// A leader's tally takes a fetch of any leader epoch.
+    #[doc(hidden)]
+    TallyTakesOldEpoch,
+    /// A leader's tally counts what a follower has appended as flushed.
+    #[doc(hidden)]
+    TallyCountsAppended,
+    /// A leader's tally also holds the news that completes a commit.
+    #[doc(hidden)]
+    TallyHoldsCommit,
+    /// A follower reports a flush in full, although its log was truncated meanwhile.
+    #[doc(hidden)]
+    TruncatedFlushReported,
 }
 
 impl Planted {

@@ -1,0 +1,228 @@
+//! The short path: a partition that is in sync takes one step at an append, and one at its commit.
+//!
+//! A leader's commit needs its own flush and an acknowledgement from each follower. A [`Tally`] holds
+//! all but the last of these, and [`settle`] takes them in one step. A follower takes records, the high
+//! watermark and its last flush in one step, [`extend`].
+//!
+//! Invariants:
+//! - A tally only delays news. It holds none that could move the high watermark or change the ISR.
+//! - It takes only a fetch that [`State::judge`] would serve. Any other goes the general way.
+
+use super::leader::{self, Report};
+use super::markers::Counting;
+use super::{Effect, FetchClaim, Role, State, watermark};
+use crate::types::mutant::Planted;
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
+use smallvec::SmallVec;
+
+/// Something that a leader's commit waits for.
+#[derive(Debug, Clone, Copy)]
+pub enum News {
+    /// The leader's own log is on disk below this offset.
+    Flushed(Offset),
+    /// As [`super::Input::Fetched`], before it is judged.
+    Fetched { claim: FetchClaim, flushed: Offset, now_ms: i64 },
+}
+
+/// What a tally has done with some news.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tallied {
+    Held,
+    /// Nothing, because the news may complete a commit. [`Tally::add`] it, and [`settle`].
+    Due,
+    /// Nothing, because the news needs the general path.
+    Irregular,
+}
+
+/// How far each member of the ISR has come, including news that the state has yet to take.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Tally {
+    epoch: LeaderEpoch,
+    high_watermark: Offset,
+    counting: Counting,
+    own: Position,
+    members: SmallVec<[Member; 2]>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Position {
+    end: Offset,
+    flushed: Offset,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Member {
+    node: NodeId,
+    broker_epoch: BrokerEpoch,
+    position: Position,
+    /// When it fetched, if the state has yet to hear of that.
+    fetched_ms: Option<i64>,
+}
+
+impl Tally {
+    /// `None` unless this replica leads, and every follower in its ISR has shown in this epoch that it
+    /// has what is committed. The log must have no later epoch than the leadership.
+    #[must_use]
+    pub fn of(state: &State) -> Option<Self> {
+        let leader = state.leader()?;
+        let mut members = SmallVec::new();
+        for (node, progress) in leader.followers().filter(|(node, _)| leader.isr().contains(node)) {
+            let end = progress.end.filter(|end| *end >= state.high_watermark)?;
+            members.push(Member {
+                node,
+                broker_epoch: progress.broker_epoch.filter(|_| progress.accepts_reports())?,
+                position: Position { end, flushed: progress.flushed? },
+                fetched_ms: None,
+            });
+        }
+        Some(Self {
+            epoch: leader.epoch,
+            high_watermark: state.high_watermark,
+            counting: state.counting(),
+            own: Position { end: state.log.end, flushed: state.log.flushed },
+            members,
+        })
+    }
+
+    /// Holds `news` if it can wait for the next step.
+    pub fn hold(&mut self, news: News) -> Tallied {
+        let Some((place, position)) = self.admit(news) else { return Tallied::Irregular };
+        let is_ahead = |at: Option<usize>, known: Position| {
+            let Position { end, flushed } = if at == place { position } else { known };
+            self.counting.counted(Some(end), Some(flushed)) > Some(self.high_watermark)
+        };
+        let mut members = self.members.iter().enumerate();
+        let commits =
+            is_ahead(None, self.own) && members.all(|(at, it)| is_ahead(Some(at), it.position));
+        if commits && !Planted::TallyHoldsCommit.is_active() {
+            return Tallied::Due;
+        }
+        self.note(news, place, position);
+        Tallied::Held
+    }
+
+    /// Takes `news` whether it can wait or not. Returns false if it is irregular.
+    pub fn add(&mut self, news: News) -> bool {
+        self.admit(news).map(|(place, position)| self.note(news, place, position)).is_some()
+    }
+
+    /// Whether it holds a follower's fetch.
+    #[must_use]
+    pub fn has_fetches(&self) -> bool {
+        self.members.iter().any(|member| member.fetched_ms.is_some())
+    }
+
+    /// The leader's own flushed offset.
+    #[must_use]
+    pub fn flushed(&self) -> Offset {
+        self.own.flushed
+    }
+
+    /// The place of the member that regular news is about, or `None` for the leader, and its position.
+    fn admit(&self, news: News) -> Option<(Option<usize>, Position)> {
+        let (claim, flushed) = match news {
+            News::Flushed(upto) => {
+                let flushed = self.own.flushed.max(upto).min(self.own.end);
+                return Some((None, Position { flushed, ..self.own }));
+            }
+            News::Fetched { claim, flushed, .. } => (claim, flushed),
+        };
+        let place = self.members.iter().position(|member| member.node == claim.follower)?;
+        let known = self.members[place];
+        // Only this leader makes records of its epoch, so a log that ends with one is a prefix of its own.
+        let is_prefix = claim.leader_epoch == self.epoch && claim.last_epoch == self.epoch;
+        let is_regular = (is_prefix || Planted::TallyTakesOldEpoch.is_active())
+            && claim.broker_epoch == known.broker_epoch
+            && (known.position.end..=self.own.end).contains(&claim.end);
+        let flushed = if Planted::TallyCountsAppended.is_active() { claim.end } else { flushed };
+        let flushed = known.position.flushed.max(flushed.min(claim.end));
+        is_regular.then_some((Some(place), Position { end: claim.end, flushed }))
+    }
+
+    fn note(&mut self, news: News, place: Option<usize>, position: Position) {
+        match (news, place.and_then(|place| self.members.get_mut(place))) {
+            (News::Fetched { now_ms, .. }, Some(member)) => {
+                (member.position, member.fetched_ms) = (position, Some(now_ms));
+            }
+            _ => self.own = position,
+        }
+    }
+}
+
+/// Takes the fetches that `tally` holds, and the end of a flush, in one step. A follower has reported
+/// that flush already.
+pub fn settle(
+    state: &mut State,
+    tally: Option<&mut Tally>,
+    flushed: Option<Offset>,
+    effects: &mut Vec<Effect>,
+) {
+    if let Some(upto) = flushed {
+        state.note_flushed(upto);
+    }
+    if let Some(tally) = tally {
+        for member in &mut tally.members {
+            let Some(now_ms) = member.fetched_ms.take() else { continue };
+            let (broker_epoch, Position { end, flushed }) = (member.broker_epoch, member.position);
+            let report = Report { broker_epoch, end, flushed, now_ms, fetch: true };
+            leader::count(state, member.node, tally.epoch, report, effects);
+        }
+    }
+    watermark::advance(state, effects);
+}
+
+/// Whether a follower can take a response with records, or with none, by [`extend`]: its leader has
+/// confirmed the log in this epoch, the log ends at `asked`, and nothing is to be deleted.
+#[must_use]
+pub fn continues(state: &State, epoch: LeaderEpoch, asked: Offset, log_start: Offset) -> bool {
+    state.follower().is_some_and(|follower| follower.matched && follower.epoch == epoch)
+        && asked == state.log.end
+        && log_start <= state.log.start
+}
+
+/// What has become of a follower's log, with a response that [`continues`] it.
+#[derive(Debug, Clone, Copy)]
+pub struct Extension {
+    pub end: Offset,
+    /// The end of an earlier flush, which is reported already.
+    pub flushed: Option<Offset>,
+    /// The leader's high watermark.
+    pub high_watermark: Offset,
+}
+
+/// Takes an [`Extension`] in one step.
+pub fn extend(state: &mut State, extension: Extension, effects: &mut Vec<Effect>) {
+    let Role::Follower(follower) = &mut state.role else { return };
+    follower.told = follower.told.max(Some(extension.high_watermark));
+    if let Some(upto) = extension.flushed {
+        state.note_flushed(upto);
+    }
+    if extension.end > state.log.end {
+        state.log.end = extension.end;
+        if state.needs_flush() {
+            effects.push(Effect::RequestFlush);
+        }
+    }
+    watermark::follow(state, effects);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::{Answer, Input, LogView, Settings, step};
+
+    #[test]
+    fn only_a_response_that_continues_a_matched_log_takes_the_short_path() {
+        let (epoch, start, end) = (LeaderEpoch(3), Offset(2), Offset(7));
+        let log = LogView { start, end, flushed: end };
+        let mut state = State::new(NodeId(2), Settings::default(), log, start);
+        step(&mut state, Input::Follow { leader: NodeId(1), epoch });
+        assert!(!continues(&state, epoch, end, start), "not matched");
+        let answer = Answer::Records { high_watermark: start, log_start: start };
+        step(&mut state, Input::Answered { leader_epoch: epoch, asked: end, answer });
+        assert!(continues(&state, epoch, end, start));
+        assert!(!continues(&state, LeaderEpoch(2), end, start), "another epoch");
+        assert!(!continues(&state, epoch, Offset(8), start), "a gap");
+        assert!(!continues(&state, epoch, end, Offset(3)), "a deletion");
+    }
+}
