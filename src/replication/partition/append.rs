@@ -1,16 +1,12 @@
-//! Writing: append in request order, then wait for the high watermark.
+//! Appending as the leader, in request order.
 
-use super::waiters::{Outcome, WaiterKey};
-use super::{Error, Inner, Partition, TxnGuard};
-use crate::log::{AppendError, Incoming, KeyError, Origin};
+use super::serve::Batch;
+use super::{Error, Inner, Partition};
+use crate::log::{AppendError, Incoming, Origin};
 use crate::replica::Input;
 use crate::types::bounds::Writers;
-use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
-use std::sync::Weak;
-use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// When a produce counts as done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,39 +68,6 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| inner.append(batch, acks, origin))
     }
 
-    /// As [`Self::append`], for a parsed batch. One of a transaction needs its `guard`. During a
-    /// handover it may raise `acks`, and the caller must then wait for the commit.
-    #[doc(hidden)]
-    pub fn append_produced(
-        &self,
-        batch: Incoming,
-        acks: &mut Acks,
-        guard: Option<&TxnGuard>,
-    ) -> Result<Appended, Error> {
-        self.append_with(batch, Origin::Client, |inner, batch| {
-            guard.map_or(Ok(()), |guard| inner.check_guard(guard))?;
-            *acks = inner.acks_granted(*acks).unwrap_or(*acks);
-            inner.append(batch, *acks, Origin::Client)
-        })
-    }
-
-    /// As [`Self::append_produced`], for a batch with an idempotency key, which may be refused first.
-    #[doc(hidden)]
-    pub fn append_keyed(
-        &self,
-        batch: Incoming,
-        acks: &mut Acks,
-        admit_new: impl FnOnce() -> Result<(), KeyError>,
-    ) -> Result<Result<Appended, Error>, KeyError> {
-        self.append_with(batch, Origin::Client, |inner, batch| {
-            if let (Ok(log), Ok(header)) = (inner.led_log(LeaderEpoch::NONE), batch.header()) {
-                log.admit_key(header, admit_new)?;
-            }
-            *acks = inner.acks_granted(*acks).unwrap_or(*acks);
-            Ok(inner.append(batch, *acks, Origin::Client))
-        })
-    }
-
     /// Calls `append` under the lock. An expensive validation comes first.
     pub(super) fn append_with<T>(
         &self,
@@ -119,82 +82,6 @@ impl Partition {
             None => batch,
         };
         self.change(|inner| append(inner, batch))
-    }
-
-    /// Waits until the high watermark passed the append, that is, until it is on the disks of all
-    /// in-sync replicas.
-    ///
-    /// # Errors
-    /// [`Error::Timeout`] after `deadline`; [`Error::NotLeader`] when the leadership that took the
-    /// append is over; [`Error::Storage`]; [`Error::NotEnoughReplicasAfterAppend`]. What became of
-    /// the write is then unknown.
-    pub async fn committed(&self, appended: &Appended, deadline: Instant) -> Result<(), Error> {
-        self.watch_commit(appended).until(deadline).await
-    }
-
-    /// Begins the wait of [`Self::committed`]. Its outcome is kept until it is asked for.
-    #[doc(hidden)]
-    pub fn watch_commit(&self, appended: &Appended) -> CommitWait {
-        CommitWait(self.register(appended))
-    }
-
-    fn register(&self, appended: &Appended) -> Result<Option<Registration>, Error> {
-        if Mutant::AcksNotAwaited.is_active() {
-            return Ok(None);
-        }
-        let needed = appended.last_offset.next();
-        let mut inner = self.lock();
-        inner.check_leader(LeaderEpoch::NONE)?;
-        if inner.replica.leader_epoch() != appended.leader_epoch {
-            return Err(Error::NotLeader);
-        }
-        if inner.replica.high_watermark() >= needed {
-            return if inner.replica.has_enough_replicas() {
-                Ok(None)
-            } else {
-                Err(Error::NotEnoughReplicasAfterAppend)
-            };
-        }
-        // "Timed out" is what a client may retry without knowing what happened.
-        let (key, outcome) = inner.waiters.add(needed).ok_or(Error::Timeout)?;
-        Ok(Some(Registration { partition: self.myself.clone(), key, outcome }))
-    }
-}
-
-/// A wait for the high watermark, or its result if that was known at once.
-pub struct CommitWait(Result<Option<Registration>, Error>);
-
-impl CommitWait {
-    /// Fails as [`Partition::committed`] does.
-    pub async fn until(self, deadline: Instant) -> Result<(), Error> {
-        let Some(mut registration) = self.0? else { return Ok(()) };
-        // A request's partitions commit together, so most need no timer.
-        let outcome = match registration.outcome.try_recv() {
-            Err(oneshot::error::TryRecvError::Empty) => {
-                let outcome = tokio::time::timeout_at(deadline, &mut registration.outcome).await;
-                outcome.map_err(|_| Error::Timeout)?.ok()
-            }
-            known => known.ok(),
-        };
-        // The waiter is gone already.
-        registration.partition = Weak::new();
-        // Without an outcome, the partition was closed or deleted.
-        outcome.map_or(Err(Error::NotLeader), Outcome::into_result)
-    }
-}
-
-/// Forgets the waiter when its future is dropped or times out.
-struct Registration {
-    partition: Weak<Partition>,
-    key: WaiterKey,
-    outcome: oneshot::Receiver<Outcome>,
-}
-
-impl Drop for Registration {
-    fn drop(&mut self) {
-        if let Some(partition) = self.partition.upgrade() {
-            partition.lock().waiters.remove(self.key);
-        }
     }
 }
 
@@ -236,7 +123,7 @@ impl Inner {
                 if !done.duplicate {
                     self.step(Input::Appended { end });
                     self.aftermath.flush_can_wait = self.replica.awaits_followers();
-                    self.aftermath.followers = true;
+                    self.aftermath.offer(Batch { base: done.base_offset, end, bytes: done.bytes });
                 }
                 Ok(Appended {
                     base_offset: done.base_offset,

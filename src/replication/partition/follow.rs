@@ -4,7 +4,8 @@ use super::{Inner, Order, Partition};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
 use crate::protocol::records::BatchIter;
-use crate::replica::{Answer, Input, LogView};
+use crate::replica::short::{self, Extension};
+use crate::replica::{Answer, FlushReport, Input, LogView};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
@@ -36,6 +37,17 @@ pub(super) struct Standing {
     pub(super) is_sound: bool,
     /// The log end offset, if it is not yet flushed and the leader waits for that.
     pub(super) flush_target: Option<Offset>,
+}
+
+impl Standing {
+    /// Takes the end of a flush. Returns what a sound replica reports of it.
+    pub(super) fn note_flushed(&mut self, upto: Offset) -> FlushReport {
+        let position = &mut self.position;
+        position.flushed = position.flushed.max(upto).min(position.end);
+        self.flush_target.take_if(|target| *target <= position.flushed);
+        let FetchPosition { leader, leader_epoch, end, flushed, .. } = *position;
+        FlushReport { leader, leader_epoch, end, flushed, agreed: true }
+    }
 }
 
 /// What a leader answered about one partition.
@@ -102,41 +114,12 @@ impl Partition {
     /// Where this replica stands, if it follows and can append.
     #[must_use]
     pub fn fetch_position(&self) -> Option<FetchPosition> {
-        self.standing().map(|it| it.position)
+        self.lock().standing(self.node).map(|it| it.position)
     }
 
+    /// Needs no lock while the replica is sound.
     pub(super) fn standing(&self) -> Option<Standing> {
-        let inner = self.lock();
-        let follower = inner.replica.follower()?;
-        if !inner.condition.is_usable() {
-            return None;
-        }
-        let log = inner.log.as_ref()?;
-        let end = inner.trusted_end(log, self.node);
-        let last_epoch = if end < log.log_end_offset() {
-            log.epoch_for_offset(Offset(end.0 - 1))
-        } else {
-            log.latest_epoch()
-        };
-        // Repairs need the leader's word that the logs agree, and it responds only if it has news.
-        let needs_response = !follower.is_matched() && inner.repairs_ranges();
-        let high_watermark =
-            if needs_response { Offset::NONE } else { inner.replica.high_watermark() };
-        let position = FetchPosition {
-            leader: follower.leader(),
-            leader_epoch: follower.epoch(),
-            end,
-            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
-            flushed: log.flushed_offset().min(end),
-            log_start: log.log_start_offset(),
-            high_watermark,
-        };
-        let view = inner.replica.log();
-        Some(Standing {
-            position,
-            is_sound: follower.is_matched() && log.is_whole(),
-            flush_target: inner.replica.needs_flush().then_some(view.end),
-        })
+        self.inbox.standing().or_else(|| self.lock().standing(self.node))
     }
 
     /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `asked`.
@@ -161,9 +144,25 @@ impl Partition {
         answer: LeaderAnswer,
         seed: Bytes,
     ) -> Result<Took, FollowError> {
-        let mut inner = self.lock();
+        let mut inner = self.lock_for_mail();
         let before = inner.replica.log().start;
-        let result = inner.take_answer(leader_epoch, asked, answer, seed);
+        let result = match answer {
+            LeaderAnswer::Records { high_watermark, log_start, records }
+                if inner.is_continued(leader_epoch, asked, log_start) =>
+            {
+                let flushed = self.inbox.take_flushed(&mut inner);
+                let took = inner.append_answered(leader_epoch, &records, |inner, end| {
+                    let extension = Extension { end, flushed, high_watermark };
+                    inner.note_markers();
+                    inner.step_by(|state, effects| short::extend(state, extension, effects));
+                });
+                took.map(|took| inner.with_lag(took))
+            }
+            answer => {
+                self.inbox.deliver(&mut inner, None);
+                inner.take_answer(leader_epoch, asked, answer, seed)
+            }
+        };
         let start_moved = inner.replica.log().start != before;
         self.release(inner);
         let took = result?;
@@ -175,6 +174,46 @@ impl Partition {
 }
 
 impl Inner {
+    pub(super) fn standing(&self, node: NodeId) -> Option<Standing> {
+        let follower = self.replica.follower()?;
+        if !self.condition.is_usable() {
+            return None;
+        }
+        let log = self.log.as_ref()?;
+        let end = self.trusted_end(log, node);
+        let last_epoch = if end < log.log_end_offset() {
+            log.epoch_for_offset(Offset(end.0 - 1))
+        } else {
+            log.latest_epoch()
+        };
+        // Repairs need the leader's word that the logs agree, and it responds only if it has news.
+        let needs_response = !follower.is_matched() && self.repairs_ranges();
+        let high_watermark =
+            if needs_response { Offset::NONE } else { self.replica.high_watermark() };
+        let position = FetchPosition {
+            leader: follower.leader(),
+            leader_epoch: follower.epoch(),
+            end,
+            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
+            flushed: log.flushed_offset().min(end),
+            log_start: log.log_start_offset(),
+            high_watermark,
+        };
+        let view = self.replica.log();
+        Some(Standing {
+            position,
+            is_sound: follower.is_matched() && log.is_whole(),
+            flush_target: self.replica.needs_flush().then_some(view.end),
+        })
+    }
+
+    /// Whether a response with records, or with none, can take the short path.
+    fn is_continued(&mut self, epoch: LeaderEpoch, asked: Offset, log_start: Offset) -> bool {
+        self.condition.is_usable()
+            && short::continues(&self.replica, epoch, asked, log_start)
+            && self.log.as_ref().is_some_and(|log| !self.history.is_overtaken(log, epoch))
+    }
+
     fn take_answer(
         &mut self,
         leader_epoch: LeaderEpoch,
@@ -214,7 +253,7 @@ impl Inner {
         let mut took = Took::Stale;
         for &order in &orders {
             let done = match order {
-                Order::Append => self.append_answered(leader_epoch, &records),
+                Order::Append => self.obey(order, leader_epoch, &records),
                 _ => spawn::in_place(|| self.obey(order, leader_epoch, &records)),
             };
             match done? {
@@ -222,13 +261,18 @@ impl Inner {
                 done => took = done,
             }
         }
-        if let Took::Records { behind, .. } = &mut took {
+        Ok(self.with_lag(took))
+    }
+
+    /// Adds whether this replica is behind.
+    fn with_lag(&mut self, mut took: Took) -> Took {
+        if let Took::Records { bytes, behind } = &mut took {
             *behind = self.replica.follower().is_some_and(|f| f.told() > self.replica.log().end);
-            if !*behind && records.is_empty() {
+            if !*behind && *bytes == 0 {
                 self.forget_missing_tail();
             }
         }
-        Ok(took)
+        took
     }
 
     fn obey(
@@ -263,7 +307,13 @@ impl Inner {
             _ => None,
         };
         let (to, unclean, is_reset) = match order {
-            Order::Append => return self.append_answered(leader_epoch, records),
+            Order::Append => {
+                return self.append_answered(leader_epoch, records, |inner, end| {
+                    if end > inner.replica.log().end {
+                        inner.step(Input::Appended { end });
+                    }
+                });
+            }
             Order::RaiseStart(start) => {
                 let raised = log.raise_log_start(start).map(|_| log.log_start_offset());
                 let start = raised.map_err(|error| self.stop_or_retry(&error))?;
@@ -333,25 +383,26 @@ impl Inner {
         self.promise.next(self.log.as_ref().map(Log::recovery_point))
     }
 
+    /// Calls `step` with the log end, also if nothing was appended, or only a part.
     fn append_answered(
         &mut self,
         leader_epoch: LeaderEpoch,
         records: &Bytes,
+        step: impl FnOnce(&mut Self, Offset),
     ) -> Result<Took, FollowError> {
-        let nothing = Took::Records { bytes: 0, behind: false };
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
-        if records.is_empty() {
-            return Ok(nothing);
+        let checked = check_epochs(log, leader_epoch, records);
+        if records.is_empty() || checked.is_err() {
+            let end = self.replica.log().end;
+            step(self, end);
+            return checked.map(|()| Took::Records { bytes: 0, behind: false });
         }
-        check_epochs(log, leader_epoch, records)?;
         self.promise.end_truncation();
-        let before = log.log_end_offset();
         let appended = append(log, records);
         let end = log.log_end_offset();
         self.aftermath.recovery_point_lowered |= self.promise.exceeds(log.recovery_point());
-        if end > before {
-            self.step(Input::Appended { end });
-        }
+        self.aftermath.appended_bytes += records.len() as u64;
+        step(self, end);
         match appended {
             Ok(_) => Ok(Took::Records { bytes: records.len(), behind: false }),
             Err(AppendError::Failed(reason)) => {

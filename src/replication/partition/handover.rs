@@ -1,7 +1,6 @@
 //! Planned changes of leader: carries the node's requests to [`Handover`].
 
 use super::{Acks, Error, Inner, Partition};
-use crate::env::spawn;
 use crate::log::{Log, Reason};
 use crate::replica::seal::Acknowledged;
 use crate::replica::{Drain, Handover, Intake, State};
@@ -114,14 +113,13 @@ impl Partition {
         &self,
         poll: impl FnOnce(&mut Handover, &mut State, i64) -> T,
     ) -> Poll<Option<T>> {
-        match spawn::lock_briefly(&self.inner) {
-            None => Poll::Pending,
-            Some(Ok(mut inner)) if inner.condition.failure().is_none() => {
-                let Inner { handover, replica, .. } = &mut *inner;
-                Poll::Ready(Some(poll(handover, replica, self.monotonic_ms())))
-            }
-            Some(_) => Poll::Ready(None),
-        }
+        let Some(mut inner) = self.try_lock_for_mail() else { return Poll::Pending };
+        self.inbox.deliver(&mut inner, None);
+        let Inner { handover, replica, condition, .. } = &mut *inner;
+        let output =
+            condition.failure().is_none().then(|| poll(handover, replica, self.monotonic_ms()));
+        self.release(inner);
+        Poll::Ready(output)
     }
 }
 

@@ -139,6 +139,7 @@ impl Partition {
             node: options.node,
             changes: Arc::clone(&inner.changes),
             inner: Mutex::new(inner),
+            inbox: Default::default(),
             watchers: Watchers::new(),
             sessions: Sessions::new(),
             ahead: Ahead::default(),
@@ -378,10 +379,11 @@ impl Partition {
             inner.condition.end();
             inner.waiters.fail_all(Outcome::NotLeader);
             let flushing = inner.log.as_ref().is_some_and(Log::is_flushing);
-            if !flushing || begun.elapsed() > FLUSH_PATIENCE {
-                break inner.log.take();
+            let log = (!flushing || begun.elapsed() > FLUSH_PATIENCE).then(|| inner.log.take());
+            self.release(inner);
+            if let Some(log) = log {
+                break log;
             }
-            drop(inner);
             std::thread::sleep(Duration::from_millis(1));
         };
         self.finish(Aftermath { wake: true, followers: true, ..Aftermath::default() });

@@ -25,10 +25,13 @@ mod coordinate;
 mod damage;
 mod error;
 pub mod fetcher;
+mod flush;
 mod follow;
+mod group;
 mod handover;
 mod history;
 mod holdings;
+mod inbox;
 pub mod inspect;
 pub mod late;
 mod lifecycle;
@@ -60,6 +63,7 @@ pub use committed::Watermark;
 pub use damage::LogSummary;
 pub use error::Error;
 pub use follow::{FetchPosition, FollowError, LeaderAnswer, Took};
+pub use group::{Group, Written};
 pub use lifecycle::{Assignment, Checkpoint, OpenOptions};
 pub use offsets::{ListedOffset, OffsetSpec, Offsets};
 pub use point::Hold;
@@ -74,17 +78,15 @@ pub use waiters::WatchGuard;
 
 use crate::env::clock::Clock;
 use crate::env::spawn;
-use crate::log::flush::{FlushTarget, Flusher};
-use crate::log::{self, Log};
-use crate::log::{ActiveProducer, FlushJob};
+use crate::log::flush::Flusher;
+use crate::log::{self, ActiveProducer, Log};
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
+use serve::{Batch, Update};
 use std::fmt;
-use std::io;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::task::Poll;
+use std::sync::{Arc, LockResult, Mutex, MutexGuard, Weak};
 use waiters::{Outcome, Sessions, Waiters, Watchers};
 
 /// What a partition has to say to the node that it lives on. Called without the partition's lock;
@@ -122,6 +124,7 @@ pub struct Partition {
     topic_id: TopicId,
     node: NodeId,
     inner: Mutex<Inner>,
+    inbox: inbox::Inbox,
     watchers: Watchers,
     #[doc(hidden)]
     pub changes: Arc<changes::Changes>,
@@ -176,8 +179,14 @@ struct Aftermath {
     flush_bytes: u64,
     /// The commit needs the followers' flushes too, so this one is not urgent.
     flush_can_wait: bool,
+    /// The bytes that were appended under this hold of the lock.
+    appended_bytes: u64,
     wake: bool,
-    /// There is something that followers wait for: records, another leadership or ISR.
+    /// Consumers have been told already, under the lock.
+    is_announced: bool,
+    /// The one batch that a leader has appended.
+    batch: Option<Batch>,
+    /// There is something else that followers wait for: more records, another leadership or ISR.
     followers: bool,
     /// Boxed, because every release of the lock moves this struct.
     isr: Option<Box<IsrProposal>>,
@@ -188,6 +197,14 @@ struct Aftermath {
     commit_withheld: bool,
     /// What a follower has to do to its log; done by whoever gave the input.
     orders: smallvec::SmallVec<[Order; 1]>,
+}
+
+impl Aftermath {
+    /// Passes a leader's new batch on to its followers.
+    fn offer(&mut self, batch: Batch) {
+        self.appended_bytes += batch.bytes.len() as u64;
+        self.followers |= self.batch.replace(batch).is_some();
+    }
 }
 
 /// What the rules tell a follower to do to its log.
@@ -282,9 +299,37 @@ impl Partition {
         Ok(inner.led_log(LeaderEpoch::NONE)?.producers())
     }
 
-    /// The lock. Its holder may be waiting for the disk. After a panic under it the state may be half changed, so the replica is stopped.
+    /// The lock, with all that waited in the inbox taken. Its holder may be waiting for the disk.
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        match spawn::lock_in_place(&self.inner) {
+        loop {
+            let mut inner = self.lock_for_mail();
+            if !self.inbox.has_mail() {
+                return inner;
+            }
+            self.inbox.deliver(&mut inner, None);
+            // Mail has effects only if the log has failed meanwhile. The caller may only read.
+            if inner.aftermath == Aftermath::default() {
+                return inner;
+            }
+            self.release(inner);
+        }
+    }
+
+    /// The lock, for a caller that empties the inbox along with its own step.
+    fn lock_for_mail(&self) -> MutexGuard<'_, Inner> {
+        self.enter(spawn::lock_in_place(&self.inner))
+    }
+
+    /// As [`Self::lock_for_mail`], unless that would wait.
+    fn try_lock_for_mail(&self) -> Option<MutexGuard<'_, Inner>> {
+        spawn::lock_briefly(&self.inner).map(|locked| self.enter(locked))
+    }
+
+    /// After a panic under the lock the state may be half changed, so the replica is stopped.
+    fn enter<'a>(&self, locked: LockResult<MutexGuard<'a, Inner>>) -> MutexGuard<'a, Inner> {
+        #[cfg(test)]
+        tests::touches::note_lock();
+        match locked {
             Ok(inner) => {
                 purlin_base::dev_assert!(inner.aftermath == Aftermath::default(), "not released");
                 inner
@@ -293,6 +338,7 @@ impl Partition {
                 self.inner.clear_poison();
                 let mut inner = poisoned.into_inner();
                 inner.halt("a panic left the partition's state unknown; restart the node");
+                self.inbox.renew(&mut inner, self.node);
                 inner.aftermath = Aftermath::default();
                 inner.condition.defer_report();
                 inner
@@ -302,9 +348,14 @@ impl Partition {
 
     /// Gives up the lock after a change, and does what the change has left to do.
     fn release(&self, mut inner: MutexGuard<'_, Inner>) {
-        let aftermath = std::mem::take(&mut inner.aftermath);
+        let is_short = self.inbox.renew(&mut inner, self.node);
+        let mut aftermath = std::mem::take(&mut inner.aftermath);
+        let batch = aftermath.batch.take();
+        let has_batch = batch.is_some();
+        let update = (is_short && !aftermath.followers).then(|| Update::of(&inner.replica, batch));
         drop(inner);
-        self.finish(aftermath);
+        aftermath.followers |= has_batch;
+        self.finish_with(aftermath, update.as_ref());
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
@@ -314,21 +365,6 @@ impl Partition {
         result
     }
 
-    fn start_flush_by(&self, start: fn(&mut Log) -> Option<FlushJob>) -> Option<FlushJob> {
-        let mut inner = self.lock();
-        if inner.condition.is_ending() {
-            return None;
-        }
-        let log = inner.log.as_mut()?;
-        if let Some(job) = start(log) {
-            return Some(job);
-        }
-        // Nothing to flush, or the log found that it cannot be flushed at all.
-        inner.fail_if_log_did();
-        self.release(inner);
-        None
-    }
-
     /// Milliseconds on a clock that never goes back.
     fn monotonic_ms(&self) -> i64 {
         self.clock.monotonic_ms()
@@ -336,6 +372,11 @@ impl Partition {
 
     /// Does what must be done without the lock.
     fn finish(&self, aftermath: Aftermath) {
+        self.finish_with(aftermath, None);
+    }
+
+    /// `update` is all that followers need to know of it, if that is so simple.
+    fn finish_with(&self, aftermath: Aftermath, update: Option<&Update>) {
         if aftermath.recovery_point_lowered {
             spawn::in_place(|| self.notices.recovery_point_lowered(&self.name));
         }
@@ -345,11 +386,13 @@ impl Partition {
             self.flusher.ask(myself, aftermath.flush_bytes, aftermath.flush_can_wait);
         }
         if aftermath.wake {
-            self.changes.announce();
+            if !aftermath.is_announced {
+                self.changes.announce();
+            }
             self.watchers.wake_all();
         }
         if aftermath.wake || aftermath.followers {
-            self.sessions.tell(aftermath.followers, &*self.clock);
+            self.sessions.tell(aftermath.followers, update, &*self.clock);
         }
         if let Some(report) = aftermath.report {
             self.notices.flushed_as_follower(&self.name, self.topic_id, report);
@@ -370,18 +413,36 @@ impl Partition {
 impl Inner {
     /// Feeds one input to the rules and carries out what they say.
     fn step(&mut self, input: Input) {
-        if !matches!(input, Input::Tick { .. }) {
-            self.activity.wake(&mut self.replica, &*self.clock);
+        if matches!(input, Input::Appended { .. }) {
+            self.note_markers();
         }
-        if let (Input::Appended { .. }, Some(log)) = (&input, &self.log)
+        let is_tick = matches!(input, Input::Tick { .. });
+        let rule = |state: &mut _, effects: &mut _| replica::step_into(state, input, effects);
+        if is_tick { self.run(rule) } else { self.step_by(rule) }
+    }
+
+    /// As [`Self::step`], for any rule. The partition is then active.
+    fn step_by(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
+        self.activity.wake(&mut self.replica, &*self.clock);
+        self.run(rule);
+    }
+
+    /// Precedes the step that tells the rules of an append.
+    fn note_markers(&mut self) {
+        if let Some(log) = &self.log
             && let Some(end) =
                 log.producer_state().marker_end().filter(|end| *end > self.replica.log().end)
         {
             self.replica.note_markers(end, log.home().supports(Feature::SyncedMarkers));
         }
+    }
+
+    fn run(&mut self, rule: impl FnOnce(&mut replica::State, &mut Vec<Effect>)) {
+        #[cfg(test)]
+        tests::touches::note_step();
         // A failed assertion or a panic leaves effects that must not be carried out.
         self.effects.clear();
-        replica::step_into(&mut self.replica, input, &mut self.effects);
+        rule(&mut self.replica, &mut self.effects);
         self.progress.mark(&self.replica, &*self.clock);
         match self.check_step(&self.effects) {
             Ok(()) => self.apply(),
@@ -407,15 +468,10 @@ impl Inner {
                     aftermath.flush_bytes = self.log.as_ref().map_or(0, Log::unflushed_bytes);
                 }
                 Effect::AdvanceHighWatermark(high_watermark) => {
-                    let outcome = if self.replica.has_enough_replicas() {
-                        Outcome::Committed
-                    } else {
-                        Outcome::TooFewReplicas
-                    };
                     // First, so that a fetch that follows the acknowledgement finds the records.
                     self.changes.announce();
-                    self.waiters.reached(high_watermark, outcome);
-                    aftermath.wake = true;
+                    self.waiters.reached(high_watermark, Outcome::of_commit(&self.replica));
+                    (aftermath.wake, aftermath.is_announced) = (true, true);
                 }
                 Effect::ProposeIsr(proposal) => aftermath.isr = Some(Box::new(proposal)),
                 Effect::LeadershipLost => {
@@ -508,59 +564,6 @@ impl Inner {
             return Err(Error::NotLeader);
         }
         Ok(())
-    }
-}
-
-impl FlushTarget for Partition {
-    fn start_flush(&self) -> Option<FlushJob> {
-        self.start_flush_by(Log::start_flush)
-    }
-
-    fn start_segment_flush(&self) -> Option<FlushJob> {
-        self.start_flush_by(Log::start_segment_flush)
-    }
-
-    fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
-        let Some(Ok(mut inner)) = spawn::lock_briefly(&self.inner) else { return Poll::Pending };
-        let is_ending = inner.condition.is_ending();
-        match inner.log.as_mut().filter(|log| !is_ending && !log.is_flushed()) {
-            Some(log) => {
-                log.start_small_flush().map_or(Poll::Pending, |job| Poll::Ready(Some(job)))
-            }
-            None => Poll::Ready(None),
-        }
-    }
-
-    fn is_busy(&self) -> bool {
-        spawn::lock_briefly(&self.inner).is_none()
-    }
-
-    fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
-        // Before the acknowledgement, and without the lock.
-        let update = || self.lock().log.as_ref()?.durable_update(result.is_ok());
-        if let Some(update) = (!job.is_recorded()).then(update).flatten() {
-            update.write();
-        }
-        let mut inner = self.lock();
-        // Closed or deleted meanwhile: nobody waits for this any more.
-        let Some(log) = inner.log.as_mut() else { return };
-        match log.finish_flush(job, result) {
-            Ok(upto) => {
-                let before = inner.replica.high_watermark();
-                inner.step(Input::Flushed { upto });
-                if inner.replica.awaits_followers() {
-                    self.flusher.note_leader_flush(inner.replica.high_watermark() > before);
-                }
-            }
-            Err(error) if error.is_postponed() => {
-                inner.condition.postpone_flush();
-                let Inner { activity, replica, clock, .. } = &mut *inner;
-                activity.wake(replica, &**clock);
-                return;
-            }
-            Err(error) => inner.fail(&error.to_string()),
-        }
-        self.release(inner);
     }
 }
 

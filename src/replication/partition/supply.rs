@@ -2,6 +2,7 @@
 
 use super::{Error, Inner, Partition};
 use crate::log::{self, ReadPlan};
+use crate::replica::short::{News, Tallied};
 use crate::replica::{FetchClaim, Input, Verdict};
 use crate::rpc::replica::{ReplicaError, ReportPartition};
 use crate::types::version::Feature;
@@ -157,6 +158,21 @@ impl Partition {
         inner.aftermath.wake |= fetch.fresh && supply.is_ok() && inner.follower_starts.note(fetch);
         self.release(inner);
         supply
+    }
+
+    /// Counts a fetch that only acknowledges records, and takes the lock only if it completes a commit.
+    /// After `false` nothing is counted, and the fetch needs [`Self::fetch_from`].
+    pub(super) fn count_acknowledgement(&self, fetch: News) -> bool {
+        match self.inbox.post_fetch(fetch) {
+            Tallied::Held => true,
+            Tallied::Irregular => false,
+            Tallied::Due => {
+                let mut inner = self.lock_for_mail();
+                let is_counted = self.inbox.deliver_with(&mut inner, fetch);
+                self.release(inner);
+                is_counted
+            }
+        }
     }
 
     /// The least log start offset of this leader and of these followers, as far as they told it in

@@ -3,18 +3,22 @@
 mod activity;
 mod committed;
 mod compacted;
+mod groups;
 mod history;
 mod nearby;
 mod pipelined;
 mod rejections;
 mod reports;
+mod short;
 mod staged;
+pub(super) mod touches;
 mod transactions;
 
 use super::*;
 use crate::env::clock::ManualClock;
 use crate::env::disk::{Disk as _, OpenMode};
 use crate::env::disk_memory::{MemoryDisk, OpKind};
+use crate::log::flush::FlushTarget;
 use crate::log::{AppendError, LogConfig, OpenHints, Origin, Shared};
 use crate::protocol::records::{BatchBuilder, BatchIter, Compression, ControlKind, ControlRecord};
 use crate::replica::Settings;
@@ -25,6 +29,7 @@ use crate::types::{
 };
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -34,7 +39,7 @@ const NO_CHECK: LeaderEpoch = LeaderEpoch::NONE;
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
 #[derive(Debug, Default)]
-struct Heard(std::sync::Mutex<Vec<String>>);
+struct Heard(std::sync::Mutex<Vec<String>>, std::sync::Mutex<Vec<FlushReport>>);
 
 impl Notices for Heard {
     fn isr_wanted(&self, _: &TopicPartition, _: TopicId, _: IsrProposal) {}
@@ -43,6 +48,9 @@ impl Notices for Heard {
     }
     fn log_start_moved(&self, partition: &TopicPartition) {
         self.0.lock().expect("not poisoned").push(format!("{partition} start moved"));
+    }
+    fn flushed_as_follower(&self, _: &TopicPartition, _: TopicId, report: FlushReport) {
+        self.1.lock().expect("not poisoned").push(report);
     }
 }
 
@@ -109,6 +117,19 @@ impl Fixture {
         };
         let (partition, _) = Partition::open(options).expect("opens");
         Self { disk, flusher, heard, clock, partition }
+    }
+
+    /// As [`Self::idle`], with a write-ahead log.
+    fn logged() -> Self {
+        let (disk, dir) = (MemoryDisk::new(), Path::new("/d"));
+        let logs = Shared::new(Arc::new(disk.clone()), dir)
+            .gated(VersionGate::new(MetadataVersion::LATEST))
+            .with_wal(
+                (Arc::new(disk.clone()), Arc::new(ManualClock::at(NOW))),
+                (dir, dir),
+                log::WalBounds::SIMULATED,
+            );
+        Self::sharing(disk, None, logs)
     }
 
     /// A partition that this node leads alone, in epoch 3.

@@ -1,15 +1,18 @@
 //! Who waits for a partition: produces for the high watermark, fetches for news.
 
-use super::serve::{Index, Ready};
+use super::serve::{Index, Ready, Update};
 use super::{Error, Partition};
 use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
 use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
+use crate::replica::State;
 use crate::types::Offset;
 use slab::Slab;
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
-use tokio::sync::{Notify, oneshot};
+use std::task::{Context, Poll, Waker};
+use tokio::sync::Notify;
 
 /// How a wait for the high watermark ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,71 +21,145 @@ pub(super) enum Outcome {
     TooFewReplicas,
     NotLeader,
     Failed,
+    TimedOut,
 }
 
 impl Outcome {
+    /// For a write that the high watermark has passed.
+    pub(super) fn of_commit(replica: &State) -> Self {
+        if replica.has_enough_replicas() { Self::Committed } else { Self::TooFewReplicas }
+    }
+
     pub(super) fn into_result(self) -> Result<(), Error> {
         match self {
             Self::Committed => Ok(()),
             Self::TooFewReplicas => Err(Error::NotEnoughReplicasAfterAppend),
             Self::NotLeader => Err(Error::NotLeader),
             Self::Failed => Err(Error::Storage("a write or sync failed".to_owned())),
+            Self::TimedOut => Err(Error::Timeout),
         }
     }
 }
 
-/// The high watermark that a produce needs, and a number that tells it from others.
-pub(super) type WaiterKey = (Offset, u64);
+/// For each write of a request, its outcome once that is known.
+type Outcomes = SmallVec<[Option<Outcome>; 16]>;
 
-/// Produces that wait, by the high watermark that they need.
+/// The one waiter of a request. Each of its writes is a row.
 #[derive(Debug, Default)]
-pub(super) struct Waiters {
-    waiting: BTreeMap<WaiterKey, oneshot::Sender<Outcome>>,
-    next_id: u64,
+pub(super) struct Waiter(Mutex<Rows>);
+
+#[derive(Debug, Default)]
+struct Rows {
+    outcomes: Outcomes,
+    /// How many have none.
+    pending: usize,
+    task: Option<Waker>,
+}
+
+impl Waiter {
+    pub(super) fn add_row(&self) -> usize {
+        let mut rows = self.0.lock();
+        rows.pending += 1;
+        rows.outcomes.push(None);
+        rows.outcomes.len() - 1
+    }
+
+    /// Called once for each row.
+    pub(super) fn finish(&self, row: usize, outcome: Outcome) {
+        let mut rows = self.0.lock();
+        rows.outcomes[row] = Some(outcome);
+        rows.pending -= 1;
+        let task = if rows.pending == 0 { rows.task.take() } else { None };
+        drop(rows);
+        task.into_iter().for_each(Waker::wake);
+    }
+
+    /// Is ready once every row has its outcome.
+    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        let mut rows = self.0.lock();
+        if rows.pending == 0 {
+            return Poll::Ready(());
+        }
+        if rows.task.as_ref().is_none_or(|task| !task.will_wake(context.waker())) {
+            rows.task = Some(context.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.0.lock().pending > 0
+    }
+
+    pub(super) fn outcomes(&self) -> Outcomes {
+        self.0.lock().outcomes.clone()
+    }
+}
+
+/// An empty queue with fewer places is not worth freeing.
+const WAITER_PLACES_KEPT: usize = 8;
+
+/// The writes that wait for one partition, in the order of the high watermarks that they need.
+#[derive(Debug, Default)]
+pub(super) struct Waiters(VecDeque<Waiting>);
+
+#[derive(Debug)]
+struct Waiting {
+    needed: Offset,
+    waiter: Arc<Waiter>,
+    row: usize,
 }
 
 impl Waiters {
-    /// Waits until the high watermark is `needed`; `None` when too many wait already.
-    pub(super) fn add(
-        &mut self,
-        needed: Offset,
-    ) -> Option<(WaiterKey, oneshot::Receiver<Outcome>)> {
-        if self.waiting.len() >= COMMIT_WAITERS_PER_PARTITION_MAX {
-            return None;
+    /// Finishes the row once the high watermark is `needed`.
+    pub(super) fn add(&mut self, needed: Offset, waiter: &Arc<Waiter>, row: usize) {
+        if self.0.len() >= COMMIT_WAITERS_PER_PARTITION_MAX {
+            // That is what a client may retry without knowing what happened.
+            return waiter.finish(row, Outcome::TimedOut);
         }
-        let key = (needed, self.next_id);
-        self.next_id += 1;
-        let (sender, receiver) = oneshot::channel();
-        self.waiting.insert(key, sender);
-        Some((key, receiver))
+        let waiting = Waiting { needed, waiter: Arc::clone(waiter), row };
+        match self.0.back() {
+            Some(last) if last.needed > needed => {
+                self.0.insert(self.0.partition_point(|it| it.needed <= needed), waiting);
+            }
+            _ => self.0.push_back(waiting),
+        }
     }
 
-    /// Forgets a waiter that gave up.
-    pub(super) fn remove(&mut self, key: WaiterKey) {
-        self.waiting.remove(&key);
+    /// Forgets a row of a waiter that gave up.
+    pub(super) fn remove(&mut self, needed: Offset, waiter: &Arc<Waiter>) {
+        let first = self.0.partition_point(|it| it.needed < needed);
+        let mut same = self.0.range(first..).take_while(|it| it.needed == needed);
+        if let Some(skipped) = same.position(|it| Arc::ptr_eq(&it.waiter, waiter)) {
+            self.0.remove(first + skipped);
+        }
     }
 
     /// Ends the waits that need no more than `high_watermark`.
     pub(super) fn reached(&mut self, high_watermark: Offset, outcome: Outcome) {
-        while let Some(first) = self.waiting.first_entry() {
-            if first.key().0 > high_watermark {
-                break;
-            }
-            // A receiver that is gone gave up; that is its affair.
-            let _ = first.remove().send(outcome);
+        while self.0.front().is_some_and(|first| first.needed <= high_watermark)
+            && let Some(first) = self.0.pop_front()
+        {
+            first.waiter.finish(first.row, outcome);
+        }
+        if self.0.is_empty() {
+            self.0.shrink_to(WAITER_PLACES_KEPT);
         }
     }
 
     /// Ends every wait.
     pub(super) fn fail_all(&mut self, outcome: Outcome) {
-        for (_, sender) in std::mem::take(&mut self.waiting) {
-            let _ = sender.send(outcome);
-        }
+        self.reached(Offset(i64::MAX), outcome);
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.waiting.len()
+        self.0.len()
+    }
+}
+
+impl Drop for Waiters {
+    fn drop(&mut self) {
+        self.fail_all(Outcome::NotLeader);
     }
 }
 
@@ -146,10 +223,11 @@ impl Drop for WatchGuard {
 }
 
 impl Sessions {
-    /// Tells all of them that there is something new: at once, or when something else is.
-    pub(super) fn tell(&self, at_once: bool, clock: &dyn Clock) {
+    /// Tells all of them that there is something new: at once, or when something else is. Without an
+    /// `update`, they have to ask the partition what it is.
+    pub(super) fn tell(&self, at_once: bool, update: Option<&Update>, clock: &dyn Clock) {
         for (_, (ready, index)) in &*self.0.lock() {
-            ready.push(*index, at_once, || clock.monotonic_ms());
+            ready.push(*index, at_once, update, || clock.monotonic_ms());
         }
     }
 }

@@ -48,6 +48,19 @@ pub struct FlushJob {
     pub(super) epochs: Option<Arc<EpochStarts>>,
 }
 
+/// A small flush that is durable and in `durable-offsets`, for [`Log::finish_logged_flush`].
+#[derive(Debug, Clone, Copy)]
+pub struct LoggedFlush {
+    upto: Offset,
+    bytes: u64,
+}
+
+impl LoggedFlush {
+    pub fn upto(self) -> Offset {
+        self.upto
+    }
+}
+
 impl FlushJob {
     /// Where the log ended when the job was made.
     #[must_use]
@@ -59,6 +72,12 @@ impl FlushJob {
     #[doc(hidden)]
     pub fn is_recorded(&self) -> bool {
         self.is_recorded
+    }
+
+    /// All that its log needs to hear of it, if nothing else is left to do.
+    #[doc(hidden)]
+    pub fn logged(&self) -> Option<LoggedFlush> {
+        self.is_recorded.then_some(LoggedFlush { upto: self.upto, bytes: self.bytes })
     }
 
     /// Writes the entry of a small flush, or syncs every file, and the directory if names changed.
@@ -108,6 +127,19 @@ impl Log {
         self.segments.active().dirty = false;
         let job = self.job(Vec::new());
         Some(FlushJob { entry: Some(entry), durable: self.durable_update(true), ..job })
+    }
+
+    /// Takes back a job of [`Self::start_small_flush`] that has not run. The log must be unchanged since.
+    #[doc(hidden)]
+    pub fn abandon_small_flush(&mut self, job: FlushJob) {
+        self.unsynced.abandon_flush(job.bytes, job.epochs.is_some());
+        self.segments.active().dirty = true;
+    }
+
+    /// How far the flush in flight will count. A truncation lowers that.
+    #[doc(hidden)]
+    pub fn flush_in_flight(&self) -> Option<Offset> {
+        self.unsynced.in_flight()
     }
 
     /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
@@ -181,8 +213,8 @@ impl Log {
     /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
     /// [`Error::Io`] when there was no file descriptor or space for a sync: flush again.
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
-        let limit = self.unsynced.end_flush().unwrap_or(Offset::ZERO);
         if result.as_ref().is_err_and(is_postponed) {
+            self.unsynced.end_flush();
             self.unsynced.note_files(job.files);
             self.unsynced.note_names();
             return result.map(|()| self.segments.flushed()).map_err(Error::io(&self.dir));
@@ -192,9 +224,20 @@ impl Log {
         {
             self.dir.fail(&format!("a sync failed: {error}"));
         }
+        self.end_flush(job.upto, job.bytes)
+    }
+
+    /// As [`Self::finish_flush`].
+    #[doc(hidden)]
+    pub fn finish_logged_flush(&mut self, flush: LoggedFlush) -> Result<Offset, Error> {
+        self.end_flush(flush.upto, flush.bytes)
+    }
+
+    fn end_flush(&mut self, upto: Offset, bytes: u64) -> Result<Offset, Error> {
+        let limit = self.unsynced.end_flush().unwrap_or(Offset::ZERO);
         self.dir.check_failure()?;
-        self.dir.require_order(self.segments.raise_flushed(job.upto.min(limit)))?;
-        self.dir.shared.note_flushed(job.bytes);
+        self.dir.require_order(self.segments.raise_flushed(upto.min(limit)))?;
+        self.dir.shared.note_flushed(bytes);
         Ok(self.segments.flushed())
     }
 

@@ -50,6 +50,16 @@ pub trait FlushTarget: Send + Sync {
     fn is_busy(&self) -> bool {
         false
     }
+
+    /// As [`Self::finish_flush`] for a durable entry, without waiting. Gives the job back if it would.
+    #[doc(hidden)]
+    fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
+        if self.is_busy() {
+            return Some(job);
+        }
+        self.finish_flush(job, Ok(()));
+        None
+    }
 }
 
 type Target = Arc<dyn FlushTarget>;
@@ -593,10 +603,9 @@ impl Work {
                 if !is_durable {
                     job.entry = None;
                     rest.push(Step::Sync(target, job));
-                } else if target.is_busy() {
+                } else if let Some(job) = guarded(|| target.finish_small_flush(job)).flatten() {
                     rest.push(Step::Finish(target, job));
                 } else {
-                    guarded(|| target.finish_flush(job, Ok(())));
                     done.push(target);
                 }
             }

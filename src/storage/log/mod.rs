@@ -104,7 +104,7 @@ pub use damage::{Damage, DamageKind};
 pub use discards::Discards;
 pub use error::{AppendError, Error, RecordError};
 pub use files::{read_small, replace_small};
-pub use flush::FlushJob;
+pub use flush::{FlushJob, LoggedFlush};
 pub use flush_batch::batch_flushes;
 pub use job_memory::{JobMemory, MemoryTaken, Queueing};
 pub use lifecycle::CheckpointJob;

@@ -88,6 +88,13 @@ impl Unsynced {
         Taken { bytes, epochs, names }
     }
 
+    /// Undoes [`Self::begin_flush`], for a flush of nothing but appends.
+    pub(super) fn abandon_flush(&mut self, bytes: u64, epochs: bool) {
+        self.in_flight = None;
+        self.bytes += bytes;
+        self.epochs |= epochs;
+    }
+
     pub(super) fn in_flight(&self) -> Option<Offset> {
         self.in_flight
     }

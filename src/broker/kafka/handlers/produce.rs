@@ -20,7 +20,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::common::Traffic;
@@ -36,7 +35,7 @@ use crate::log::KeyError;
 use crate::log::batch_flushes;
 use crate::metadata::Image;
 use crate::partition::rejected::{Sent, Topic};
-use crate::partition::{Acks, Appended, Partition};
+use crate::partition::{self, Acks, Appended, Group, Written};
 use crate::protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -65,7 +64,7 @@ const LEADER_HINTS_SINCE: i16 = 10;
 /// What became of one partition's batch.
 enum Row {
     Done(Appended),
-    Waiting { partition: Arc<Partition>, appended: Appended, sent: Option<Sent> },
+    Waiting { appended: Appended, sent: Option<Sent> },
     Failed(ProduceFailure),
 }
 
@@ -112,13 +111,14 @@ pub(in crate::kafka) async fn handle(
     // It would keep the frame shared, and every batch would be copied.
     drop(request.transactional_id);
     let mut topics = Vec::with_capacity(request.topic_data.len());
+    let mut group = Group::default();
     {
         let mut appends = pin!(async {
-            let mut parts = Parts::of(body, &mut request.topic_data);
+            let parts = Parts::of(body, &mut request.topic_data);
+            let mut request_appends = Appends { verified: &verified, parts, group: &mut group };
             for topic in request.topic_data {
                 topics.push(
-                    append_topic(broker, call, &image, topic, accepted, &verified, &mut parts)
-                        .await,
+                    append_topic(broker, call, &image, topic, accepted, &mut request_appends).await,
                 );
             }
         });
@@ -138,9 +138,8 @@ pub(in crate::kafka) async fn handle(
             None => Outcome::Nothing,
         };
     }
-    let waits = topics.iter().flat_map(|topic| &topic.rows).any(|(_, row)| row.is_waiting());
     let redirects = Redirect::among(broker, &topics);
-    if !waits && redirects.is_empty() {
+    if !group.waits() && redirects.is_empty() {
         let response = respond(broker, call, &image, topics);
         return Outcome::Answer(call.answer::<ProduceRequest>(&response));
     }
@@ -149,7 +148,7 @@ pub(in crate::kafka) async fn handle(
     let (broker, call) = (Arc::clone(broker), call.clone());
     let later = async move {
         let mut topics = topics;
-        wait_for_commits(&broker, &mut topics, deadline, call.version).await;
+        finish_rows(&broker, &mut topics, group.commit(deadline).await, call.version);
         for redirect in redirects {
             Box::pin(redirect.wait(&broker.context.metadata, deadline)).await;
         }
@@ -172,10 +171,6 @@ impl Row {
             _ => Self::Failed(failure),
         }
     }
-
-    fn is_waiting(&self) -> bool {
-        matches!(self, Self::Waiting { .. })
-    }
 }
 
 fn first_failure(topics: &[TopicRows]) -> Option<String> {
@@ -187,14 +182,20 @@ fn first_failure(topics: &[TopicRows]) -> Option<String> {
     })
 }
 
+/// What the appends of one request share.
+struct Appends<'a> {
+    verified: &'a Verified,
+    parts: Parts,
+    group: &'a mut Group,
+}
+
 async fn append_topic(
     broker: &Broker,
     call: &Call,
     image: &Image,
     topic: TopicProduceData,
     acks: Result<Acks, ErrorCode>,
-    verified: &Verified,
-    parts: &mut Parts,
+    appends: &mut Appends<'_>,
 ) -> TopicRows {
     let target = call.targets.resolve(broker, call, image, &topic);
     let mut rows = Vec::with_capacity(topic.partition_data.len());
@@ -207,7 +208,7 @@ async fn append_topic(
     let (mut traffic, mut has_keys) = (Traffic::default(), false);
     let known_count = topic.unknown_tagged_fields.count(KNOWN_PARTITIONS_TAG);
     for data in topic.partition_data {
-        let (index, batch) = (data.index, parts.next(data.records));
+        let (index, batch) = (data.index, appends.parts.next(data.records));
         let header = requested.as_ref().zip(batch.header().ok());
         let sent = header.and_then(|(topic, header)| Sent::of(topic, index, header));
         has_keys |= batch.header().is_ok_and(BatchHeader::has_idempotency_key);
@@ -216,16 +217,16 @@ async fn append_topic(
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
             (Ok(target), Ok(acks)) => {
                 let write = Write { target, index, batch, acks, sent: sent.as_ref(), known_count };
-                append(broker, call, image, write, verified, parts).await
+                append(broker, call, image, write, appends).await
             }
         };
-        if let Ok((_, appended, _)) = &result {
+        if let Ok(Written { appended, .. }) = &result {
             Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
             traffic.add(appended, batch_bytes);
         }
         let row = match result {
-            Ok((partition, appended, Acks::All)) => Row::Waiting { partition, appended, sent },
-            Ok((_, appended, _)) => Row::Done(appended),
+            Ok(Written { appended, waits: true }) => Row::Waiting { appended, sent },
+            Ok(Written { appended, waits: false }) => Row::Done(appended),
             Err(failure) => Row::failed(broker, sent.as_ref(), failure),
         };
         rows.push((index, row));
@@ -250,10 +251,9 @@ async fn append(
     call: &Call,
     image: &Image,
     write: Write<'_>,
-    verified: &Verified,
-    parts: &mut Parts,
-) -> Result<(Arc<Partition>, Appended, Acks), ProduceFailure> {
-    let Write { target, index, mut batch, mut acks, sent, known_count } = write;
+    Appends { verified, parts, group }: &mut Appends<'_>,
+) -> Result<Written, ProduceFailure> {
+    let Write { target, index, mut batch, acks, sent, known_count } = write;
     verified.check(&target.name, index)?;
     let partition = target.writable(broker, call, image, index)?;
     let name = partition.topic_partition();
@@ -288,20 +288,19 @@ async fn append(
     let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
     let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
-    let appended = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
-        true => {
-            partition.append_keyed(batch, &mut acks, || check_count(broker, name, known_count))?
-        }
-        false => partition.append_produced(batch, &mut acks, guard.as_ref()),
+    let written = match batch.header().is_ok_and(BatchHeader::has_idempotency_key) {
+        true => group
+            .append_keyed(&partition, batch, acks, || check_count(broker, name, known_count))?,
+        false => group.append(&partition, batch, acks, guard.as_ref()),
     };
-    if let (Some(sent), Ok(_)) = (sent, &appended) {
+    if let (Some(sent), Ok(_)) = (sent, &written) {
         rejected.appended(sent);
     }
-    let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
-    if let Some(bytes) = part_bytes.filter(|_| !appended.duplicate) {
+    let written = written.map_err(|error| errors::produce_failure(&error, call.version))?;
+    if let Some(bytes) = part_bytes.filter(|_| !written.appended.duplicate) {
         parts.stored(&partition, bytes);
     }
-    Ok((partition, appended, acks))
+    Ok(written)
 }
 
 /// Once a leader has told a sender with the new partition count that a key is unknown, it must not take
@@ -357,23 +356,17 @@ fn one_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceF
     }
 }
 
-/// Turns every waiting row into a done or a failed one.
-async fn wait_for_commits(
+/// Turns every waiting row into a done or a failed one, by the `outcomes` of their group.
+fn finish_rows(
     broker: &Broker,
     topics: &mut [TopicRows],
-    deadline: Instant,
+    mut outcomes: impl Iterator<Item = Result<(), partition::Error>>,
     version: i16,
 ) {
-    let rows = topics.iter_mut().flat_map(|topic| &mut topic.rows);
-    let waits = rows.filter_map(|(_, row)| {
-        let Row::Waiting { partition, appended, sent } = row else { return None };
-        let (wait, appended, sent) = (partition.watch_commit(appended), *appended, sent.take());
-        Some((row, wait, appended, sent))
-    });
-    // The last append usually commits last, so waiting for it first takes one wake-up for all.
-    for (row, wait, appended, sent) in waits.collect::<SmallVec<[_; 1]>>().into_iter().rev() {
-        *row = match wait.until(deadline).await {
-            Ok(()) => Row::Done(appended),
+    for (_, row) in topics.iter_mut().flat_map(|topic| &mut topic.rows) {
+        let Row::Waiting { appended, sent } = row else { continue };
+        *row = match outcomes.next().expect("invariant: each write that waits has an outcome") {
+            Ok(()) => Row::Done(*appended),
             Err(error) => {
                 Row::failed(broker, sent.as_ref(), errors::produce_failure(&error, version))
             }

@@ -15,8 +15,10 @@
 mod cold;
 mod ready;
 mod session;
+mod update;
 
 pub(crate) use ready::{Index, Ready};
+pub(crate) use update::{Batch, Update};
 
 use crate::env::clock::Clock;
 use crate::env::{spawn, wakeups};
@@ -130,12 +132,16 @@ impl ReplicaServer {
         for key in request.forgotten {
             held.forget(key);
         }
-        for asked in request.partitions {
-            held.name(asked, &self.table, now_ms);
-            if held.len() > REPLICA_SESSION_PARTITIONS_MAX {
-                held.closed = true;
-                return Err(ReplicaError::Busy);
-            }
+        // The follower's flushed offsets may commit many partitions.
+        let fits = wakeups::together(|| {
+            request.partitions.into_iter().all(|asked| {
+                held.name(asked, &self.table, now_ms);
+                held.len() <= REPLICA_SESSION_PARTITIONS_MAX
+            })
+        });
+        if !fits {
+            held.closed = true;
+            return Err(ReplicaError::Busy);
         }
         held.enqueue(request.session_epoch);
         let ready = Arc::clone(&held.ready);

@@ -1,8 +1,9 @@
 //! Which partitions of a fetch session have news.
 
+use super::Update;
 use crate::env::sync::Mutex;
 use crate::env::wakeups;
-use crate::limits::REPLICA_WATERMARK_DELAY_MS;
+use crate::limits::{REPLICA_PARTITION_BYTES_MAX, REPLICA_WATERMARK_DELAY_MS};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Wake;
@@ -19,6 +20,12 @@ pub(crate) struct Ready {
 /// A partition's place in one session. It is given to another once the partition has left.
 pub(crate) type Index = usize;
 
+/// The batches that wait in one session. Further ones are read from their logs.
+const UPDATE_BYTES_MAX: usize = REPLICA_PARTITION_BYTES_MAX;
+
+/// A partition with news, and the news itself if the partition need not be asked.
+pub(super) type Due = (Index, Option<Update>);
+
 #[derive(Debug, Default)]
 struct Queue {
     /// In order of their turn.
@@ -29,11 +36,20 @@ struct Queue {
     /// become urgent since are skipped.
     quiet: Vec<Index>,
     quiet_since_ms: Option<i64>,
-    by_index: Vec<News>,
+    by_index: Vec<Entry>,
+    /// Of the batches in `by_index`.
+    update_bytes: usize,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Default)]
+struct Entry {
+    news: News,
+    update: Option<Update>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum News {
+    #[default]
     None,
     Quiet,
     Urgent,
@@ -41,12 +57,21 @@ enum News {
 
 impl Queue {
     /// Returns whether the partition had lesser news.
-    fn raise(&mut self, index: Index, news: News) -> bool {
+    fn raise(&mut self, index: Index, news: News, update: Option<&Update>) -> bool {
         if index >= self.by_index.len() {
-            self.by_index.resize(index + 1, News::None);
+            self.by_index.resize_with(index + 1, Entry::default);
         }
-        let before = self.by_index[index];
-        self.by_index[index] = before.max(news);
+        let entry = &mut self.by_index[index];
+        let (before, known) = (entry.news, entry.update.take());
+        self.update_bytes -= known.as_ref().map_or(0, Update::bytes);
+        let update = match (known, update) {
+            (Some(known), Some(update)) => known.merged(update),
+            (None, update) if before == News::None => update.cloned(),
+            _ => None,
+        };
+        let update = update.filter(|it| self.update_bytes + it.bytes() <= UPDATE_BYTES_MAX);
+        self.update_bytes += update.as_ref().map_or(0, Update::bytes);
+        *entry = Entry { news: before.max(news), update };
         before < news
     }
 }
@@ -63,12 +88,13 @@ impl Ready {
         self: &Arc<Self>,
         index: Index,
         at_once: bool,
+        update: Option<&Update>,
         now_ms: impl FnOnce() -> i64,
     ) {
         let first = {
             let mut queue = self.queue.lock();
             queue.has_response |= at_once;
-            if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }) {
+            if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }, update) {
                 false
             } else if at_once {
                 queue.urgent.push_back(index);
@@ -87,7 +113,7 @@ impl Ready {
     /// The follower has acknowledged records. The caller wakes the session's requests.
     pub(super) fn push_acknowledged(&self, index: Index) {
         let mut queue = self.queue.lock();
-        if queue.raise(index, News::Urgent) {
+        if queue.raise(index, News::Urgent, None) {
             queue.urgent.push_back(index);
         }
     }
@@ -100,7 +126,7 @@ impl Ready {
         let mut queue = self.queue.lock();
         queue.has_response = true;
         for index in indexes.into_iter().rev() {
-            if queue.raise(index, News::Urgent) {
+            if queue.raise(index, News::Urgent, None) {
                 queue.urgent.push_front(index);
             }
         }
@@ -108,22 +134,26 @@ impl Ready {
 
     /// Takes what has news at `now_ms`, in the order of its turn. Moved watermarks come along with
     /// a response, and alone once they have waited long enough, or if they must not wait.
-    pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Index>) {
+    pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Due>) {
         let mut queue = self.queue.lock();
         let due = queue
             .quiet_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        let Queue { urgent, has_response, quiet, quiet_since_ms, by_index } = &mut *queue;
-        let mut is_new =
-            |at: &Index| std::mem::replace(&mut by_index[*at], News::None) != News::None;
+        let Queue { urgent, has_response, quiet, quiet_since_ms, by_index, update_bytes } =
+            &mut *queue;
+        let mut take = |at: Index| {
+            let Entry { news, update } = std::mem::take(&mut by_index[at]);
+            *update_bytes -= update.as_ref().map_or(0, Update::bytes);
+            (news != News::None).then_some((at, update))
+        };
         let has_urgent = !urgent.is_empty();
         if has_urgent {
-            taken.extend(urgent.drain(..).filter(&mut is_new));
+            taken.extend(urgent.drain(..).filter_map(&mut take));
         }
         if std::mem::take(has_response) || due || quiet_too {
-            taken.extend(quiet.drain(..).filter(is_new));
+            taken.extend(quiet.drain(..).filter_map(take));
         } else if has_urgent {
-            quiet.retain(|at| by_index[*at] == News::Quiet);
+            quiet.retain(|at| by_index[*at].news == News::Quiet);
         }
         if quiet.is_empty() {
             *quiet_since_ms = None;
@@ -144,54 +174,84 @@ impl Ready {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::partition::serve::Batch;
+    use crate::types::{LeaderEpoch, Offset};
 
     fn take(ready: &Ready, now_ms: i64, quiet_too: bool) -> Vec<Index> {
         let mut keys = Vec::new();
         ready.take(now_ms, quiet_too, &mut keys);
-        keys
+        keys.into_iter().map(|(index, _)| index).collect()
     }
 
     #[test]
     fn a_moved_watermark_waits_for_company_or_a_little_while() {
         let ready = Arc::new(Ready::default());
-        ready.push(1, false, || 100);
+        ready.push(1, false, None, || 100);
         assert!(take(&ready, 100, false).is_empty());
         assert_eq!(ready.due_at_ms(), Some(100 + REPLICA_WATERMARK_DELAY_MS));
-        ready.push(2, true, || 101);
+        ready.push(2, true, None, || 101);
         assert_eq!(take(&ready, 101, false), [2, 1]);
         assert_eq!(ready.due_at_ms(), None);
-        ready.push(1, false, || 200);
+        ready.push(1, false, None, || 200);
         assert_eq!(take(&ready, 200 + REPLICA_WATERMARK_DELAY_MS, false), [1]);
-        ready.push(1, false, || 300);
+        ready.push(1, false, None, || 300);
         assert_eq!(take(&ready, 300, true), [1], "at the deadline");
     }
 
     #[test]
     fn an_acknowledgement_neither_sends_nor_delays_the_watermarks_of_others() {
         let ready = Arc::new(Ready::default());
-        ready.push(1, false, || 100);
-        ready.push(2, false, || 100);
+        ready.push(1, false, None, || 100);
+        ready.push(2, false, None, || 100);
         ready.push_acknowledged(2);
         assert_eq!(take(&ready, 101, false), [2]);
         assert_eq!(take(&ready, 100 + REPLICA_WATERMARK_DELAY_MS, false), [1]);
 
-        ready.push(1, false, || 200);
+        ready.push(1, false, None, || 200);
         ready.push_acknowledged(2);
-        ready.push(2, true, || 200);
+        ready.push(2, true, None, || 200);
         assert_eq!(take(&ready, 200, false), [2, 1], "it has records too");
         assert!(!ready.has_news());
+    }
+
+    #[test]
+    fn an_update_stands_only_for_all_news_of_its_partition_and_within_the_bound() {
+        let update = |high_watermark, bytes: Option<usize>| Update {
+            epoch: LeaderEpoch(1),
+            high_watermark: Offset(high_watermark),
+            log_start: Offset::ZERO,
+            batch: bytes.map(|n| Batch {
+                base: Offset(5),
+                end: Offset(6),
+                bytes: vec![0; n].into(),
+            }),
+        };
+        let (ready, mut taken) = (Arc::new(Ready::default()), Vec::new());
+        let pushes = [
+            (0, Some(update(4, Some(10)))),
+            (0, Some(update(5, None))),
+            (1, Some(update(4, Some(10)))),
+            (1, Some(update(4, Some(10)))),
+            (2, None),
+            (2, Some(update(4, Some(10)))),
+            (3, Some(update(4, Some(UPDATE_BYTES_MAX)))),
+        ];
+        pushes.iter().for_each(|(index, update)| ready.push(*index, true, update.as_ref(), || 0));
+        ready.take(0, false, &mut taken);
+        assert_eq!(taken, [(0, Some(update(5, Some(10)))), (1, None), (2, None), (3, None)]);
+        assert_eq!(ready.queue.lock().update_bytes, 0);
     }
 
     #[test]
     fn each_is_in_once_and_what_was_put_back_goes_first() {
         let ready = Arc::new(Ready::default());
         for _ in 0..3 {
-            ready.push(1, true, || 0);
-            ready.push(2, true, || 0);
-            ready.push(1, false, || 0);
+            ready.push(1, true, None, || 0);
+            ready.push(2, true, None, || 0);
+            ready.push(1, false, None, || 0);
         }
         assert_eq!(take(&ready, 0, true), [1, 2]);
-        ready.push(3, true, || 0);
+        ready.push(3, true, None, || 0);
         ready.put_back(vec![1, 2]);
         assert_eq!(take(&ready, 0, false), [1, 2, 3]);
     }

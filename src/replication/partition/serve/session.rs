@@ -1,6 +1,7 @@
 //! The fetch session of one follower: what it asked for, and what it was told.
 
-use super::{Index, Key, Ready};
+use super::ready::Due;
+use super::{Index, Key, Ready, Update};
 use crate::env::wakeups;
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
@@ -10,10 +11,12 @@ use crate::partition::supply::{Supplied, Supply};
 use crate::partition::waiters::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
+use crate::replica::short::News;
 use crate::rpc::replica::{FetchPartition, ReplicaError};
 use crate::types::{BrokerEpoch, NodeId, Offset};
 use rustc_hash::FxHashMap;
 use slab::Slab;
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -34,6 +37,8 @@ struct Held {
     /// Where the next records begin, once the follower has acknowledged it. From then on, the follower
     /// takes only records that continue its log, so they can be sent ahead.
     cursor: Option<Offset>,
+    /// Whether the leader counted on the follower, when the partition was last asked.
+    is_needed: bool,
     _guard: WatchGuard,
 }
 
@@ -45,6 +50,44 @@ impl Held {
         // A newer high watermark may be on its way.
         self.told = (self.told.0.max(asked.high_watermark), asked.log_start);
         (self.asked, self.counted) = (asked, false);
+    }
+
+    /// Where the next records begin, if the follower is in sync and nothing else is open.
+    fn steady_cursor(&self) -> Option<Offset> {
+        self.cursor.filter(|_| self.is_needed && self.counted && !self.answered)
+    }
+
+    /// Whether `asked` says nothing but that more of what was sent has arrived, or is flushed.
+    fn is_only_acknowledged(&self, asked: &FetchPartition) -> bool {
+        self.steady_cursor().is_some_and(|cursor| asked.end <= cursor)
+            && asked.leader_epoch == self.asked.leader_epoch
+            && asked.log_start == self.asked.log_start
+            && asked.log_start == self.told.1
+    }
+
+    fn claim(&self, follower: NodeId, broker_epoch: BrokerEpoch) -> FetchClaim {
+        let FetchPartition { leader_epoch, end, last_epoch, .. } = self.asked;
+        FetchClaim { follower, broker_epoch, leader_epoch, end, last_epoch }
+    }
+
+    /// The short path: what the partition would supply, if `update` continues what was sent and fits.
+    fn supply(&self, update: Update, bytes_max: usize) -> Option<Supply> {
+        let cursor = self.steady_cursor().filter(|_| update.epoch == self.asked.leader_epoch)?;
+        let (log_end, chunks) = match update.batch {
+            None => (cursor, SmallVec::new()),
+            Some(batch) if batch.base == cursor && batch.bytes.len() <= bytes_max => {
+                (batch.end, [batch.bytes].into())
+            }
+            Some(_) => return None,
+        };
+        Some(Supply::Records {
+            // Updates may overtake one another.
+            high_watermark: update.high_watermark.max(self.told.0),
+            log_start: update.log_start,
+            log_end,
+            spared_above: None,
+            records: Supplied::Ready(chunks),
+        })
     }
 }
 
@@ -87,7 +130,7 @@ pub(super) struct Session {
     /// Of `partitions`. Only the rows of a request are looked up here.
     indexes: FxHashMap<Key, Index>,
     /// Empty between rounds, which reuse its memory.
-    due: Vec<Index>,
+    due: Vec<Due>,
     /// What was named and is not here.
     missing: Vec<Part>,
     turns: usize,
@@ -154,8 +197,16 @@ impl Session {
         let key = (asked.topic_id, asked.partition);
         let known = self.indexes.get(&key).copied();
         if let Some(index) = known.filter(|_| is_pipelined(self.id)) {
-            self.partitions[index].acknowledge(asked);
-            return self.ready.push_acknowledged(index);
+            let held = &mut self.partitions[index];
+            let (is_plain, flushed) = (held.is_only_acknowledged(&asked), asked.flushed);
+            held.acknowledge(asked);
+            let claim = held.claim(self.replica, self.broker_epoch);
+            held.counted = is_plain
+                && held.partition.count_acknowledgement(News::Fetched { claim, flushed, now_ms });
+            if !held.counted {
+                self.ready.push_acknowledged(index);
+            }
+            return;
         }
         // The follower would ignore what an older request brings for this position.
         self.waiting.clear();
@@ -186,11 +237,12 @@ impl Session {
                     counted,
                     answered,
                     cursor: None,
+                    is_needed: false,
                     _guard,
                 })
             }
         };
-        self.ready.push(index, true, || now_ms);
+        self.ready.push(index, true, None, || now_ms);
     }
 
     /// Collects what there is for the follower, within the bounds: first from partitions whose
@@ -208,18 +260,18 @@ impl Session {
     fn look_at_due(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
         let (mut due, mut behind, mut left) =
             (std::mem::take(&mut self.due), Vec::new(), Vec::new());
-        due.retain(|index| {
+        due.retain(|(index, _)| {
             let Some(held) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
             let is_live = held.cursor.is_some() || held.partition.counts_replica(self.replica);
             if !is_live {
-                behind.push((*index, true));
+                behind.push(((*index, None), true));
             }
             is_live
         });
         let (mut room, count) = (Room::new(bytes_max), due.len().min(PARTS_AHEAD_MAX));
-        for (index, is_behind) in due.drain(..).map(|index| (index, false)).chain(behind) {
-            match self.look(index, is_behind, &mut room, now_ms) {
+        for ((index, update), is_behind) in due.drain(..).map(|due| (due, false)).chain(behind) {
+            match self.look((index, update), is_behind, &mut room, now_ms) {
                 Look::Nothing => {}
                 Look::Later => left.push(index),
                 Look::Part(part) => {
@@ -248,7 +300,13 @@ impl Session {
         part.index.filter(|_| end < *log_end)
     }
 
-    fn look(&mut self, index: Index, is_behind: bool, room: &mut Room, now_ms: i64) -> Look {
+    fn look(
+        &mut self,
+        (index, update): Due,
+        is_behind: bool,
+        room: &mut Room,
+        now_ms: i64,
+    ) -> Look {
         let (replica, broker_epoch) = (self.replica, self.broker_epoch);
         let held = &mut self.partitions[index];
         let is_acknowledged = held.cursor.is_some() && !held.counted;
@@ -258,13 +316,7 @@ impl Session {
         let room_here = room.left(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
         let asked = &held.asked;
         let fetch = ReplicaFetch {
-            claim: FetchClaim {
-                follower: replica,
-                broker_epoch,
-                leader_epoch: asked.leader_epoch,
-                end: asked.end,
-                last_epoch: asked.last_epoch,
-            },
+            claim: held.claim(replica, broker_epoch),
             flushed: asked.flushed,
             log_start: asked.log_start,
             bytes_max: room_here,
@@ -272,7 +324,11 @@ impl Session {
             fresh: !held.counted,
         };
         let from = (!held.answered).then(|| held.cursor.unwrap_or(asked.end));
-        let outcome = held.partition.fetch_from(&fetch, from, now_ms);
+        let outcome = match update.and_then(|update| held.supply(update, room_here)) {
+            Some(supply) => Ok(supply),
+            None => held.partition.fetch_from(&fetch, from, now_ms),
+        };
+        held.is_needed = matches!(outcome, Ok(Supply::Records { spared_above: None, .. }));
         if outcome.is_ok() {
             held.counted = true;
         }
@@ -301,7 +357,7 @@ impl Session {
                 return Look::Nothing;
             } else if is_acknowledged {
                 // The high watermark that this follower has moved can travel with the next records.
-                self.ready.push(index, false, || now_ms);
+                self.ready.push(index, false, None, || now_ms);
                 return Look::Nothing;
             }
             held.told = told;

@@ -1,19 +1,10 @@
 //! A leader whose log queues its appends.
 
 use super::*;
-use crate::log::WalBounds;
 use crate::types::mutant::Planted;
 
 fn staging() -> Fixture {
-    let (disk, dir) = (MemoryDisk::new(), Path::new("/d"));
-    let logs = Shared::new(Arc::new(disk.clone()), dir)
-        .gated(VersionGate::new(MetadataVersion::LATEST))
-        .with_wal(
-            (Arc::new(disk.clone()), Arc::new(ManualClock::at(NOW))),
-            (dir, dir),
-            WalBounds::SIMULATED,
-        );
-    let fixture = Fixture::sharing(disk, None, logs);
+    let fixture = Fixture::logged();
     fixture.lead(3);
     fixture.flusher.flush_waiting();
     fixture
@@ -51,15 +42,16 @@ fn a_batch_that_cannot_be_written_is_not_acknowledged() {
     assert!(matches!(appended, Err(Error::Storage(_))), "{appended:?}");
 
     let fixture = staging();
-    let appended = fixture.partition.append(one_record(), Acks::All).expect("append");
-    let mut wait = Box::pin(fixture.partition.watch_commit(&appended).until(far_future()));
+    let mut group = Group::default();
+    group.append(&fixture.partition, one_record().into(), Acks::All, None).expect("append");
     fixture.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
     fixture.partition.configure(
         LogConfig { write_caching: true, ..LogConfig::default() },
         Settings { write_caching: true, ..Settings::default() },
     );
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let outcome = runtime.expect("a runtime").block_on(&mut wait);
+    let outcomes = runtime.expect("a runtime").block_on(group.commit(far_future()));
+    let outcome: Result<(), _> = outcomes.collect();
     assert!(matches!(outcome, Err(Error::Storage(_))), "{outcome:?}");
 }
 

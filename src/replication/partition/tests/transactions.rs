@@ -14,7 +14,8 @@ impl Fixture {
         builder.set_producer(PRODUCER.0, PRODUCER.1, Sequence(0));
         builder.set_transactional(true);
         builder.append(NOW, None, Some(b"value"), &[]);
-        self.partition.append_produced(builder.build().into(), &mut Acks::All, Some(guard))
+        let batch = builder.build().into();
+        Ok(Group::default().append(&self.partition, batch, Acks::All, Some(guard))?.appended)
     }
 
     fn abort(&self, epoch: i16, bumps_epoch: bool) {

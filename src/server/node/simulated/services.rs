@@ -11,7 +11,7 @@ use crate::env::spawn;
 use crate::metadata::Delta;
 use crate::metadata::state::bounds::{Advance, AdvanceBounds};
 use crate::partition::late::{Connection, Late};
-use crate::partition::{Acks, Appended, Error, Partition};
+use crate::partition::{Acks, Appended, Error, Group, Partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use crate::rpc::Payload;
@@ -206,9 +206,8 @@ impl Services {
             Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
             Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),
         })?;
-        partition
-            .append_produced(batch.into(), &mut Acks::All, Some(&guard))
-            .map_err(Refusal::Partition)
+        let written = Group::default().append(partition, batch.into(), Acks::All, Some(&guard));
+        written.map(|written| written.appended).map_err(Refusal::Partition)
     }
 
     /// The steps of DeleteRecords up to its decision. Returns the new log start, and what to

@@ -56,8 +56,8 @@ pub enum Produced {
 async fn produce(world: &World, place: Place, writes: &[Write], batch: Bytes) -> Produced {
     let handle = async move |server: Server| {
         let Some(partition) = server.partition(place) else { return Produced::Rejected };
-        match partition.append(batch, Acks::All).inspect_err(|error| server.refuse(error)) {
-            Ok(appended) => server.committed(&partition, appended).await,
+        match server.write(&partition, batch, Acks::All).await {
+            Ok(produced) => produced,
             // A failed write may have left the batch in the file.
             Err(purlin::partition::Error::Storage(_)) => Produced::Unknown,
             Err(_) => Produced::Rejected,

@@ -12,10 +12,11 @@ use futures::future::LocalBoxFuture;
 use purlin::env::{shutdown, spawn};
 use purlin::metadata::state::State;
 use purlin::node::simulated::{Host, Services};
-use purlin::partition::{Appended, Error, Partition, Table};
+use purlin::partition::{Acks, Appended, Error, Partition, Table};
 use purlin::types::{NodeId, Offset};
 use purlin_broker::kafka::partition_code;
 use purlin_broker::tiering::Tiering;
+use purlin_replication::partition::Group;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -51,10 +52,33 @@ impl Server {
     }
 
     pub async fn committed(&self, partition: &Partition, appended: Appended) -> Produced {
+        self.produced(appended, partition.committed(&appended, Instant::now() + REQUEST_TIMEOUT))
+            .await
+    }
+
+    /// Produce, for one batch outside a transaction.
+    pub async fn write(
+        &self,
+        partition: &Partition,
+        batch: bytes::Bytes,
+        acks: Acks,
+    ) -> Result<Produced, Error> {
+        let mut group = Group::default();
+        let written = group.append(partition, batch.into(), acks, None);
+        let appended = written.inspect_err(|error| self.refuse(error))?.appended;
+        let commit = async { group.commit(Instant::now() + REQUEST_TIMEOUT).await.collect() };
+        Ok(self.produced(appended, commit).await)
+    }
+
+    async fn produced(
+        &self,
+        appended: Appended,
+        commit: impl Future<Output = Result<(), Error>>,
+    ) -> Produced {
         if appended.duplicate {
             self.world.count(Rare::Deduplicated);
         }
-        match partition.committed(&appended, Instant::now() + REQUEST_TIMEOUT).await {
+        match commit.await {
             Ok(()) => Produced::At(appended.base_offset),
             Err(_) => Produced::Unknown,
         }

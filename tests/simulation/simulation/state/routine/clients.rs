@@ -18,13 +18,8 @@ async fn append_once(world: &World, place: Place) -> bool {
     let writes = draw_writes(world, place, None);
     let batch = encode(&writes, None);
     let handle = async move |server: Server| {
-        let (partition, mut acks) = (server.partition(place)?, Acks::Leader);
-        let appended = partition.append_produced(batch.into(), &mut acks, None);
-        let appended = appended.inspect_err(|error| server.refuse(error)).ok()?;
-        Some(match acks {
-            Acks::All => server.committed(&partition, appended).await,
-            _ => Produced::At(appended.base_offset),
-        })
+        let partition = server.partition(place)?;
+        server.write(&partition, batch, Acks::Leader).await.ok()
     };
     let response = world.ask(Route::Leader(place), label("acks=1", place, &writes), handle);
     let Some(Produced::At(base)) = response.await.flatten() else { return false };

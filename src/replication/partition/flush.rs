@@ -1,0 +1,105 @@
+//! A partition as the flusher sees it.
+//!
+//! A small flush of a partition that is in sync needs no lock of its own: it comes from the
+//! [inbox](super::inbox), and returns there unless it completes a commit.
+
+use super::inbox::Posted;
+use super::{Inner, Partition};
+use crate::env::spawn;
+use crate::log::flush::FlushTarget;
+use crate::log::{FlushJob, Log};
+use crate::replica::Input;
+use std::io;
+use std::sync::MutexGuard;
+use std::task::Poll;
+
+impl FlushTarget for Partition {
+    fn start_flush(&self) -> Option<FlushJob> {
+        self.start_flush_by(Log::start_flush)
+    }
+
+    fn start_segment_flush(&self) -> Option<FlushJob> {
+        self.start_flush_by(Log::start_segment_flush)
+    }
+
+    fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
+        if let Some(job) = self.inbox.take_job() {
+            return Poll::Ready(Some(job));
+        }
+        let Some(mut inner) = self.try_lock_for_mail() else { return Poll::Pending };
+        self.inbox.deliver(&mut inner, None);
+        let is_ending = inner.condition.is_ending();
+        let started = match inner.log.as_mut().filter(|log| !is_ending && !log.is_flushed()) {
+            Some(log) => {
+                log.start_small_flush().map_or(Poll::Pending, |job| Poll::Ready(Some(job)))
+            }
+            None => Poll::Ready(None),
+        };
+        self.release(inner);
+        started
+    }
+
+    fn is_busy(&self) -> bool {
+        spawn::lock_briefly(&self.inner).is_none()
+    }
+
+    fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
+        match job.logged().map(|flush| self.inbox.post_flush(flush)) {
+            Some(Posted::Held) => self.flusher.note_leader_flush(false),
+            Some(Posted::Reported(report)) => {
+                self.notices.flushed_as_follower(&self.name, self.topic_id, report);
+            }
+            Some(Posted::Refused) => match self.try_lock_for_mail() {
+                Some(inner) => self.end_flush(inner, job, Ok(())),
+                None => return Some(job),
+            },
+            None if self.is_busy() => return Some(job),
+            None => self.finish_flush(job, Ok(())),
+        }
+        None
+    }
+
+    fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
+        // Before the acknowledgement, and without the lock.
+        let update = || self.lock().log.as_ref()?.durable_update(result.is_ok());
+        if let Some(update) = (!job.is_recorded()).then(update).flatten() {
+            update.write();
+        }
+        self.end_flush(self.lock_for_mail(), job, result);
+    }
+}
+
+impl Partition {
+    fn start_flush_by(&self, start: fn(&mut Log) -> Option<FlushJob>) -> Option<FlushJob> {
+        self.change(|inner| {
+            let job = start(inner.log.as_mut().filter(|_| !inner.condition.is_ending())?);
+            if job.is_none() {
+                // Nothing to flush, or the log found that it cannot be flushed at all.
+                inner.fail_if_log_did();
+            }
+            job
+        })
+    }
+
+    fn end_flush(&self, mut inner: MutexGuard<'_, Inner>, job: FlushJob, result: io::Result<()>) {
+        // Closed or deleted meanwhile: nobody waits for this any more.
+        let Some(log) = inner.log.as_mut() else { return };
+        match log.finish_flush(job, result) {
+            Ok(upto) if inner.replica.leader().is_some() => {
+                let before = inner.replica.high_watermark();
+                self.inbox.deliver(&mut inner, Some(upto));
+                if inner.replica.awaits_followers() {
+                    self.flusher.note_leader_flush(inner.replica.high_watermark() > before);
+                }
+            }
+            Ok(upto) => inner.step(Input::Flushed { upto }),
+            Err(error) if error.is_postponed() => {
+                inner.condition.postpone_flush();
+                let Inner { activity, replica, clock, .. } = &mut *inner;
+                activity.wake(replica, &**clock);
+            }
+            Err(error) => inner.fail(&error.to_string()),
+        }
+        self.release(inner);
+    }
+}

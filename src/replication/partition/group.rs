@@ -1,0 +1,154 @@
+//! A group: the writes of one request, from their appends to its response.
+//!
+//! Each write joins under the lock of its own append. The request then has one waiter, which is woken
+//! once, when the last of its partitions has committed or failed.
+
+use super::waiters::{Outcome, Waiter};
+use super::{Acks, Appended, Error, Inner, Partition, TxnGuard};
+use crate::log::{Incoming, KeyError, Origin};
+use crate::types::mutant::Mutant;
+use crate::types::{LeaderEpoch, Offset};
+use smallvec::SmallVec;
+use std::future::poll_fn;
+use std::sync::{Arc, Weak};
+use tokio::time::{Instant, timeout_at};
+
+/// Dropping it gives up the wait. The records may still commit.
+#[derive(Debug, Default)]
+pub struct Group {
+    /// `None` until a write has to wait.
+    waiter: Option<Arc<Waiter>>,
+    /// For each row of the waiter, its partition and the high watermark that it needs.
+    rows: SmallVec<[(Weak<Partition>, Offset); 1]>,
+}
+
+/// A write of a group.
+#[derive(Debug, Clone, Copy)]
+pub struct Written {
+    pub appended: Appended,
+    /// Whether it is done only with its outcome in [`Group::commit`]. During a handover, that is also
+    /// so for a write with fewer `acks`.
+    pub waits: bool,
+}
+
+impl Group {
+    /// As [`Partition::append`], for a parsed batch. One of a transaction needs its `guard`.
+    pub fn append(
+        &mut self,
+        partition: &Partition,
+        batch: Incoming,
+        acks: Acks,
+        guard: Option<&TxnGuard>,
+    ) -> Result<Written, Error> {
+        partition.append_with(batch, Origin::Client, |inner, batch| {
+            guard.map_or(Ok(()), |guard| inner.check_guard(guard))?;
+            self.write(partition, inner, batch, acks)
+        })
+    }
+
+    /// As [`Self::append`], for a batch with an idempotency key, which may be refused first.
+    pub fn append_keyed(
+        &mut self,
+        partition: &Partition,
+        batch: Incoming,
+        acks: Acks,
+        admit_new: impl FnOnce() -> Result<(), KeyError>,
+    ) -> Result<Result<Written, Error>, KeyError> {
+        partition.append_with(batch, Origin::Client, |inner, batch| {
+            if let (Ok(log), Ok(header)) = (inner.led_log(LeaderEpoch::NONE), batch.header()) {
+                log.admit_key(header, admit_new)?;
+            }
+            Ok(self.write(partition, inner, batch, acks))
+        })
+    }
+
+    /// Whether any write waits.
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        self.waiter.is_some()
+    }
+
+    /// Waits for all commits, at most until `deadline`. Gives the outcome of each write that waits, in
+    /// the order of the appends. They fail as [`Partition::committed`] does.
+    pub async fn commit(self, deadline: Instant) -> impl Iterator<Item = Result<(), Error>> {
+        if let Some(waiter) = &self.waiter {
+            let _ = timeout_at(deadline, poll_fn(|context| waiter.poll(context))).await;
+        }
+        let outcomes = self.waiter.as_deref().map(Waiter::outcomes).unwrap_or_default();
+        outcomes.into_iter().map(|outcome| outcome.unwrap_or(Outcome::TimedOut).into_result())
+    }
+
+    fn write(
+        &mut self,
+        partition: &Partition,
+        inner: &mut Inner,
+        batch: Incoming,
+        acks: Acks,
+    ) -> Result<Written, Error> {
+        let acks = inner.acks_granted(acks).unwrap_or(acks);
+        let appended = inner.append(batch, acks, Origin::Client)?;
+        let waits = acks == Acks::All;
+        if waits {
+            self.join(partition, inner, &appended);
+        }
+        Ok(Written { appended, waits })
+    }
+
+    fn join(&mut self, partition: &Partition, inner: &mut Inner, appended: &Appended) {
+        let waiter = self.waiter.get_or_insert_default();
+        let (row, needed) = (waiter.add_row(), appended.last_offset.next());
+        self.rows.push((partition.myself.clone(), needed));
+        match inner.outcome_of(appended) {
+            Some(outcome) => waiter.finish(row, outcome),
+            None => inner.waiters.add(needed, waiter, row),
+        }
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        let Some(waiter) = self.waiter.as_ref().filter(|waiter| waiter.is_pending()) else {
+            return;
+        };
+        for ((partition, needed), outcome) in self.rows.iter().zip(waiter.outcomes()) {
+            if let Some(partition) = partition.upgrade().filter(|_| outcome.is_none()) {
+                partition.lock().waiters.remove(*needed, waiter);
+            }
+        }
+    }
+}
+
+impl Partition {
+    /// Waits until the high watermark passed the append, that is, until it is on the disks of all
+    /// in-sync replicas.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`] after `deadline`; [`Error::NotLeader`] when the leadership that took the
+    /// append is over; [`Error::Storage`]; [`Error::NotEnoughReplicasAfterAppend`]. What became of
+    /// the write is then unknown.
+    pub async fn committed(&self, appended: &Appended, deadline: Instant) -> Result<(), Error> {
+        let mut group = Group::default();
+        {
+            let mut inner = self.lock();
+            inner.check_leader(LeaderEpoch::NONE)?;
+            group.join(self, &mut inner, appended);
+        }
+        group.commit(deadline).await.collect()
+    }
+}
+
+impl Inner {
+    /// `None` while the append waits for its commit.
+    fn outcome_of(&self, appended: &Appended) -> Option<Outcome> {
+        if Mutant::AcksNotAwaited.is_active() {
+            Some(Outcome::Committed)
+        } else if self.condition.failure().is_some() {
+            Some(Outcome::Failed)
+        } else if self.replica.leader_epoch() != appended.leader_epoch {
+            Some(Outcome::NotLeader)
+        } else {
+            let is_committed = self.replica.high_watermark() > appended.last_offset;
+            is_committed.then(|| Outcome::of_commit(&self.replica))
+        }
+    }
+}

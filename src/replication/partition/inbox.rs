@@ -1,0 +1,189 @@
+//! What passes between a partition, the flusher and the other replicas without the partition's lock.
+//!
+//! An append leaves its flush job here, ready for the flusher. The end of that flush and the followers'
+//! acknowledgements wait here until one of them completes a commit ([`short`]).
+//!
+//! Invariants:
+//! - Whoever takes the partition's lock empties the inbox first, so it sees all that has arrived. It also
+//!   takes back a flush job that has not begun, so later appends still share that sync.
+//! - The inbox describes the partition as of the last release of that lock.
+//!
+//! Its own lock is taken after the partition's, and is never held during I/O.
+
+use super::Inner;
+use super::follow::Standing;
+use crate::env::sync::Mutex;
+use crate::log::{FlushJob, LoggedFlush};
+use crate::replica::FlushReport;
+use crate::replica::short::{self, News, Tallied, Tally};
+use crate::types::mutant::Planted;
+use crate::types::{NodeId, Offset};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    /// Spares the holder of the partition's lock a look at empty contents.
+    has_mail: AtomicBool,
+    contents: Mutex<Contents>,
+}
+
+#[derive(Debug, Default)]
+struct Contents {
+    /// `None` while the partition is not in sync: everything then takes its lock.
+    role: Option<Role>,
+    /// How far the flush in flight counts.
+    in_flight: Option<Offset>,
+    flush: Option<Flush>,
+}
+
+#[derive(Debug)]
+enum Role {
+    Leader(Tally),
+    Follower(Standing),
+}
+
+#[derive(Debug)]
+enum Flush {
+    /// Boxed, because most partitions have none.
+    Prepared(Box<FlushJob>),
+    Ended(LoggedFlush),
+}
+
+/// What became of a flush that has ended.
+pub(super) enum Posted {
+    /// A leader's commit still waits for its followers.
+    Held,
+    /// A follower has this to tell its leader.
+    Reported(FlushReport),
+    /// The partition has to take it under its lock.
+    Refused,
+}
+
+impl Inbox {
+    fn with<T>(&self, work: impl FnOnce(&mut Contents) -> T) -> T {
+        let mut contents = self.contents.lock();
+        let output = work(&mut contents);
+        let has_fetches = contents.tally().is_some_and(|tally| tally.has_fetches());
+        self.has_mail.store(has_fetches || contents.flush.is_some(), Ordering::Release);
+        output
+    }
+
+    pub(super) fn has_mail(&self) -> bool {
+        self.has_mail.load(Ordering::Acquire)
+    }
+
+    /// The flush job that an append has left.
+    pub(super) fn take_job(&self) -> Option<FlushJob> {
+        let is_prepared = |flush: &mut Flush| matches!(flush, Flush::Prepared(_));
+        match self.with(|contents| contents.flush.take_if(is_prepared)) {
+            Some(Flush::Prepared(job)) => Some(*job),
+            _ => None,
+        }
+    }
+
+    pub(super) fn post_flush(&self, flush: LoggedFlush) -> Posted {
+        self.with(|contents| {
+            let upto = flush.upto();
+            if contents.in_flight != Some(upto) && !Planted::TruncatedFlushReported.is_active() {
+                return Posted::Refused;
+            }
+            let posted = match &mut contents.role {
+                Some(Role::Leader(tally)) => match tally.hold(News::Flushed(upto)) {
+                    Tallied::Held => Posted::Held,
+                    Tallied::Due | Tallied::Irregular => return Posted::Refused,
+                },
+                Some(Role::Follower(standing)) => Posted::Reported(standing.note_flushed(upto)),
+                None => return Posted::Refused,
+            };
+            contents.flush = Some(Flush::Ended(flush));
+            posted
+        })
+    }
+
+    pub(super) fn post_fetch(&self, fetch: News) -> Tallied {
+        self.with(|contents| contents.tally().map_or(Tallied::Irregular, |it| it.hold(fetch)))
+    }
+
+    /// Where a follower stands, if it is in sync and intact.
+    pub(super) fn standing(&self) -> Option<Standing> {
+        match self.contents.lock().role {
+            Some(Role::Follower(standing)) => Some(standing),
+            _ => None,
+        }
+    }
+
+    /// Gives the replica all that waits, in one step with a flush that has just ended, if any.
+    pub(super) fn deliver(&self, inner: &mut Inner, flushed: Option<Offset>) {
+        self.with(|contents| contents.deliver(inner, flushed));
+    }
+
+    /// As [`Self::deliver`], with a fetch that was due. Returns whether that was still regular.
+    pub(super) fn deliver_with(&self, inner: &mut Inner, fetch: News) -> bool {
+        self.with(|contents| {
+            let is_regular = contents.tally().is_some_and(|tally| tally.add(fetch));
+            contents.deliver(inner, None);
+            is_regular
+        })
+    }
+
+    /// Empties a follower's inbox. Returns the flushed offset that its next step has to take.
+    pub(super) fn take_flushed(&self, inner: &mut Inner) -> Option<Offset> {
+        self.has_mail().then(|| self.with(|contents| contents.end_flush(inner)))?
+    }
+
+    /// Precedes each release of the partition's lock: delivers what has arrived meanwhile, prepares the
+    /// flush of a lone append, and describes the partition anew. Returns whether it leads on the short path.
+    pub(super) fn renew(&self, inner: &mut Inner, node: NodeId) -> bool {
+        self.with(|contents| {
+            contents.deliver(inner, None);
+            let (epoch, aftermath) = (inner.replica.leader_epoch(), &inner.aftermath);
+            let is_lone = aftermath.flush && aftermath.appended_bytes == aftermath.flush_bytes;
+            let Some(log) = inner.log.as_mut().filter(|_| inner.condition.is_usable()) else {
+                *contents = Contents::default();
+                return false;
+            };
+            if is_lone && let Some(job) = log.start_small_flush() {
+                contents.flush = Some(Flush::Prepared(Box::new(job)));
+            }
+            contents.in_flight = log.flush_in_flight();
+            contents.role = match inner.replica.leader() {
+                Some(_) if log.latest_epoch() > Some(epoch) => None,
+                Some(_) => Tally::of(&inner.replica).map(Role::Leader),
+                None => inner.standing(node).filter(|it| it.is_sound).map(Role::Follower),
+            };
+            contents.tally().is_some()
+        })
+    }
+}
+
+impl Contents {
+    fn tally(&mut self) -> Option<&mut Tally> {
+        match &mut self.role {
+            Some(Role::Leader(tally)) => Some(tally),
+            _ => None,
+        }
+    }
+
+    /// Hands the flush back to the log. Returns the flushed offset if it has ended.
+    fn end_flush(&mut self, inner: &mut Inner) -> Option<Offset> {
+        let (flush, log) = (self.flush.take()?, inner.log.as_mut()?);
+        self.in_flight = None;
+        match flush {
+            Flush::Prepared(job) => {
+                log.abandon_small_flush(*job);
+                None
+            }
+            Flush::Ended(flush) => {
+                log.finish_logged_flush(flush).map_err(|error| inner.fail(&error.to_string())).ok()
+            }
+        }
+    }
+
+    fn deliver(&mut self, inner: &mut Inner, flushed: Option<Offset>) {
+        let flushed = self.end_flush(inner).or(flushed);
+        let tally = self.tally().filter(|tally| tally.has_fetches());
+        if flushed.is_some() || tally.is_some() {
+            inner.step_by(|state, effects| short::settle(state, tally, flushed, effects));
+        }
+    }
+}

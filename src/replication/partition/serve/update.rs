@@ -1,0 +1,44 @@
+//! What a partition that is in sync tells the sessions of its followers, so that they need not ask it.
+
+use crate::replica::State;
+use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
+
+/// A batch that the leader has just appended.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Batch {
+    pub(crate) base: Offset,
+    pub(crate) end: Offset,
+    pub(crate) bytes: Bytes,
+}
+
+/// All that has happened since a session last looked at the partition.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Update {
+    pub(super) epoch: LeaderEpoch,
+    pub(super) high_watermark: Offset,
+    pub(super) log_start: Offset,
+    pub(super) batch: Option<Batch>,
+}
+
+impl Update {
+    pub(crate) fn of(leader: &State, batch: Option<Batch>) -> Self {
+        let (epoch, high_watermark) = (leader.leader_epoch(), leader.high_watermark());
+        Self { epoch, high_watermark, log_start: leader.log().start, batch }
+    }
+
+    /// Both as one, in whatever order they were made. Several batches are better read from the log.
+    pub(super) fn merged(self, other: &Self) -> Option<Self> {
+        let fits = self.epoch == other.epoch && (self.batch.is_none() || other.batch.is_none());
+        fits.then(|| Self {
+            epoch: self.epoch,
+            high_watermark: self.high_watermark.max(other.high_watermark),
+            log_start: self.log_start.max(other.log_start),
+            batch: self.batch.or_else(|| other.batch.clone()),
+        })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.batch.as_ref().map_or(0, |batch| batch.bytes.len())
+    }
+}

@@ -1,0 +1,217 @@
+//! The short path, with a real leader and two real followers, and the test as their network.
+
+use super::touches::Touches;
+use super::*;
+use crate::limits::REPLICA_WATERMARK_DELAY_MS;
+use crate::log::FlushJob;
+use crate::partition::fetcher::{Core, Options, Throttle};
+use crate::partition::serve::{Fetching, ReplicaServer};
+use crate::protocol::records::BatchHeader;
+use std::task::Poll;
+
+const NODES: [NodeId; 3] = [ME, NodeId(2), NodeId(3)];
+const EPOCH: LeaderEpoch = LeaderEpoch(3);
+
+struct Follower {
+    node: NodeId,
+    fixture: Fixture,
+    core: Core,
+    waiting: Vec<(u64, Fetching)>,
+    touches: Touches,
+}
+
+struct Trio {
+    leader: Fixture,
+    server: Arc<ReplicaServer>,
+    touches: Touches,
+    followers: [Follower; 2],
+}
+
+impl Trio {
+    /// All three are in sync, and the sessions are pipelined.
+    fn new() -> Self {
+        let (leader, table) = (Fixture::logged(), Arc::new(Table::new()));
+        let assignment = assignment(ME, EPOCH.0, &NODES, &NODES);
+        leader.partition.assign(ME, assignment.clone());
+        table.insert(Arc::clone(&leader.partition));
+        let server = ReplicaServer::new(table, Arc::new(leader.clock.clone()));
+        let followers = [2, 3].map(|id| {
+            let (node, fixture) = (NodeId(id), Fixture::logged());
+            fixture.partition.assign(node, assignment.clone());
+            let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
+            let options = Options::new(node, BrokerEpoch(id.into()), ME, throttle);
+            let mut core = Core::with_paired_reports(options);
+            core.add(Arc::clone(&fixture.partition), EPOCH);
+            Follower { node, fixture, core, waiting: Vec::new(), touches: Touches::default() }
+        });
+        let mut trio = Self { leader, server, touches: Touches::default(), followers };
+        (0..2).for_each(|at| trio.send(at));
+        for _ in 0..4 {
+            let _group = trio.append();
+            (0..3).for_each(|at| trio.flush(at));
+            trio.spread_watermark();
+        }
+        assert_eq!(trio.leader.offsets().high_watermark, Offset(4));
+        trio
+    }
+
+    /// Appends, and lets the followers receive it.
+    fn append(&mut self) -> Group {
+        let (mut group, batch) = (Group::default(), batch(None, &["a"]).into());
+        let append = || group.append(&self.leader.partition, batch, Acks::All, None);
+        self.touches.count(append).expect("appended");
+        (0..2).for_each(|at| self.receive(at));
+        group
+    }
+
+    fn send(&mut self, at: usize) {
+        let Follower { node, core, waiting, touches, .. } = &mut self.followers[at];
+        while let Some(sent) = touches.count(|| core.next_request(0)) {
+            let fetching = self.touches.count(|| self.server.begin(*node, sent.request));
+            waiting.push((sent.id, fetching.expect("taken")));
+        }
+        if let Some(report) = core.flush_report() {
+            let response = self.touches.count(|| self.server.report(*node, &report));
+            core.on_report(&report, Some(&response));
+        }
+    }
+
+    fn receive(&mut self, at: usize) {
+        let Follower { core, waiting, touches, .. } = &mut self.followers[at];
+        waiting.retain(|(id, fetching)| {
+            let response = self.touches.count(|| self.server.poll(fetching));
+            response.map(|it| touches.count(|| core.on_response(0, *id, it))).is_none()
+        });
+        self.send(at);
+    }
+
+    /// Flushes a follower, which acknowledges that, or for 2 the leader.
+    fn flush(&mut self, at: usize) {
+        let Some(Follower { fixture, core, touches, .. }) = self.followers.get_mut(at) else {
+            return self.touches.count(|| self.leader.flusher.flush_waiting());
+        };
+        touches.count(|| fixture.flusher.flush_waiting());
+        for report in fixture.heard.1.lock().expect("not poisoned").drain(..) {
+            core.flushed(fixture.partition.topic_id(), PartitionIndex(0), report);
+        }
+        self.send(at);
+        self.receive(at);
+    }
+
+    fn spread_watermark(&mut self) {
+        self.leader.clock.advance(REPLICA_WATERMARK_DELAY_MS);
+        (0..2).for_each(|at| self.receive(at));
+    }
+
+    /// Of the leader and each follower, since the last call.
+    fn take_touches(&mut self) -> [Touches; 3] {
+        let [one, two] = &mut self.followers;
+        [&mut self.touches, &mut one.touches, &mut two.touches].map(std::mem::take)
+    }
+}
+
+const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+
+#[test]
+fn a_partition_in_sync_is_locked_and_stepped_twice_on_each_node() {
+    for order in ORDERS {
+        let mut trio = Trio::new();
+        trio.take_touches();
+        let group = trio.append();
+        order.into_iter().for_each(|at| trio.flush(at));
+        trio.spread_watermark();
+        trio.touches.count(|| drop(group));
+        assert_eq!(trio.take_touches(), [Touches { locks: 2, steps: 2 }; 3], "{order:?}");
+        for follower in &trio.followers {
+            let offsets = follower.fixture.offsets();
+            assert_eq!((offsets.flushed, offsets.high_watermark), (Offset(5), Offset(5)));
+        }
+    }
+}
+
+#[test]
+fn whichever_news_comes_last_completes_the_commit() {
+    for [first, second, last] in ORDERS {
+        let mut trio = Trio::new();
+        let _group = trio.append();
+        // Unlike a look at the offsets, this does not empty the inbox.
+        let changes = Arc::clone(&trio.leader.partition.changes);
+        let before = changes.count();
+        trio.flush(first);
+        trio.flush(second);
+        assert_eq!(changes.count(), before, "before {last}");
+        trio.flush(last);
+        assert_ne!(changes.count(), before, "after {last}");
+        assert_eq!(trio.leader.offsets().high_watermark, Offset(5));
+    }
+}
+
+#[test]
+fn what_waits_for_a_silent_follower_counts_once_that_has_left_the_isr() {
+    let mut trio = Trio::new();
+    let _group = trio.append();
+    trio.flush(0);
+    trio.flush(2);
+    let smaller = assignment(ME, EPOCH.0, &NODES, &NODES[..2]);
+    trio.leader.partition.assign(ME, Assignment { partition_epoch: PartitionEpoch(9), ..smaller });
+    assert_eq!(trio.leader.offsets().high_watermark, Offset(5));
+
+    let _group = trio.append();
+    trio.flush(2);
+    trio.flush(0);
+    assert_eq!(trio.leader.offsets().high_watermark, Offset(6));
+}
+
+#[test]
+fn a_second_append_shares_the_sync_that_the_first_has_prepared() {
+    let mut trio = Trio::new();
+    let _groups = [trio.append(), trio.append()];
+    trio.flush(2);
+    assert_eq!(trio.leader.offsets().flushed, Offset(6));
+    assert_eq!(trio.leader.flusher.waiting_count(), 0);
+}
+
+/// Lets a new leader replace the follower's last record while that is being synced.
+struct Overtaken(Arc<Partition>);
+
+impl FlushTarget for Overtaken {
+    fn start_flush(&self) -> Option<FlushJob> {
+        unreachable!("the flush is small")
+    }
+
+    fn finish_flush(&self, _: FlushJob, _: io::Result<()>) {
+        unreachable!("the flush is small")
+    }
+
+    fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
+        self.0.start_small_flush()
+    }
+
+    fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
+        let (epoch, end, log_start) = (LeaderEpoch(4), Offset(4), Offset::ZERO);
+        self.0.assign(NODES[1], assignment(NODES[2], epoch.0, &NODES, &NODES));
+        let diverging = LeaderAnswer::Diverging { epoch: EPOCH, end, log_start };
+        assert_eq!(self.0.append_from_leader(epoch, Offset(5), diverging).unwrap(), Took::Cut);
+        let mut records = batch(None, &["b"]).to_vec();
+        BatchHeader::stamp(&mut records, end, epoch);
+        let next =
+            LeaderAnswer::Records { high_watermark: end, log_start, records: records.into() };
+        self.0.append_from_leader(epoch, end, next).expect("appended");
+        self.0.finish_small_flush(job)
+    }
+}
+
+#[test]
+fn a_flush_is_not_reported_beyond_a_truncation_that_overtook_it() {
+    let mut trio = Trio::new();
+    let _group = trio.append();
+    let follower = &trio.followers[0].fixture;
+    let flusher = Flusher::manual(Arc::new(follower.disk.clone()), Path::new("/d"));
+    flusher.request(Arc::new(Overtaken(Arc::clone(&follower.partition))));
+    flusher.flush_waiting();
+    let reported = || follower.heard.1.lock().expect("not poisoned").pop().map(|it| it.flushed);
+    assert_eq!(follower.offsets().log_end, Offset(5));
+    assert!(reported() < Some(Offset(5)));
+    follower.flusher.flush_waiting();
+    assert_eq!(reported(), Some(Offset(5)));
+}
