@@ -26,10 +26,7 @@ const PROBE_INTERVAL_MS: u64 = 500;
 /// The shortest period, in milliseconds, in which the high watermarks are recorded.
 const WATERMARKS_MS_MIN: u64 = 100;
 
-/// The pause between two records is at least this multiple of the time that collecting them took.
-const WATERMARKS_PAUSE_FACTOR: u32 = 100;
-
-/// That pause is at most one second, or one for every this many partitions.
+/// The pause between two records is at most one second, or one for every this many partitions.
 const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
 
 /// What the monitor has found.
@@ -217,36 +214,67 @@ fn outage(services: &Services) -> Option<Outage> {
     (image.state().broker_count() == 2 && is_alone).then_some(Outage::PeerDown)
 }
 
-/// Records the high watermarks whenever they change, until the shutdown. Losing the quorum also
-/// writes the checkpoints, which are durable and exist at every metadata version.
+/// Records the high watermarks whenever they change, until the shutdown. Losing the quorum records
+/// them at once, and also writes the checkpoints, which are durable and exist at every metadata version.
 pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
-    let pause_min = Duration::from_millis(WATERMARKS_MS_MIN);
-    let (mut file, mut pause, mut was_lost) = (WatermarkFile::default(), pause_min, false);
-    while super::maintenance::next_round(pause, &mut shutdown).await {
+    let look = Duration::from_millis(WATERMARKS_MS_MIN);
+    let (mut file, mut pace, mut was_lost) = (WatermarkFile::default(), Pace::default(), false);
+    while super::maintenance::next_round(look, &mut shutdown).await {
         let is_lost = services.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
         if !checkpoint && file.is_current(&services.reconciler) {
-            pause = pause_min;
+            pace = Pace::default();
+            continue;
+        }
+        if !pace.is_due(services.reconciler.table.len() as u64) && !checkpoint {
             continue;
         }
         let reconciler = Arc::clone(&services.reconciler);
         let record = move || {
-            let began = Instant::now();
             let content = file.refresh(&reconciler);
-            let took = began.elapsed();
             if let Some(Err(error)) = content.map(|bytes| file.write(&reconciler, &bytes)) {
                 purlin_base::debug!(%error, "high watermarks not recorded");
             }
             if checkpoint {
                 reconciler.write_checkpoints();
             }
-            (file, took)
+            file
         };
-        let took;
-        (file, took) = spawn::blocking("high watermarks", record).await.unwrap_or_default();
-        // A contended lock must not postpone the next record for long.
-        let count = services.reconciler.table.len() as u64;
-        let pause_max = Duration::from_secs((count / WATERMARKS_PER_SECOND_MAX).max(1));
-        pause = took.saturating_mul(WATERMARKS_PAUSE_FACTOR).clamp(pause_min, pause_max);
+        file = spawn::blocking("high watermarks", record).await.unwrap_or_default();
+    }
+}
+
+/// Doubles the pause between two records for as long as partitions are active. It counts rounds of
+/// [`WATERMARKS_MS_MIN`].
+#[derive(Debug, Default)]
+struct Pace {
+    pause: u64,
+    waited: u64,
+}
+
+impl Pace {
+    fn is_due(&mut self, partitions: u64) -> bool {
+        self.waited += 1;
+        if self.waited < self.pause {
+            return false;
+        }
+        let pause_max = (partitions / WATERMARKS_PER_SECOND_MAX).max(1) * 1_000 / WATERMARKS_MS_MIN;
+        *self = Self { pause: (2 * self.waited).min(pause_max), waited: 0 };
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_first_write_is_recorded_at_once_and_steady_ones_once_a_second() {
+        let due = |partitions| {
+            let mut pace = Pace::default();
+            Vec::from_iter((1..=50).filter(|_| pace.is_due(partitions)))
+        };
+        assert_eq!(due(6), [1, 3, 7, 15, 25, 35, 45]);
+        assert_eq!(due(30_000), [1, 3, 7, 15, 31]);
     }
 }
