@@ -17,7 +17,7 @@ pub(crate) use purlin_metadata::limits::{
     PARTITIONS_PER_TOPIC_MAX,
 };
 pub(crate) use purlin_net::limits::{
-    FETCH_BYTES_MAX, METADATA_ENTRY_BYTES_MAX, RPC_FRAME_BYTES_MAX,
+    FETCH_BYTES_MAX, METADATA_ENTRY_BYTES_MAX, RPC_FRAME_BYTES_MAX, SMALL_GROUP_BYTES_MAX,
 };
 pub(crate) use purlin_schema::limits::schema;
 pub(crate) use purlin_storage::limits::BATCH_BYTES_MAX_DEFAULT;

@@ -70,6 +70,10 @@ pub const RPC_KEPT_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// frame alive.
 pub const RPC_COPIED_RECORD_BYTES_MAX: usize = 16 * 1024;
 
+/// Record bytes of a small group, whose cost is mostly wake-ups. A larger one is bulk traffic, whose
+/// transfers, flushes and reads should overlap.
+pub const SMALL_GROUP_BYTES_MAX: usize = 64 * 1024;
+
 /// Bytes that may wait on a connection between nodes before no further message is queued.
 pub const RPC_WRITE_QUEUE_BYTES_MAX: usize = 256 * 1024;
 

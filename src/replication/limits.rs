@@ -3,7 +3,7 @@
 pub(crate) mod storage;
 
 pub(crate) use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};
-pub(crate) use purlin_net::limits::{FETCH_BYTES_MAX, RPC_FRAME_BYTES_MAX};
+pub(crate) use purlin_net::limits::{FETCH_BYTES_MAX, RPC_FRAME_BYTES_MAX, SMALL_GROUP_BYTES_MAX};
 pub(crate) use purlin_storage::limits::{BATCH_BYTES_MAX_DEFAULT, PRODUCER_BATCHES_KEPT};
 
 /// How long they are kept for whoever may ask.
@@ -50,9 +50,6 @@ pub(crate) const REPLICA_PIPELINE_DEPTH: usize = 3;
 
 /// Small commit groups in flight. More would only split the follower's flushes.
 pub(crate) const REPLICA_SMALL_GROUPS_MAX: usize = 2;
-
-/// Record bytes of a response after which a follower fetches again without that delay.
-pub(crate) const REPLICA_PAIRING_BYTES_MAX: usize = 64 * 1024;
 
 /// Milliseconds that a moved high watermark waits for records to travel with.
 pub const REPLICA_WATERMARK_DELAY_MS: i64 = 10;

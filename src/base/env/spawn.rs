@@ -155,6 +155,7 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     let (mut work, mut output) = (Some(work), None);
     // Not generic, so that the runtime's part is compiled once.
     let run: &mut dyn FnMut() = &mut || output = work.take().map(|work| work());
+    super::repoll::leave_line();
     wakeups::suspended(
         || if CAN_HAND_OVER.get() { tokio::task::block_in_place(run) } else { run() },
     );

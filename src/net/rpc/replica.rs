@@ -11,7 +11,7 @@
 //! socket to the follower's log, without a copy.
 
 use super::{Error, Payload};
-use crate::limits::RPC_COPIED_RECORD_BYTES_MAX;
+use crate::limits::{RPC_COPIED_RECORD_BYTES_MAX, SMALL_GROUP_BYTES_MAX};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
@@ -302,6 +302,8 @@ impl FetchResponse {
                 Error::Malformed("fewer record bytes than the partitions name".to_owned())
             })?;
             let few = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
+            // The batches of a small group leave the tail cache together.
+            let few = few && frame_bytes > SMALL_GROUP_BYTES_MAX;
             let few = few || (has_large && bytes.len() * 2 <= frame_bytes);
             partitions.push((partition, if few { Bytes::copy_from_slice(&bytes) } else { bytes }));
         }

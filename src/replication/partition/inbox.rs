@@ -44,8 +44,7 @@ enum Role {
 
 #[derive(Debug)]
 enum Flush {
-    /// Boxed, because most partitions have none.
-    Prepared(Box<FlushJob>),
+    Prepared(FlushJob),
     Ended(LoggedFlush),
 }
 
@@ -76,7 +75,7 @@ impl Inbox {
     pub(super) fn take_job(&self) -> Option<FlushJob> {
         let is_prepared = |flush: &mut Flush| matches!(flush, Flush::Prepared(_));
         match self.with(|contents| contents.flush.take_if(is_prepared)) {
-            Some(Flush::Prepared(job)) => Some(*job),
+            Some(Flush::Prepared(job)) => Some(job),
             _ => None,
         }
     }
@@ -143,7 +142,7 @@ impl Inbox {
                 return false;
             };
             if is_lone && let Some(job) = log.start_small_flush() {
-                contents.flush = Some(Flush::Prepared(Box::new(job)));
+                contents.flush = Some(Flush::Prepared(job));
             }
             contents.in_flight = log.flush_in_flight();
             contents.role = match inner.replica.leader() {
@@ -170,7 +169,7 @@ impl Contents {
         self.in_flight = None;
         match flush {
             Flush::Prepared(job) => {
-                log.abandon_small_flush(*job);
+                log.abandon_small_flush(job);
                 None
             }
             Flush::Ended(flush) => {

@@ -209,7 +209,47 @@ pub fn extend(state: &mut State, extension: Extension, effects: &mut Vec<Effect>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::{Answer, Input, LogView, Settings, step};
+    use crate::replica::{Answer, Input, LogView, Settings, Verdict, step};
+    use crate::types::PartitionEpoch;
+
+    #[test]
+    fn a_tally_takes_only_a_fetch_that_would_be_served() {
+        let (epoch, follower, broker_epoch) = (LeaderEpoch(3), NodeId(2), BrokerEpoch(5));
+        let log = LogView { start: Offset::ZERO, end: Offset(2), flushed: Offset(2) };
+        let mut state = State::new(NodeId(1), Settings::default(), log, Offset::ZERO);
+        let replicas = [1, 2, 3].map(|id| (NodeId(id), Some(broker_epoch))).into();
+        let (isr, elr, now_ms) = ([NodeId(1), follower].into(), [].into(), 0);
+        let partition_epoch = PartitionEpoch(0);
+        step(&mut state, Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms });
+        assert_eq!(Tally::of(&state), None, "a member has yet to fetch");
+        let (leader_epoch, end, flushed) = (epoch, Offset(2), Offset(2));
+        step(
+            &mut state,
+            Input::Fetched { follower, leader_epoch, broker_epoch, end, flushed, now_ms },
+        );
+        step(&mut state, Input::Appended { end: Offset(4) });
+
+        // Epoch 1 ends at offset 2.
+        let epoch_end =
+            |last| if last < epoch { (LeaderEpoch(1), end) } else { (epoch, Offset(4)) };
+        let mut taken = Vec::new();
+        for n in 0..2 * 2 * 3 * 4 * 6 {
+            let claim = FetchClaim {
+                follower: NodeId(2 + n % 2),
+                broker_epoch: BrokerEpoch(i64::from(4 + n / 2 % 2)),
+                leader_epoch: LeaderEpoch(2 + n / 4 % 3),
+                last_epoch: LeaderEpoch(1 + n / 12 % 4),
+                end: Offset(i64::from(n / 48)),
+            };
+            let mut tally = Tally::of(&state).expect("in sync");
+            if tally.add(News::Fetched { claim, flushed: claim.end, now_ms }) {
+                let verdict = state.judge(&claim, epoch_end(claim.last_epoch));
+                assert_eq!(verdict, Verdict::Serve, "{claim:?}");
+                taken.push((claim.follower, claim.end.0));
+            }
+        }
+        assert_eq!(taken, [2, 3, 4].map(|end| (follower, end)));
+    }
 
     #[test]
     fn only_a_response_that_continues_a_matched_log_takes_the_short_path() {

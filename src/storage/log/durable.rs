@@ -84,7 +84,7 @@ impl DurableUpdate {
     }
 
     /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
-    pub(super) fn write_all(updates: &[Self]) -> bool {
+    pub(super) fn write_all(updates: &[&Self]) -> bool {
         let Some(first) = updates.first() else { return false };
         let changes =
             updates.iter().map(|one| (one.key, |old| one.apply(Some(old)).unwrap_or(old)));

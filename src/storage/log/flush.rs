@@ -34,18 +34,24 @@ pub(super) type Group<T> = smallvec::SmallVec<[T; 8]>;
 pub struct FlushJob {
     files: Vec<Arc<dyn DiskFile>>,
     /// The log's directory, if names have changed.
-    dir: Option<(Arc<dyn Disk>, PathBuf)>,
+    dir: Option<Box<(Arc<dyn Disk>, PathBuf)>>,
     upto: Offset,
     pub(super) bytes: u64,
     /// `None` unless the log may use the write-ahead log.
     pub(super) member: Option<Arc<Member>>,
-    /// For a small flush. Syncing the segment is then only the fallback.
-    pub(super) entry: Option<Entry>,
-    /// To be written along with those of other entries, once they are durable.
-    pub(super) durable: Option<DurableUpdate>,
+    /// For a small flush. Syncing the segment is then only the fallback. Boxed, because a job is
+    /// passed on many times.
+    pub(super) small: Option<Box<SmallFlush>>,
     pub(super) is_recorded: bool,
     /// `epoch-starts`, if the batches begin an epoch. It is synced before them.
     pub(super) epochs: Option<Arc<EpochStarts>>,
+}
+
+#[derive(Debug)]
+pub(super) struct SmallFlush {
+    pub(super) entry: Entry,
+    /// To be written along with those of other entries, once they are durable.
+    pub(super) durable: Option<DurableUpdate>,
 }
 
 /// A small flush that is durable and in `durable-offsets`, for [`Log::finish_logged_flush`].
@@ -91,7 +97,7 @@ impl FlushJob {
     /// As [`Self::run`]. With a `seat`, the sync begins along with those of its row.
     pub(super) fn run_with(&self, seat: Option<Seat>) -> io::Result<()> {
         self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
-        if let Some(entry) = &self.entry
+        if let Some(SmallFlush { entry, .. }) = self.small.as_deref()
             && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
         {
             return Ok(());
@@ -100,7 +106,7 @@ impl FlushJob {
             Some(member) => member.sync_with(&self.files, seat)?,
             None => self.files.iter().try_for_each(|file| file.sync_data())?,
         }
-        self.dir.as_ref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))
+        self.dir.as_deref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))
     }
 }
 
@@ -125,8 +131,9 @@ impl Log {
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
         let entry = self.can_flush().then(|| self.wal_entry())??;
         self.segments.active().dirty = false;
-        let job = self.job(Vec::new());
-        Some(FlushJob { entry: Some(entry), durable: self.durable_update(true), ..job })
+        let mut job = self.job(Vec::new());
+        job.small = Some(Box::new(SmallFlush { entry, durable: self.durable_update(true) }));
+        Some(job)
     }
 
     /// Takes back a job of [`Self::start_small_flush`] that has not run. The log must be unchanged since.
@@ -190,12 +197,13 @@ impl Log {
         let taken = self.unsynced.begin_flush(self.segments.end());
         FlushJob {
             files,
-            dir: taken.names.then(|| (Arc::clone(&self.dir.disk), self.dir.to_path_buf())),
+            dir: taken
+                .names
+                .then(|| Box::new((Arc::clone(&self.dir.disk), self.dir.to_path_buf()))),
             upto: self.segments.end(),
             bytes: taken.bytes,
             member: self.wal().and(self.member.clone()),
-            entry: None,
-            durable: None,
+            small: None,
             is_recorded: false,
             epochs: taken.epochs.then(|| Arc::clone(&self.dir.shared.epoch_starts)),
         }

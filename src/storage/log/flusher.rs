@@ -544,7 +544,7 @@ impl Work {
         let done = match step {
             Step::Collect(requested, started) => return self.collect(requested, started),
             Step::Flush(target) => match guarded(|| target.start_flush()).flatten() {
-                Some(job) if job.entry.is_some() => {
+                Some(job) if job.small.is_some() => {
                     self.queue.lock().started.push((target, job));
                     Vec::new()
                 }
@@ -601,7 +601,7 @@ impl Work {
         self.announce(|| {
             for (target, mut job) in small.drain(..) {
                 if !is_durable {
-                    job.entry = None;
+                    job.small = None;
                     rest.push(Step::Sync(target, job));
                 } else if let Some(job) = guarded(|| target.finish_small_flush(job)).flatten() {
                     rest.push(Step::Finish(target, job));
@@ -665,7 +665,8 @@ impl Work {
 
 /// Writes the jobs' entries with one sync, and records their offsets. Returns whether they are durable.
 fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
-    let entries: Group<_> = jobs.iter().filter_map(|(_, job)| job.entry.as_ref()).collect();
+    let entries: Group<_> =
+        jobs.iter().filter_map(|(_, job)| Some(&job.small.as_ref()?.entry)).collect();
     let Some(wal) = entries.first().and_then(|entry| entry.member.wal()) else { return false };
     let is_ours = entries.iter().all(|entry| entry.member.is_of(&wal));
     // The logs of one write-ahead log share this file too.
@@ -678,8 +679,10 @@ fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
         return false;
     }
     drop(entries);
-    let updates: Group<_> = jobs.iter_mut().filter_map(|(_, job)| job.durable.take()).collect();
+    let updates: Group<_> =
+        jobs.iter().filter_map(|(_, job)| job.small.as_ref()?.durable.as_ref()).collect();
     let is_recorded = DurableUpdate::write_all(&updates);
+    drop(updates);
     jobs.iter_mut().for_each(|(_, job)| job.is_recorded = is_recorded);
     true
 }

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use super::common::Traffic;
 use super::restore;
 use crate::coordinator::roles::Role;
+use crate::env::repoll;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
@@ -122,11 +123,11 @@ pub(in crate::kafka) async fn handle(
                 );
             }
         });
-        // One flush request for all partitions.
+        let is_small = call.frame_bytes <= limits::SMALL_GROUP_BYTES_MAX;
         poll_fn(|context| {
-            broker
-                .appends
-                .run(|| batch_flushes(call.frame_bytes, || appends.as_mut().poll(context)))
+            // One flush request for all partitions.
+            let append = || batch_flushes(call.frame_bytes, || appends.as_mut().poll(context));
+            broker.appends.run(|| repoll::in_line(is_small, append))
         })
         .await;
     }

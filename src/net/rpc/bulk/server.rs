@@ -15,7 +15,7 @@ use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::time::Instant;
 
@@ -77,7 +77,7 @@ impl Connection {
     /// Returns whether the call is still open.
     fn poll_call(&mut self, place: usize) -> bool {
         let Some(Call { id, future, .. }) = self.calls.get_mut(place) else { return false };
-        let (id, waker) = (*id, Waker::from(Arc::clone(&self.signal)));
+        let (id, waker) = (*id, self.signal.waker());
         match catch_unwind(AssertUnwindSafe(|| {
             future.as_mut().poll(&mut Context::from_waker(&waker))
         })) {
@@ -89,42 +89,45 @@ impl Connection {
         self.calls.remove(place);
         false
     }
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        for _ in 0..ROUNDS_MAX {
+            if self.signal.begin() {
+                let mut place = 0;
+                while place < self.calls.len() {
+                    place += usize::from(self.poll_call(place));
+                }
+            }
+            let _ = self.transport.poll_flush_unpin(cx);
+            if self.transport.poll_ready_unpin(cx).is_ready() {
+                self.unsent = 0;
+            }
+            // Acknowledgements are read while large responses are still being written.
+            if (self.unsent == 0 || self.calls.len() + self.unsent < CALLS_MAX)
+                && let Poll::Ready(next) = self.transport.poll_next_unpin(cx)
+            {
+                let Some(Ok(message)) = next else { return Poll::Ready(()) };
+                self.take(message);
+                continue;
+            }
+            while let Some(first) = self.calls.iter().map(|it| it.deadline).min()
+                && self.alarm.has_passed(first, cx)
+            {
+                self.calls.retain(|it| it.deadline > first);
+            }
+            if self.signal.can_sleep(cx) {
+                return Poll::Pending;
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
 }
 
 impl Future for Connection {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        for _ in 0..ROUNDS_MAX {
-            if this.signal.begin() {
-                let mut place = 0;
-                while place < this.calls.len() {
-                    place += usize::from(this.poll_call(place));
-                }
-            }
-            let _ = this.transport.poll_flush_unpin(cx);
-            if this.transport.poll_ready_unpin(cx).is_ready() {
-                this.unsent = 0;
-            }
-            // Acknowledgements are read while large responses are still being written.
-            if (this.unsent == 0 || this.calls.len() + this.unsent < CALLS_MAX)
-                && let Poll::Ready(next) = this.transport.poll_next_unpin(cx)
-            {
-                let Some(Ok(message)) = next else { return Poll::Ready(()) };
-                this.take(message);
-                continue;
-            }
-            while let Some(first) = this.calls.iter().map(|it| it.deadline).min()
-                && this.alarm.has_passed(first, cx)
-            {
-                this.calls.retain(|it| it.deadline > first);
-            }
-            if this.signal.can_sleep(cx) {
-                return Poll::Pending;
-            }
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
+        Arc::clone(&self.signal).turn(|| self.get_mut().advance(cx))
     }
 }

@@ -3,8 +3,8 @@
 
 use super::core::Key;
 use crate::limits::{
-    REPLICA_GROUP_MS_MAX, REPLICA_PAIRING_BYTES_MAX, REPLICA_PAIRING_MS_MAX,
-    REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX,
+    REPLICA_GROUP_MS_MAX, REPLICA_PAIRING_MS_MAX, REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX,
+    SMALL_GROUP_BYTES_MAX,
 };
 use crate::types::Offset;
 use rustc_hash::FxHashMap;
@@ -34,7 +34,7 @@ pub(super) struct Pairing {
 impl Pairing {
     /// A larger response is bulk traffic, where the next transfer should overlap the flush.
     pub(super) fn delays(bytes: usize) -> bool {
-        bytes <= REPLICA_PAIRING_BYTES_MAX
+        bytes <= SMALL_GROUP_BYTES_MAX
     }
 
     /// An empty map for [`Self::begin`].

@@ -274,7 +274,7 @@ fn a_new_registration_begins_anew() {
 
 #[test]
 fn the_fetch_after_a_small_response_carries_the_flush_report() {
-    use crate::limits::{REPLICA_PAIRING_BYTES_MAX, REPLICA_PAIRING_MS_MAX};
+    use crate::limits::{REPLICA_PAIRING_MS_MAX, SMALL_GROUP_BYTES_MAX};
     use crate::log::flush::FlushTarget as _;
     use crate::protocol::records::{BatchBuilder, Compression};
 
@@ -318,6 +318,6 @@ fn the_fetch_after_a_small_response_carries_the_flush_report() {
     flush(&mut core, &partition);
     assert!(core.flush_report().is_some());
 
-    let (mut core, _partition) = appended(REPLICA_PAIRING_BYTES_MAX);
+    let (mut core, _partition) = appended(SMALL_GROUP_BYTES_MAX);
     assert_eq!(flushed(core.next_request(10)), Some(Offset(0)), "bulk traffic is not delayed");
 }

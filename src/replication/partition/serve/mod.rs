@@ -21,7 +21,7 @@ pub(crate) use ready::{Index, Ready};
 pub(crate) use update::{Batch, Update};
 
 use crate::env::clock::Clock;
-use crate::env::{spawn, wakeups};
+use crate::env::{repoll, spawn, wakeups};
 use crate::limits::{
     REPLICA_CALL_MS_MAX, REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS_MAX,
     REPLICA_SESSION_PARTITIONS_MAX, REPLICA_SESSIONS_MAX,
@@ -133,13 +133,14 @@ impl ReplicaServer {
             held.forget(key);
         }
         // The follower's flushed offsets may commit many partitions.
-        let fits = wakeups::together(|| {
+        let is_light = held.is_light();
+        let name_all = || {
             request.partitions.into_iter().all(|asked| {
                 held.name(asked, &self.table, now_ms);
                 held.len() <= REPLICA_SESSION_PARTITIONS_MAX
             })
-        });
-        if !fits {
+        };
+        if !repoll::in_line(is_light, || wakeups::together(name_all)) {
             held.closed = true;
             return Err(ReplicaError::Busy);
         }

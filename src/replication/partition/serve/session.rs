@@ -5,6 +5,7 @@ use super::{Index, Key, Ready, Update};
 use crate::env::wakeups;
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
+    SMALL_GROUP_BYTES_MAX,
 };
 use crate::partition::pipeline::is_pipelined;
 use crate::partition::supply::{Supplied, Supply};
@@ -134,6 +135,8 @@ pub(super) struct Session {
     /// What was named and is not here.
     missing: Vec<Part>,
     turns: usize,
+    /// Of the last response that had records.
+    sent_bytes: usize,
 }
 
 impl Session {
@@ -152,6 +155,7 @@ impl Session {
             indexes: FxHashMap::default(),
             missing: Vec::new(),
             turns: 0,
+            sent_bytes: 0,
         }
     }
 
@@ -159,6 +163,11 @@ impl Session {
     pub(super) fn next_turn(&mut self) -> usize {
         self.turns = self.turns.wrapping_add(1);
         self.turns
+    }
+
+    /// Whether its groups are small, so that their commits are little work for those who wait.
+    pub(super) fn is_light(&self) -> bool {
+        self.sent_bytes <= SMALL_GROUP_BYTES_MAX
     }
 
     pub(super) fn len(&self) -> usize {
@@ -281,6 +290,9 @@ impl Session {
             }
         }
         self.due = due;
+        if room.all < bytes_max {
+            self.sent_bytes = bytes_max - room.all;
+        }
         // Later responses would overtake one that waits for the disk.
         if is_pipelined(self.id) && !parts.iter().any(Part::is_cold) {
             left.extend(parts.iter().filter_map(|part| self.move_cursor(part)));

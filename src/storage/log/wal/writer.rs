@@ -16,7 +16,8 @@ use crate::protocol::records::checksum;
 use crate::types::TopicId;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
-use std::collections::{HashMap, VecDeque};
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
@@ -63,7 +64,7 @@ pub(super) struct Writer {
     pub(super) sealed: VecDeque<File>,
     /// Empty files, in the order of their sequence numbers.
     pub(super) spare: VecDeque<File>,
-    pub(super) live: HashMap<String, Live>,
+    pub(super) live: FxHashMap<String, Live>,
     /// The highest sequence number that was given to a file, and that was written to.
     pub(super) last_named: u64,
     pub(super) last_used: u64,
