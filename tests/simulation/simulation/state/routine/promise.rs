@@ -109,9 +109,12 @@ impl Sim {
     /// Whether `node` led two replicas with a minimum of two until both stopped. It acknowledges
     /// `acks=1` without the other, and the ELR does not show which of them left first.
     fn may_have_gone_on(&self, place: Place, node: NodeId, replication: Replication) -> bool {
+        // After a stop without a quorum, the metadata shows it only once a controller has fenced both.
+        let has_stopped = |id: &NodeId| self.node(*id).broker_epoch.is_none();
         replication == Replication::new(2, 2)
             && self.decided(place).is_some_and(|decided| {
-                decided.isr.is_empty() && decided.leader_last_known == Some(node)
+                decided.isr.iter().all(has_stopped)
+                    && decided.leader.or(decided.leader_last_known) == Some(node)
             })
     }
 
