@@ -50,6 +50,8 @@ class Setup:
     second_listener: str = ""
     #: A relay adds this to the links between nodes.
     round_trip_ms: int = 0
+    #: The last node keeps its data below this folder, on a disk of its own. Only Purlin has that.
+    last_disk: Path | None = None
 
 
 class Cluster(abc.ABC):

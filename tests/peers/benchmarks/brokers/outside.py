@@ -1,8 +1,9 @@
-"""Any other broker of the Kafka protocol, as one node that a command line starts."""
+"""Any other broker of the Kafka protocol, whose nodes a command line starts."""
 
 import contextlib
 import shlex
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,12 +12,26 @@ from purlin_cluster import Process
 
 from .base import Cluster, Setup, free_ports
 
+#: So many ports from `{port}` on are free, for the nodes and their links.
+PORTS = 20
+
+
+def free_range() -> int:
+    """Returns the first of `PORTS` consecutive ports."""
+    while True:
+        [first] = free_ports(1)
+        with contextlib.suppress(OSError, OverflowError):
+            for port in range(first, first + PORTS):
+                socket.create_server(("127.0.0.1", port)).close()
+            return first
+
 
 class Outside(Cluster):
     """Runs anew for each topic, which it must create on first use. It therefore needs no administrative API."""
 
     def __init__(self, folder: Path, client: str, setup: Setup, *, title: str, template: str) -> None:
-        super().__init__(folder, client, setup, free_ports(1))
+        first = free_range()
+        super().__init__(folder, client, setup, list(range(first, first + setup.nodes)))
         self.title = title
         self._words = shlex.split(template)
         self._data = folder / "data"
@@ -30,7 +45,10 @@ class Outside(Cluster):
 
     def launch(self, node: int) -> None:
         command = self._words
-        for key, value in {"{dir}": self._data, "{port}": self.ports[0], "{partitions}": self._partitions}.items():
+        data = self._data / str(node)
+        data.mkdir(parents=True)
+        values = {"{dir}": data, "{port}": self.ports[0], "{partitions}": self._partitions, "{index}": node - 1, "{nodes}": self.setup.nodes}
+        for key, value in values.items():
             command = [word.replace(key, str(value)) for word in command]
         # The input stays open, because some programs exit at its end.
         self.processes[node] = Process(command, self.log("outside"), stdin=subprocess.PIPE)
@@ -38,11 +56,14 @@ class Outside(Cluster):
     @contextlib.contextmanager
     def topic(self, name: str, partitions: int, *configs: str) -> Iterator[str]:
         self._partitions = partitions
-        self._data.mkdir()
-        self.launch(1)
+        nodes = range(1, self.setup.nodes + 1)
         try:
-            self.wait(1)
+            for node in nodes:
+                self.launch(node)
+            for node in nodes:
+                self.wait(node)
             yield name
         finally:
-            self.kill(1)
+            for node in list(self.processes):
+                self.kill(node)
             shutil.rmtree(self._data)

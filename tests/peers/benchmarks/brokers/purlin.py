@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -38,6 +39,8 @@ class Purlin(Cluster):
         return machine.output([self._launcher.binary, "--version"]).split(maxsplit=1)[1].strip()
 
     def start(self) -> None:
+        if self.setup.last_disk:
+            self.nodes[-1].data = self.setup.last_disk / self.folder.name
         rpc_ports = self.delayed([port_of(node.rpc) for node in self.nodes])
         for at, node in enumerate(self.nodes):
             if self.setup.round_trip_ms:
@@ -61,6 +64,14 @@ class Purlin(Cluster):
         """Sums the samples of a metric. `name` may go on with the first of its labels."""
         page = http(f"{self.nodes[node - 1].admin_url}/metrics")
         return sum(map(float, re.findall(rf"^{re.escape(name)}(?!\w).* (\S+)$", page, re.MULTILINE)))
+
+    def elections(self) -> float:
+        """Rises whenever a controller or a partition's leader is elected."""
+        return sum(self.metric(name, node) for name in ("purlin_metadata_term", "purlin_leader_elections_total") for node in self.processes)
+
+    def stop(self) -> None:
+        super().stop()
+        shutil.rmtree(self.nodes[-1].data, ignore_errors=True)
 
     def controller(self) -> int:
         def find() -> int | None:

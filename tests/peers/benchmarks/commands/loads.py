@@ -4,8 +4,8 @@
     tests/peers/run loads --binary NEW/purlin --baseline OLD/purlin --no-peer --only single,rf3-single
 
 Costs are summed over all nodes. A request is one Produce request, or one Fetch request where a row only reads. With a
-codec, MB are uncompressed. System calls come from one more trial, and need perf and root. The rows cloud, journal and
-slow-disk need root too.
+codec, MB are uncompressed. System calls come from one more trial, and need perf and root. The rows cloud, journal,
+slow-disk and slow-follower need root too. Each trial of Purlin with three nodes has a new cluster, and fails if it sees an election.
 
 """
 
@@ -15,7 +15,7 @@ from ..traffic import plan
 from ..traffic.rows import ROWS
 from ..traffic.systems import Group
 
-__doc__ = (__doc__ or "") + "\n".join(f"  {name:12}{row.title}" for name, row in ROWS.items())
+__doc__ = (__doc__ or "") + "\n".join(f"  {name:16}{row.title}" for name, row in ROWS.items())
 
 
 def run(session: Session) -> None:

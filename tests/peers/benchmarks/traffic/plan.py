@@ -1,23 +1,24 @@
 """Runs rows in turns on shared clusters, within a time limit if there is one."""
 
 import contextlib
+import dataclasses
 import functools
 import itertools
 import math
 import os
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 
 from .. import counts, disks, options
-from ..brokers.base import Setup
+from ..brokers.base import Cluster, Setup
 from ..brokers.kafka import Kafka
 from ..report import Outcome, progress
-from ..session import FAILURES, Session, take_turn
+from ..session import FAILURES, Kind, Session, take_turn
 from .rows import ROWS, Row, Shape
-from .systems import Group, all_systems, pairs
+from .systems import Group, System, all_systems, pairs
 from .trial import Subject, Trials
 
 #: The room on the cloud volume beside one trial's records, for write-ahead logs and for what nodes keep free.
@@ -30,8 +31,9 @@ BETWEEN_TRIALS_S, START_S, MB_PER_S = 1.3, 5, 90
 OPTIONS = (
     options.BASELINE,
     *options.PEERS,
-    options.Option("--outside", "also measure a broker that syncs, as one node; it is started for each trial, with {dir},"
-                   " {port} and {partitions} filled in, and must create topics on first use; may be repeated",
+    options.Option("--outside", "also measure a broker that syncs; it is started for each trial, with {dir}, {port} and"
+                   " {partitions} filled in, and must create topics on first use; with {index} and {nodes} it can be several"
+                   " nodes, each at {port} plus its index; may be repeated",
                    nargs=2, metavar=("TITLE", "COMMAND"), action="append", default=[]),
     options.Option("--outside-unsynced", "the same for a broker that acknowledges without a sync",
                    nargs=2, metavar=("TITLE", "COMMAND"), action="append", default=[]),
@@ -61,6 +63,22 @@ class Budget:
         return time.monotonic() + seconds + reserved_s < self._deadline
 
 
+@dataclasses.dataclass(frozen=True)
+class Stage:
+    """The clusters of rows that have the same place."""
+
+    shared: Mapping[Kind[Cluster], Cluster]
+    start: Callable[[Kind[Cluster]], AbstractContextManager[Cluster]]
+
+    @contextlib.contextmanager
+    def subject(self, system: System) -> Iterator[Subject]:
+        if system.kind in self.shared:
+            yield Subject(system, self.shared[system.kind])
+        else:
+            with self.start(system.kind) as cluster:
+                yield Subject(system, cluster, is_disposable=True)
+
+
 class Plan:
     def __init__(self, session: Session, groups: Mapping[str, Group], limit_s: float = math.inf) -> None:
         """`groups` has the rows by their names, and the systems of each."""
@@ -72,7 +90,7 @@ class Plan:
                          for name, row in ROWS.items() if name in groups}
         self._places = [list(rows) for _, rows in itertools.groupby(self._systems, lambda row: row.place)]
         if os.geteuid() != 0 and any(row.disk != "own" for row in self._systems):
-            sys.exit("the rows cloud, journal and slow-disk need root; choose others with --only")
+            sys.exit("the rows cloud, journal, slow-disk and slow-follower need root; choose others with --only")
         self._counts_calls = not self._given.no_system_calls and counts.can_count_system_calls()
         # A build of Purlin comes before the time limit starts.
         progress(f"measuring {session.binary}")
@@ -88,7 +106,8 @@ class Plan:
     def _turn_s(self, row: Row) -> float:
         given = self._given
         mb = {Shape.FLOW: 0, Shape.SUSTAINED: given.cloud_mb}.get(row.shape, given.backlog_mb)
-        return len(self._systems[row]) * float((mb / MB_PER_S or given.warm_up + given.time) + BETWEEN_TRIALS_S)
+        starts_s = START_S * sum(system.starts_anew(row) for system in self._systems[row])
+        return len(self._systems[row]) * float((mb / MB_PER_S or given.warm_up + given.time) + BETWEEN_TRIALS_S) + starts_s
 
     def _start_s(self, row: Row) -> float:
         return START_S * row.nodes * len({system.kind for system in self._systems[row] if system.groups != Group.OUTSIDE})
@@ -99,7 +118,7 @@ class Plan:
             return disks.journaled(scratch)
         if kind == "cloud":
             return disks.volume(scratch, kind, self._given.cloud_mb * 1_200_000 + CLOUD_SPARE_BYTES)
-        return disks.volume(scratch, kind) if kind == "slow" else contextlib.nullcontext(scratch)
+        return disks.volume(scratch, "slow") if kind in ("slow", "one-slow") else contextlib.nullcontext(scratch)
 
     @contextlib.contextmanager
     def _forgiving(self, what: str) -> Iterator[None]:
@@ -117,7 +136,7 @@ class Plan:
             print("- System calls were not counted. That needs perf, and root.")
 
     def _run_place(self, rows: list[Row]) -> None:
-        """All clusters keep running, because a paused one would spend its next trial on being unfenced."""
+        """Shared clusters keep running, because a paused one would spend its next trial on being unfenced."""
         first = rows[0]
         if not self._budget.allows(self._start_s(first) + self._turn_s(first), is_optional=False):
             raise RuntimeError("no time was left")
@@ -126,15 +145,19 @@ class Plan:
         setup = Setup(first.nodes, settings, "SSL" if has_tls else "", first.round_trip_ms)
         with self._disk(first.disk) as folder, contextlib.ExitStack() as stack:
             progress(f"{first.disk} disk: {disks.describe(folder)}")
-            kinds = dict.fromkeys(system.kind for row in rows for system in self._systems[row])
-            clusters = {kind: stack.enter_context(self._session.cluster(kind, setup, folder)) for kind in kinds}
+            if first.disk == "one-slow":
+                setup, folder = dataclasses.replace(setup, last_disk=folder), self._session.scratch
+            start = functools.partial(self._session.cluster, setup=setup, below=folder)
+            kinds = dict.fromkeys(system.kind for row in rows for system in self._systems[row] if not system.starts_anew(row))
+            shared = {kind: stack.enter_context(start(kind)) for kind in kinds}
             for row in rows:
                 began = time.monotonic()
                 with self._forgiving(row.title):
-                    self._run_row(row, [Subject(system, clusters[system.kind]) for system in self._systems[row]], row is first)
+                    self._run_row(row, Stage(shared, start), row is first)
                 progress(f"{row.title} took {time.monotonic() - began:.0f} s")
 
-    def _warm_up(self, row: Row, subjects: list[Subject], is_first: bool) -> None:
+    def _warm_up(self, row: Row, stage: Stage, is_first: bool) -> None:
+        subjects = [Subject(system, stage.shared[system.kind]) for system in self._systems[row] if system.kind in stage.shared]
         limit_s = min(self._budget.begin(row), self._given.jvm_warm_up * row.nodes)
         if not self._budget.allows(self._turn_s(row), is_optional=False):
             raise RuntimeError("no time was left")
@@ -143,18 +166,23 @@ class Plan:
         if jvms and is_first:
             self._trials.warm_up_new_jvm(jvms[0], limit_s / 3)
         # The Java client warms up along with Kafka, or else on Purlin.
-        repeated = jvms or subjects[:row.client == "Java"]
-        for subject in repeated:
-            self._trials.warm_up(subject, row, max(deadline - time.monotonic(), 0))
+        repeated = [subject.system for subject in jvms] or self._systems[row][:row.client == "Java"]
+        for system in repeated:
+            with stage.subject(system) as subject:
+                self._trials.warm_up(subject, row, max(deadline - time.monotonic(), 0))
         # What a new node writes only once is no cost of the records.
         for subject in subjects if is_first else ():
-            if subject.system.groups == Group.OWN and subject not in repeated:
+            if subject.system.groups == Group.OWN and subject.system not in repeated:
                 self._trials.warm_up(subject, row, 0)
 
-    def _run_row(self, row: Row, subjects: list[Subject], is_first: bool) -> None:
-        self._warm_up(row, subjects, is_first)
+    def _run_row(self, row: Row, stage: Stage, is_first: bool) -> None:
+        def trial(run: Callable[[Subject, Row], Outcome], system: System) -> Outcome:
+            with stage.subject(system) as subject:
+                return run(subject, row)
+
+        self._warm_up(row, stage, is_first)
         results: dict[str, list[Outcome]] = {}
-        trials = {subject.system.title: functools.partial(self._trials.measure, subject, row) for subject in subjects}
+        trials = {system.title: functools.partial(trial, self._trials.measure, system) for system in self._systems[row]}
         turn_s = 0.0
         for turn in range(self._given.repeat):
             if turn and not self._budget.allows(turn_s, is_optional=True):
@@ -164,7 +192,7 @@ class Plan:
             take_turn(row.title, trials, results, turn)
             turn_s = time.monotonic() - began
         if self._counts_calls and self._budget.allows(turn_s, is_optional=True):
-            counted = {subject.system.title: functools.partial(self._trials.count_system_calls, subject, row)
-                       for subject in subjects if not subject.system.topic_configs}
+            counted = {system.title: functools.partial(trial, self._trials.count_system_calls, system)
+                       for system in self._systems[row] if not system.topic_configs}
             take_turn(row.title, counted, results, 0)
         self._session.report.table(row.title, results, pairs(self._systems[row]))

@@ -31,7 +31,7 @@ class Row:
     codec: str = ""
     has_tls: bool = False
     nodes: int = 1
-    #: `own`, `journaled`, or one of `disks.VOLUMES`.
+    #: `own`, `journaled`, one of `disks.VOLUMES`, or `one-slow`, which gives only the last node the slow volume.
     disk: str = "own"
     round_trip_ms: int = 0
 
@@ -59,6 +59,7 @@ _JAVA = Row("Java defaults, 6 partitions", client="Java")
 _JAVA_READ = replace(_JAVA, title="Java defaults, reading a backlog", shape=Shape.BACKLOG)
 _STEADY = Row("5,000 records/s, 300 partitions", 300, rate=5000)
 _RF3_BULK = Row("RF 3, a consumer, unthrottled, 12 partitions", 12, nodes=3, has_consumer=True)
+_RF3_STEADY = Row("RF 3, a consumer, 10,000 records/s, 100 partitions", 100, rate=10_000, nodes=3, has_consumer=True)
 _RF3_SINGLE = Row("RF 3, a consumer, 500 records/s, no linger", rate=500, linger_ms=0, nodes=3, has_consumer=True)
 
 #: In the order in which they run. TLS is last on its clusters, because it makes a JVM compile its network code again.
@@ -82,8 +83,13 @@ ROWS = {
     "slow-disk": replace(_STEADY, title=f"2 ms syncs, {_STEADY.title}", disk="slow"),
     "java-rf3": replace(_JAVA, title=f"RF 3, {_JAVA.title}", nodes=3),
     "rf3-bulk": _RF3_BULK,
-    "rf3-steady": Row("RF 3, a consumer, 10,000 records/s, 100 partitions", 100, rate=10_000, nodes=3, has_consumer=True),
+    "rf3-steady": _RF3_STEADY,
     "rf3-single": _RF3_SINGLE,
+    "rf3-quiet": replace(_RF3_SINGLE, title="RF 3, a consumer, 100 records/s, no linger", rate=100),
+    "rf3-wide": replace(_RF3_STEADY, title="RF 3, a consumer, 10,000 records/s, 30,000 partitions", partitions=30_000),
+    "slow-follower": replace(_RF3_STEADY, title=f"One node with 2 ms syncs, {_RF3_STEADY.title}", disk="one-slow"),
     "far-bulk": replace(_RF3_BULK, title=f"2 ms between nodes, {_RF3_BULK.title}", round_trip_ms=2),
     "far-single": replace(_RF3_SINGLE, title=f"2 ms between nodes, {_RF3_SINGLE.title}", round_trip_ms=2),
+    "distant-bulk": replace(_RF3_BULK, title=f"30 ms between nodes, {_RF3_BULK.title}", round_trip_ms=30),
+    "distant-steady": replace(_RF3_STEADY, title=f"30 ms between nodes, {_RF3_STEADY.title}", round_trip_ms=30),
 }

@@ -32,9 +32,17 @@ class System:
     groups: Group
     syncs: bool
     topic_configs: tuple[str, ...] = ()
+    #: Only for an outside broker: whether its command can start several nodes.
+    can_replicate: bool = False
+
+    def starts_anew(self, row: Row) -> bool:
+        """Two replicated clusters of one binary can differ by a tenth, so each trial gets its own. A JVM would be cold."""
+        return row.nodes > 1 and self.kind is not Kafka and Group.OUTSIDE != self.groups
 
     def takes_part(self, row: Row, groups: Group) -> bool:
-        is_basic = row.nodes == 1 and not row.has_tls and not row.groups
+        if row.disk == "one-slow" and self.kind is Kafka:
+            return False
+        is_basic = not row.has_tls and not row.groups and (row.nodes == 1 or (self.can_replicate and row.place == (row.nodes, "own", 0)))
         # Reading a backlog does not depend on how it was synced.
         differs = not (self.topic_configs and row.shape is Shape.BACKLOG)
         return self.groups in groups and differs and (is_basic or self.groups != Group.OUTSIDE)
@@ -54,7 +62,8 @@ def all_systems(session: Session) -> list[System]:
         for title, template in brokers:
             if title in (system.title for system in systems) or "{port}" not in template:
                 sys.exit(f"the outside broker {title!r} needs a title of its own, and a command with {{port}}")
-            systems.append(System(title, functools.partial(Outside, title=title, template=template), Group.OUTSIDE, syncs))
+            kind = functools.partial(Outside, title=title, template=template)
+            systems.append(System(title, kind, Group.OUTSIDE, syncs, can_replicate="{index}" in template))
     return systems
 
 

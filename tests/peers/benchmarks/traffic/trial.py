@@ -37,6 +37,13 @@ class Subject:
 
     system: System
     cluster: Cluster
+    #: The cluster ends with this trial, so its topic need not be deleted.
+    is_disposable: bool = False
+
+
+def elections(cluster: Cluster) -> float:
+    """A number that every election in a replicated Purlin raises."""
+    return cluster.elections() if isinstance(cluster, Purlin) and cluster.setup.nodes > 1 else 0
 
 
 def records_in(mb: int) -> int:
@@ -64,7 +71,10 @@ class Trials:
     def _prepared(self, subject: Subject, row: Row, mb: int = 0) -> Iterator[list[str]]:
         """Creates a topic with the row's backlog, and yields the client's flags for a trial on it."""
         cluster = subject.cluster
-        with cluster.topic(self._session.name("keyed"), row.partitions, *subject.system.topic_configs) as topic:
+        name, configs = self._session.name("keyed"), subject.system.topic_configs
+        if subject.is_disposable:
+            cluster.create(name, row.partitions, *configs)
+        with contextlib.nullcontext(name) if subject.is_disposable else cluster.topic(name, row.partitions, *configs) as topic:
             plain = [f"-topic={topic}", f"-warm-up={self._given.warm_up}s", f"-time={self._given.time}s", *row.flags]
             flags = [*plain, f"-bootstrap={cluster.address}"]
             if row.shape in (Shape.BACKLOG, Shape.COLD):
@@ -98,6 +108,7 @@ class Trials:
             cluster.wait(1)
         with self._prepared(subject, row) as flags:
             self._session.settle(cluster)
+            elected = elections(cluster)
             meter = Meter(cluster.pids)
             schedulings = counts.Schedulings(cluster.pids)
             device = counts.DeviceWrites(cluster.folder)
@@ -121,6 +132,7 @@ class Trials:
                 self._session.require(is_cold, f"{subject.system.title} had part of the cold backlog in memory; raise --backlog-mb")
             outcome |= self._latencies(subject, row, done)
             outcome["memory, MB"] = memory_mb(cluster.pids)
+            self._session.require(elections(cluster) == elected, f"{row.title}, {subject.system.title}: the load cost an election")
         outcome["records per request"] = done["records"] / requests
         outcome["schedulings per request"] = schedulings.total / requests
         if device.is_known:
@@ -134,7 +146,7 @@ class Trials:
             # The time before the ack is not the consumer's lag.
             has_kept_up = done["end_to_end_ms"] - done["p99_ms"] < 1000 * (self._given.warm_up + self._given.time)
             self._session.require(has_kept_up, f"{row.title}, {subject.system.title}: a consumer fell behind, so its reads are missing from the cost")
-        titles = {"p99_ms": "ack p99, ms", "end_to_end_ms": "end-to-end p99, ms"}
+        titles = {"p99_ms": "ack p99, ms", "end_to_end_p50_ms": "end-to-end p50, ms", "end_to_end_ms": "end-to-end p99, ms"}
         return {title: done[key] for key, title in titles.items() if key in done and row.has_latency}
 
     def count_system_calls(self, subject: Subject, row: Row) -> Outcome:

@@ -150,9 +150,9 @@ func catchUp(ctx context.Context) {
 	}
 }
 
-func p99Ms(latencies []time.Duration) float64 {
+func percentileMs(latencies []time.Duration, percent int) float64 {
 	slices.Sort(latencies)
-	return latencies[(len(latencies)*99+99)/100-1].Seconds() * 1000
+	return latencies[(len(latencies)*percent+99)/100-1].Seconds() * 1000
 }
 
 func acknowledged() int {
@@ -268,7 +268,7 @@ func main() {
 	outcome["records"] = float64(len(ackLatencies))
 	outcome["requests"] = float64(requests.Load())
 	outcome["sent"] = float64(sent.Load())
-	outcome["p99_ms"] = p99Ms(ackLatencies)
+	outcome["p99_ms"] = percentileMs(ackLatencies, 99)
 	if len(readers) > 0 {
 		stamped := int(stamps.Load())
 		for range readers {
@@ -279,7 +279,8 @@ func main() {
 		if len(delays) != stamped*len(readers) {
 			log.Fatalf("the consumers got %d of %d records", len(delays), stamped*len(readers))
 		}
-		outcome["end_to_end_ms"] = p99Ms(delays)
+		outcome["end_to_end_ms"] = percentileMs(delays, 99)
+		outcome["end_to_end_p50_ms"] = percentileMs(delays, 50)
 	}
 	check(json.NewEncoder(os.Stdout).Encode(outcome))
 }
