@@ -2,7 +2,6 @@
 
 import base64
 import json
-import re
 import time
 
 import kubernetes
@@ -199,23 +198,27 @@ def test_pods_that_other_tools_scale_away_move_their_replicas_first():
     await_healthy()
 
 
-def test_a_rollback_takes_no_external_service_from_a_running_node():
-    install("--set external.enabled=true,external.serviceType=NodePort")
+def test_a_rollback_removes_a_node_before_its_external_service():
+    flags = "--set external.enabled=true,external.serviceType=NodePort"
+    install(flags)
     roll_out("--set replicas=4", 4)
     inside("topic create single -p 8 -r 1")
+
+    # As Argo CD renders it, without a look at the cluster. That job has no login.
+    rendered = sh(f"helm template purlin deploy/helm/purlin {SMALL} --set image.tag={CURRENT.name} {flags} --show-only templates/hooks.yaml")
+    [job] = [part for part in rendered.split("\n---\n") if "name: purlin-scale-down" in part]
+    sh(f"kubectl create -f {write(BOX / 'job.yaml', job)}")
+    eventually(lambda: "node remove --host purlin-3." in attempt("kubectl logs job/purlin-scale-down").stdout, "the advice")
+    sh("kubectl delete job purlin-scale-down")
+
     with Load(f"{kubernetes.ADDRESS}:30091", "single", login()) as load:
-        assert attempt("helm rollback purlin 1").returncode != 0
-        sh("kubectl get service purlin-3-external")
-        await_rollout(4)
         load.advances()
-        [advice] = re.findall(r"run (kubectl .*);", sh("kubectl logs job/purlin-check-size"))
-        sh(advice)
-        eventually(lambda: not is_ready(pods()["purlin-3"]), "the end of the removed node")
-        sh("helm rollback purlin 1")
+        sh("helm rollback purlin")
+        assert len(nodes()) == 3 and attempt("kubectl get service purlin-3-external").returncode != 0
         await_rollout()
-        # A rollback that keeps all pods needs no hand.
-        sh("helm rollback purlin 1")
     await_healthy()
+    # A rollback that keeps all pods does not need the cluster.
+    sh("kubectl delete pod purlin-1 purlin-2 --wait=false; helm rollback purlin 1")
 
 
 def test_a_pod_with_a_new_volume_logs_in_although_the_secret_is_stale():

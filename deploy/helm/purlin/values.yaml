@@ -110,7 +110,7 @@ extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
 
-# Jobs that check the settings before an upgrade, remove nodes before a scale-down, and refuse a rollback that would cut off a node.
+# Jobs that check the settings before an upgrade, and remove nodes before a scale-down or a rollback.
 hooks:
   enabled: true
   # Those of the nodes, if this is empty. Add one that keeps a service mesh from adding a sidecar, with which a job never ends.

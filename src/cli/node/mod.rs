@@ -79,7 +79,7 @@ pub(super) enum NodeCommand {
     /// Remove this pod's node if its StatefulSet has shrunk, as the Helm chart does before a pod stops
     #[command(hide = true)]
     PreStop(pre_stop::PreStopArgs),
-    /// Fail if pods beyond a size run nodes, as the Helm chart does before a rollback
+    /// Remove the nodes of the pods beyond a size, as the Helm chart does before a rollback
     #[command(hide = true)]
     PreScale(pre_scale::PreScaleArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good

@@ -1,9 +1,14 @@
-//! `purlin node pre-scale`: the chart's check before a rollback, or a sync of Argo CD.
+//! `purlin node pre-scale`: the chart's job before a rollback, or a sync of Argo CD.
 //!
 //! Those tools delete the external Service of a pod at once, while its node may still have the only
-//! replica of a partition. The check has no login, so that it can run whatever state the cluster is in.
+//! replica of a partition. The job needs the cluster only if a pod that goes runs a node, so it does not
+//! hold up the rollback of a broken cluster.
 
+use super::pre_stop::Surplus;
+use super::remove::{self, Choices};
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
+use crate::cli::progress::note;
 use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -28,11 +33,13 @@ pub(in crate::cli) struct PreScaleArgs {
     /// The Kafka port of a pod
     #[arg(long)]
     port: u16,
+    #[command(flatten)]
+    cluster: ClusterArgs,
 }
 
-/// Fails if a pod beyond the size runs a node.
+/// Removes the nodes of the pods beyond the size, if any of them runs.
 pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
-    let PreScaleArgs { stateful_set: set, replicas, domain, port } = args;
+    let PreScaleArgs { stateful_set: set, replicas, domain, port, cluster } = args;
     let host = |ordinal| format!("{set}-{ordinal}.{domain}");
     let runs = async |ordinal| {
         let connected = timeout(CONNECT_MAX, TcpStream::connect((host(ordinal), port))).await;
@@ -42,13 +49,21 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     if hosts.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(
-        "this change would take away pods that still run a node (nothing was changed)",
-        format!(
-            "run kubectl exec {set}-0 -c purlin -- purlin node remove --host {}; then repeat the change",
+    let surplus = Surplus { set: &set, domain: &domain, replicas: replicas.into() };
+    let choices = Choices { cluster: &cluster, lower_replication_factor: false, dry_run: false };
+    let remove = async {
+        let admin = cluster.admin_to_change().await?;
+        let (result, text) =
+            remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await?;
+        cluster.output.done(&result, &text)
+    };
+    // Before Argo CD's first sync there is no volume, so its job cannot have the login.
+    remove.await.inspect_err(|_| {
+        note(&format!(
+            "this change takes away pods that run a node; first run: kubectl exec {set}-0 -c purlin -- purlin node remove --host {}",
             hosts.join(",")
-        ),
-    ))
+        ));
+    })
 }
 
 /// The ordinals from `first` on whose pod `runs` a node.

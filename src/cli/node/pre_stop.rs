@@ -42,10 +42,10 @@ pub(in crate::cli) struct PreStopArgs {
 
 /// The pods that a StatefulSet no longer has.
 #[derive(Debug)]
-struct Surplus<'a> {
-    set: &'a str,
-    domain: &'a str,
-    replicas: u64,
+pub(super) struct Surplus<'a> {
+    pub(super) set: &'a str,
+    pub(super) domain: &'a str,
+    pub(super) replicas: u64,
 }
 
 impl Surplus<'_> {
@@ -56,7 +56,7 @@ impl Surplus<'_> {
         self.replicas > 0 && ordinal >= Some(self.replicas)
     }
 
-    fn has_host(&self, host: &str) -> bool {
+    pub(super) fn has_host(&self, host: &str) -> bool {
         host.split_once('.').is_some_and(|(pod, domain)| domain == self.domain && self.has_pod(pod))
     }
 }

@@ -26,6 +26,50 @@ resources:
   limits: { cpu: 500m, memory: 256Mi }
 {{- end -}}
 
+{{/* A job that runs `purlin node` with .args, to remove nodes. */}}
+{{- define "purlin.removal" -}}
+{{- $name := include "purlin.name" .root }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-{{ .job }}
+  labels: {{- include "purlin.labels" .root | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ .hook }}
+    helm.sh/hook-weight: "2"
+    {{- include "purlin.hook" .root | nindent 4 }}
+spec:
+  backoffLimit: 1
+  ttlSecondsAfterFinished: 600
+  template:
+    {{- include "purlin.hookPod" .root | nindent 4 }}
+      containers:
+        - name: remove
+          {{- include "purlin.image" .root | nindent 10 }}
+          {{- include "purlin.hookResources" .root | nindent 10 }}
+          args:
+            - node
+            {{- toYaml .args | nindent 12 }}
+            - --bootstrap={{ $name }}-0.{{ include "purlin.domain" .root }}:9092
+            - --connect-timeout=30
+          {{- if and .logsIn .root.Values.security.enabled }}
+            - --command-config=/var/lib/purlin/data/admin.properties
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/purlin, readOnly: true }
+      # It logs in as commands in pod 0 do. Only a pod on the same machine can share that volume.
+      volumes:
+        - name: data
+          persistentVolumeClaim: { claimName: data-{{ $name }}-0 }
+      affinity:
+        podAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { statefulset.kubernetes.io/pod-name: {{ $name }}-0 }
+          {{- end }}
+{{- end -}}
+
 {{- if dig "enabled" true (.Values.hooks | default dict) }}
 {{- $name := include "purlin.name" . }}
 # A setting that a node would refuse fails the upgrade, before any pod stops.
@@ -105,74 +149,15 @@ spec:
 {{- range untilStep $wanted $running 1 }}
 {{- $hosts = append $hosts (printf "%s-%d.%s" $name . (include "purlin.domain" $)) }}
 {{- end }}
----
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-scale-down
-  labels: {{- include "purlin.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "2"
-    {{- include "purlin.hook" . | nindent 4 }}
-spec:
-  backoffLimit: 1
-  template:
-    {{- include "purlin.hookPod" . | nindent 4 }}
-      containers:
-        - name: remove
-          {{- include "purlin.image" . | nindent 10 }}
-          {{- include "purlin.hookResources" . | nindent 10 }}
-          args:
-            - node
-            - remove
-            - --host={{ join "," $hosts }}
-            - --if-exists
-            - --bootstrap={{ $name }}-0.{{ include "purlin.domain" . }}:9092
-            - --connect-timeout=30
-          {{- if .Values.security.enabled }}
-            - --command-config=/var/lib/purlin/data/admin.properties
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/purlin, readOnly: true }
-      # It logs in as commands in pod 0 do. Only a pod on the same machine can share that volume.
-      volumes:
-        - name: data
-          persistentVolumeClaim: { claimName: data-{{ $name }}-0 }
-      affinity:
-        podAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: { statefulset.kubernetes.io/pod-name: {{ $name }}-0 }
-          {{- end }}
+{{- $args := list "remove" (printf "--host=%s" (join "," $hosts)) "--if-exists" }}
+{{- include "purlin.removal" (dict "root" . "job" "scale-down" "hook" "pre-upgrade" "args" $args "logsIn" true) }}
 {{- end }}
-{{- /* A rollback and Argo CD cannot run that job. A pod can drain by itself, but not without its external Service. */}}
+{{- /* A rollback and Argo CD learn only at run time which pods go. A pod can drain by itself, but not without its external Service. */}}
 {{- if and (gt $wanted 0) (or .Values.external.enabled (not (include "purlin.drainSeconds" .))) }}
----
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-check-size
-  labels: {{- include "purlin.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-rollback{{ if eq $running 0 }},pre-upgrade{{ end }}
-    helm.sh/hook-weight: "2"
-    {{- include "purlin.hook" . | nindent 4 }}
-spec:
-  backoffLimit: 0
-  ttlSecondsAfterFinished: 600
-  template:
-    {{- include "purlin.hookPod" . | nindent 4 }}
-      containers:
-        - name: check
-          {{- include "purlin.image" . | nindent 10 }}
-          {{- include "purlin.hookResources" . | nindent 10 }}
-          args:
-            - node
-            - pre-scale
-            - --stateful-set={{ $name }}
-            - --replicas={{ $wanted }}
-            - --domain={{ include "purlin.domain" . }}
-            - --port=9092
+{{- $args := list "pre-scale" (printf "--stateful-set=%s" $name) (printf "--replicas=%d" $wanted) (printf "--domain=%s" (include "purlin.domain" .)) "--port=9092" }}
+{{- include "purlin.removal" (dict "root" . "job" "rollback" "hook" "pre-rollback" "args" $args "logsIn" true) }}
+{{- if eq $running 0 }}
+{{- include "purlin.removal" (dict "root" . "job" "scale-down" "hook" "pre-upgrade" "args" $args "logsIn" false) }}
+{{- end }}
 {{- end }}
 {{- end }}
