@@ -179,8 +179,9 @@ mod tests {
     fn only_later_or_endless_wakeups_reach_the_task() {
         for (wakes, polls, is_rescheduled) in [(0, 1, false), (2, 3, false), (99, ROUNDS_MAX, true)]
         {
-            let (task, mut wakers) = (Signal::default(), Vec::new());
+            let (task, wakers) = (Signal::default(), RefCell::new(Vec::new()));
             let future = poll_fn(|cx| {
+                let mut wakers = wakers.borrow_mut();
                 wakers.push(cx.waker().clone());
                 if wakers.len() <= wakes {
                     cx.waker().wake_by_ref();
@@ -191,6 +192,7 @@ mod tests {
             let future = pin!(future);
             let mut running = pin!(repolled(future));
             let _ = running.as_mut().poll(&mut Context::from_waker(&waker));
+            let wakers = wakers.borrow();
             assert_eq!((wakers.len(), task.begin()), (polls, is_rescheduled));
             wakers[0].wake_by_ref();
             assert!(task.begin());

@@ -108,12 +108,7 @@ impl Partition {
     /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
     /// [`Fetched::spared_above`](crate::rpc::replica::Fetched::spared_above).
     pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
-        let aftermath = spawn::in_place(|| {
-            let mut inner = self.lock();
-            inner.repair(self.node, epoch, offset);
-            std::mem::take(&mut inner.aftermath)
-        });
-        self.finish(aftermath);
+        spawn::in_place(|| self.change(|inner| inner.repair(self.node, epoch, offset)));
     }
 
     /// Reads cold records for a follower. May wait for the disk.
