@@ -213,12 +213,16 @@ def test_a_rollback_removes_a_node_before_its_external_service():
 
     with Load(f"{kubernetes.ADDRESS}:30091", "single", login()) as load:
         load.advances()
-        sh("helm rollback purlin")
+        # As in a rolling update, a pod that stays is down when the job starts.
+        sh("kubectl delete pod purlin-2; helm rollback purlin")
         assert len(nodes()) == 3 and attempt("kubectl get service purlin-3-external").returncode != 0
         await_rollout()
     await_healthy()
     # A rollback that keeps all pods does not need the cluster.
     sh("kubectl delete pod purlin-1 purlin-2 --wait=false; helm rollback purlin 1")
+    # Nor does it need pod 0.
+    sh("kubectl scale statefulset purlin --replicas=0; kubectl wait --for=delete pod/purlin-0 --timeout=120s")
+    sh("helm rollback purlin 1 --timeout 60s")
 
 
 def test_a_pod_with_a_new_volume_logs_in_although_the_secret_is_stale():

@@ -9,14 +9,19 @@ use super::remove::{self, Choices};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::progress::note;
+use crate::client::Admin;
+use crate::client::admin::ClusterBroker;
 use futures::future::join_all;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// The search ends after this many pods in a row that run no node.
 const PODS_AT_ONCE: u32 = 16;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// Leaves a part of Helm's default timeout of five minutes for the removal.
+const RESTART_MAX: Duration = Duration::from_secs(90);
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Flags of `node pre-scale`.
 #[derive(Debug, clap::Args)]
@@ -53,6 +58,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     let choices = Choices { cluster: &cluster, lower_replication_factor: false, dry_run: false };
     let remove = async {
         let admin = cluster.admin_to_change().await?;
+        wait_for_restarts(&admin, &surplus).await;
         let (result, text) =
             remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await?;
         cluster.output.done(&result, &text)
@@ -64,6 +70,19 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
             hosts.join(",")
         ));
     })
+}
+
+/// A rollback often interrupts a rolling update, and replicas cannot move to a node that is down.
+async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) {
+    let is_awaited =
+        |broker: &ClusterBroker| broker.fenced && !surplus.has_host(&broker.address.host);
+    let restarts = async {
+        while !admin.describe_cluster().await.is_ok_and(|it| !it.brokers.iter().any(is_awaited)) {
+            sleep(RESTART_PAUSE).await;
+        }
+    };
+    // The removal itself says whether the nodes that run are enough.
+    let _ = timeout(RESTART_MAX, restarts).await;
 }
 
 /// The ordinals from `first` on whose pod `runs` a node.

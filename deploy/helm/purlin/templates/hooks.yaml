@@ -10,6 +10,8 @@ metadata:
     app.kubernetes.io/name: purlin-hook
     app.kubernetes.io/instance: {{ .Release.Name | quote }}
     apps.kubernetes.io/pod-index: "0"
+    # A pod that matches its own affinity is scheduled also while there is no pod 0.
+    statefulset.kubernetes.io/pod-name: {{ include "purlin.name" . }}-0
     {{- with omit (.Values.podLabels | default dict) "app.kubernetes.io/name" }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- with (.Values.hooks).podAnnotations | default .Values.podAnnotations }}
   annotations: {{- toYaml . | nindent 4 }}
@@ -41,6 +43,10 @@ metadata:
     {{- include "purlin.hook" .root | nindent 4 }}
 spec:
   backoffLimit: 1
+  {{- if eq .job "rollback" }}
+  # A job that Helm has given up must not start much later, and remove the pods of another revision.
+  activeDeadlineSeconds: {{ dig "seconds" 1800 (.root.Values.scaleDown | default dict) | int | max 300 }}
+  {{- end }}
   ttlSecondsAfterFinished: 600
   template:
     {{- include "purlin.hookPod" .root | nindent 4 }}
@@ -51,7 +57,7 @@ spec:
           args:
             - node
             {{- toYaml .args | nindent 12 }}
-            - --bootstrap={{ $name }}-0.{{ include "purlin.domain" .root }}:9092
+            - --bootstrap={{ include "purlin.seeds" .root | replace ":9192" ":9092" }}
             - --connect-timeout=30
           {{- if and .logsIn .root.Values.security.enabled }}
             - --command-config=/var/lib/purlin/data/admin.properties
