@@ -20,6 +20,7 @@ from purlin_cluster import Process, free_port
 from .. import machine
 
 START_S_MAX = 300
+PARTITIONS_PER_REQUEST = 6000
 #: It ignores proxies, because every server here is on loopback.
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -180,7 +181,11 @@ class Cluster(abc.ABC):
 
     def create(self, topic: str, partitions: int, *configs: str, replicas: int = 0) -> None:
         flags = (f"--config={config}" for config in configs)
-        self.run("topic", "create", topic, "-p", partitions, "-r", replicas or self.setup.nodes, *flags)
+        # One request for a very wide topic can outlast the command's timeout.
+        sizes = [*range(PARTITIONS_PER_REQUEST, partitions, PARTITIONS_PER_REQUEST), partitions]
+        self.run("topic", "create", topic, "-p", sizes[0], "-r", replicas or self.setup.nodes, *flags)
+        for size in sizes[1:]:
+            self.run("topic", "alter", topic, "-p", size)
         # That has waited only for the leaders, and the next command may ask another node.
         if self.setup.nodes > 1:
             self.insist("topic", "describe", topic)
