@@ -199,6 +199,13 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
             "",
             r#"{"index":"Fiat","mpg":"32.4","cyl":"4"}"#,
         ),
+        (
+            "id\tsize\n1\t\"big\n2\tsmall\n3\t12\"\n",
+            "",
+            "--no-quoting",
+            r#"{"id":"1","size":"big\n2\tsmall\n3\t12"}"#,
+        ),
+        ("id\tnote\n1\t\"two\nlines\"\n", "", "", r#"{"id":"1","note":"two\nlines"}"#),
         (",name\n1001,Ann\n", "", "", r#"{"index":"1001","name":"Ann"}"#),
         (",n\n1,5\n7,2\n", "", "--columns column_1,n", r#"{"n":"5"} {"n":"2"}"#),
         ("id,name\n--,----\n1,Ann\n\n(1 rows affected)\n", "", "", r#"{"id":"1","name":"Ann"}"#),

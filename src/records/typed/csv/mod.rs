@@ -73,7 +73,7 @@ pub struct Reader {
 struct Warnings {
     pending: Vec<String>,
     /// Whether each [`Doubt`] has been raised.
-    given: [bool; 4],
+    given: [bool; 5],
     last_row_number: Option<u64>,
 }
 
@@ -82,6 +82,7 @@ enum Doubt {
     Number,
     Index,
     Escapes,
+    Quotes,
 }
 
 impl Warnings {
@@ -190,6 +191,9 @@ impl Reader {
             let (cells, options) = (&rows.cells, &self.options);
             self.warnings.check(Doubt::Number, |_| table.doubt_number(cells, options));
             self.warnings.check(Doubt::Escapes, |_| table.doubt_escapes(&text[from..to], options));
+            self.warnings.check(Doubt::Quotes, |_| {
+                Some(format!("line {}: {}", self.line, table.doubt_quotes(cells, options)?))
+            });
             if !is_open {
                 self.warnings.check(Doubt::Index, |last| table.doubt_index(cells, last, options));
             }

@@ -256,6 +256,21 @@ impl Table {
             .then(|| format!("its doubled backslashes are kept; {}", advise_escapes(options)))
     }
 
+    /// Many files with tabs do not quote, so two stray quotes may have joined the rows between them.
+    pub(super) fn doubt_quotes(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
+        let has_rows = |cell: &[u8]| {
+            memchr::memchr2(b'\r', b'\n', cell).is_some_and(|at| cell[at..].contains(&b'\t'))
+        };
+        let is_quoted = self.header.delimiter == b'\t' && !options.has_no_quoting;
+        (is_quoted && has_rows(cells.as_slice()) && cells.iter().any(has_rows)).then(|| {
+            format!(
+                "a quoted cell holds line ends and tabs, and is read as one; if the file does not \
+                 quote its cells, use {}",
+                options.format.syntax.switch("no_quoting")
+            )
+        })
+    }
+
     /// Where semicolons part the cells, a point usually separates thousands.
     pub(super) fn doubt_number(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         if self.header.delimiter != b';' || options.format.decimal_mark.is_some() {
