@@ -329,7 +329,7 @@ pub fn judge(facts: &Facts) -> Health {
     }
     // What is said of other absent nodes would make one with the only copy look expendable.
     let diverged = reports.values().flat_map(|report| report.diverged.iter().copied()).collect();
-    health.reasons = reasons(&health, cluster, &diverged);
+    health.reasons = reasons(&health, facts, &diverged);
     health.warnings.extend(single_replicas(&health));
     health.warnings.extend(absences(&health, &diverged));
     health.works = works(&health);
@@ -405,18 +405,21 @@ fn no_controller(health: &Health) -> Option<String> {
 }
 
 /// What is wrong, the worst first.
-fn reasons(health: &Health, cluster: &ClusterInfo, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
+fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |cause: Cause, text: String| reasons.push(Reason { text, cause });
     if let Some(text) = no_controller(health) {
         add(Cause::NoController, text);
     }
-    for broker in &cluster.brokers {
+    for broker in &facts.cluster.brokers {
         let (id, address) = (broker.id, &broker.address);
         let outlook = match down_state(health, id) {
             _ if diverged.contains(&id) => "; it holds another history, and cannot rejoin",
             Some(DownState::Replaced) if broker.fenced => continue,
-            Some(DownState::Waiting) => "; it is replaced if it stays down",
+            Some(DownState::Waiting) if is_replaceable(facts, id) => {
+                "; it is replaced if it stays down"
+            }
+            Some(DownState::Waiting) => "; restart it, because other nodes cannot replace it",
             _ => "",
         };
         match (broker.fenced, health.unreachable.contains(&id.0)) {
@@ -495,6 +498,17 @@ fn reasons(health: &Health, cluster: &ClusterInfo, diverged: &BTreeSet<NodeId>) 
         add(Cause::VoterMissing, text);
     }
     reasons
+}
+
+/// Whether each of a node's replicas has a leader to copy from, and a live node to copy to.
+fn is_replaceable(facts: &Facts, node: NodeId) -> bool {
+    let partitions = facts.topics.topics.values().flat_map(|topic| &topic.partitions);
+    partitions.filter(|one| one.replicas.contains(&node)).all(|one| {
+        let is_spare =
+            |broker: &ClusterBroker| !broker.fenced && !one.replicas.contains(&broker.id);
+        one.leader.is_some_and(|leader| leader != node)
+            && facts.cluster.brokers.iter().any(is_spare)
+    })
 }
 
 fn down_state(health: &Health, node: NodeId) -> Option<DownState> {

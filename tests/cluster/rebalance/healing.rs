@@ -94,7 +94,7 @@ fn health_says_why_a_node_cannot_be_replaced_until_another_joins() {
     (0..3).for_each(|partition| three.fill("single", partition, 2));
     three.fill("t", 0, 20);
     three.cluster.node(3).kill_nine();
-    three.cluster.wait_for_output(&HEALTH, "it is replaced if it stays down");
+    three.cluster.wait_for_output(&HEALTH, "restart it, because other nodes cannot replace it");
     three.cluster.output(&format!("cluster config set {TIMEOUT}=1000"));
     let no_spare = "node 3 cannot be replaced in t-0, t-1: no suitable node lacks a replica";
     three.cluster.wait_for_output(&HEALTH, no_spare);

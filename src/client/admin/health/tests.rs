@@ -43,6 +43,21 @@ fn health_says_what_is_degraded_and_what_still_works() {
 }
 
 #[test]
+fn a_replacement_is_promised_only_where_a_node_can_take_the_replicas() {
+    use purlin_messages::types::rebalance::{DownNode, Progress};
+    let mut facts = facts(&[2], &[1, 3], 2);
+    let (state, progress) = (DownState::Waiting, Progress::default());
+    facts.healing.down.push(DownNode { node: NodeId(2), state, remaining_ms: Some(1), progress });
+    let text = as_text(&judge(&facts));
+    assert!(text.contains("h:9002; restart it") && !text.contains("is replaced"), "{text}");
+
+    let address = crate::client::Address::new("h", 9004);
+    facts.cluster.brokers.push(ClusterBroker { id: NodeId(4), address, rack: None, fenced: false });
+    let text = as_text(&judge(&facts));
+    assert!(text.contains("h:9002; it is replaced if it stays down"), "{text}");
+}
+
+#[test]
 fn findings_of_nodes_count_by_their_impact() {
     let with = |isr: &[i32], impact| {
         let health = with_finding(isr, impact, "why");
