@@ -429,7 +429,11 @@ impl Admin {
         partitions: &[i32],
         start: StartAt,
     ) -> Result<BTreeMap<i32, Offset>, Error> {
-        let isolation = Isolation::ReadUncommitted;
+        let isolation = match start {
+            // Aborted records are not among the last ones.
+            StartAt::Tail(1..) => Isolation::ReadCommitted,
+            _ => Isolation::ReadUncommitted,
+        };
         resolve(&self.cluster, topic, partitions, start, isolation).await
     }
 

@@ -57,7 +57,7 @@ pub(super) struct ConsumeArgs {
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = CommitWhen::Auto,
           requires = "group", help_heading = "Groups")]
     commit: CommitWhen,
-    /// Where to begin in each partition: earliest, latest, an offset, -N for the last N offsets, or
+    /// Where to begin in each partition: earliest, latest, an offset, -N for the last N records, or
     /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
     /// [default: latest; earliest with --exit-at-end]. With --group only where the group has
     /// committed nothing [default: earliest]. With --share only where the group has not started

@@ -37,7 +37,7 @@ impl Source {
     ) -> Result<Self, Failure> {
         let options = ConsumerOptions { isolation: args.isolation(), ..ConsumerOptions::default() };
         if let Some(group) = &args.group {
-            warn_of_open_transactions(cluster, args).await;
+            warn_of_open_transactions(cluster, args, None).await;
             // As with librdkafka, a name that begins with ^ is a pattern.
             let (patterns, topics): (Vec<String>, Vec<String>) =
                 args.topics.iter().cloned().partition(|name| name.starts_with('^'));
@@ -90,8 +90,8 @@ impl Source {
                 name_some(&read_only)
             );
         }
-        if until.is_none() && read_only.is_empty() {
-            warn_of_open_transactions(cluster, args).await;
+        if read_only.is_empty() {
+            warn_of_open_transactions(cluster, args, until).await;
         }
         Ok(Self::Alone(Box::new(consumer)))
     }
@@ -165,20 +165,26 @@ impl Source {
 }
 
 /// Says where an open transaction ends the read early. Errors are left to the read itself.
-async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs) {
+async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, until: Option<StartAt>) {
     if args.exit_at_end && args.isolation() == Isolation::ReadCommitted {
         let named = args.topics.iter().filter(|topic| !topic.starts_with('^'));
-        let search = named.map(|topic| warn_if_held_back(cluster, topic, &args.partition));
+        let search = named.map(|topic| warn_if_held_back(cluster, topic, &args.partition, until));
         let _ = tokio::time::timeout(SEARCH_MAX, futures::future::join_all(search)).await;
     }
 }
 
-async fn warn_if_held_back(cluster: &Cluster, topic: &str, chosen: &[i32]) -> Option<()> {
+async fn warn_if_held_back(
+    cluster: &Cluster,
+    topic: &str,
+    chosen: &[i32],
+    until: Option<StartAt>,
+) -> Option<()> {
     let count = cluster.require_topic(topic).await.ok()?.partitions.len();
     let is_chosen = |index: &i32| chosen.is_empty() || chosen.contains(index);
     let partitions = Vec::from_iter((0..).take(count).filter(is_chosen));
     let ends = |isolation| {
-        Lookup { cluster, topic, isolation, accepts_read_only: true }.ends_before(&partitions, None)
+        Lookup { cluster, topic, isolation, accepts_read_only: true }
+            .ends_before(&partitions, until)
     };
     // In this order, a record that arrives between the two is not taken for a hidden one.
     let written = ends(Isolation::ReadUncommitted).await.ok()?;

@@ -27,7 +27,7 @@ pub(in crate::cli) struct SeekArgs {
     #[arg(value_name = "GROUP")]
     group: String,
     /// New position: earliest, latest, an offset, +N to skip N past the committed offset, -N for
-    /// the last N offsets, or @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
+    /// the last N records, or @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: String,
     /// Only in this topic, or in some partitions of it; may be repeated

@@ -21,7 +21,7 @@ pub(in crate::cli) struct DeleteRecordsArgs {
     /// Topics, or some of their partitions
     #[arg(required = true, value_name = "TOPIC[:N,…]", value_parser = Selection::argument)]
     topics: Vec<Selection>,
-    /// The first record to keep: an offset, latest to keep none, -N to keep the last N offsets,
+    /// The first record to keep: an offset, latest to keep none, -N to keep the last N records,
     /// or @TIMESTAMP (milliseconds, a date, or a span before now such as @-7d)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     before: String,

@@ -77,6 +77,7 @@ pub struct Cluster {
     options: ClusterOptions,
     security: Security,
     state: Mutex<State>,
+    own: std::sync::Weak<Self>,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +115,11 @@ impl Cluster {
         Self::connect_with_boxed(options, security).await
     }
 
+    /// Another handle of this cluster.
+    pub(crate) fn shared(&self) -> Arc<Self> {
+        self.own.upgrade().expect("invariant: a cluster is only made inside an Arc")
+    }
+
     fn connect_with_boxed(
         options: ClusterOptions,
         security: Security,
@@ -127,7 +133,12 @@ impl Cluster {
                 // busy machine, that would use up the time that a broker has to respond.
                 let _: [u8; 1] = purlin_security::security::random();
             }
-            let cluster = Arc::new(Self { options, security, state: Mutex::default() });
+            let cluster = Arc::new_cyclic(|own| Self {
+                options,
+                security,
+                state: Mutex::default(),
+                own: own.clone(),
+            });
             match cluster.refresh(Some(&[])).await {
                 Ok(()) => Ok(cluster),
                 Err(error) => Err(cluster.missing_login(&error).await.unwrap_or(error)),

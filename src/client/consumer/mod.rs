@@ -10,6 +10,7 @@ pub(super) mod offsets;
 mod partition;
 mod reset;
 mod slice;
+mod tail;
 
 pub use fetch::may_pass;
 pub use offsets::Lookup;
@@ -42,7 +43,7 @@ pub enum StartAt {
     Latest,
     /// This offset.
     Offset(Offset),
-    /// So many offsets before the end, or the beginning if there are fewer.
+    /// So many records before the end, or the beginning if there are fewer. They are read to count them.
     Tail(i64),
     /// The first record at or after this time; the end if there is none.
     Timestamp(TimestampMs),
@@ -310,6 +311,12 @@ impl Consumer {
         offset: Offset,
     ) {
         let position = Position { topic_id: Some(topic_id), ..Position::new(offset) };
+        self.positions.insert((topic.clone(), partition), position);
+    }
+
+    /// Adds a partition, of which only `range` is read.
+    fn assign_range(&mut self, topic: &Arc<str>, partition: i32, range: std::ops::Range<Offset>) {
+        let position = Position { stop_at: Some(range.end), ..Position::new(range.start) };
         self.positions.insert((topic.clone(), partition), position);
     }
 

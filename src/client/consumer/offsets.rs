@@ -1,6 +1,6 @@
 //! Offsets by place or time (ListOffsets), asked of the leaders.
 
-use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch};
+use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch, tail};
 use crate::client::cluster::{Cluster, Purpose};
 use crate::client::requests::{self, Led};
 use crate::client::{Error, bulk};
@@ -238,11 +238,11 @@ impl Lookup<'_> {
             }
             StartAt::Tail(count) => {
                 let earliest = look(OffsetQuery::Earliest).await?;
-                let tail = |(partition, End { offset: end, .. })| {
-                    let first = earliest.get(&partition).copied().unwrap_or(Offset::ZERO);
-                    (partition, Offset(end.0.saturating_sub(count)).max(first).min(end))
+                let held = |(partition, End { offset: end, .. })| {
+                    (partition, earliest.get(&partition).copied().unwrap_or(Offset::ZERO)..end)
                 };
-                Ok(self.ends(partitions).await?.into_iter().map(tail).collect())
+                let held = self.ends(partitions).await?.into_iter().map(held).collect();
+                tail::find(self, held, count).await
             }
             StartAt::Offset(asked) => {
                 let earliest = look(OffsetQuery::Earliest).await?;

@@ -61,8 +61,15 @@ pub(crate) async fn find_places(
         let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
         lookup.resolve(partitions, start).boxed().await
     };
-    let late =
-        |_| Error::unavailable(format!("a partition of '{topic}' has no leader that responds"));
+    let late = |_| {
+        let or = match start {
+            StartAt::Tail(_) => {
+                ", or too many records to count; if so, begin at an offset or a time"
+            }
+            _ => "",
+        };
+        Error::unavailable(format!("a partition of '{topic}' has no leader that responds{or}"))
+    };
     let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(late)?;
     let offsets = offsets.map_err(|error| match error {
         ClientError::OffsetOutOfRange { partition, asked, earliest, .. } if asked < earliest => {

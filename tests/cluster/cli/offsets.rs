@@ -2,6 +2,11 @@
 
 use super::{create, fed, finish, purlin, well_text};
 use crate::common::broker::Broker;
+use crate::common::cluster::{Cluster, block_on};
+use crate::common::commands::purlin_at;
+use crate::common::load::native;
+use crate::common::wait::LIMIT;
+use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
@@ -53,4 +58,58 @@ fn reading_waits_for_what_comes_and_shows_it_at_once() {
     fed(purlin(&broker, &["produce", "live", "-p", "0"]), b"last\n");
     assert_eq!(next(), "last");
     assert!(child.wait().expect("it ends").success());
+}
+
+/// A node whose topic `t` has the committed records `a` to `e`, with a marker after each, aborted
+/// records between and after them, and an open transaction at offset 21.
+fn with_transactions() -> Cluster {
+    let cluster = Cluster::start(1);
+    cluster.create_topic("t", 1, 1, &[]);
+    block_on(async {
+        let mut options = TransactionOptions::new("writer");
+        options.timeout_ms = 600_000;
+        let client = native::connect(&cluster.bootstrap(), LIMIT).await;
+        let mut producer = TransactionalProducer::init(client, options).await.expect("initialised");
+        for values in ["a", "b", "xxx", "c", "d", "e", "xxxxxx", "open"] {
+            producer.begin().await.expect("begun");
+            for value in values.chars() {
+                let record = ProducerRecord::new("t".into(), value.to_string());
+                producer.send(record).await.expect("sent").wait().await.expect("stored");
+            }
+            match values {
+                "open" => {}
+                _ if values.starts_with('x') => producer.abort().await.expect("aborted"),
+                _ => producer.commit().await.expect("committed"),
+            }
+        }
+    });
+    cluster
+}
+
+#[test]
+fn the_last_n_are_records_and_not_markers_or_aborted_ones() {
+    let cluster = with_transactions();
+    let read = |flags: &str| cluster.output(&format!("consume t -q {flags}")).replace('\n', "");
+    assert_eq!(read("-e --offset -1"), "e");
+    assert_eq!(read("--offset -1 -n 1"), "e");
+    assert_eq!(read("-e --offset -4"), "bcde");
+    assert_eq!(read("-e --offset -9"), "abcde");
+    assert_eq!(read("-e --offset -5 --read-uncommitted"), "xopen");
+    cluster.output("group seek readers -t t --to -2");
+    assert_eq!(read("-e --group readers"), "de");
+    cluster.output("topic delete-records t --before -3");
+    assert_eq!(read("-e"), "cde");
+}
+
+#[test]
+fn reading_until_a_place_behind_an_open_transaction_says_so() {
+    let cluster = with_transactions();
+    let warns = |until| {
+        let words = ["consume", "t", "--offset", "earliest", "--until", until];
+        let output = finish(&mut purlin_at(&cluster.bootstrap(), &words));
+        assert_eq!(output.code, 0, "{}", output.all());
+        output.all().contains("an open transaction hides the later records of t-0 at offset 21")
+    };
+    assert!(warns("23") && warns("@2099-01-01"));
+    assert!(!warns("21") && !warns("3"));
 }
