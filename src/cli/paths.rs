@@ -1,15 +1,26 @@
-//! Refusing a URL where a command takes a local path.
+//! Parses the command line, with what clap cannot know about paths and about Kafka's flags.
 
 use crate::bucket::url_scheme;
-use clap::error::{Error, ErrorKind};
-use clap::{ArgMatches, Parser};
+use crate::config::expand_home;
+use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+use clap::{Arg, ArgMatches, Command, Parser};
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Parses the process's arguments. `s3://bucket` would otherwise become the directory `s3:/bucket`.
 pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
-    let mut matches = T::command().try_get_matches_from(arguments)?;
-    if let Some(url) = first_url(&matches) {
+    let advise = |error| advise_positional(error, &T::command(), &arguments);
+    let mut matches = T::command().try_get_matches_from(&arguments).map_err(advise)?;
+    let home = PathBuf::from(std::env::var_os("HOME").unwrap_or_default());
+    let given = paths(&matches);
+    let expand = |word| expand_argument(word, &given, &home).unwrap_or_else(|| word.clone());
+    let expanded = Vec::from_iter(arguments.iter().map(expand));
+    if expanded != arguments {
+        matches = T::command().try_get_matches_from(expanded)?;
+    }
+    // A path that exists is none: an earlier release may have created it.
+    let is_url = |path: &&PathBuf| url_scheme(&path.to_string_lossy()).is_some() && !path.exists();
+    if let Some(url) = paths(&matches).into_iter().find(is_url) {
         let url = super::output::printable(&url.to_string_lossy());
         let message =
             format!("'{url}' is a URL, but a local path is needed; begin such a path with ./\n");
@@ -18,9 +29,38 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
     T::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut T::command()))
 }
 
-/// A path that exists is none: an earlier release may have created it.
-fn first_url(matches: &ArgMatches) -> Option<&PathBuf> {
-    let paths = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
-    let is_url = |path: &&PathBuf| url_scheme(&path.to_string_lossy()).is_some() && !path.exists();
-    paths.flatten().find(is_url).or_else(|| first_url(matches.subcommand()?.1))
+fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
+    let own = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
+    own.flatten()
+        .chain(matches.subcommand().into_iter().flat_map(|(_, below)| paths(below)))
+        .collect()
+}
+
+/// A shell leaves the `~` of `--file=~/a`, and a unit file or a script's quotes leave any.
+fn expand_argument(word: &OsString, paths: &[&PathBuf], home: &Path) -> Option<OsString> {
+    let word = word.to_str()?;
+    let (flag, value) = word.split_at(word.find('~')?);
+    let is_value = flag.is_empty() || (flag.starts_with("--") && flag.ends_with('='));
+    let path = paths.iter().find(|path| is_value && path.as_os_str() == value)?;
+    let mut expanded = OsString::from(flag);
+    expanded.push(expand_home(path, home)?);
+    Some(expanded)
+}
+
+/// Kafka's tools take `--topic` and `--group`. Ours take those names without a flag.
+fn advise_positional(mut error: Error, root: &Command, arguments: &[OsString]) -> Error {
+    let flag = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+    let Some(name) = flag.strip_prefix("--") else { return error };
+    let words = arguments.iter().skip(1);
+    let command =
+        words.fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
+    let mut values = command.get_positionals().filter_map(Arg::get_value_names).flatten();
+    let takes_it = values
+        .any(|value| value.split('[').next().is_some_and(|value| value.eq_ignore_ascii_case(name)));
+    if error.kind() == ErrorKind::UnknownArgument && takes_it {
+        let tip = format!("leave out '{flag}', and give the {name} alone");
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }

@@ -14,6 +14,7 @@
 mod broker;
 pub mod client_file;
 mod environment;
+mod expansion;
 mod file;
 mod history;
 mod image;
@@ -32,6 +33,7 @@ pub mod units;
 pub use broker::BrokerConfig;
 pub use client_file::read_client_file;
 pub use environment::{IMAGE_VARIABLE, POD_VARIABLE};
+pub use expansion::expand_home;
 pub use file::decode as decode_text;
 pub use image::Image;
 pub use layer::Origin;

@@ -6,7 +6,7 @@ use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown}
 use super::{
     BrokerConfig, Error, HostPort, Image, KEPT_SETTINGS_FILE, NodeConfig, Provisions, StartMode,
 };
-use super::{environment, kafka_names, saved, split_listener_key, units};
+use super::{environment, expansion, kafka_names, saved, split_listener_key, units};
 use crate::settings::broker::{
     ADVERTISED_LISTENERS, BROKER_RACK, KAFKA_VARIABLES_ENABLE, LISTENERS,
 };
@@ -109,17 +109,22 @@ impl Sources {
         let names = known.with_own();
         let mut overrides = layer_of_flags(flags, known, &mut problems);
         let mut kafka = KafkaVariables::default();
-        let mut is_pod = false;
+        let (mut is_pod, mut home) = (false, PathBuf::new());
         let variables = variables.into_iter().inspect(|(name, value)| {
             kafka.offer(name, value);
             is_pod |= name == environment::POD_VARIABLE;
+            if name == "HOME" {
+                home = PathBuf::from(value);
+            }
         });
         let variables = environment::read(variables, &names, &mut problems);
         warn_of_overridden(&overrides, &variables, &mut problems);
         add_below(&mut overrides, variables);
+        expansion::expand(&mut overrides, &home, &mut problems);
         let variable = overrides.remove("config").map(|setting| PathBuf::from(setting.value));
         let file = flags.config.clone().or(variable).map(|path| {
             let mut layer = layer_of_file(&path, &overrides, &names, &mut problems);
+            expansion::expand(&mut layer, &home, &mut problems);
             // The file's values are saved, and older releases know no units.
             for (key, setting) in &mut layer {
                 if let Ok(plain) = units::plain_value(key, &setting.value) {

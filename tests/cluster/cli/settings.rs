@@ -286,3 +286,24 @@ fn sighup_applies_what_it_can_names_the_rest_and_survives_a_bad_file() {
     assert!(!saved.contains("log.retention.hours"), "{saved}");
     assert!(node.terminate().success());
 }
+
+#[test]
+fn a_home_directory_is_expanded_and_a_placeholder_warned_of() {
+    let folder = scratch("settings-");
+    let home = folder.path().join("home");
+    let show = |text: &str, flags: &[&str]| {
+        let file = written(folder.path(), "purlin.toml", text.as_bytes());
+        let mut command = config(&["show", "--config", &file]);
+        let (values, said) =
+            shown(command.args(flags).env("HOME", &home).current_dir(folder.path()));
+        (values["data-dir"].0.clone(), said.contains("without expansion"))
+    };
+    let expanded = (home.join("purlin").display().to_string(), false);
+    assert_eq!(show("data-dir = '~/purlin'", &[]), expanded);
+    assert_eq!(show("rack = 'a'", &["--data-dir=~/purlin"]), expanded);
+    assert_eq!(show("data-dir = '$HOME/purlin'", &[]), ("$HOME/purlin".to_owned(), true));
+    assert_eq!(show("data-dir = 'a~b'\nrack = '${ZONE}'", &[]), ("a~b".to_owned(), true));
+    assert_eq!(show("data-dir = 'a~b'", &[]), ("a~b".to_owned(), false));
+    std::fs::create_dir_all(folder.path().join("~/purlin")).expect("created");
+    assert_eq!(show("data-dir = '~/purlin'", &[]), ("~/purlin".to_owned(), true));
+}

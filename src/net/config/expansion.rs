@@ -1,0 +1,46 @@
+//! What a shell or a template would have expanded, in values that none has seen.
+
+use super::layer::{Layer, Problems, excerpt};
+use std::path::{Path, PathBuf};
+
+/// `path` with a leading `~` replaced by `home`. `None` if it has none, or exists as it is written:
+/// an earlier release may have created it.
+pub fn expand_home(path: &Path, home: &Path) -> Option<PathBuf> {
+    let rest = path.strip_prefix("~").ok()?;
+    (home.is_absolute() && !path.exists())
+        .then(|| home.components().chain(rest.components()).collect())
+}
+
+/// Expands `~` in the paths of a layer, and warns of what stays unexpanded.
+pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
+    for (key, setting) in layer {
+        let is_path = matches!(&**key, "data-dir" | "config") || key.ends_with(".location");
+        if let Some(path) = expand_home(Path::new(&setting.value), home).filter(|_| is_path) {
+            setting.value = path.to_string_lossy().into_owned();
+        }
+        let value = &setting.value;
+        let is_unexpanded = match is_path {
+            true => value.starts_with('~') || value.contains('$') || has_placeholder(value),
+            // Secrets and patterns may hold any character.
+            false => {
+                let is_free =
+                    ["password", "secret", "jaas", "rules"].iter().any(|it| key.contains(it));
+                !is_free && has_placeholder(value)
+            }
+        };
+        if is_unexpanded {
+            problems.warnings.push(format!(
+                "{key} of {} is used as it is written, without expansion: {}",
+                setting.source_name,
+                excerpt(value)
+            ));
+        }
+    }
+}
+
+/// Whether `text` has a placeholder of a shell, of Kubernetes or of a template.
+fn has_placeholder(text: &str) -> bool {
+    [("${", "}"), ("$(", ")"), ("{{", "}}")]
+        .iter()
+        .any(|(open, close)| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close)))
+}
