@@ -161,12 +161,15 @@ const NO_NODE_YET: &str = "purlin node init --data-dir ./data, if no node runs y
 fn next_step(error: &Error) -> Option<String> {
     let text = match error {
         Error::Unreachable { attempts, .. } => {
-            let foreign = attempts.iter().any(|one| one.cause.contains("not a Kafka broker"));
+            let says = |part: &str| attempts.iter().any(|one| one.cause.contains(part));
             if attempts.iter().any(|one| one.cause.starts_with(LOGIN)) {
                 "check the sasl.* settings, or raise --connect-timeout to 30: a node delays logins \
                  from an address with many wrong passwords, and its log names the cause"
-            } else if foreign {
+            } else if says("not a Kafka broker") || says("is this a Kafka port?") {
                 "check the port: another program listens there; brokers listen on 9092 by default, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
+            } else if says("reset by the peer") || says("closed the connection") {
+                "check the port and security.protocol: something listens there, but closes the \
+                 connection; brokers listen on 9092 by default"
             } else {
                 NO_NODE_YET
             }

@@ -20,6 +20,7 @@ mod confirm;
 mod connect;
 mod consume;
 mod context;
+mod coordinated;
 mod dev;
 #[cfg(test)]
 mod documented;

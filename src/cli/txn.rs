@@ -1,6 +1,7 @@
 //! `purlin txn …`.
 
 use super::connect::{ClusterArgs, block_on};
+use super::coordinated::Listed;
 use super::failure::{Failure, did_you_mean};
 use super::output::{Output, printable, table};
 use crate::client::Admin;
@@ -113,6 +114,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
     let mut filter = TransactionFilter::default();
     filter.states = STATES.into_iter().filter(is_wanted).map(str::to_owned).collect();
     filter.older_than_ms = args.older_than.map(|seconds| seconds.saturating_mul(1000));
+    let complete = Listed::Transactions.ensure_complete(&admin).await;
     let rows = admin.list_transactions(&filter).await?.into_iter().map(|one| IdRow {
         transactional_id: one.transactional_id,
         state: one.state,
@@ -120,7 +122,8 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         coordinator: one.coordinator.0,
     });
     let columns = ["transactional_id", "state", "producer_id", "coordinator"];
-    args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())
+    args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())?;
+    complete
 }
 
 #[derive(Serialize)]

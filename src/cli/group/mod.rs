@@ -7,6 +7,7 @@ mod redrive;
 mod seek;
 
 use super::connect::{ClusterArgs, block_on};
+use super::coordinated::Listed;
 use super::failure::{Failure, did_you_mean};
 use super::output::printable;
 use super::selection::Selection;
@@ -87,6 +88,7 @@ struct GroupRow {
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let admin = args.admin().await?;
+    let complete = Listed::Groups.ensure_complete(&admin).await;
     let groups = admin.list_groups().await?;
     let all = futures::stream::iter(groups).map(|group| async {
         // A group may vanish between the two questions.
@@ -115,7 +117,8 @@ async fn list(args: ClusterArgs) -> Result<(), Failure> {
             lag,
         });
     }
-    args.output.rows(&["group", "type", "state", "coordinator", "partitions", "lag"], &rows)
+    args.output.rows(&["group", "type", "state", "coordinator", "partitions", "lag"], &rows)?;
+    complete
 }
 
 #[derive(Serialize)]

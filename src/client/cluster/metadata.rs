@@ -8,7 +8,7 @@ use purlin_base::protocol::messages::metadata::{
     MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
 use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// One broker.
@@ -78,6 +78,24 @@ impl TopicInfo {
 }
 
 impl Snapshot {
+    /// The nodes that hold groups which have no coordinator now.
+    #[doc(hidden)]
+    pub fn absent_group_coordinators(&self) -> BTreeSet<NodeId> {
+        self.replicas_without_leader("__consumer_offsets")
+    }
+
+    /// The nodes that hold transactional ids which have no coordinator now.
+    #[doc(hidden)]
+    pub fn absent_transaction_coordinators(&self) -> BTreeSet<NodeId> {
+        self.replicas_without_leader("__transaction_state")
+    }
+
+    fn replicas_without_leader(&self, topic: &str) -> BTreeSet<NodeId> {
+        let partitions = self.topics.get(topic).into_iter().flat_map(|info| &info.partitions);
+        let unled = partitions.filter(|one| one.leader.is_none() || one.is_read_only());
+        unled.flat_map(|one| one.replicas.iter().copied()).collect()
+    }
+
     /// The broker that advertises an address, if one does.
     pub(super) fn node_at(&self, address: &Address) -> Option<NodeId> {
         let mut brokers = self.brokers.iter();

@@ -27,18 +27,18 @@ pub(super) async fn listing(
 ) -> (Vec<GroupListing>, Vec<NodeId>) {
     let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let lists = nodes.iter().map(|node| survey::promptly(session.admin.groups_of(*node)));
-    let (mut groups, mut missing) = (BTreeMap::new(), Vec::new());
+    let (mut groups, mut missing) = (BTreeMap::new(), snapshot.absent_group_coordinators());
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
             Some(list) => groups.extend(list.into_iter().map(|one| (one.group.clone(), one))),
-            None => missing.push(*node),
+            None => _ = missing.insert(*node),
         }
     }
     groups.retain(|name, one| {
         (one.kind.as_deref() == Some("share")) == are_shared
             && call.may.allows(Operation::Describe, Resource::group(name))
     });
-    (groups.into_values().collect(), missing)
+    (groups.into_values().collect(), missing.into_iter().collect())
 }
 
 /// One group of a [`listing`].

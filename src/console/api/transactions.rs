@@ -22,17 +22,19 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let params = call.params(&["search", "open", "skip", "limit"])?;
     let (matches, only_open) = (params.search(), params.flag("open")?);
     let session = call.session().await?;
-    let nodes: Vec<NodeId> = session.topics().await?.brokers.keys().copied().collect();
+    let snapshot = session.topics().await?;
+    let nodes: Vec<NodeId> = snapshot.brokers.keys().copied().collect();
     let request = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
     let lists =
         nodes.iter().map(|node| survey::promptly(session.admin.transactions_of(*node, &request)));
-    let (mut by_id, mut missing) = (BTreeMap::new(), Vec::new());
+    let mut by_id = BTreeMap::new();
+    let mut missing = snapshot.absent_transaction_coordinators();
     for (node, list) in nodes.iter().zip(join_all(lists).await) {
         match list {
             Some(list) => {
                 by_id.extend(list.into_iter().map(|one| (one.transactional_id.clone(), one)))
             }
-            None => missing.push(*node),
+            None => _ = missing.insert(*node),
         }
     }
     by_id.retain(|id, one| {

@@ -2,6 +2,7 @@
 
 use super::{create, finish, purlin, purlin_at, written};
 use crate::common::broker::Broker;
+use crate::common::cluster::Cluster;
 use crate::common::scratch;
 use std::net::TcpListener;
 use std::process::Command;
@@ -41,6 +42,57 @@ fn another_program_on_the_port_is_called_that() {
         }
     });
     fails(&mut purlin_at(&address, &["topic", "list"]), 1, &[&address, "Kafka port"]);
+}
+
+#[test]
+fn a_nodes_other_ports_are_not_taken_for_a_missing_node() {
+    let cluster = Cluster::start(1);
+    let ready = cluster.nodes()[0].ready();
+    for address in [&ready.admin, &ready.rpc] {
+        let words = ["topic", "list", "--connect-timeout", "2"];
+        fails(&mut purlin_at(address, &words), 1, &["try: check the port"]);
+    }
+}
+
+#[test]
+fn the_flags_of_kafkas_tools_get_a_tip_that_works() {
+    let said = |line: &str| {
+        finish(&mut purlin_at("127.0.0.1:1", &line.split(' ').collect::<Vec<_>>())).all()
+    };
+    for line in
+        ["produce --topic t", "consume --from-beginning --topic=t", "topic describe --topic t"]
+    {
+        assert!(said(line).contains("leave out '--topic'"), "{}", said(line));
+    }
+    assert!(said("group describe --group g").contains("leave out '--group'"));
+    for line in ["topic list --topic t", "topic alter t retention.ms=1000"] {
+        assert!(!said(line).contains("leave out"), "{}", said(line));
+    }
+}
+
+#[test]
+fn a_list_that_lacks_a_coordinator_says_so_and_fails() {
+    let single = [
+        "--set=offsets.topic.replication.factor=1",
+        "--set=transaction.state.log.replication.factor=1",
+        "--set=transaction.state.log.min.isr=1",
+    ];
+    let mut cluster = Cluster::start_with(2, &single);
+    cluster.create_topic("t", 1, 2, &[]);
+    cluster.output("produce t --transactional-id w");
+    cluster.output("group seek readers -t t --to earliest");
+    assert!(cluster.output("group list").contains("readers"));
+    cluster.output("txn list");
+    cluster.node(2).kill_nine();
+    cluster.wait_for_output(&["cluster", "health"], "are offline");
+    let node = &*cluster.node(1);
+    for (command, route) in [("group", "groups"), ("txn", "transactions")] {
+        let output = finish(&mut purlin_at(node.bootstrap(), &[command, "list"]));
+        let says_so = output.all().contains("this list may be incomplete");
+        assert!(output.code == 1 && says_so, "{}", output.all());
+        let (_, page) = node.admin_get(&format!("/api/v1/{route}"));
+        assert!(page.contains(r#""missing_nodes":[2]"#), "{page}");
+    }
 }
 
 #[test]

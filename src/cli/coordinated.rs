@@ -1,0 +1,30 @@
+//! Lists that coordinators put together. A node omits what it does not coordinate, without an error.
+
+use super::failure::Failure;
+use crate::client::Admin;
+
+/// What is listed.
+#[derive(Clone, Copy)]
+pub(super) enum Listed {
+    Groups,
+    Transactions,
+}
+
+impl Listed {
+    /// Fails if some of them have no coordinator.
+    pub(super) async fn ensure_complete(self, admin: &Admin) -> Result<(), Failure> {
+        // Naming their topic would count as a denied request for a user who may not see it.
+        let topics = admin.all_topics().await?;
+        let (absent, what) = match self {
+            Self::Groups => (topics.absent_group_coordinators(), "groups"),
+            Self::Transactions => (topics.absent_transaction_coordinators(), "transactions"),
+        };
+        if absent.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(
+            format!("this list may be incomplete: a partition that stores {what} has no leader"),
+            "purlin cluster health",
+        ))
+    }
+}
