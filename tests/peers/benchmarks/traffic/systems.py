@@ -62,8 +62,8 @@ def all_systems(session: Session) -> list[System]:
         for title, template in brokers:
             if title in (system.title for system in systems) or "{port}" not in template:
                 sys.exit(f"the outside broker {title!r} needs a title of its own, and a command with {{port}}")
-            kind = functools.partial(Outside, title=title, template=template)
-            systems.append(System(title, kind, Group.OUTSIDE, syncs, can_replicate="{index}" in template))
+            outside = functools.partial(Outside, title=title, template=template)
+            systems.append(System(title, outside, Group.OUTSIDE, syncs, can_replicate="{index}" in template))
     return systems
 
 
