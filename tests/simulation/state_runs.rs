@@ -158,6 +158,19 @@ fn routine_seeds_that_once_failed_pass() {
     }
 }
 
+/// Found by soaks with every feature.
+#[test]
+#[ignore = "tests/tier long"]
+fn tiered_seeds_that_once_failed_pass() {
+    for (seed, case) in [
+        (1_308_238_426_837, "a follower hears of the first eviction before the first upload"),
+        (1_308_238_426_889, "a divergent open transaction ends just at the leader's log start"),
+    ] {
+        let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());
+        assert_eq!(what, None, "seed {seed}: {case}");
+    }
+}
+
 /// Found by soaks. A change to the draws turns them into ordinary seeds.
 #[test]
 fn seeds_that_once_failed_pass() {

@@ -7,6 +7,7 @@ use crate::log::compact::occupied::{Audience, Occupied, occupied};
 use crate::log::{self, Cursors, Log, Outgoing, ReadPlan};
 use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -309,10 +310,13 @@ impl Inner {
         }
         let log = self.copied_log(request.current_leader_epoch)?;
         let (start, end) = (self.log_start(log), log.log_end_offset());
-        if request.offset < start {
+        // A follower can hear of an eviction before it hears that the tier has those records.
+        let is_decided = request.offset < self.history.bounds().start()
+            || !log.home().supports(Feature::SharedHistory);
+        if request.offset < start && is_decided {
             return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
         }
-        // A follower may not have heard yet that remote records are deleted.
+        // Nor may it have heard yet that remote records are deleted.
         if request.offset < log.log_start_offset() {
             return Err(Error::NotLeader);
         }

@@ -271,6 +271,16 @@ impl Inner {
             return Err(ReplicaError::Storage);
         }
         let log = self.replica.log();
+        let verdict = match &self.log {
+            Some(stored) if verdict == Verdict::Serve && fetch.fresh && claim.end == log.start => {
+                let (epoch, end) = stored.epoch_end_offset(claim.last_epoch);
+                match self.replica.cannot_compare(claim, fetch.log_start, end) {
+                    true => Verdict::Diverging { epoch, end },
+                    false => verdict,
+                }
+            }
+            _ => verdict,
+        };
         match verdict {
             Verdict::Serve if !fetch.fresh => {
                 let leader = self.replica.leader();

@@ -86,7 +86,8 @@ pub(super) fn answered(
     // lasts: what says otherwise is about another position, and must cut nothing.
     let parts = match answer {
         Answer::Records { .. } => false,
-        Answer::Diverging { .. } => true,
+        // A restart at the end of a log that the leader has deleted whole cuts nothing.
+        Answer::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
         Answer::OutOfRange { end, .. } => log.end > end,
     };
     if parts && follower.matched && !Planted::MatchedLogTruncated.is_active() {

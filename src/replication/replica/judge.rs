@@ -77,4 +77,21 @@ impl State {
         }
         Verdict::Serve
     }
+
+    /// Whether a fetch that [`Self::judge`] would serve comes from a log that cannot be compared.
+    ///
+    /// Its records end at this log's start, in an epoch that this log has forgotten. They may be
+    /// divergent, and an open transaction among them would outlive their deletion.
+    pub(crate) fn cannot_compare(
+        &self,
+        claim: &FetchClaim,
+        follower_start: Offset,
+        epoch_end: Offset,
+    ) -> bool {
+        let progress = self.leader().and_then(|leader| leader.progress(claim.follower));
+        follower_start < claim.end
+            && (self.log().start, epoch_end) == (claim.end, claim.end)
+            && claim.last_epoch < self.leader_epoch()
+            && progress.is_some_and(|progress| progress.end.is_none())
+    }
 }

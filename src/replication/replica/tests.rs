@@ -431,6 +431,35 @@ fn a_fetch_outside_the_leaders_range_is_not_served_and_the_follower_moves_into_i
 }
 
 #[test]
+fn a_log_that_ends_at_the_leaders_start_in_a_forgotten_epoch_begins_anew() {
+    let mut leader = Script::new(9);
+    leader.lead(3, 0, &[ME, TWO], &[ME]);
+    leader.step(Input::StartRaised { start: Offset(5) });
+    let is_sent_back = |start, end, last_epoch, epoch_end| {
+        let claim = FetchClaim {
+            follower: TWO,
+            broker_epoch: BrokerEpoch(20),
+            leader_epoch: LeaderEpoch(3),
+            end: Offset(end),
+            last_epoch: LeaderEpoch(last_epoch),
+        };
+        leader.state.cannot_compare(&claim, Offset(start), Offset(epoch_end))
+    };
+    assert!(is_sent_back(0, 5, 1, 5));
+    assert!(!is_sent_back(5, 5, 1, 5), "it has no records");
+    assert!(!is_sent_back(0, 5, 1, 7) && !is_sent_back(0, 7, 1, 7), "its epoch is known here");
+    assert!(!is_sent_back(0, 5, 3, 5), "it copied from this leader");
+
+    let (epoch, end) = (LeaderEpoch(1), Offset(5));
+    let mut follower = Script::new(5);
+    follower.step(Input::Follow { leader: TWO, epoch: LeaderEpoch(3) });
+    let answered = |answer| Input::Answered { leader_epoch: LeaderEpoch(3), asked: end, answer };
+    follower.step(answered(Answer::Records { high_watermark: end, log_start: Offset(0) }));
+    let answer = Answer::Diverging { epoch, end, log_start: end, local: (epoch, end) };
+    assert_eq!(follower.step(answered(answer)), [Effect::Restart { at: end, unclean: false }]);
+}
+
+#[test]
 fn losing_the_leadership_is_told_once_and_old_news_is_ignored() {
     let mut script = Script::new(0);
     script.lead(4, 0, &[ME, TWO], &[ME]);

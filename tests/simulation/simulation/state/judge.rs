@@ -156,6 +156,14 @@ impl Sim {
             _ if replica.is_leader() || world.swarm.has(Feature::FollowerReads) => Reach::Lagging,
             _ => return,
         };
+        // A follower that sends readers of earlier records to the leader makes no claim about them.
+        let start = replica.offsets().map_or(0, |offsets| offsets.log_start.0);
+        if start > 0 && !replica.is_leader() && world.swarm.has(Feature::Tiering) {
+            let earlier = process.runtime.block_on(fetch(&replica, start - 1, 1));
+            if matches!(earlier, Err(purlin::partition::Error::NotLeader)) {
+                return;
+            }
+        }
         // Any client can ask the leader for its log start.
         let is_decided = leads_now && !world.swarm.has(Feature::Version7);
         if let Some(offsets) = replica.offsets().ok().filter(|_| is_decided) {
