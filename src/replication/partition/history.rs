@@ -146,6 +146,12 @@ impl Partition {
         }
     }
 
+    /// The log start in the metadata. A restarted replica may not have adopted it yet.
+    #[doc(hidden)]
+    pub fn decided_start(&self) -> Offset {
+        self.lock().history.log_start()
+    }
+
     /// Whether the metadata proves that this replica lacks committed records.
     #[doc(hidden)]
     pub fn lacks_committed(&self) -> bool {

@@ -144,6 +144,9 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
     }
     let (inside, beyond): (Vec<&Damage>, Vec<&Damage>) =
         summary.damage.iter().partition(|range| range.from < summary.end);
+    // Deleted records must not make the only complete log lose to a shorter one.
+    let start = partition.decided_start();
+    let live = |range: &&Damage| range.upto.max(start).since(range.from.max(start)).unsigned_abs();
     let inspection = Inspection {
         leader_epoch: offsets.leader_epoch,
         start: summary.start,
@@ -151,7 +154,7 @@ fn describe(partition: &Partition, trust: Trust) -> Option<LogReport> {
         flushed: offsets.flushed,
         high_watermark: offsets.high_watermark,
         epochs: summary.epochs,
-        holes: inside.iter().map(|range| range.upto.since(range.from).unsigned_abs()).sum(),
+        holes: inside.iter().map(live).sum(),
         lost_tail: beyond.iter().any(|range| range.kind == DamageKind::Corrupt),
         lacks_committed: partition.lacks_committed(),
     };
