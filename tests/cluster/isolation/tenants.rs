@@ -183,7 +183,9 @@ fn she_cannot_use_up_the_memory_for_groups() {
             .error_code
     };
     let commit = |client: &mut Client, group: &str| commit_to(client, group, 0);
-    assert!((0..20_000).any(|number| commit(&mut jobs.client, &format!("eve-{number}")) != OK));
+    let refused =
+        (0..20_000).find(|number| commit(&mut jobs.client, &format!("eve-{number}")) != OK);
+    let created = refused.expect("a refusal");
     assert_eq!(site.status_with("memory_short"), "healthy");
     assert_eq!(
         [commit(&mut jobs.client, "eve-0"), commit(&mut site.login("root"), "theirs")],
@@ -197,7 +199,10 @@ fn she_cannot_use_up_the_memory_for_groups() {
     let message = jobs.client.call(&join, 0).error_message.unwrap();
     assert!(message.contains("delete unused groups, or raise purlin.memory.bytes"), "{message}");
 
-    let groups_names = (0..2000).map(|number| format!("eve-{number}").into()).collect();
-    jobs.client.call(&msg!(delete_groups::DeleteGroupsRequest { groups_names }), 2);
+    // The node samples its memory, so a fast client gets any number of groups beyond the limit.
+    for numbers in Vec::from_iter(0..created).chunks(2000) {
+        let groups_names = numbers.iter().map(|number| format!("eve-{number}").into()).collect();
+        jobs.client.call(&msg!(delete_groups::DeleteGroupsRequest { groups_names }), 2);
+    }
     eventually("room for a group", || (commit(&mut jobs.client, "eve-new") == OK).then_some(()));
 }
