@@ -55,6 +55,7 @@ pub(super) struct SmallFlush {
 }
 
 /// A small flush that is durable and in `durable-offsets`, for [`Log::finish_logged_flush`].
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedFlush {
     upto: Offset,
