@@ -128,6 +128,14 @@ pub enum Feature {
     Successors,
     /// A node whose admin password does not work gets the login that another node has stored.
     SharedLogin,
+    /// ACLs name groups of users, and the metadata stores memberships.
+    GroupPrincipals,
+    /// A topic can refuse whatever would destroy its records.
+    DeletionProtection,
+    /// A reassignment can leave its partition to be repaired, and a throttle can name its replicas.
+    KafkaReassignments,
+    /// Coordinators store how much was deleted before a group had read it.
+    GroupPositions,
 }
 
 impl Feature {
@@ -180,6 +188,8 @@ impl Feature {
             Self::RetainedReplicas => 11,
             Self::HandoverRefusals | Self::CopyDetection | Self::SharedLogin => 11,
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
+            Self::GroupPrincipals | Self::DeletionProtection => 11,
+            Self::KafkaReassignments | Self::GroupPositions => 11,
         })
     }
 }

@@ -305,6 +305,10 @@ table! {
         cure: "Start a node with an intact replica, or [give the records \
             up](../operating/RECOVERY.md#corrupt-records-without-a-healthy-peer).",
     }
+    RECOVERY_THROTTLED = "recovery_throttled", Notice {
+        meaning: "A replication rate that was set holds up replicas that are out of sync.",
+        cure: "Raise the rate that the message names, or delete it.",
+    }
     REMOTE_AHEAD = "remote_ahead", Degraded {
         meaning: "The bucket has the work of [another copy of this \
             cluster](TIERING.md#copies-of-a-cluster), so this cluster writes only an objection \

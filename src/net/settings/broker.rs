@@ -372,6 +372,9 @@ super::key::table! {
     PRODUCER_ID_EXPIRATION_MS: ClusterWide<i64> = define("producer.id.expiration.ms", Int, Some("86400000"), FROM_1,
         "Milliseconds after which a silent producer's state is forgotten.")
         .reloadable().deletes(LARGEST);
+    ACL_GROUPS_ENABLE: ClusterWide<bool> = define("purlin.acl.groups.enable", Boolean, Some("false"), Any,
+        "Whether ACLs for a principal Group:NAME apply to the members of that group.")
+        .reloadable().since(Feature::GroupPrincipals);
     ADVERTISED_PROXY_ENABLE: ClusterWide<bool> = define("purlin.advertised.proxy.enable", Boolean, Some("false"), Any,
         "Whether the advertised addresses belong to a proxy that routes each request to the right node, so that nodes may share one.")
         .reloadable().since(Feature::SelfHealing);
@@ -425,6 +428,9 @@ super::key::table! {
         "Number of voters in the metadata quorum, once the cluster has that many nodes.");
     METRICS_DETAIL_ENABLE: ReadOnly<bool> = define("purlin.metrics.detail.enable", Boolean, Some("true"), Any,
         "Whether metrics include request and fsync durations, errors by API and traffic by topic.");
+    OAUTHBEARER_GROUPS_CLAIM_NAME: ReadOnly<String> = define("purlin.oauthbearer.groups.claim.name", Text, Some("groups"), Any,
+        "The claim of a token that lists the user's groups. Dots lead into a nested claim.")
+        .per_listener();
     PAGE_CACHE_BYTES: ReadOnly<Option<u64>> = define("purlin.page.cache.bytes", Long, None, AtLeast(PAGE_CACHE_BYTES_MIN.cast_signed()),
         "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides.");
     PUBLISHED_CONDITION: PerBroker<Option<String>> = define("purlin.published.condition", Text, None, Any,
