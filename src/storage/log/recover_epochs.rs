@@ -9,6 +9,7 @@ use super::error::Error;
 use super::open::Recovery;
 use super::quarantine::Reason;
 use super::recover::unless_full;
+use super::segment::Segment;
 use super::segments::Segments;
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
@@ -48,10 +49,15 @@ impl Recovery {
         let known_from = parsed.first_start().map_or(upto, |first| first.min(upto));
         let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO)?;
         let is_complete = verified_upto.is_some() && known_from <= self.log.segments.start();
-        let segments = self.log.segments.iter();
-        for segment in segments.take_while(|segment| !is_complete && segment.base() < known_from) {
+        for (place, segment) in self.log.segments.iter().enumerate() {
+            if is_complete || segment.base() >= known_from {
+                break;
+            }
+            // Only the next segment shows which offsets an unreadable end has held.
+            let next = self.log.segments.get(place + 1).map(Segment::base);
             let file = segment.files.log().map_err(segment.io())?;
-            let mut walker = Walker::new(&*file, segment.extent(End::UNKNOWN));
+            let mut walker =
+                Walker::new(&*file, segment.extent(next.map_or(End::UNKNOWN, End::Sealed)));
             while let Some(item) = walker.step().map_err(segment.io())? {
                 if let Item::Batch { header, .. } = &item
                     && header.base_offset >= known_from
