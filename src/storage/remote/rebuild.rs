@@ -45,14 +45,7 @@ pub async fn rebuild(
     manifest.raise_start(start);
     let mut rounds: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
     for object in &data[data.partition_point(|it| it.id.generation <= generation)..] {
-        let bytes = objects.store.download(&object.name, object.bytes).await?;
-        let blocks =
-            blocks_of(object.id, bytes, now).ok_or_else(|| Error::Corrupt(object.name.clone()))?;
-        for block in &blocks {
-            // A batch's checksum omits its offset and epoch, so a second download has to agree.
-            objects.batches(&block.entry).await?;
-        }
-        rounds.entry(object.id.generation).or_default().extend(blocks);
+        rounds.entry(object.id.generation).or_default().extend(read(objects, object, now).await?);
     }
     // A gap is from compaction, and not from a lost object, if no byte is missing.
     let mut bridged = manifest.clone();
@@ -60,6 +53,17 @@ pub async fn rebuild(
     if (bridged.end(), bridged.bytes()) == (pointer.end, pointer.bytes) && !has_overlaps(&rounds) {
         return Ok(bridged);
     }
+    // The base may be an orphan, whose leader has then committed more in the same generation.
+    let mut further = Vec::new();
+    for object in data.iter().filter(|object| object.id.generation == generation) {
+        if manifest.entries().iter().all(|entry| entry.object != object.id) {
+            match read(objects, object, now).await {
+                Err(error) if error.is_loss() => {}
+                blocks => further.extend(blocks?),
+            }
+        }
+    }
+    extend(&mut manifest, further, false);
     rounds.into_values().for_each(|blocks| add(&mut manifest, blocks, false));
     if manifest.end() < needed.end {
         return Err(Error::Missing(format!("for offset {}", manifest.end())));
@@ -116,6 +120,22 @@ async fn base(
     Ok(is_whole.then(|| manifest.with_entries(blocks)))
 }
 
+/// The blocks of a data object.
+async fn read(
+    objects: Objects<'_>,
+    object: &Listed,
+    now: TimestampMs,
+) -> Result<Vec<Summary>, Error> {
+    let bytes = objects.store.download(&object.name, object.bytes).await?;
+    let blocks =
+        blocks_of(object.id, bytes, now).ok_or_else(|| Error::Corrupt(object.name.clone()))?;
+    for block in &blocks {
+        // A batch's checksum omits its offset and epoch, so a second download has to agree.
+        objects.batches(&block.entry).await?;
+    }
+    Ok(blocks)
+}
+
 /// Bytes that count twice could make up for lost ones.
 fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
     let mut ranges =
@@ -124,12 +144,17 @@ fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
     !ranges.is_sorted_by(|one, next| one.1 <= next.0)
 }
 
-/// Adds one generation's blocks, up to a gap unless it `bridges` those. Repeated uploads overlap.
-fn add(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
-    blocks.sort_by_key(|it| it.entry.start);
-    if let Some(first) = blocks.first() {
-        manifest.truncate(first.entry.start.max(manifest.start()));
+/// Adds one generation's blocks, in place of the offsets that they overlap.
+fn add(manifest: &mut Manifest, blocks: Vec<Summary>, bridges: bool) {
+    if let Some(first) = blocks.iter().map(|block| block.entry.start).min() {
+        manifest.truncate(first.max(manifest.start()));
     }
+    extend(manifest, blocks, bridges);
+}
+
+/// Appends the blocks, up to a gap unless it `bridges` those. Repeated uploads overlap.
+fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
+    blocks.sort_by_key(|it| it.entry.start);
     for mut block in blocks {
         let end = manifest.end();
         if end < block.entry.end && (bridges || block.entry.start <= end) {
