@@ -161,12 +161,19 @@ fn routine_seeds_that_once_failed_pass() {
 /// Found by soaks with every feature.
 #[test]
 #[ignore = "tests/tier long"]
-fn seeds_about_log_starts_pass() {
+fn seeds_with_every_feature_pass() {
     for (seed, case) in [
         (1_308_238_426_837, "a follower hears of the first eviction before the first upload"),
         (1_308_238_426_889, "a divergent open transaction ends just at the leader's log start"),
         (1_495_060_964_502, "the only complete log has a hole among its deleted records"),
         (1_495_060_965_264, "a torn write takes the record of a log start"),
+        (1_495_060_964_891, "a sealed segment and the epochs' file are unreadable"),
+        (1_495_060_965_844, "a hole at the log end hides the epochs of committed records"),
+        (
+            1_495_060_965_715,
+            "the bucket loses a manifest, and keeps an orphan that lists too little",
+        ),
+        (1_746_846_237_362, "a late first fetch passes for a loss, and then the leader is corrupt"),
     ] {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");

@@ -221,6 +221,13 @@ impl Partition {
         let inner = self.lock();
         inner.replica.leader().is_some_and(|leader| leader.waits_for(follower))
     }
+
+    /// Whether this leader has counted the follower with a longer log than one that ends at `end`.
+    pub(super) fn has_seen_beyond(&self, follower: NodeId, end: Offset) -> bool {
+        let inner = self.lock();
+        let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
+        progress.is_some_and(|progress| progress.end > Some(end))
+    }
 }
 
 impl Inner {

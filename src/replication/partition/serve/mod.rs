@@ -136,7 +136,7 @@ impl ReplicaServer {
         let is_light = held.is_light();
         let name_all = || {
             request.partitions.into_iter().all(|asked| {
-                held.name(asked, &self.table, now_ms);
+                held.name(asked, request.session_id == 0, &self.table, now_ms);
                 held.len() <= REPLICA_SESSION_PARTITIONS_MAX
             })
         };

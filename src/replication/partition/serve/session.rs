@@ -132,7 +132,7 @@ pub(super) struct Session {
     indexes: FxHashMap<Key, Index>,
     /// Empty between rounds, which reuse its memory.
     due: Vec<Due>,
-    /// What was named and is not here.
+    /// What was named and refused.
     missing: Vec<Part>,
     turns: usize,
     /// Of the last response that had records.
@@ -201,8 +201,14 @@ impl Session {
         }
     }
 
-    /// Takes what the follower says of one partition.
-    pub(super) fn name(&mut self, asked: FetchPartition, table: &Table, now_ms: i64) {
+    /// Takes what the follower says of one partition, in a request that `is_first` of its session or not.
+    pub(super) fn name(
+        &mut self,
+        asked: FetchPartition,
+        is_first: bool,
+        table: &Table,
+        now_ms: i64,
+    ) {
         let key = (asked.topic_id, asked.partition);
         let known = self.indexes.get(&key).copied();
         if let Some(index) = known.filter(|_| is_pipelined(self.id)) {
@@ -219,11 +225,22 @@ impl Session {
         }
         // The follower would ignore what an older request brings for this position.
         self.waiting.clear();
-        let Some(partition) = table.by_id(key.0, key.1) else {
-            self.forget(key);
-            let outcome = Err(ReplicaError::UnknownPartition);
-            self.missing.push(Part { key, index: None, partition: None, outcome, seed: None });
-            return;
+        let partition = match table.by_id(key.0, key.1) {
+            None => Err(ReplicaError::UnknownPartition),
+            // Only a first request can be a late one, which would pass for a loss of records.
+            Some(partition) if is_first && partition.has_seen_beyond(self.replica, asked.end) => {
+                Err(ReplicaError::NameAgain)
+            }
+            Some(partition) => Ok(partition),
+        };
+        let partition = match partition {
+            Ok(partition) => partition,
+            Err(error) => {
+                self.forget(key);
+                let outcome = Err(error);
+                self.missing.push(Part { key, index: None, partition: None, outcome, seed: None });
+                return;
+            }
         };
         let told = (asked.high_watermark, asked.log_start);
         let index = match known.map(|index| (index, &mut self.partitions[index])) {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::partition::fetcher::{Core, Options, Throttle};
 use crate::partition::serve::{Fetching, ReplicaServer};
-use crate::rpc::replica::FetchResponse;
+use crate::rpc::replica::{FetchPartition, FetchRequest, FetchResponse, ReplicaError};
 
 const FOLLOWER: NodeId = NodeId(2);
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
@@ -131,6 +131,42 @@ fn records_that_overtake_others_are_fetched_again() {
     pair.deliver(first);
     pair.assert_committed();
     assert_eq!(pair.follower.partition.size_bytes(), pair.leader.partition.size_bytes());
+}
+
+#[test]
+fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
+    let mut pair = streaming();
+    let asked = FetchPartition {
+        topic_id: pair.leader.partition.topic_id(),
+        partition: pair.leader.partition.topic_partition().partition,
+        leader_epoch: EPOCH,
+        end: Offset::ZERO,
+        last_epoch: LeaderEpoch::NONE,
+        flushed: Offset::ZERO,
+        log_start: Offset::ZERO,
+        high_watermark: Offset::NONE,
+    };
+    pair.waiting.clear();
+    let fetch = |session_id, session_epoch| {
+        let request = FetchRequest {
+            replica: FOLLOWER,
+            broker_epoch: BrokerEpoch(2),
+            session_id,
+            session_epoch,
+            bytes_max: 1 << 20,
+            wait_ms_max: 0,
+            partitions: vec![asked],
+            forgotten: Vec::new(),
+        };
+        let fetching = pair.server.begin(FOLLOWER, request).expect("taken");
+        pair.server.poll(&fetching).expect("a response")
+    };
+    let is_counted = || pair.leader.partition.has_seen_beyond(FOLLOWER, Offset::ZERO);
+    let first = fetch(0, 1);
+    assert!(matches!(first.partitions[0].outcome, Err(ReplicaError::NameAgain)));
+    assert!(is_counted());
+    assert!(fetch(first.session_id, 2).partitions[0].outcome.is_ok());
+    assert!(!is_counted());
 }
 
 /// That is how the followers of earlier releases fetch.
