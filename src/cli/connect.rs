@@ -162,6 +162,11 @@ impl Connect {
         Ok(())
     }
 
+    /// Acts like a last `-X`. Call it before the settings are first used.
+    pub(super) fn add_setting(&mut self, key: &str, value: &str) {
+        self.config.client_setting.push(format!("{key}={value}"));
+    }
+
     /// The TLS and SASL settings.
     pub(super) fn security(&self) -> Result<Security, Failure> {
         Ok(self.loaded()?.settings.security.clone())

@@ -204,13 +204,6 @@ def test_a_rollback_removes_a_node_before_its_external_service():
     roll_out("--set replicas=4", 4)
     inside("topic create single -p 8 -r 1")
 
-    # As Argo CD renders it, without a look at the cluster. That job has no login.
-    rendered = sh(f"helm template purlin deploy/helm/purlin {SMALL} --set image.tag={CURRENT.name} {flags} --show-only templates/hooks.yaml")
-    [job] = [part for part in rendered.split("\n---\n") if "name: purlin-scale-down" in part]
-    sh(f"kubectl create -f {write(BOX / 'job.yaml', job)}")
-    eventually(lambda: "node remove --host purlin-3." in attempt("kubectl logs job/purlin-scale-down").stdout, "the advice")
-    sh("kubectl delete job purlin-scale-down")
-
     with Load(f"{kubernetes.ADDRESS}:30091", "single", login()) as load:
         load.advances()
         # As in a rolling update, a pod that stays is down when the job starts.
@@ -223,6 +216,46 @@ def test_a_rollback_removes_a_node_before_its_external_service():
     # Nor does it need pod 0.
     sh("kubectl scale statefulset purlin --replicas=0; kubectl wait --for=delete pod/purlin-0 --timeout=120s")
     sh("helm rollback purlin 1 --timeout 60s")
+
+
+def test_the_job_of_argo_cd_logs_in_and_removes_pods_that_run_or_are_down():
+    flags = "--set external.enabled=true,external.serviceType=NodePort,scaleDown.drain=false"
+
+    def pre_sync(replicas):
+        """Runs the job as Argo CD renders it, without a look at the cluster."""
+        rendered = sh(f"helm template purlin deploy/helm/purlin {SMALL} --set image.tag={CURRENT.name},replicas={replicas} {flags} --show-only templates/hooks.yaml")
+        [job] = [part for part in rendered.split("\n---\n") if "name: purlin-scale-down" in part]
+        sh(f"kubectl create -f {write(BOX / 'job.yaml', job)}")
+        ended = eventually(lambda: api("/apis/batch/v1/namespaces/default/jobs/purlin-scale-down")[1]["status"].get("conditions"), "the end of the job", 120)
+        log = sh("kubectl logs job/purlin-scale-down; kubectl delete job purlin-scale-down")
+        return not any(one["type"].startswith("Fail") for one in ended), log
+
+    def syncs(replicas):
+        has_succeeded, log = pre_sync(replicas)
+        assert has_succeeded, log
+
+    # The first sync has neither a cluster nor a Secret.
+    syncs(3)
+    install(flags)
+    roll_out("--set replicas=5", 5)
+    inside("topic create single -p 10 -r 1")
+    with Load(SERVICE, "single", login()) as load:
+        syncs(5)
+        assert len(nodes()) == 5
+        syncs(4)
+        assert len(nodes()) == 4
+        sh("kubectl scale statefulset purlin --replicas=4")
+        load.advances()
+    sh("kubectl scale statefulset purlin --replicas=3; kubectl wait --for=delete pod/purlin-3 --timeout=120s")
+    has_succeeded, log = pre_sync(3)
+    assert not has_succeeded and "single" in log and len(nodes()) == 4, log
+    inside("topic delete single")
+    syncs(3)
+    assert len(nodes()) == 3
+    await_healthy()
+    # A stale Secret holds up no sync that keeps all pods.
+    api(f"{DEFAULT}/secrets/purlin", {"stringData": {"admin-password": "not-yet-in-use"}}, "PATCH")
+    syncs(3)
 
 
 def test_a_pod_with_a_new_volume_logs_in_although_the_secret_is_stale():

@@ -1,17 +1,20 @@
 //! `purlin node pre-scale`: the chart's job before a rollback, or a sync of Argo CD.
 //!
 //! Those tools delete the external Service of a pod at once, while its node may still have the only
-//! replica of a partition. The job needs the cluster only if a pod that goes runs a node, so it does not
-//! hold up the rollback of a broken cluster.
+//! replica of a partition. A cluster that does not respond fails the job only if a pod that goes runs a
+//! node, so that the rollback of a broken cluster is not held up.
 
 use super::pre_stop::Surplus;
 use super::remove::{self, Choices};
 use crate::cli::connect::ClusterArgs;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, warn};
 use crate::cli::progress::note;
 use crate::client::Admin;
 use crate::client::admin::ClusterBroker;
+use crate::security::tls::Secret;
+use crate::security::trust::join::{ClusterSecret, Pass};
 use futures::future::join_all;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -19,6 +22,8 @@ use tokio::time::{sleep, timeout};
 /// The search ends after this many pods in a row that run no node.
 const PODS_AT_ONCE: u32 = 16;
 const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// How long a broken cluster delays its rollback.
+const RESPONSE_MAX: Duration = Duration::from_secs(20);
 /// Leaves a part of Helm's default timeout of five minutes for the removal.
 const RESTART_MAX: Duration = Duration::from_secs(90);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -38,46 +43,92 @@ pub(in crate::cli) struct PreScaleArgs {
     /// The Kafka port of a pod
     #[arg(long)]
     port: u16,
+    /// Get the cluster's CA with this secret, as a new node does
+    #[arg(long, value_name = "FILE", requires = "seed")]
+    cluster_secret_file: Option<PathBuf>,
+    /// The rpc addresses to ask for the CA
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
+    seed: Vec<String>,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
 
-/// Removes the nodes of the pods beyond the size, if any of them runs.
+/// Removes the nodes of the pods beyond the size.
 pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
-    let PreScaleArgs { stateful_set: set, replicas, domain, port, cluster } = args;
+    let PreScaleArgs { stateful_set: set, replicas, domain, port, mut cluster, .. } = args;
+    let surplus = Surplus { set: &set, domain: &domain, replicas: replicas.into() };
     let host = |ordinal| format!("{set}-{ordinal}.{domain}");
     let runs = async |ordinal| {
         let connected = timeout(CONNECT_MAX, TcpStream::connect((host(ordinal), port))).await;
         matches!(connected, Ok(Ok(_)))
     };
-    let hosts: Vec<_> = running(replicas.into(), runs).await.into_iter().map(host).collect();
+    let mut hosts: Vec<_> = running(runs).await.into_iter().map(host).collect();
+    if hosts.is_empty() {
+        note("no pod runs a node, so none is removed");
+        return Ok(());
+    }
+    hosts.retain(|host| surplus.has_host(host));
+
+    let ask = async {
+        if let Some(file) = &args.cluster_secret_file {
+            cluster.connect.add_setting("ssl.ca.pem", &fetch_ca(file, &args.seed).await?);
+        }
+        let admin = cluster.admin_to_change().await?;
+        let brokers = admin.describe_cluster().await?.brokers;
+        Ok((admin, brokers))
+    };
+    let silent = |_| Err(Failure::plain("the cluster does not respond"));
+    let response = match hosts.is_empty() {
+        true => timeout(RESPONSE_MAX, ask).await.unwrap_or_else(silent),
+        false => ask.await,
+    };
+    let advise = |hosts: &[String]| {
+        note(&format!(
+            "this change takes away the pods of nodes; first run: kubectl exec {set}-0 -c purlin -- purlin node remove --host {}",
+            hosts.join(",")
+        ));
+    };
+    let (admin, brokers) = match response {
+        Err(failure) if hosts.is_empty() => {
+            failure.report();
+            warn(
+                "no pod that goes is running, so the change goes on; see purlin cluster health afterwards",
+            );
+            return Ok(());
+        }
+        response => response.inspect_err(|_| advise(&hosts))?,
+    };
+
+    let mut hosts: Vec<_> = brokers.into_iter().map(|broker| broker.address.host).collect();
+    hosts.retain(|host| surplus.has_host(host));
     if hosts.is_empty() {
         return Ok(());
     }
-    let surplus = Surplus { set: &set, domain: &domain, replicas: replicas.into() };
+    wait_for_restarts(&admin, &surplus).await;
     let choices = Choices { cluster: &cluster, lower_replication_factor: false, dry_run: false };
-    let remove = async {
-        let admin = cluster.admin_to_change().await?;
-        wait_for_restarts(&admin, &surplus).await;
-        let (result, text) =
-            remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await?;
-        cluster.output.done(&result, &text)
-    };
-    // Before Argo CD's first sync there is no volume, so its job cannot have the login.
-    remove.await.inspect_err(|_| {
-        note(&format!(
-            "this change takes away pods that run a node; first run: kubectl exec {set}-0 -c purlin -- purlin node remove --host {}",
-            hosts.join(",")
-        ));
-    })
+    let removed = remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await;
+    let (result, text) = removed.inspect_err(|_| advise(&hosts))?;
+    cluster.output.done(&result, &text)
+}
+
+/// The certificates of the built-in CA. Before Argo CD's first sync there is no volume that has them.
+async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failure> {
+    let secret = Secret::read(secret_file).map_err(|error| Failure::plain(error.to_string()))?;
+    let secret = ClusterSecret::new(secret.expose()).map_err(|error| Failure::plain(error.0))?;
+    let (pass, mut causes) = (Pass::Secret(secret), Vec::new());
+    for seed in seeds {
+        match purlin_net::rpc::enrol(seed, &pass).await {
+            Ok(keyring) => return Ok(keyring.certificates()),
+            Err(error) => causes.push(error.to_string()),
+        }
+    }
+    Err(Failure::plain(format!("cannot get the cluster's CA: {}", causes.join("; "))))
 }
 
 /// A rollback often interrupts a rolling update, and replicas cannot move to a node that is down.
 async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) {
-    let is_awaited =
-        |broker: &ClusterBroker| broker.fenced && !surplus.has_host(&broker.address.host);
     let restarts = async {
-        while !admin.describe_cluster().await.is_ok_and(|it| !it.brokers.iter().any(is_awaited)) {
+        while !admin.describe_cluster().await.is_ok_and(|it| all_run(&it.brokers, surplus)) {
             sleep(RESTART_PAUSE).await;
         }
     };
@@ -85,10 +136,19 @@ async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) {
     let _ = timeout(RESTART_MAX, restarts).await;
 }
 
-/// The ordinals from `first` on whose pod `runs` a node.
-async fn running(first: u32, runs: impl AsyncFn(u32) -> bool) -> Vec<u32> {
+/// Whether each pod that stays runs a node. One that lost its volume also has a fenced predecessor.
+fn all_run(brokers: &[ClusterBroker], surplus: &Surplus<'_>) -> bool {
+    let runs = |host: &str| brokers.iter().any(|it| it.address.host == host && !it.fenced);
+    brokers
+        .iter()
+        .map(|broker| &broker.address.host)
+        .all(|host| surplus.has_host(host) || runs(host))
+}
+
+/// The ordinals whose pod `runs` a node.
+async fn running(runs: impl AsyncFn(u32) -> bool) -> Vec<u32> {
     let mut found = Vec::new();
-    for start in (first..u16::MAX.into()).step_by(PODS_AT_ONCE as usize) {
+    for start in (0..u16::MAX.into()).step_by(PODS_AT_ONCE as usize) {
         let ordinals = start..start + PODS_AT_ONCE;
         let answers = join_all(ordinals.clone().map(|ordinal| runs(ordinal))).await;
         let before = found.len();
@@ -107,7 +167,23 @@ mod tests {
     #[tokio::test]
     async fn a_pod_that_is_down_hides_no_later_one() {
         let runs = async |ordinal| [0, 2, 4, 18, 20].contains(&ordinal);
-        assert_eq!(running(3, runs).await, [4, 18, 20]);
-        assert_eq!(running(21, runs).await, [0; 0]);
+        assert_eq!(running(runs).await, [0, 2, 4, 18, 20]);
+    }
+
+    #[test]
+    fn only_a_pod_that_stays_and_runs_no_node_is_awaited() {
+        let all_run = |nodes: &[(u32, bool)]| {
+            let broker = |&(ordinal, fenced): &(u32, bool)| ClusterBroker {
+                id: crate::types::NodeId(1),
+                address: crate::client::Address { host: format!("log-{ordinal}.prod"), port: 9092 },
+                rack: None,
+                fenced,
+            };
+            let brokers: Vec<_> = nodes.iter().map(broker).collect();
+            all_run(&brokers, &Surplus { set: "log", domain: "prod", replicas: 2 })
+        };
+        assert!(!all_run(&[(0, false), (1, true)]));
+        assert!(all_run(&[(0, false), (1, true), (1, false)]));
+        assert!(all_run(&[(0, false), (1, false), (2, true)]));
     }
 }

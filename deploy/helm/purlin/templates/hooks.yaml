@@ -28,7 +28,7 @@ resources:
   limits: { cpu: 500m, memory: 256Mi }
 {{- end -}}
 
-{{/* A job that runs `purlin node` with .args, to remove nodes. */}}
+{{/* A job that runs `purlin node` with .args, to remove nodes. It logs in with pod 0's volume if .hasVolume, or else with the Secret. */}}
 {{- define "purlin.removal" -}}
 {{- $name := include "purlin.name" .root }}
 ---
@@ -59,7 +59,32 @@ spec:
             {{- toYaml .args | nindent 12 }}
             - --bootstrap={{ include "purlin.seeds" .root | replace ":9192" ":9092" }}
             - --connect-timeout=30
-          {{- if and .logsIn .root.Values.security.enabled }}
+          {{- $security := .root.Values.security }}
+          {{- if and $security.enabled (not .hasVolume) }}
+            - -Xsecurity.protocol=SASL_SSL
+            - -Xsasl.mechanism=SCRAM-SHA-256
+            - -Xsasl.username=admin
+            - -Xsasl.password=${file:/etc/purlin-secret/admin-password}
+            {{- if $security.tlsSecret }}
+            - -Xssl.ca.location=/etc/purlin-tls/ca.crt
+            {{- else }}
+            - --cluster-secret-file=/etc/purlin-secret/cluster-secret
+            - --seed={{ include "purlin.seeds" .root }}
+            {{- end }}
+          volumeMounts:
+            - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
+            {{- if $security.tlsSecret }}
+            - { name: tls, mountPath: /etc/purlin-tls, readOnly: true }
+            {{- end }}
+      # The first sync may create these Secrets only after this job, which then has nothing to do.
+      volumes:
+        - name: secret
+          secret: { secretName: {{ include "purlin.secret" .root | quote }}, defaultMode: 288, optional: true }
+        {{- with $security.tlsSecret }}
+        - name: tls
+          secret: { secretName: {{ . | quote }}, items: [{ key: ca.crt, path: ca.crt }], optional: true }
+        {{- end }}
+          {{- else if $security.enabled }}
             - --command-config=/var/lib/purlin/data/admin.properties
           volumeMounts:
             - { name: data, mountPath: /var/lib/purlin, readOnly: true }
@@ -156,14 +181,14 @@ spec:
 {{- $hosts = append $hosts (printf "%s-%d.%s" $name . (include "purlin.domain" $)) }}
 {{- end }}
 {{- $args := list "remove" (printf "--host=%s" (join "," $hosts)) "--if-exists" }}
-{{- include "purlin.removal" (dict "root" . "job" "scale-down" "hook" "pre-upgrade" "args" $args "logsIn" true) }}
+{{- include "purlin.removal" (dict "root" . "job" "scale-down" "hook" "pre-upgrade" "args" $args "hasVolume" true) }}
 {{- end }}
 {{- /* A rollback and Argo CD learn only at run time which pods go. A pod can drain by itself, but not without its external Service. */}}
 {{- if and (gt $wanted 0) (or .Values.external.enabled (not (include "purlin.drainSeconds" .))) }}
 {{- $args := list "pre-scale" (printf "--stateful-set=%s" $name) (printf "--replicas=%d" $wanted) (printf "--domain=%s" (include "purlin.domain" .)) "--port=9092" }}
-{{- include "purlin.removal" (dict "root" . "job" "rollback" "hook" "pre-rollback" "args" $args "logsIn" true) }}
+{{- include "purlin.removal" (dict "root" . "job" "rollback" "hook" "pre-rollback" "args" $args "hasVolume" true) }}
 {{- if eq $running 0 }}
-{{- include "purlin.removal" (dict "root" . "job" "scale-down" "hook" "pre-upgrade" "args" $args "logsIn" false) }}
+{{- include "purlin.removal" (dict "root" . "job" "scale-down" "hook" "pre-upgrade" "args" $args "hasVolume" false) }}
 {{- end }}
 {{- end }}
 {{- end }}
