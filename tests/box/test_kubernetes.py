@@ -119,6 +119,16 @@ def replace(ordinal):
     eventually(lambda: (pod := pods().get(name)) and pod["metadata"]["uid"] != old, f"a new {name}")
 
 
+def pre_sync(replicas, flags):
+    """Runs the job as Argo CD renders it, without a look at the cluster. Returns whether it succeeded, and its log."""
+    rendered = sh(f"helm template purlin deploy/helm/purlin {SMALL} --set image.tag={CURRENT.name},replicas={replicas} {flags} --show-only templates/hooks.yaml")
+    [job] = [part for part in rendered.split("\n---\n") if "name: purlin-scale-down" in part]
+    sh(f"kubectl create -f {write(BOX / 'job.yaml', job)}")
+    ended = eventually(lambda: api("/apis/batch/v1/namespaces/default/jobs/purlin-scale-down")[1]["status"].get("conditions"), "the end of the job", 120)
+    log = sh("kubectl logs job/purlin-scale-down; kubectl delete job purlin-scale-down")
+    return not any(one["type"].startswith("Fail") for one in ended), log
+
+
 def claims():
     return api(f"{DEFAULT}/persistentvolumeclaims")[1]["items"]
 
@@ -221,17 +231,8 @@ def test_a_rollback_removes_a_node_before_its_external_service():
 def test_the_job_of_argo_cd_logs_in_and_removes_pods_that_run_or_are_down():
     flags = "--set external.enabled=true,external.serviceType=NodePort,scaleDown.drain=false"
 
-    def pre_sync(replicas):
-        """Runs the job as Argo CD renders it, without a look at the cluster."""
-        rendered = sh(f"helm template purlin deploy/helm/purlin {SMALL} --set image.tag={CURRENT.name},replicas={replicas} {flags} --show-only templates/hooks.yaml")
-        [job] = [part for part in rendered.split("\n---\n") if "name: purlin-scale-down" in part]
-        sh(f"kubectl create -f {write(BOX / 'job.yaml', job)}")
-        ended = eventually(lambda: api("/apis/batch/v1/namespaces/default/jobs/purlin-scale-down")[1]["status"].get("conditions"), "the end of the job", 120)
-        log = sh("kubectl logs job/purlin-scale-down; kubectl delete job purlin-scale-down")
-        return not any(one["type"].startswith("Fail") for one in ended), log
-
     def syncs(replicas):
-        has_succeeded, log = pre_sync(replicas)
+        has_succeeded, log = pre_sync(replicas, flags)
         assert has_succeeded, log
 
     # The first sync has neither a cluster nor a Secret.
@@ -247,7 +248,7 @@ def test_the_job_of_argo_cd_logs_in_and_removes_pods_that_run_or_are_down():
         sh("kubectl scale statefulset purlin --replicas=4")
         load.advances()
     sh("kubectl scale statefulset purlin --replicas=3; kubectl wait --for=delete pod/purlin-3 --timeout=120s")
-    has_succeeded, log = pre_sync(3)
+    has_succeeded, log = pre_sync(3, flags)
     assert not has_succeeded and "single" in log and len(nodes()) == 4, log
     inside("topic delete single")
     syncs(3)
@@ -366,6 +367,11 @@ def test_node_ports_own_certificates_extra_volumes_a_memory_limit_and_any_user()
     with Load(f"{kubernetes.ADDRESS}:30091", "orders", login(tls / "ca.crt")):
         inside("cluster backup /scratch/backup")
     assert {(kubernetes.volume_of(claim) / "data").stat().st_uid for claim in claims()} == {1000720000}
+    # Both kinds of job trust that certificate.
+    roll_out("--set replicas=4", 4)
+    roll_out("--set replicas=3")
+    assert len(nodes()) == 3
+    assert pre_sync(3, f"--values {values}") == (True, "")
 
 
 def test_the_manuals_recovery_brings_back_a_cluster_that_lost_two_volumes():

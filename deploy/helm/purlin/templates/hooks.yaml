@@ -59,45 +59,45 @@ spec:
             {{- toYaml .args | nindent 12 }}
             - --bootstrap={{ include "purlin.seeds" .root | replace ":9192" ":9092" }}
             - --connect-timeout=30
-          {{- $security := .root.Values.security }}
-          {{- if and $security.enabled (not .hasVolume) }}
+          {{- if .root.Values.security.enabled }}
+            {{- $login := ternary "data" "secret" .hasVolume }}
+            {{- $config := .root.Values.config | default dict }}
+            {{- if .hasVolume }}
+            - --command-config=/var/lib/purlin/data/admin.properties
+            {{- else }}
             - -Xsecurity.protocol=SASL_SSL
             - -Xsasl.mechanism=SCRAM-SHA-256
             - -Xsasl.username=admin
             - -Xsasl.password=${file:/etc/purlin-secret/admin-password}
-            {{- if $security.tlsSecret }}
+            {{- if .root.Values.security.tlsSecret }}
             - -Xssl.ca.location=/etc/purlin-tls/ca.crt
-            {{- else }}
+            {{- else if not (get $config "ssl.keystore.location") }}
             - --cluster-secret-file=/etc/purlin-secret/cluster-secret
             - --seed={{ include "purlin.seeds" .root }}
+            {{- else if get $config "ssl.truststore.location" }}
+            - {{ printf "-Xssl.ca.location=%s" (get $config "ssl.truststore.location") | quote }}
+            {{- end }}
             {{- end }}
           volumeMounts:
-            - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
-            {{- if $security.tlsSecret }}
-            - { name: tls, mountPath: /etc/purlin-tls, readOnly: true }
-            {{- end }}
-      # The first sync may create these Secrets only after this job, which then has nothing to do.
+            - { name: {{ $login }}, mountPath: {{ ternary "/var/lib/purlin" "/etc/purlin-secret" .hasVolume }}, readOnly: true }
+            {{- /* They may have the CA of the listeners. */}}
+            {{- with include "purlin.userMounts" .root | trim }}{{ . | nindent 12 }}{{ end }}
       volumes:
-        - name: secret
+        {{- with include "purlin.userVolumes" .root | trim }}{{ . | nindent 8 }}{{ end }}
+        - name: {{ $login }}
+        {{- if not .hasVolume }}
+          # The first sync may create it only after this job, which then has nothing to do.
           secret: { secretName: {{ include "purlin.secret" .root | quote }}, defaultMode: 288, optional: true }
-        {{- with $security.tlsSecret }}
-        - name: tls
-          secret: { secretName: {{ . | quote }}, items: [{ key: ca.crt, path: ca.crt }], optional: true }
-        {{- end }}
-          {{- else if $security.enabled }}
-            - --command-config=/var/lib/purlin/data/admin.properties
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/purlin, readOnly: true }
-      # It logs in as commands in pod 0 do. Only a pod on the same machine can share that volume.
-      volumes:
-        - name: data
+        {{- else }}
           persistentVolumeClaim: { claimName: data-{{ $name }}-0 }
+      # It logs in as commands in pod 0 do. Only a pod on the same machine can share that volume.
       affinity:
         podAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { statefulset.kubernetes.io/pod-name: {{ $name }}-0 }
+        {{- end }}
           {{- end }}
 {{- end -}}
 
