@@ -227,6 +227,15 @@ groups:
           summary: "Jobs of a share group on {{ $labels.instance }} may never be delivered: {{ $labels.code }}"
           runbook: docs/operating/MONITORING.md#purlinjobsatrisk
 
+      - alert: PurlinGroupNearRetention
+        expr: purlin_group_retention_left_seconds
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "In {{ $value | humanizeDuration }}, retention may delete records of {{ $labels.topic }} that the group {{ $labels.group }} has not read"
+          runbook: docs/operating/MONITORING.md#purlingroupnearretention
+
       - alert: PurlinMirrorLagging
         expr: max by (job, mirror) (purlin_mirror_lag_seconds) > 300
         for: 5m

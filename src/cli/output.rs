@@ -124,7 +124,7 @@ pub(super) fn table<T: Serialize>(columns: &[&str], rows: &[T]) -> Result<String
     table_of_values(columns, &mut rows.iter().map(serde_json::to_value))
 }
 
-/// Not generic, so that it is compiled once.
+/// Not generic, so that it is compiled once. A column such as `age` shows the key `age_ms` with a unit.
 fn table_of_values(
     columns: &[&str],
     rows: &mut dyn Iterator<Item = serde_json::Result<serde_json::Value>>,
@@ -135,7 +135,12 @@ fn table_of_values(
     table.set_header(columns.iter().map(heading));
     for row in rows {
         let row = row.map_err(io::Error::from)?;
-        table.add_row(columns.iter().map(|column| cell(row.get(*column))));
+        let span =
+            |column| row.get(format!("{column}_ms"))?.as_i64().map(crate::types::span::rounded);
+        table.add_row(columns.iter().map(|column| match row.get(*column) {
+            None => span(column).unwrap_or_else(|| cell(None)),
+            value => cell(value),
+        }));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));

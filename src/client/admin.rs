@@ -6,6 +6,7 @@ mod deletions;
 mod groups;
 pub mod health;
 mod partitions;
+pub mod positions;
 mod replicas;
 mod reports;
 mod share;

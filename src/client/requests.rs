@@ -66,6 +66,17 @@ pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
     OffsetFetchRequest { groups, group_id, topics: None, ..Default::default() }
 }
 
+/// As [`offset_fetch`], with the details of each position.
+pub fn positions(groups: &[&str]) -> OffsetFetchRequest {
+    let mut request = offset_fetch(groups);
+    for group in &mut request.groups {
+        group
+            .unknown_tagged_fields
+            .push(purlin_messages::types::tags::POSITION_TAG, Default::default());
+    }
+    request
+}
+
 /// One partition of a [`fetch`].
 pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize) -> FetchPartition {
     FetchPartition {

@@ -149,7 +149,9 @@ pub(super) async fn partition_lags(
         for topic in topics {
             for (partition, (start, end)) in admin.offsets(topic).await.ok()? {
                 let offset = committed.get(&(topic.clone(), partition)).map(|at| at.offset.0);
-                let lag = u64::try_from(end.0 - offset.unwrap_or(0).max(start.0)).unwrap_or(0);
+                let lag =
+                    crate::types::lag::lag(offset.map_or(start, crate::types::Offset), start, end)
+                        .unsigned_abs();
                 let topic = topic.clone();
                 partitions.push(PartitionLag { topic, partition, offset, end: end.0, lag });
             }

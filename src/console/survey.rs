@@ -8,9 +8,10 @@ use crate::client::{Cluster, Error};
 use crate::limits::console::NODE_WAIT_MS;
 use crate::protocol::Request;
 use crate::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use crate::types::lag::{Detail, GroupPosition};
 use crate::types::tags::TIER_USAGE_TAG;
 use crate::types::tier_usage::TierUsage;
-use crate::types::{LeaderEpoch, NodeId};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -111,9 +112,12 @@ impl Bounds {
         Some((self.end? - self.start?).max(0))
     }
 
-    /// Records that are still there to be read after `committed`.
+    pub(super) fn position(self, committed: Offset, detail: Option<Detail>) -> GroupPosition {
+        GroupPosition::new(committed, self.start.map(Offset).zip(self.end.map(Offset)), detail)
+    }
+
     pub(super) fn lag(self, committed: i64) -> Option<i64> {
-        Some((self.end? - committed.max(self.start?)).max(0))
+        self.position(Offset(committed), None).lag
     }
 }
 

@@ -249,23 +249,21 @@ impl Coordinators {
     /// How far the groups of this node's shards have come, for metrics.
     #[must_use]
     pub fn committed(&self) -> Vec<Committed> {
-        self.committed_where(|_| true, usize::MAX)
-    }
-
-    /// The first `count_max` of [`Self::committed`] that are wanted. A copy of all can be larger than the state.
-    #[doc(hidden)]
-    pub fn committed_where(
-        &self,
-        is_wanted: fn(&Committed) -> bool,
-        count_max: usize,
-    ) -> Vec<Committed> {
         let mut all = Vec::new();
         for shard in self.groups.all() {
             shard.inspect(|groups| {
-                let rows = groups.committed().map(|(whose, offset)| Committed { whose, offset });
-                let room = count_max - all.len();
-                all.extend(rows.filter(is_wanted).take(room));
+                all.extend(groups.committed().map(|(whose, offset)| Committed { whose, offset }));
             });
+        }
+        all
+    }
+
+    /// About the first `count_max` of [`Self::committed`], by group and topic.
+    #[doc(hidden)]
+    pub fn topic_offsets(&self, mut count_max: usize) -> Vec<group::TopicOffsets> {
+        let mut all = Vec::new();
+        for shard in self.groups.all() {
+            shard.inspect(|groups| groups.list_offsets(&mut all, &mut count_max));
         }
         all
     }

@@ -85,6 +85,10 @@ impl Topics for ImageTopics<'_> {
         ancestors.first()?.ends.get(usize::try_from(index.0).ok()?).copied()
     }
 
+    fn log_start(&self, topic: TopicId, index: PartitionIndex) -> Offset {
+        self.0.topic_by_id(topic).map_or(Offset::ZERO, |topic| topic.bounds(index).start())
+    }
+
     fn is_single_node(&self) -> bool {
         self.0.state().broker_count() <= 1
     }

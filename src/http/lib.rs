@@ -18,6 +18,7 @@ mod caller;
 mod confluent;
 mod error;
 mod forward;
+mod groups;
 mod host;
 mod leaders;
 mod listener;

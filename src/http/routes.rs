@@ -43,6 +43,9 @@ static ROUTES: &[Route] = routes! {
     POST "/v1/queues/*/receive" "receive" => crate::queues::receive,
     POST "/v1/queues/*/ack" "ack" => crate::queues::ack,
 
+    // Consumer groups.
+    GET "/v1/groups/*" "group" => crate::groups::get,
+
     // The description of the routes above.
     GET "/v1/openapi.json" "openapi" => openapi,
 

@@ -50,12 +50,7 @@ pub struct TierReport {
 
 /// The time since `time`, such as `3 min`.
 pub(super) fn age(time: TimestampMs) -> String {
-    match SystemClock.now().since(time).0.max(0) / 1_000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7_200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
-        seconds => format!("{} d", seconds / 86_400),
-    }
+    crate::types::span::rounded(SystemClock.now().since(time).0)
 }
 
 fn names<'a>(job: &Job<'a>, filter: impl Fn(&Topic) -> bool) -> Vec<&'a str> {

@@ -4,6 +4,7 @@ use crate::env::sync::Mutex;
 use crate::security::access::Session;
 use crate::types::audit;
 use crate::types::health::Report;
+use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
 use std::fmt;
 use std::net::Shutdown;
@@ -31,10 +32,15 @@ pub struct Hooks {
     pub tap: Option<Arc<dyn super::Tap>>,
 }
 
-/// The source of the node's health report, and of audits on demand.
+/// A committed offset, after its partition.
+pub type CommittedAt = ((TopicId, PartitionIndex), Offset);
+
+/// The source of the node's health report, and of what is measured on demand.
 pub trait Reporter: fmt::Debug + Send + Sync {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report>;
     fn verify(&self, request: audit::Request) -> BoxFuture<'static, audit::Reply>;
+    /// The age of the next record after each of these offsets, in milliseconds, where that is known.
+    fn ages_ms(self: Arc<Self>, offsets: Vec<CommittedAt>) -> BoxFuture<'static, Vec<Option<i64>>>;
     /// Authorises and serves a request of `purlin mirror`. Both it and the reply are JSON.
     fn mirror(&self, session: Arc<Session>, request: &[u8]) -> BoxFuture<'static, Vec<u8>>;
 }

@@ -54,6 +54,7 @@ pub use decoders::decoder_threads;
 pub use delegated::Delegated;
 pub use errors::partition_code;
 pub use hooks::ClientSockets;
+pub use hooks::CommittedAt;
 pub use hooks::Hooks;
 pub use hooks::Reporter;
 pub use login::Listener;

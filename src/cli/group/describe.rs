@@ -1,14 +1,15 @@
 //! `purlin group describe`.
 
-use super::explained;
-use super::partitions::{Lags, lag};
+use super::{explained, position_columns, share_position};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::output::{printable, table};
 use crate::cli::text::counted;
 use crate::client::Admin;
+use crate::client::admin::positions::PositionReader;
 use crate::client::admin::streams::{self, MemberTasks, STREAMS};
 use crate::client::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
+use crate::types::lag::GroupPosition;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +34,9 @@ struct Description {
     state: String,
     assignor: Option<String>,
     coordinator: i32,
-    /// Records that it has not read, over all partitions.
-    lag: Option<i64>,
+    /// Over all partitions in which it has committed.
+    #[serde(flatten)]
+    total: GroupPosition,
     partitions: Vec<PartitionRow>,
     members: Vec<MemberRow>,
     /// Those that are set; only for a share group.
@@ -65,7 +67,8 @@ struct PartitionRow {
     committed: Option<i64>,
     log_start_offset: Option<i64>,
     log_end_offset: Option<i64>,
-    lag: Option<i64>,
+    #[serde(flatten)]
+    position: GroupPosition,
     client: Option<String>,
     host: Option<String>,
     member: Option<String>,
@@ -89,24 +92,23 @@ struct MemberRow {
 
 pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let mut lags = Lags::default();
+    let positions = PositionReader::new(&admin);
     let mut descriptions = Vec::new();
     for group in &args.groups {
         let info = match admin.describe_group(group).await {
             Ok(info) => info,
             Err(error) => return Err(explained(&admin, group, error, Failure::from).await),
         };
-        descriptions.push(describe(&admin, &mut lags, info).await?);
+        descriptions.push(describe(&admin, &positions, info).await?);
     }
     args.cluster.output.each(&descriptions, |it| as_text(it, args.members))
 }
 
 async fn committed_rows(
-    admin: &Admin,
-    lags: &mut Lags,
+    positions: &PositionReader<'_>,
     info: &GroupInfo,
 ) -> Result<Vec<PartitionRow>, Failure> {
-    let committed = admin.committed(&info.group).await?;
+    let committed = positions.of(&info.group).await?;
     let mut owners: BTreeMap<&TopicPartition, &GroupMember> = BTreeMap::new();
     for member in &info.members {
         owners.extend(member.partitions.iter().map(|partition| (partition, member)));
@@ -115,16 +117,16 @@ async fn committed_rows(
     let mut partitions = Vec::new();
     for place in all {
         let (topic, partition) = place;
-        let range = lags.range(admin, topic, *partition).await;
-        let at = committed.get(place).map(|committed| committed.offset);
+        let range = positions.range(place).await;
+        let at = committed.get(place);
         let owner = owners.get(place);
         partitions.push(PartitionRow {
             topic: topic.clone(),
             partition: *partition,
-            committed: at.map(|offset| offset.0),
+            committed: at.map(|at| at.committed.0),
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
-            lag: at.zip(range).map(|(at, range)| lag(at, range)),
+            position: at.map(|at| at.position).unwrap_or_default(),
             client: owner.map(|owner| owner.client_id.clone()),
             host: owner.map(|owner| owner.host.clone()),
             member: owner.map(|owner| owner.id.clone()),
@@ -136,12 +138,12 @@ async fn committed_rows(
 
 async fn share_rows(
     admin: &Admin,
-    lags: &mut Lags,
+    positions: &PositionReader<'_>,
     info: &GroupInfo,
 ) -> Result<Vec<PartitionRow>, Failure> {
     let mut partitions = Vec::new();
     for (place, at) in admin.share_offsets(&info.group).await? {
-        let range = lags.range(admin, &place.0, place.1).await;
+        let range = positions.range(&place).await;
         let members = info.members.iter().filter(|it| it.partitions.contains(&place)).count();
         partitions.push(PartitionRow {
             topic: place.0,
@@ -149,7 +151,7 @@ async fn share_rows(
             committed: None,
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
-            lag: at.lag,
+            position: share_position(at.lag),
             client: None,
             host: None,
             member: None,
@@ -159,18 +161,23 @@ async fn share_rows(
     Ok(partitions)
 }
 
-async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Description, Failure> {
+async fn describe(
+    admin: &Admin,
+    positions: &PositionReader<'_>,
+    info: GroupInfo,
+) -> Result<Description, Failure> {
     let (partitions, configs) = if info.kind == SHARE {
         // Reading configs takes a permission of its own.
         let configs = admin.describe_group_configs(&info.group).await.ok().map(|all| {
             let set = all.into_iter().filter(|entry| entry.source == "group");
             set.map(|entry| ConfigRow { key: entry.name, value: entry.value }).collect()
         });
-        (share_rows(admin, lags, &info).await?, configs)
+        (share_rows(admin, positions, &info).await?, configs)
     } else {
-        (committed_rows(admin, lags, &info).await?, None)
+        (committed_rows(positions, &info).await?, None)
     };
-    let total = partitions.iter().filter_map(|row| row.lag).reduce(|sum, lag| sum + lag);
+    let has_begun = |row: &&PartitionRow| row.committed.or(row.position.lag).is_some();
+    let total = GroupPosition::total(partitions.iter().filter(has_begun).map(|row| row.position));
     if let Some(problem) = streams::problem(admin, &info).await {
         crate::cli::failure::warn(&problem);
     }
@@ -190,7 +197,7 @@ async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Des
         state: info.state,
         assignor: (!info.assignor.is_empty()).then_some(info.assignor),
         coordinator: info.coordinator.0,
-        lag: total,
+        total,
         partitions,
         members: info.members.into_iter().map(member).collect(),
         configs,
@@ -207,7 +214,13 @@ fn by_topic(partitions: &[TopicPartition]) -> Vec<String> {
 }
 
 fn as_text(description: &Description, members: bool) -> Result<String, Failure> {
-    let lag = description.lag.map(|lag| format!(", lag {lag}")).unwrap_or_default();
+    let GroupPosition { lag, deleted_unread, .. } = description.total;
+    let has_commits = description.partitions.iter().any(|row| row.committed.is_some());
+    let lag =
+        lag.map(|lag| format!(", lag {lag}")).or(has_commits.then(|| ", lag unknown".to_owned()));
+    let deleted =
+        deleted_unread.filter(|count| *count > 0).map(|count| format!(", {count} deleted unread"));
+    let lag: String = lag.into_iter().chain(deleted).collect();
     let mut text = format!(
         "group {} ({}, {}, {}, coordinator {}{lag})\n",
         printable(&description.group),
@@ -241,7 +254,8 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
             text.push_str(&format!("\n{}", table(&["key", "value"], configs)?));
         }
     } else if !description.partitions.is_empty() {
-        let mut columns = vec!["topic", "partition", "committed", "log_end_offset", "lag"];
+        let mut columns = vec!["topic", "partition", "committed", "log_end_offset"];
+        columns.extend(position_columns(description.partitions.iter().map(|row| row.position)));
         if !description.members.is_empty() {
             columns.extend(["client", "host", "member"]);
         }

@@ -2,7 +2,6 @@
 
 mod alter;
 mod describe;
-mod partitions;
 mod redrive;
 mod seek;
 
@@ -11,12 +10,13 @@ use super::coordinated::Listed;
 use super::failure::{Failure, did_you_mean};
 use super::output::printable;
 use super::selection::Selection;
-use crate::client::admin::{SHARE, TopicPartition};
+use crate::client::admin::positions::PositionReader;
+use crate::client::admin::{GroupListing, SHARE, TopicPartition};
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
+use crate::types::lag::GroupPosition;
 use crate::types::text::shell_word;
 use futures::StreamExt as _;
-use partitions::Lags;
 use serde::Serialize;
 
 /// Groups whose offsets are asked for at one time.
@@ -82,42 +82,56 @@ struct GroupRow {
     coordinator: i32,
     /// Partitions that it has committed offsets of.
     partitions: Option<usize>,
-    /// Records that it has not read, over all of them.
-    lag: Option<i64>,
+    /// Over all of them.
+    #[serde(flatten)]
+    position: GroupPosition,
+}
+
+/// The columns for these positions. Those that would show nothing are left out.
+fn position_columns(rows: impl Iterator<Item = GroupPosition> + Clone) -> Vec<&'static str> {
+    let is_behind = |row: GroupPosition| row.lag > Some(0) && row.age_ms.is_some();
+    let age = rows.clone().any(is_behind).then_some("age");
+    let deleted = rows.map(|row| row.deleted_unread).max().flatten() > Some(0);
+    [Some("lag"), age, deleted.then_some("deleted_unread")].into_iter().flatten().collect()
+}
+
+/// A share group has a lag of its own kind, and neither of the other figures.
+fn share_position(lag: Option<i64>) -> GroupPosition {
+    GroupPosition { lag, ..GroupPosition::default() }
 }
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let admin = args.admin().await?;
     let complete = Listed::Groups.ensure_complete(&admin).await;
     let groups = admin.list_groups().await?;
-    let all = futures::stream::iter(groups).map(|group| async {
+    let positions = PositionReader::new(&admin);
+    let row = async |group: GroupListing| {
         // A group may vanish between the two questions.
-        if group.kind.as_deref() == Some(SHARE) {
+        let (partitions, position) = if group.kind.as_deref() == Some(SHARE) {
             let shared = admin.share_offsets(&group.group).await.ok();
-            return (group, None, shared);
-        }
-        let committed = admin.committed(&group.group).await.ok();
-        (group, committed, None)
-    });
-    let mut all = std::pin::pin!(all.buffered(ASKED_AT_ONCE));
-    let mut lags = Lags::default();
-    let mut rows = Vec::new();
-    while let Some((group, committed, shared)) = all.next().await {
-        let lag = match &committed {
-            Some(committed) => lags.total(&admin, committed).await,
-            None => shared.iter().flatten().filter_map(|(_, at)| at.lag).reduce(|a, b| a + b),
+            let lags = shared.iter().flatten().filter_map(|(_, at)| at.lag);
+            let lag = lags.reduce(|sum, lag| sum + lag);
+            (shared.map(|all| all.len()), share_position(lag))
+        } else {
+            let found = positions.of(&group.group).await.ok();
+            let total = GroupPosition::total(found.iter().flatten().map(|(_, at)| at.position));
+            (found.map(|all| all.len()), total)
         };
-        rows.push(GroupRow {
+        GroupRow {
             group: group.group,
             kind: group.kind,
             protocol: group.protocol,
             state: group.state,
             coordinator: group.coordinator.0,
-            partitions: committed.map(|all| all.len()).or(shared.map(|all| all.len())),
-            lag,
-        });
-    }
-    args.output.rows(&["group", "type", "state", "coordinator", "partitions", "lag"], &rows)?;
+            partitions,
+            position,
+        }
+    };
+    let rows = futures::stream::iter(groups).map(&row).buffered(ASKED_AT_ONCE);
+    let rows: Vec<GroupRow> = rows.collect().await;
+    let mut columns = vec!["group", "type", "state", "coordinator", "partitions"];
+    columns.extend(position_columns(rows.iter().map(|row| row.position)));
+    args.output.rows(&columns, &rows)?;
     complete
 }
 

@@ -1,16 +1,17 @@
 //! `purlin group seek`.
 
-use super::partitions::{Lags, lag};
 use super::{changed, explained, has_members};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
+use crate::client::admin::positions::PositionReader;
 use crate::client::admin::{SHARE, TopicPartition};
 use crate::client::{Admin, StartAt, requests};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
+use crate::types::lag::lag;
 use crate::types::text::shell_word;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -109,15 +110,15 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     if let Err(error) = moved {
         return Err(explained(&admin, group, error, changed(group)).await);
     }
-    let mut lags = Lags::default();
+    let positions = PositionReader::new(&admin);
     let mut rows = Vec::new();
     for (place, to) in offsets {
-        let range = lags.range(&admin, &place.0, place.1).await;
+        let range = positions.range(&place).await;
         let from = committed.get(&place).copied().flatten();
         rows.push(SeekRow {
             from: from.map(|from| from.0),
             to: to.0,
-            lag: range.map(|range| lag(to, range)),
+            lag: range.map(|(start, end)| lag(to, start, end)),
             topic: place.0,
             partition: place.1,
             moved: !args.dry_run && from != Some(to),

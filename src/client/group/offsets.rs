@@ -8,6 +8,7 @@ use purlin_base::protocol::messages::offset_commit::{
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, OffsetFetchResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_messages::types::lag::Detail;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,6 +104,24 @@ pub(crate) async fn fetch_as(
         }
     }
     Ok(found)
+}
+
+/// Every committed offset of the group, with what its coordinator adds about the position.
+pub(crate) async fn fetch_details(
+    coordinator: &Coordinator,
+) -> Result<Vec<((String, i32), Offset, Option<Detail>)>, Error> {
+    let (request, what) = (requests::positions(&[&coordinator.group]), "reading the offsets");
+    let response = coordinator.call(what, &request, FETCH_BY_NAME, code_of_fetch).await?;
+    coordinator.check(what, code_of_fetch(&response))?;
+    let topics = response.groups.iter().flat_map(|group| &group.topics);
+    let rows = topics.flat_map(|topic| {
+        let known = topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO);
+        known.map(|row| {
+            let place = (topic.name.to_string(), row.partition_index.0);
+            (place, row.committed_offset, Detail::of(&row.unknown_tagged_fields))
+        })
+    });
+    Ok(rows.collect())
 }
 
 /// The group's own error, or that of a partition whose offset is held back for a moment.

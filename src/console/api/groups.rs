@@ -3,19 +3,20 @@
 use super::{Call, Error, to_json, topics};
 use crate::client::admin::{GroupListing, GroupMember, TopicPartition};
 use crate::client::cluster::Snapshot;
-use crate::client::requests::{OFFSET_FETCH_BY_NAME, offset_fetch};
+use crate::client::requests::{OFFSET_FETCH_BY_NAME, positions};
 use crate::console::session::Session;
 use crate::console::survey::{self, Bounds, ByPartition};
 use crate::limits::console::{GROUPS_PER_REQUEST, LAG_SORT_GROUPS_MAX};
 use crate::security::access::{Operation, Resource};
-use crate::types::NodeId;
+use crate::types::lag::{Detail, GroupPosition};
+use crate::types::{NodeId, Offset};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-type Offsets = BTreeMap<TopicPartition, i64>;
+type Offsets = BTreeMap<TopicPartition, (Offset, Option<Detail>)>;
 
 /// The share groups or other groups that the caller may see, by name, and the coordinators that did
 /// not respond.
@@ -76,7 +77,7 @@ async fn committed(
     let mut calls = Vec::new();
     for (node, groups) in by_node {
         for groups in groups.chunks(GROUPS_PER_REQUEST) {
-            let request = offset_fetch(groups);
+            let request = positions(groups);
             calls.push(survey::promptly(async move {
                 let connection = session.cluster.broker(node).await?;
                 connection.call_within(&request, survey::NODE_WAIT, OFFSET_FETCH_BY_NAME).await
@@ -91,7 +92,7 @@ async fn committed(
             for one in topic.partitions.iter().filter(|one| one.committed_offset.0 >= 0) {
                 offsets.insert(
                     (topic.name.to_string(), one.partition_index.0),
-                    one.committed_offset.0,
+                    (one.committed_offset, Detail::of(&one.unknown_tagged_fields)),
                 );
             }
         }
@@ -121,14 +122,20 @@ impl Progress {
         Self { committed, bounds }
     }
 
-    /// Unknown unless the group has offsets, and all their partitions have responded.
-    fn lag(&self, group: &str) -> Option<i64> {
-        let offsets = self.committed.get(group).filter(|offsets| !offsets.is_empty())?;
-        offsets.iter().map(|((topic, number), at)| self.bounds.get(topic, *number)?.lag(*at)).sum()
+    fn bounds(&self, (topic, number): &TopicPartition) -> Bounds {
+        self.bounds.get(topic, *number).copied().unwrap_or_default()
+    }
+
+    fn total(&self, group: &str) -> GroupPosition {
+        let offsets = self.committed.get(group).into_iter().flatten();
+        GroupPosition::total(
+            offsets.map(|(place, (at, detail))| self.bounds(place).position(*at, *detail)),
+        )
     }
 
     fn summary(&self, group: &GroupListing, members: Option<usize>) -> Value {
         let offsets = self.committed.get(&group.group).into_iter().flat_map(BTreeMap::keys);
+        let position = self.total(&group.group);
         json!({
             "id": group.group,
             "type": group.kind,
@@ -136,7 +143,9 @@ impl Progress {
             "coordinator": group.coordinator,
             "members": members,
             "topics": offsets.map(|(topic, _)| topic).collect::<BTreeSet<_>>(),
-            "lag": self.lag(&group.group),
+            "lag": position.lag,
+            "age_ms": position.age_ms,
+            "deleted_unread": position.deleted_unread,
         })
     }
 }
@@ -156,7 +165,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
             return Err(Error::BadRequest(format!("{limit}; narrow them down with a search")));
         }
         let progress = Progress::of(call, &session, &snapshot, &groups, &[]).await;
-        groups.sort_by_cached_key(|one| Reverse(progress.lag(&one.group)));
+        groups.sort_by_cached_key(|one| Reverse(progress.total(&one.group).lag));
         of_all = Some(progress);
     }
     let page = params.page(groups)?;
@@ -194,7 +203,7 @@ pub(super) async fn of_topic(call: &Call<'_>, topic: &str) -> Result<String, Err
         members.is_some_and(|count| count > 0)
             || progress.committed.get(&one.group).is_some_and(|offsets| !offsets.is_empty())
     });
-    rows.sort_by_cached_key(|(one, _)| Reverse(progress.lag(&one.group)));
+    rows.sort_by_cached_key(|(one, _)| Reverse(progress.total(&one.group).lag));
     let page = params.page(rows)?.map(|(one, members)| progress.summary(one, members));
     to_json(&json!({ "groups": page, "missing_nodes": missing }))
 }
@@ -239,20 +248,23 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let offsets = progress.committed.get(id).unwrap_or(&no_offsets);
     let places: BTreeSet<&TopicPartition> = offsets.keys().chain(&assigned).collect();
     let mut places: Vec<&TopicPartition> = places.into_iter().collect();
-    let bounds = |(topic, number): &TopicPartition| {
-        progress.bounds.get(topic, *number).copied().unwrap_or_default()
+    let position = |place: &TopicPartition| {
+        let known =
+            offsets.get(place).map(|(at, detail)| progress.bounds(place).position(*at, *detail));
+        known.unwrap_or_default()
     };
-    let lag = |place: &TopicPartition| bounds(place).lag(*offsets.get(place)?);
     if by_lag {
-        places.sort_by_cached_key(|place| Reverse(lag(place)));
+        places.sort_by_cached_key(|place| Reverse(position(place).lag));
     }
     let partitions = params.page(places)?.map(|place| {
         json!({
             "topic": place.0,
             "partition": place.1,
-            "committed": offsets.get(place),
-            "end_offset": bounds(place).end,
-            "lag": lag(place),
+            "committed": offsets.get(place).map(|(at, _)| at.0),
+            "end_offset": progress.bounds(place).end,
+            "lag": position(place).lag,
+            "age_ms": position(place).age_ms,
+            "deleted_unread": position(place).deleted_unread,
             "member": owners.get(place).map(|member| &member.id),
         })
     });

@@ -88,16 +88,17 @@ export interface OffsetPreview {
   members: number
   offsets: { topic: string; partition: number; committed: Maybe<number>; offset: number; lag: Maybe<number> }[]
 }
-export interface Group {
+export interface Position { lag: Maybe<number>; age_ms: Maybe<number>; deleted_unread: Maybe<number> }
+export interface Group extends Position {
   id: string; type: Maybe<string>; state: Maybe<string>; coordinator: number; members: Maybe<number>
-  topics: string[]; lag: Maybe<number>
+  topics: string[]
 }
 export interface GroupDetail {
   group: Group; assignor: Maybe<string>
   members: { id: string; instance_id: Maybe<string>; client_id: string; host: string; partitions: number; tasks?: { process: string; active_tasks: string[]; standby_tasks: string[] } }[]
-  partitions: Paged<{
+  partitions: Paged<Position & {
     topic: string; partition: number; committed: Maybe<number>; end_offset: Maybe<number>
-    lag: Maybe<number>; member: Maybe<string>
+    member: Maybe<string>
   }>
 }
 

@@ -85,6 +85,11 @@ pub trait Topics {
     fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<crate::types::Offset> {
         None
     }
+    /// The log start offset that the cluster has decided.
+    #[doc(hidden)]
+    fn log_start(&self, _: TopicId, _: PartitionIndex) -> crate::types::Offset {
+        crate::types::Offset::ZERO
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

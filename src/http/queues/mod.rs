@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 const GROUP_BYTES_MAX: usize = 1024;
 
-fn group_of(call: &Call) -> Result<&str, Error> {
+pub(crate) fn group_of(call: &Call) -> Result<&str, Error> {
     let group = call.name(0);
     if group.trim().is_empty() || group.len() > GROUP_BYTES_MAX {
         let message = format!("a group's name has 1 to {GROUP_BYTES_MAX} bytes, and is not blank");

@@ -158,6 +158,16 @@ table! {
         cure: "Wait until it has caught up. If it lasts, check its CPU and the network between \
             the rpc ports.",
     }
+    GROUP_RECORDS_DELETED = "group_records_deleted", Notice {
+        meaning: "Within the last hour, records were deleted before an [active \
+            group](../operating/MONITORING.md#consumer-groups) had committed them.",
+        cure: "Raise the topic's retention, and produce them again if the group needs them.",
+    }
+    GROUP_RETENTION_NEAR = "group_retention_near", Notice {
+        meaning: "The next record of an [active group](../operating/MONITORING.md#consumer-groups) \
+            has used up three quarters of its retention.",
+        cure: "Raise the topic's retention, add consumers, or delete a group that is not used.",
+    }
     HISTORY_FORKED = "history_forked", Impaired, alarm, of_cluster {
         meaning: "The cluster lost committed changes in a rollback, and the named node [has the \
             only copy](../operating/RECOVERY.md#a-forked-history).",

@@ -3,12 +3,14 @@
 pub mod audit;
 pub mod findings;
 pub mod health;
+pub mod lag;
 pub mod positions;
 pub mod queues;
 pub mod rebalance;
 pub mod receipts;
 pub mod redrive;
 pub mod registry;
+pub mod span;
 pub mod tags;
 pub mod tier_usage;
 

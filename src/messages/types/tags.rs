@@ -48,3 +48,6 @@ pub const UNSAVED_TAG: u32 = 10_503;
 pub const RESTORE_POINT_TAG: u32 = 10_502;
 /// DescribeCluster: `purlin mirror`. A stored offset: that a mirror has copied it.
 pub const MIRROR_TAG: u32 = 10_600;
+/// A group of OffsetFetch: requests the details of its position, and each partition carries them.
+/// A stored offset: how much was deleted unread.
+pub const POSITION_TAG: u32 = 10_700;

@@ -24,6 +24,7 @@ pub enum Service {
     Audit,
     Bucket,
     Delivery,
+    Lag,
     Login,
     Mirror,
     Registry,

@@ -136,6 +136,16 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node has no bucket".to_owned())))
     }
 
+    /// A call for the positions of groups. Declined by default.
+    #[doc(hidden)]
+    fn lag(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node has no partitions".to_owned())))
+    }
+
     /// A call for the administrator's login. Declined by default.
     #[doc(hidden)]
     fn login(

@@ -520,7 +520,7 @@ impl ControlPeer {
                 }
             };
         }
-        by_service!(Audit Bucket Delivery Login Mirror Registry Transaction)
+        by_service!(Audit Bucket Delivery Lag Login Mirror Registry Transaction)
     }
 
     /// Asks the node who it is: a round trip through all of it, unlike a probe.

@@ -75,6 +75,8 @@ pub(super) trait Cluster {
     async fn delivery(call: Call) -> Answer;
     /// The administrator's login, for a node that has none.
     async fn login(call: Call) -> Answer;
+    /// The ends and the next records of partitions, for the positions of groups.
+    async fn lag(call: Call) -> Answer;
 }
 
 /// Between members of the Raft group.
@@ -135,7 +137,7 @@ macro_rules! numbered {
 }
 
 numbered!(ClusterRequest, ClusterResponse, {
-    10 => Registry, 11 => Bucket, 12 => Mirror, 13 => Login,
+    10 => Registry, 11 => Bucket, 12 => Mirror, 13 => Login, 14 => Lag,
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
     7 => Ping, 8 => Ticket, 9 => Delivery,
 });
@@ -303,6 +305,11 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     async fn mirror(self, _: Context, call: Call) -> Answer {
         self.check_member()?;
         self.handler.mirror(self.caller, call.payload).await
+    }
+
+    async fn lag(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.lag(self.caller, call.payload).await
     }
 
     async fn login(self, _: Context, call: Call) -> Answer {

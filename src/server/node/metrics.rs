@@ -2,6 +2,7 @@
 //!
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
+use super::lag::Reading;
 use super::running::Services;
 use crate::delivery::state::Totals;
 use crate::env::{spawn, usage};
@@ -212,11 +213,39 @@ fn partitions(out: &mut Page, services: &Services) {
 
 /// How far the groups are behind that this node coordinates.
 fn groups(out: &mut Page, services: &Services) {
+    let readings = services.lags.readings();
+    let rows = |figure: fn(&Reading) -> Option<i64>| {
+        let rows =
+            readings.iter().filter_map(|one| Some(((&*one.group, &*one.topic), figure(one)?)));
+        largest(rows)
+            .into_iter()
+            .map(|((group, topic), value)| ([group, topic].map(str::to_owned), value))
+    };
+    let in_seconds = |(labels, ms): ([String; 2], i64)| (labels, ms as f64 / 1000.0);
+    let labels = ["group", "topic"];
+    let help = "Offsets that a group has yet to read; on its coordinator.";
+    out.gauges("purlin_group_lag_records", help, labels, rows(|one| one.position.lag));
+    let help = "The age of the oldest of a group's next records; 0 with nothing to read.";
     out.gauges(
-        "purlin_group_lag_records",
-        "Records between a group's committed offsets and the end; on its coordinator.",
-        ["group", "topic"],
-        largest(services.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
+        "purlin_group_lag_seconds",
+        help,
+        labels,
+        rows(|one| one.position.age_ms).map(in_seconds),
+    );
+    let help = "Offsets that were deleted before a group had committed them.";
+    out.gauges(
+        "purlin_group_deleted_unread_offsets",
+        help,
+        labels,
+        rows(|one| one.position.deleted_unread),
+    );
+    let help =
+        "Until retention overtakes an active group; only in the last quarter of the retention.";
+    out.gauges(
+        "purlin_group_retention_left_seconds",
+        help,
+        labels,
+        rows(|one| one.threat?.left_ms).map(in_seconds),
     );
 }
 

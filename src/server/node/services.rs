@@ -65,6 +65,10 @@ impl ControlHandler for ControlService {
         crate::mirror::serve_peer(&self.mirrors, &request).await
     }
 
+    async fn lag(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        super::lag::serve_peer(&self.handles, &request).await
+    }
+
     async fn login(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let is_open = || Declined("this node is not secure".to_owned());
         self.admin_file.as_ref().ok_or_else(is_open)?.serve_peer(&request).await

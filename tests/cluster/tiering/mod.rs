@@ -9,6 +9,7 @@ mod losses;
 mod mistakes;
 mod operations;
 mod points;
+mod positions;
 mod reads;
 mod retention;
 mod settings;

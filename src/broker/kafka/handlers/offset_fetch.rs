@@ -10,7 +10,9 @@ use crate::protocol::messages::offset_fetch::{
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopicResult,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::lag::Detail;
 use crate::types::{LeaderEpoch, Offset};
+use std::sync::Arc;
 
 /// First version with several groups in one request.
 pub(in crate::kafka) const BATCHED_SINCE: i16 = 8;
@@ -48,7 +50,32 @@ pub(in crate::kafka) async fn handle(
         results.push(result);
         groups::rest_after(done).await;
     }
+    add_ages(broker, &mut results).await;
     OffsetFetchResponse { groups: results, ..Default::default() }
+}
+
+/// Completes the details of positions, which only Purlin's tools ask for.
+async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
+    let (mut offsets, mut rows) = (Vec::new(), Vec::new());
+    for topic in groups.iter_mut().flat_map(|group| &mut group.topics) {
+        let mut id = None;
+        for row in &mut topic.partitions {
+            let Some(detail) = Detail::of(&row.unknown_tagged_fields) else { continue };
+            id =
+                id.or_else(|| Some(broker.context.metadata.image().topic_by_name(&topic.name)?.id));
+            if let Some(id) = id {
+                offsets.push(((id, row.partition_index), row.committed_offset));
+                rows.push((row, detail));
+            }
+        }
+    }
+    let Some(reporter) = broker.hooks.reporter.as_ref().filter(|_| !rows.is_empty()) else {
+        return;
+    };
+    for ((row, detail), age_ms) in rows.into_iter().zip(Arc::clone(reporter).ages_ms(offsets).await)
+    {
+        row.unknown_tagged_fields = Detail { age_ms, ..detail }.to_fields();
+    }
 }
 
 async fn fetch(

@@ -1,12 +1,12 @@
 // Consumer groups and their lag.
 
-/** @import { Group, GroupDetail, Maybe, Page, Paged, Rights, ShareGroups, View } from '../types' */
+/** @import { Column, Group, GroupDetail, Maybe, Page, Paged, Position, Rights, ShareGroups, View } from '../types' */
 import { deleteGroup } from '../actions/groups.js'
 import { resetOffsets } from '../actions/offsets.js'
 import { Chart } from '../chart.js'
 import { actionButton } from '../dialog.js'
 import { h, update } from '../dom.js'
-import { UNKNOWN, count, counted, short, withQuery } from '../format.js'
+import { UNKNOWN, count, counted, duration, short, withQuery } from '../format.js'
 import { card, empty, groupLink, memberCard, meter, missingNodes, muted, name, pagedTable, passed, searchBox, some, stat, status, table, topicLink } from '../widgets.js'
 import { shareGroupColumns } from './share-groups.js'
 import { topicFrame } from './topics.js'
@@ -19,6 +19,18 @@ function lagCell(rows) {
   const largest = Math.max(1, ...rows.map((row) => row.lag ?? 0))
   return (/** @type {{ lag: Maybe<number> }} */ { lag }) =>
     (lag === null ? UNKNOWN : h('span', { class: 'inline' }, count(lag), meter(lag / largest, 'info')))
+}
+
+/**
+ * The columns after the lag. That of deleted records is there only if some row has any.
+ * @param {Position[]} rows
+ * @returns {Column<Position>[]}
+ */
+function positionColumns(rows) {
+  /** @type {Column<Position>[]} */
+  const columns = [{ title: 'Age', class: 'number minor', cell: (row) => duration(row.age_ms) }]
+  if (rows.some((row) => row.deleted_unread)) columns.push({ title: 'Deleted unread', class: 'number', cell: (row) => count(row.deleted_unread) })
+  return columns
 }
 
 /**
@@ -45,6 +57,7 @@ export function groupsPage(view) {
         { title: 'Members', class: 'number minor', cell: (group) => count(group.members) },
         { title: 'Coordinator', class: 'number minor', cell: (group) => `Node ${group.coordinator}` },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(groups.items) },
+        ...positionColumns(groups.items),
       ], none))
     },
   }
@@ -76,6 +89,7 @@ export function consumersPage(view, topic) {
         { title: 'State', cell: (group) => status(group.state) },
         { title: 'Members on this topic', class: 'number minor', cell: (group) => count(group.members) },
         { title: 'Lag', class: 'number', cell: lagCell(groups.items) },
+        ...positionColumns(groups.items),
       ], empty(queues.total > 0 ? 'No consumer group reads this topic' : 'No group reads this topic', 'Consumers without a group are not listed.')))
       const columns = shareGroupColumns(queues.items).filter(({ title }) => title !== 'Topics').map((column) => ({ ...column, sort: undefined }))
       update(shared, queues.total > 0 && card('Share groups', null, table(queues.items, columns)))
@@ -113,7 +127,9 @@ export function groupPage(view) {
       chart.append(group.lag)
       update(stats,
         stat('State', group.state ?? UNKNOWN, `${group.type ?? 'classic'} protocol`),
-        stat('Lag', count(group.lag), `records in ${counted(partitions.total, 'partition')}`),
+        stat('Lag', count(group.lag), `offsets in ${counted(partitions.total, 'partition')}`),
+        stat('Age', duration(group.age_ms), 'of the oldest next record'),
+        stat('Deleted unread', count(group.deleted_unread), 'offsets, since the first commit'),
         stat('Members', count(group.members), assignor ? name(`${assignor} assignor`) : 'no assignor'),
         stat('Coordinator', `Node ${group.coordinator}`, counted(group.topics.length, 'topic')))
       /** @param {GroupDetail['partitions']['items'][0]} row */
@@ -126,6 +142,7 @@ export function groupPage(view) {
         { title: 'Committed', class: 'number minor', cell: (row) => count(row.committed) },
         { title: 'End offset', class: 'number minor', cell: (row) => count(row.end_offset) },
         { title: 'Lag', sort: 'lag', class: 'number', cell: lagCell(partitions.items) },
+        ...positionColumns(partitions.items),
         { title: '', class: 'number minor', cell: nextRecords },
       ], empty('No offsets are committed'))), memberCard(members))
     },

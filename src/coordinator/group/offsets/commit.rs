@@ -3,7 +3,7 @@
 use super::mirrored::{Author, arriving_offset};
 use super::recreated::Committer;
 use super::store::OFFSET_BYTES;
-use super::{Claim, OffsetKey, OffsetValue, no_topic};
+use super::{Claim, OffsetKey, OffsetValue, may_be_same, no_topic};
 use crate::coordinator::group::api::Response;
 use crate::coordinator::group::record::Record;
 use crate::coordinator::group::step::{Step, Topic};
@@ -14,6 +14,7 @@ use crate::protocol::messages::offset_commit::{
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
@@ -230,6 +231,12 @@ impl Groups {
             }
             // A consumer that fetched this epoch would take the whole log for rewritten.
             value.leader_epoch = LeaderEpoch::NONE;
+        }
+        if step.topics.supports(Feature::GroupPositions)
+            && let Some(old) = self.offsets.store.get(&key.group, &key.topic, partition)
+            && may_be_same(old.topic_id(), topic.id)
+        {
+            old.unread().carry(old.offset, step.topics.log_start(topic.id, partition), &mut value);
         }
         // The group resumes at the fork, and a member that has read beyond it must join again.
         let is_beyond_fork = value.offset != row.committed_offset;

@@ -13,6 +13,8 @@ use crate::protocol::messages::offset_fetch::{
     OffsetFetchPartitionResult,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::lag::Detail;
+use crate::types::tags::POSITION_TAG;
 use crate::types::{Offset, PartitionIndex, TopicId};
 
 /// The first version whose topics are named by id.
@@ -32,10 +34,13 @@ impl Groups {
             Some(topics) => self.fetch_some(step, is_by_id, request, topics),
             None => self.fetch_all(step, is_by_id, request),
         });
-        let (topics, error_code) = match found {
+        let (mut topics, error_code) = match found {
             Ok(topics) => (topics, ErrorCode::None),
             Err(error) => (Vec::new(), error),
         };
+        if group.unknown_tagged_fields.get(POSITION_TAG).is_some() {
+            topics.iter_mut().for_each(|topic| self.add_details(step, &group.group_id, topic));
+        }
         let group_id = group.group_id.clone();
         Response::OffsetFetch(OffsetFetchGroupResult {
             group_id,
@@ -43,6 +48,18 @@ impl Groups {
             error_code,
             ..Default::default()
         })
+    }
+
+    /// Says of each partition what was deleted unread. Only its leader knows the age.
+    fn add_details(&self, step: &Step<'_>, group: &str, topic: &mut OffsetFetchGroupTopicResult) {
+        let Some(id) = step.topics.by_name(&topic.name).map(|known| known.id) else { return };
+        for row in topic.partitions.iter_mut().filter(|row| row.committed_offset >= Offset::ZERO) {
+            if let Some(stored) = self.offsets.store.get(group, &topic.name, row.partition_index) {
+                let start = step.topics.log_start(id, row.partition_index);
+                let deleted_unread = stored.unread().total(stored.offset, start);
+                row.unknown_tagged_fields = Detail { age_ms: None, deleted_unread }.to_fields();
+            }
+        }
     }
 
     /// Whether the caller is what it says it is. Only members of consumer and streams groups say so.

@@ -18,6 +18,7 @@
 //! | `export` | all offsets, for the catalog of tiered storage |
 //! | `mirrored` | offsets from another cluster |
 //! | `recreated` | commits that are meant for a deleted topic of the same name |
+//! | `unread` | offsets that were deleted before their commit |
 //! | `delete` | OffsetDelete, and the end of a group |
 //! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
 
@@ -35,10 +36,12 @@ mod store;
 mod sweep;
 #[cfg(test)]
 pub(super) mod tests;
+mod unread;
 
 pub(super) use claim::Claim;
 pub use mirrored::{CopyMode, GroupType};
 pub(in crate::coordinator) use recreated::OF_DELETED_TOPIC;
+pub use unread::{TopicOffsets, Unread};
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};

@@ -7,6 +7,7 @@
 //! Invariant: a name or a set of details is kept once, and only as long as an offset has it.
 
 use super::mirrored::Author;
+use super::unread::Unread;
 use crate::coordinator::group::record::{OffsetKey, OffsetValue};
 use crate::protocol::Str;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
@@ -88,6 +89,7 @@ struct Details {
     topic_id: TopicId,
     author: Author,
     expire_time: TimestampMs,
+    unread: Unread,
     metadata: Str,
 }
 
@@ -114,6 +116,10 @@ impl Committed {
 
     pub(super) fn author(&self) -> Author {
         self.details.author
+    }
+
+    pub(super) fn unread(&self) -> Unread {
+        self.details.unread
     }
 
     /// What the client left with it.
@@ -195,17 +201,18 @@ impl Store {
             })
     }
 
+    /// Every offset, after its group, topic and partition, in their order.
+    pub(super) fn rows(&self) -> impl Iterator<Item = (&Str, &Str, PartitionIndex, &Committed)> {
+        self.offsets.iter().flat_map(|(place, block)| {
+            let (group, topic) = (&*place.group.0, &*place.topic.0);
+            block.iter().map(move |committed| (group, topic, committed.partition, committed))
+        })
+    }
+
     /// Every offset.
     pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, &Committed)> {
-        self.offsets.iter().flat_map(|(place, block)| {
-            block.iter().map(move |committed| {
-                let key = OffsetKey {
-                    group: place.group.0.as_ref().clone(),
-                    topic: place.topic.0.as_ref().clone(),
-                    partition: committed.partition,
-                };
-                (key, committed)
-            })
+        self.rows().map(|(group, topic, partition, committed)| {
+            (OffsetKey { group: group.clone(), topic: topic.clone(), partition }, committed)
         })
     }
 
@@ -250,7 +257,7 @@ impl Store {
     fn details(&mut self, value: &OffsetValue) -> Arc<Details> {
         let OffsetValue { topic_id, expire_time, .. } = *value;
         let (author, metadata) = (Author::of(value), value.metadata.clone());
-        let wanted = Details { topic_id, author, expire_time, metadata };
+        let wanted = Details { topic_id, author, expire_time, unread: Unread::of(value), metadata };
         if let Some(known) = self.details.get(&wanted) {
             return Arc::clone(known);
         }

@@ -6,6 +6,7 @@ mod catalog;
 pub(super) mod disk_monitor;
 mod disk_state;
 pub(super) mod expiry;
+mod groups;
 mod links;
 pub(super) mod metadata_check;
 mod mirror_sites;
@@ -20,7 +21,7 @@ use super::running::Services;
 use crate::env::descriptors::Shares;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{running, spawn};
-use crate::kafka::{Metrics, Reporter};
+use crate::kafka::{CommittedAt, Metrics, Reporter};
 use crate::metadata::state::{State, features};
 use crate::settings::broker::METADATA_COLD_START_QUORUM;
 use crate::types::BrokerEpoch;
@@ -242,6 +243,7 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
             &services.clock,
         ));
         all.extend(audit::findings(services));
+        all.extend(groups::findings(services));
         all.extend(queues::findings(services));
         all.extend(mirrors::findings(services));
         all.extend(mirror_sites::findings(&services.metadata.image()));
@@ -284,6 +286,10 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
 impl Reporter for Services {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report> {
         Box::pin(report(self))
+    }
+
+    fn ages_ms(self: Arc<Self>, offsets: Vec<CommittedAt>) -> BoxFuture<'static, Vec<Option<i64>>> {
+        Box::pin(async move { self.lags.ages_ms(&self.handles, &offsets).await })
     }
 
     fn mirror(

@@ -6,6 +6,7 @@
   memory    A node's anonymous memory with ten times the objects
   idle      The requests for an idle partition
   replay    The bytes downloaded for a slow consumer of many cold partitions
+  groups    The CPU and the downloads that the positions of idle groups cost three nodes, which are scraped
   daily     Requests and bytes per day, with the default intervals. It takes 27 minutes, and runs only if it is named.
 
 The store shares the CPUs with the node and the client, so its CPU time is shown apart. It has no TLS, but uploads are
@@ -40,6 +41,7 @@ PROMPT = {"purlin.remote.upload.interval.ms": 1000}
 #: The default of that setting.
 UPLOAD_INTERVAL_S = 300
 DAILY_PARTITIONS, DAILY_SCHEMAS, TICK_S = 10, 300, 5
+GROUP_PARTITIONS, GROUPS_CPU_PERCENT_MAX, SCRAPES, SCRAPE_S = 100, 2, 4, 15
 
 Counts = collections.Counter[str]
 
@@ -322,16 +324,51 @@ def daily(session: Session) -> None:
     session.report.figures("A day", outcomes)
 
 
+def groups(session: Session) -> None:
+    """Each group stands at an offset of its own, which only the bucket has."""
+    site, count = Site(session, "groups", PROMPT, nodes=3), session.given.groups
+    cluster, nodes = site.cluster, (1, 2, 3)
+    cluster.create("read", GROUP_PARTITIONS, TIERED, "segment.ms=1000", "local.retention.bytes=1")
+    for records in (count, 1):
+        lines = (json.dumps({"partition": partition, "value": "x" * 100}) for partition in range(GROUP_PARTITIONS) for _ in range(records))
+        cluster.run("produce", "read", "-i", "jsonl", input="\n".join(lines) + "\n")
+        session.rest(2)
+    site.wait_quiet()
+
+    def idle_cost() -> Outcome:
+        before, meter = site.counts(), Meter(cluster.pids)
+        for _ in range(SCRAPES):
+            for node in nodes:
+                cluster.metric("purlin_group_lag_seconds", node)
+            session.rest(SCRAPE_S)
+        used = meter.read()
+        return {"CPU, % of a core": 100 * used.cpu_s / used.seconds, "GETs": (site.counts() - before)["GET"]}
+
+    def known_ages() -> int:
+        return sum(http(f"{node.admin_url}/metrics").count("\npurlin_group_lag_seconds{") for node in cluster.nodes)
+
+    cluster.insist("group", "seek", "reader-0", "-t", "read", "--to", 0)
+    one = idle_cost()
+    for group in range(1, count):
+        cluster.run("group", "seek", f"reader-{group}", "-t", "read", "--to", group)
+    machine.until("the age of every group", lambda: known_ages() == count, 5)
+    many = idle_cost()
+    session.report.figures(f"Idle groups on {GROUP_PARTITIONS} tiered partitions", {"1 group": one, f"{count:,} groups": many})
+    session.require(many["CPU, % of a core"] - one["CPU, % of a core"] < GROUPS_CPU_PERCENT_MAX, "the groups cost too much CPU")
+    session.require(many["GETs"] - one["GETs"] < SCRAPES, "scrapes read the bucket")
+
+
 COMMAND = options.Command(
-    {part.__name__: part for part in (produce, cold, replica, memory, idle, replay, daily)},
+    {part.__name__: part for part in (produce, cold, replica, memory, idle, replay, groups, daily)},
     [
         options.BASELINE, options.repeat(4), options.whole("--seconds", 5, "the length of a trial of produce"),
         options.whole("--size", 150, "the MiB of the smaller tier; cold reads ten times that"),
         options.whole("--partitions", 150, "the partitions of idle and replay"),
+        options.whole("--groups", 1000, "the groups, each with offsets in 100 partitions"),
         options.whole("--intervals", 4, "the upload intervals of 5 minutes that daily watches"),
         options.switch("--signed", "sign each upload's body, as is the default without TLS"),
     ],
     smoke=[f"--only {parts} --repeat 1 --seconds 1 --size 1 --partitions 2" for parts in ("produce,cold,replay", "replica,idle")],
-    not_smoked="memory uploads hundreds of objects, and daily runs in real time",
+    not_smoked="memory uploads hundreds of objects, and groups and daily run in real time",
     on_request=["daily"],
 )

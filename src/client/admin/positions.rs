@@ -1,0 +1,63 @@
+//! The positions of consumer groups, for the commands and the HTTP port.
+
+use super::{Admin, TopicPartition};
+use crate::client::Error;
+use crate::client::group::coordinator::Coordinator;
+use crate::client::group::offsets;
+use futures::lock::Mutex;
+use purlin_base::types::Offset;
+use purlin_messages::types::lag::GroupPosition;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long one topic's leaders may take to tell its offsets: a listing must not hang on a partition
+/// whose leader is away.
+const LEADERS_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// A group in one partition.
+#[derive(Debug, Clone, Copy)]
+pub struct PartitionPosition {
+    pub committed: Offset,
+    /// The partition's start and end.
+    pub range: Option<(Offset, Offset)>,
+    pub position: GroupPosition,
+}
+
+/// Finds the positions of groups, and asks for the start and end of each topic only once.
+#[derive(Debug)]
+pub struct PositionReader<'a> {
+    admin: &'a Admin,
+    topics: Mutex<BTreeMap<String, BTreeMap<i32, (Offset, Offset)>>>,
+}
+
+impl<'a> PositionReader<'a> {
+    pub fn new(admin: &'a Admin) -> Self {
+        Self { admin, topics: Mutex::default() }
+    }
+
+    /// The start and end of a partition; `None` if its topic is gone, or its leader does not respond.
+    pub async fn range(&self, (topic, partition): &TopicPartition) -> Option<(Offset, Offset)> {
+        let mut topics = self.topics.lock().await;
+        if !topics.contains_key(topic) {
+            let asked =
+                tokio::time::timeout(LEADERS_WAIT_MAX, self.admin.known_offsets(topic)).await;
+            topics.insert(topic.clone(), asked.ok().and_then(Result::ok).unwrap_or_default());
+        }
+        topics.get(topic)?.get(partition).copied()
+    }
+
+    /// The group's position in each partition in which it has committed.
+    pub async fn of(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, PartitionPosition>, Error> {
+        let coordinator = Coordinator::new(self.admin.cluster.clone(), group);
+        let mut found = BTreeMap::new();
+        for (place, committed, detail) in offsets::fetch_details(&coordinator).await? {
+            let range = self.range(&place).await;
+            let position = GroupPosition::new(committed, range, detail);
+            found.insert(place, PartitionPosition { committed, range, position });
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,158 @@
+//! Offsets that were deleted before their group had committed them.
+//!
+//! The gap between a commit and the log start vanishes when the consumer resets. So each commit adds
+//! the gap of its predecessor to a count, which is stored with the offset.
+
+use super::super::record::OffsetValue;
+use super::super::{Group, Groups};
+use crate::protocol::Str;
+use crate::types::tags::POSITION_TAG;
+use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+
+/// What earlier commits of one partition have counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unread {
+    count: i64,
+    /// A gap below this is counted already, or was read before the group went back.
+    settled_upto: Offset,
+    /// When more than one offset was last added. One alone is usually a transaction's marker.
+    lost_at: TimestampMs,
+}
+
+impl Unread {
+    const NONE: Self = Self { count: 0, settled_upto: Offset::ZERO, lost_at: TimestampMs::NONE };
+
+    pub(super) fn of(value: &OffsetValue) -> Self {
+        let stored = value.unknown_tagged_fields.get(POSITION_TAG);
+        match stored.map(|bytes| bytes.as_chunks().0) {
+            Some([count, upto, at, ..]) => Self {
+                count: i64::from_be_bytes(*count),
+                settled_upto: Offset(i64::from_be_bytes(*upto)),
+                lost_at: TimestampMs(i64::from_be_bytes(*at)),
+            },
+            _ => Self::NONE,
+        }
+    }
+
+    /// Stores this, as it stands for the offset `old`, in the `value` that replaces that offset.
+    pub(super) fn carry(self, old: Offset, start: Offset, value: &mut OffsetValue) {
+        let next = Self {
+            count: self.total(old, start),
+            // Unless it is needed, offsets with equal counts can share their details in the store.
+            settled_upto: if (Offset::ZERO..start).contains(&value.offset) {
+                start
+            } else {
+                Offset::ZERO
+            },
+            lost_at: if self.is_losing(old, start) { value.commit_time } else { self.lost_at },
+        };
+        if next != Self::NONE {
+            let numbers = [next.count, next.settled_upto.0, next.lost_at.0].map(i64::to_be_bytes);
+            value.unknown_tagged_fields.push(POSITION_TAG, numbers.concat().into());
+        }
+    }
+
+    /// A negative offset is no position. A finished redrive leaves one.
+    fn gap(self, committed: Offset, start: Offset) -> i64 {
+        let from = committed.max(self.settled_upto);
+        if committed < Offset::ZERO { 0 } else { start.since(from).max(0) }
+    }
+
+    /// All that was deleted unread, with the gap between the present commit and the log start.
+    pub fn total(self, committed: Offset, start: Offset) -> i64 {
+        self.count.saturating_add(self.gap(committed, start))
+    }
+
+    /// Whether that gap is more than a marker.
+    pub fn is_losing(self, committed: Offset, start: Offset) -> bool {
+        self.gap(committed, start) > 1
+    }
+
+    /// When a commit last counted such a gap.
+    pub fn lost_at(self) -> TimestampMs {
+        self.lost_at
+    }
+}
+
+/// The offsets of one group in one topic.
+#[derive(Debug)]
+pub struct TopicOffsets {
+    pub group: Str,
+    pub topic: Str,
+    /// [`TopicId::ZERO`] if the records do not say.
+    pub topic_id: TopicId,
+    pub has_members: bool,
+    pub committed_at: TimestampMs,
+    pub partitions: Vec<(PartitionIndex, Offset, Unread)>,
+}
+
+impl Groups {
+    /// Appends whole topics to `all`, and takes their partitions off `budget`, while that lasts.
+    pub(in crate::coordinator) fn list_offsets(
+        &self,
+        all: &mut Vec<TopicOffsets>,
+        budget: &mut usize,
+    ) {
+        for (group, topic, partition, committed) in self.offsets.store.rows() {
+            if committed.offset < Offset::ZERO {
+                continue;
+            }
+            if all.last().is_none_or(|last| (&last.group, &last.topic) != (group, topic)) {
+                if *budget == 0 {
+                    return;
+                }
+                let reads = |its: &Group| !its.is_vacant() && its.is_subscribed(topic);
+                all.push(TopicOffsets {
+                    group: group.clone(),
+                    topic: topic.clone(),
+                    topic_id: committed.topic_id(),
+                    has_members: self.groups.get(group).is_some_and(reads),
+                    committed_at: TimestampMs::NONE,
+                    partitions: Vec::new(),
+                });
+            }
+            let last = all.last_mut().expect("invariant: pushed with the first partition");
+            last.committed_at = last.committed_at.max(committed.commit_time);
+            last.partitions.push((partition, committed.offset, committed.unread()));
+            *budget = budget.saturating_sub(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The count after each step of a log start and then a commit, beginning at offset 10.
+    fn counts(steps: &[(i64, i64)]) -> Vec<i64> {
+        let mut value = OffsetValue { offset: Offset(10), ..Default::default() };
+        let step = |&(start, offset): &(i64, i64)| {
+            let mut next = OffsetValue { offset: Offset(offset), ..Default::default() };
+            Unread::of(&value).carry(value.offset, Offset(start), &mut next);
+            value = next;
+            Unread::of(&value).total(value.offset, Offset(start))
+        };
+        steps.iter().map(step).collect()
+    }
+
+    #[test]
+    fn a_loss_outlasts_the_reset_and_counts_once() {
+        assert_eq!(
+            counts(&[(100, 10), (100, 10), (120, 120), (120, 130), (135, 140)]),
+            [90, 90, 110, 110, 115]
+        );
+    }
+
+    #[test]
+    fn going_back_to_what_was_read_is_no_loss() {
+        assert_eq!(counts(&[(5, 50), (40, 0), (45, 45)]), [0, 0, 5]);
+        assert_eq!(counts(&[(5, -1), (40, 40)]), [0, 0]);
+    }
+
+    #[test]
+    fn an_ordinary_commit_stores_nothing() {
+        let mut next = OffsetValue { offset: Offset(20), ..Default::default() };
+        Unread::NONE.carry(Offset(10), Offset(10), &mut next);
+        assert_eq!(next.unknown_tagged_fields, Default::default());
+    }
+}

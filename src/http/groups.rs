@@ -1,0 +1,37 @@
+//! The position of a consumer group.
+
+use crate::{Call, Error, Response, json};
+use futures::FutureExt as _;
+use purlin_client::Admin;
+use purlin_client::internal::admin::positions::{PartitionPosition, PositionReader};
+use purlin_messages::types::lag::GroupPosition;
+use purlin_security::security::access::{Operation, Resource};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// `GET /v1/groups/G`
+pub(crate) async fn get(call: Call) -> Result<Response, Error> {
+    call.params(&[])?;
+    let group = crate::queues::group_of(&call)?;
+    call.caller().require(Operation::Describe, Resource::group(group))?;
+    let admin = Admin::new(Arc::clone(&call.session().await?.cluster));
+    let found = PositionReader::new(&admin).of(group).boxed().await?;
+    if found.is_empty() {
+        let error =
+            Error::not_found("there is no consumer group of this name with committed offsets");
+        return Err(error.next("purlin group list shows the groups."));
+    }
+    let row = |((topic, partition), at): (&(String, i32), &PartitionPosition)| {
+        let mut row = json!(at.position);
+        row["topic"] = json!(topic);
+        row["partition"] = json!(partition);
+        row["committed"] = json!(at.committed.0);
+        row["log_start_offset"] = json!(at.range.map(|(start, _)| start.0));
+        row["log_end_offset"] = json!(at.range.map(|(_, end)| end.0));
+        row
+    };
+    let mut body = json!(GroupPosition::total(found.values().map(|at| at.position)));
+    body["group"] = json!(group);
+    body["partitions"] = found.iter().map(row).collect::<Value>();
+    Ok(json(body.to_string()))
+}

@@ -1,0 +1,109 @@
+//! A consumer group's position: its one definition, for the commands, the console, metrics and HTTP.
+
+use super::tags::POSITION_TAG;
+use super::{Offset, TimestampMs};
+use purlin_base::protocol::TaggedFields;
+use serde::{Deserialize, Serialize};
+
+/// The offsets from `committed` to `end` that are not deleted. Not all of them need have a record.
+pub fn lag(committed: Offset, start: Offset, end: Offset) -> i64 {
+    end.since(committed.max(start)).max(0)
+}
+
+/// The age of a record. A producer may give it no time, or one in the future.
+pub fn age_ms(timestamp: TimestampMs, now: TimestampMs) -> Option<i64> {
+    (timestamp.0 >= 0).then(|| now.since(timestamp).0.max(0))
+}
+
+/// Where a group stands in one partition, or in several. `None` is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct GroupPosition {
+    /// See [`lag`].
+    pub lag: Option<i64>,
+    /// The age of the next record that it will read; 0 if there is none.
+    pub age_ms: Option<i64>,
+    /// The offsets that were deleted before it had committed them, in all its life.
+    pub deleted_unread: Option<i64>,
+}
+
+impl GroupPosition {
+    /// The position in a partition with this start and end. Kafka and older releases send no `detail`.
+    pub fn new(committed: Offset, range: Option<(Offset, Offset)>, detail: Option<Detail>) -> Self {
+        let lag = range.map(|(start, end)| lag(committed, start, end));
+        let gap = range.map(|(start, _)| start.since(committed)).filter(|gap| *gap > 0);
+        Self {
+            lag,
+            age_ms: lag.and_then(|lag| if lag == 0 { Some(0) } else { detail?.age_ms }),
+            deleted_unread: detail.map(|detail| detail.deleted_unread).or(gap),
+        }
+    }
+
+    /// The position over several partitions. A figure is unknown if it is for any of them, or without any.
+    pub fn total(parts: impl IntoIterator<Item = Self>) -> Self {
+        let sum = |one: Option<i64>, other| Some(one?.saturating_add(other?));
+        let join = |one: Self, other: Self| Self {
+            lag: sum(one.lag, other.lag),
+            age_ms: one.age_ms.zip(other.age_ms).map(|(one, other)| one.max(other)),
+            deleted_unread: sum(one.deleted_unread, other.deleted_unread),
+        };
+        parts.into_iter().reduce(join).unwrap_or_default()
+    }
+}
+
+/// The part of a position that a partition's start and end do not show.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Detail {
+    pub age_ms: Option<i64>,
+    pub deleted_unread: i64,
+}
+
+impl Detail {
+    /// Reads it from a partition of an OffsetFetch response.
+    pub fn of(fields: &TaggedFields) -> Option<Self> {
+        serde_json::from_slice(fields.get(POSITION_TAG)?).ok()
+    }
+
+    pub fn to_fields(self) -> TaggedFields {
+        let mut fields = TaggedFields::default();
+        let json = serde_json::to_vec(&self).expect("invariant: numbers serialise");
+        fields.push(POSITION_TAG, json.into());
+        fields
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(committed: i64, detail: Option<Detail>) -> GroupPosition {
+        GroupPosition::new(Offset(committed), Some((Offset(10), Offset(30))), detail)
+    }
+
+    #[test]
+    fn lag_counts_what_can_still_be_read() {
+        assert_eq!([25, 3, 40].map(|offset| at(offset, None).lag), [5, 20, 0].map(Some));
+    }
+
+    #[test]
+    fn another_broker_shows_only_a_loss_that_lasts() {
+        assert_eq!((at(3, None).deleted_unread, at(25, None).deleted_unread), (Some(7), None));
+        assert_eq!((at(30, None).age_ms, at(25, None).age_ms), (Some(0), None));
+    }
+
+    #[test]
+    fn one_unknown_partition_makes_the_total_unknown() {
+        let detail = |age_ms| Some(Detail { age_ms: Some(age_ms), deleted_unread: 4 });
+        let known = [at(25, detail(900)), at(20, detail(100))];
+        let figures = |total: GroupPosition| (total.lag, total.age_ms, total.deleted_unread);
+        assert_eq!(figures(GroupPosition::total(known)), (Some(15), Some(900), Some(8)));
+        let leaderless = GroupPosition::new(Offset(0), None, detail(0));
+        assert_eq!(figures(GroupPosition::total([known[0], leaderless])), (None, None, Some(8)));
+        assert_eq!(GroupPosition::total([]), GroupPosition::default());
+    }
+
+    #[test]
+    fn a_producers_time_gives_no_negative_age() {
+        let ages = [400, 5_000, -1].map(|ms| age_ms(TimestampMs(ms), TimestampMs(1_000)));
+        assert_eq!(ages, [Some(600), Some(0), None]);
+    }
+}

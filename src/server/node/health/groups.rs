@@ -1,0 +1,43 @@
+//! Findings about the consumer groups that this node coordinates.
+
+use super::super::lag::Reading;
+use super::super::running::Services;
+use super::partitions::listing;
+use crate::types::findings as codes;
+use crate::types::health::Finding;
+use crate::types::span;
+
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
+    let readings = services.lags.readings();
+    let of_groups = |code, what, why: fn(&Reading) -> Option<String>, next| {
+        let item = |reading: &Reading| {
+            let why = why(reading)?;
+            Some(format!("group {} on {} ({why})", reading.group.escape_debug(), reading.topic))
+        };
+        listing(code, what, readings.iter().filter_map(item).collect(), next)
+    };
+    let near = of_groups(
+        codes::GROUP_RETENTION_NEAR,
+        "retention will delete records that are not read yet",
+        |reading| {
+            let threat = reading.threat?;
+            let when = match threat.left_ms {
+                Some(..1_000) => "at any time".to_owned(),
+                Some(ms) => format!("in about {}", span::rounded(ms)),
+                None => "soon".to_owned(),
+            };
+            Some(format!("{when}, by {}", threat.limit))
+        },
+        "raise the topic's retention, add consumers, or delete a group that is not used",
+    );
+    let deleted = of_groups(
+        codes::GROUP_RECORDS_DELETED,
+        "records were deleted before they were read",
+        |reading| {
+            let count = reading.position.deleted_unread.filter(|_| reading.has_lost_recently)?;
+            Some(format!("{count} offsets in all"))
+        },
+        "raise the topic's retention, and produce them again if the group needs them",
+    );
+    near.into_iter().chain(deleted).collect()
+}

@@ -1,0 +1,258 @@
+//! What a coordinator asks the leaders of partitions. The calls need `Feature::GroupPositions`.
+
+use super::{Extents, Place};
+use crate::env::spawn;
+use crate::handles::Handles;
+use crate::kafka::CommittedAt;
+use crate::metadata::Image;
+use crate::partition::{Isolation, Partition, ReadRequest};
+use crate::protocol::records::{BatchHeader, BatchIter, decode_records};
+use crate::rpc::{Declined, Message, Payload, Reply, Request, Service};
+use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
+use bytes::Bytes;
+use futures::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Partitions that one call asks about.
+pub(super) const CALL_PARTITIONS_MAX: usize = 2_000;
+/// Offsets whose next record one call asks for. The next look asks for the rest.
+const CALL_OFFSETS_MAX: usize = 10_000;
+/// Both calls together fit into the time for which the console waits for a node.
+const CALL_MAX: Duration = Duration::from_millis(1_200);
+const READING_MAX: Duration = Duration::from_millis(1_000);
+const READ_BYTES: usize = 16 * 1024;
+/// Reads of nothing but markers and aborted records, after which the last of them stands for the next record.
+const SKIPPED_READS_MAX: usize = 64;
+/// The first record of a batch that is larger stands for all of them.
+const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Serialize, Deserialize)]
+enum Call {
+    Extents(Vec<Place>, Reply<Vec<Option<Extent>>>),
+    NextRecords(Vec<CommittedAt>, Reply<Vec<Option<Next>>>),
+}
+
+impl Message for Call {
+    const SERVICE: Service = Service::Lag;
+
+    fn limit(&self) -> Duration {
+        CALL_MAX
+    }
+}
+
+/// A partition's log, as its leader has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Extent {
+    pub(super) start: Offset,
+    pub(super) last_stable: Offset,
+    /// The high watermark.
+    pub(super) end: Offset,
+    /// Compaction may have removed records below this.
+    pub(super) compacted: Offset,
+    pub(super) bytes: u64,
+}
+
+impl Extent {
+    /// Of a partition that this node leads.
+    pub(super) fn of(node: &Handles, (topic, index): Place) -> Option<Self> {
+        let partition = node.table.by_id(topic, index)?;
+        let offsets = partition.led_offsets(LeaderEpoch::NONE).ok()?;
+        let tier = node.metadata.image().topic_by_id(topic)?.bounds(index).pointer();
+        Some(Self {
+            start: offsets.log_start,
+            last_stable: offsets.last_stable,
+            end: offsets.high_watermark,
+            compacted: partition.compacted_offset().unwrap_or(Offset::ZERO),
+            bytes: partition.size_bytes().max(tier.map_or(0, |pointer| pointer.bytes)),
+        })
+    }
+
+    /// Of a partition of which no more is known.
+    pub(super) fn between(start: Offset, end: Offset) -> Self {
+        Self { start, last_stable: end, end, compacted: Offset::ZERO, bytes: 0 }
+    }
+
+    pub(super) fn range(&self) -> (Offset, Offset) {
+        (self.start, self.end)
+    }
+}
+
+/// The first record from an offset on that is neither a marker nor aborted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Next {
+    Record(Offset, TimestampMs),
+    Nothing,
+}
+
+/// Leaves out the rows of partitions without a leader.
+pub(super) fn by_leader<T>(
+    image: &Image,
+    rows: impl IntoIterator<Item = T>,
+    place: fn(&T) -> Place,
+) -> BTreeMap<NodeId, Vec<T>> {
+    let mut led = BTreeMap::<_, Vec<T>>::new();
+    for row in rows {
+        let (topic, index) = place(&row);
+        if let Some(leader) =
+            image.topic_by_id(topic).and_then(|topic| topic.partition(index)?.leader)
+        {
+            led.entry(leader).or_default().push(row);
+        }
+    }
+    led
+}
+
+/// The extents of the partitions whose leaders respond.
+pub(super) async fn extents(node: &Handles, places: BTreeSet<Place>) -> Extents {
+    let ask_one = async |(leader, places): (NodeId, Vec<Place>)| {
+        let mut found = Vec::new();
+        for places in places.chunks(CALL_PARTITIONS_MAX) {
+            let request = Request::new(|reply| Call::Extents(places.to_vec(), reply));
+            let Some(extents) = ask(node, leader, request).await else { break };
+            found.extend(
+                places.iter().zip(extents).filter_map(|(place, extent)| Some((*place, extent?))),
+            );
+        }
+        found
+    };
+    let led = by_leader(&node.metadata.image(), places, |place| *place);
+    let mut all = Extents::new();
+    all.extend(join_all(led.into_iter().map(ask_one)).await.into_iter().flatten());
+    all
+}
+
+/// The next records that the leaders find in time. They look in the order of `offsets`.
+pub(super) async fn next_records(
+    node: &Handles,
+    offsets: Vec<CommittedAt>,
+) -> Vec<(CommittedAt, Next)> {
+    let ask_one = async |(leader, mut offsets): (NodeId, Vec<CommittedAt>)| {
+        offsets.truncate(CALL_OFFSETS_MAX);
+        let request = Request::new(|reply| Call::NextRecords(offsets.clone(), reply));
+        let found = ask(node, leader, request).await.unwrap_or_default();
+        offsets.into_iter().zip(found).filter_map(|(offset, next)| Some((offset, next?)))
+    };
+    let led = by_leader(&node.metadata.image(), offsets, |(place, _)| *place);
+    join_all(led.into_iter().map(ask_one)).await.into_iter().flatten().collect()
+}
+
+async fn ask<T: DeserializeOwned>(
+    node: &Handles,
+    leader: NodeId,
+    request: Request<T>,
+) -> Option<T> {
+    if leader == node.node {
+        request.serve_by(|payload| async move { respond(node, payload.decode().ok()?).await }).await
+    } else {
+        node.peers.call(leader, request).await.ok()
+    }
+}
+
+/// Serves a call of another node.
+pub(in crate::node) async fn serve_peer(
+    node: &Arc<Handles>,
+    request: &Payload,
+) -> Result<Payload, Declined> {
+    let (call, own) = (request.decode()?, Arc::clone(node));
+    node.peers.serve(CALL_MAX, async move { respond(&own, call).await }).await
+}
+
+async fn respond(node: &Handles, call: Call) -> Option<Payload> {
+    Some(match call {
+        Call::Extents(places, reply) => {
+            reply.with(&places.into_iter().map(|place| Extent::of(node, place)).collect())
+        }
+        Call::NextRecords(offsets, reply) => {
+            let deadline = Instant::now() + READING_MAX;
+            let mut found = Vec::new();
+            for ((topic, index), offset) in offsets {
+                let read = async { next_record(&*node.table.by_id(topic, index)?, offset).await };
+                match timeout_at(deadline, read).await {
+                    Ok(next) if Instant::now() < deadline => found.push(next),
+                    _ => break,
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+            reply.with(&found)
+        }
+    })
+}
+
+/// `None` if the log cannot be read there.
+async fn next_record(partition: &Partition, from: Offset) -> Option<Next> {
+    let (mut offset, mut isolation) = (from, Isolation::ReadCommitted);
+    let mut skipped = None;
+    for _ in 0..SKIPPED_READS_MAX {
+        let current_leader_epoch = LeaderEpoch::NONE;
+        let request = ReadRequest {
+            offset,
+            bytes_max: READ_BYTES,
+            at_least_one: true,
+            isolation,
+            current_leader_epoch,
+        };
+        let read = partition.tiered().read_loaded(request).await.ok()?;
+        if offset >= read.high_watermark {
+            return Some(Next::Nothing);
+        }
+        if offset >= read.last_stable_offset && isolation == Isolation::ReadCommitted {
+            // A group that waits for an open transaction falls behind too.
+            isolation = Isolation::ReadUncommitted;
+            continue;
+        }
+        let batches = partition.load(read.records).await.ok()?;
+        let mut aborted = read.aborted.unwrap_or_default();
+        let asked = offset;
+        for (header, batch) in BatchIter::new(&batches).map_while(Result::ok) {
+            if !is_skipped(&header, &mut aborted)
+                && let Some(next) = first_from(&header, batches.slice_ref(batch), from).await
+            {
+                return Some(next);
+            }
+            offset = offset.max(header.next_offset());
+            skipped = Some(Next::Record(header.last_offset(), header.max_timestamp));
+        }
+        if offset == asked {
+            // Compaction has left nothing up to the end, or the records were deleted meanwhile.
+            let start = partition.led_offsets(LeaderEpoch::NONE).ok()?.log_start;
+            return (start <= offset).then_some(Next::Nothing);
+        }
+    }
+    skipped
+}
+
+/// Whether no `read_committed` consumer sees the batch. A marker ends its producer's transaction in `aborted`.
+fn is_skipped(header: &BatchHeader, aborted: &mut Vec<(ProducerId, Offset)>) -> bool {
+    let covers = |(producer, first): &(ProducerId, Offset)| {
+        *producer == header.producer_id && *first <= header.base_offset
+    };
+    if header.is_control() {
+        aborted.retain(|transaction| !covers(transaction));
+        return true;
+    }
+    header.is_transactional() && aborted.iter().any(covers)
+}
+
+/// The first record of a batch at or after `from`.
+async fn first_from(header: &BatchHeader, batch: Bytes, from: Offset) -> Option<Next> {
+    let own = header.clone();
+    let decode = move || {
+        let Ok(records) = decode_records(&batch, DECOMPRESSED_BYTES_MAX) else {
+            return Some(Next::Record(own.base_offset.max(from), own.record_timestamp(0)));
+        };
+        records.map_while(Result::ok).find_map(|record| {
+            let offset = own.base_offset.plus(record.offset_delta.into());
+            (offset >= from)
+                .then(|| Next::Record(offset, own.record_timestamp(record.timestamp_delta)))
+        })
+    };
+    match header.total_bytes() <= READ_BYTES {
+        true => decode(),
+        false => spawn::blocking("next record", decode).await.flatten(),
+    }
+}

@@ -1,0 +1,243 @@
+//! The positions of the groups that this node coordinates, for metrics, health and Purlin's tools.
+//!
+//! Metrics and health show the last look, so a scrape reads nothing. What cannot be had is unknown,
+//! never guessed.
+//!
+//! | where | what |
+//! |---|---|
+//! | `leader` | what a partition's leader responds |
+//! | `older` | the ends of partitions, before those calls are enabled |
+//! | `next_records` | the cache of each offset's next record |
+//! | `threat` | whether retention is about to overtake a group |
+
+mod leader;
+mod next_records;
+mod older;
+mod threat;
+
+pub(super) use leader::serve_peer;
+
+use super::running::Services;
+use crate::coordinator::group::TopicOffsets;
+use crate::env::shutdown::Shutdown;
+use crate::env::sync::Mutex;
+use crate::handles::Handles;
+use crate::kafka::CommittedAt;
+use crate::limits::{GROUP_LAG_LOOK_MS, GROUP_LAG_OFFSETS_MAX};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::metadata::state::configs::TopicConfig;
+use crate::protocol::Str;
+use crate::types::lag::{Detail, GroupPosition};
+use crate::types::version::Feature;
+use crate::types::{PartitionIndex, TimestampMs, TopicId};
+use leader::Extent;
+use next_records::NextRecords;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use threat::Threat;
+
+/// A group without members is active for this long after a commit, so that a daily job counts.
+const ACTIVE_MS: i64 = 25 * 3_600_000;
+
+/// How long health reports a loss.
+const LOSS_REPORT_MS: i64 = 3_600_000;
+
+type Place = (TopicId, PartitionIndex);
+type Extents = BTreeMap<Place, Extent>;
+
+/// One group in one topic.
+#[derive(Debug)]
+pub(super) struct Reading {
+    pub(super) group: Str,
+    pub(super) topic: Str,
+    pub(super) position: GroupPosition,
+    /// This and the next are only set for an active group.
+    pub(super) threat: Option<Threat>,
+    pub(super) has_lost_recently: bool,
+}
+
+/// The last look, and what it has read.
+#[derive(Debug, Default)]
+pub(super) struct Lags {
+    readings: Mutex<Arc<Vec<Reading>>>,
+    next_records: Mutex<NextRecords>,
+}
+
+impl Lags {
+    pub(super) fn readings(&self) -> Arc<Vec<Reading>> {
+        Arc::clone(&self.readings.lock())
+    }
+
+    /// The age of the next record after each offset.
+    pub(super) async fn ages_ms(
+        &self,
+        node: &Handles,
+        offsets: &[CommittedAt],
+    ) -> Vec<Option<i64>> {
+        if !has_calls(&node.metadata.image()) {
+            return Vec::new();
+        }
+        let places = offsets.iter().map(|(place, _)| *place).collect();
+        let extents = leader::extents(node, places).await;
+        self.read_missing(node, &extents, offsets.iter().copied()).await;
+        let (known, now) = (self.next_records.lock(), node.clock.now());
+        let age = |&(place, offset): &CommittedAt| {
+            known.age_ms((place, offset), extents.get(&place)?, now)
+        };
+        offsets.iter().map(age).collect()
+    }
+
+    async fn read_missing(
+        &self,
+        node: &Handles,
+        extents: &Extents,
+        offsets: impl Iterator<Item = CommittedAt>,
+    ) {
+        let missing = self.next_records.lock().missing(extents, offsets);
+        let found = leader::next_records(node, missing).await;
+        self.next_records.lock().learn(extents, found);
+    }
+
+    async fn look(&self, node: &Handles, losses: &mut Losses) {
+        // More cost more than the numbers are worth; tools compute them for one group at a time.
+        let mut all = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
+        let image = node.metadata.image();
+        all.retain_mut(|offsets| {
+            let id = image.topic_by_name(&offsets.topic).map(|topic| topic.id);
+            let id = id.filter(|id| offsets.topic_id.is_zero() || offsets.topic_id == *id);
+            id.inspect(|id| offsets.topic_id = *id).is_some()
+        });
+        let mut places = BTreeSet::new();
+        places.extend(rows(&all).map(|(place, _)| place));
+        let extents = if has_calls(&image) {
+            let extents = leader::extents(node, places).await;
+            self.read_missing(node, &extents, rows(&all)).await;
+            extents
+        } else {
+            older::extents(node, places).await
+        };
+
+        let mut known = self.next_records.lock();
+        known.forget_unused();
+        let (now, statics) = (node.clock.now(), node.statics());
+        let look = Look { extents: &extents, next_records: &known, now };
+        let (earlier, mut configs) = (std::mem::take(losses), BTreeMap::new());
+        let reading = |offsets: &TopicOffsets| {
+            let topic = image.topic_by_id(offsets.topic_id)?;
+            let config = || image.topic_config(topic, node.node, &statics);
+            let config = configs.entry(topic.id).or_insert_with(config);
+            Some(look.read(offsets, (topic, config), &earlier, losses))
+        };
+        *self.readings.lock() = Arc::new(all.iter().filter_map(reading).collect());
+    }
+}
+
+fn has_calls(image: &Image) -> bool {
+    image.state().metadata_version().supports(Feature::GroupPositions)
+}
+
+fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
+    all.iter().flat_map(|offsets| {
+        offsets.partitions.iter().map(|(index, offset, _)| ((offsets.topic_id, *index), *offset))
+    })
+}
+
+/// For groups whose commit lies below a log start: how much they have lost, and since when that much.
+type Losses = BTreeMap<(Str, TopicId), (i64, TimestampMs)>;
+
+/// What one look has found.
+struct Look<'a> {
+    extents: &'a Extents,
+    next_records: &'a NextRecords,
+    now: TimestampMs,
+}
+
+impl Look<'_> {
+    fn read(
+        &self,
+        offsets: &TopicOffsets,
+        (topic, config): (&Topic, &TopicConfig),
+        earlier: &Losses,
+        losses: &mut Losses,
+    ) -> Reading {
+        let (mut threat, mut lost_at, mut is_losing) = (None, TimestampMs::NONE, false);
+        let position =
+            GroupPosition::total(offsets.partitions.iter().map(|&(index, committed, unread)| {
+                let place = (topic.id, index);
+                let extent = self.extents.get(&place);
+                let decided = topic.bounds(index).start();
+                let detail = Detail {
+                    age_ms: extent.and_then(|extent| {
+                        self.next_records.age_ms((place, committed), extent, self.now)
+                    }),
+                    deleted_unread: unread.total(committed, decided),
+                };
+                let position =
+                    GroupPosition::new(committed, extent.map(Extent::range), Some(detail));
+                threat = Threat::sooner(
+                    threat,
+                    extent.and_then(|extent| Threat::of(config, extent, position)),
+                );
+                lost_at = lost_at.max(unread.lost_at());
+                is_losing |= unread.is_losing(committed, decided);
+                position
+            }));
+        if let Some(count) = position.deleted_unread.filter(|_| is_losing) {
+            let key = (offsets.group.clone(), topic.id);
+            let loss = earlier.get(&key).copied().filter(|(before, _)| *before == count);
+            lost_at = losses.entry(key).or_insert(loss.unwrap_or((count, self.now))).1;
+        }
+        let is_active = is_active(offsets, self.now);
+        Reading {
+            group: offsets.group.clone(),
+            topic: offsets.topic.clone(),
+            position,
+            threat: threat.filter(|_| is_active),
+            has_lost_recently: is_active && is_within(lost_at, self.now, LOSS_REPORT_MS),
+        }
+    }
+}
+
+/// An earlier coordinator's clock may have been ahead.
+fn is_within(time: TimestampMs, now: TimestampMs, span_ms: i64) -> bool {
+    now.since(time).0.saturating_abs() < span_ms
+}
+
+/// An abandoned group would be warned of for as long as its offsets are kept.
+fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
+    offsets.has_members || is_within(offsets.committed_at, now, ACTIVE_MS)
+}
+
+/// Looks every few seconds, until the shutdown.
+pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
+    let mut losses = Losses::new();
+    while super::maintenance::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
+        tokio::select! {
+            () = shutdown.wait() => return,
+            () = services.lags.look(&services.handles, &mut losses) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daily_job_is_active_and_an_abandoned_group_is_not() {
+        let is_active = |(has_members, hours): (bool, i64)| {
+            let offsets = TopicOffsets {
+                group: "g".into(),
+                topic: "t".into(),
+                topic_id: TopicId::ZERO,
+                has_members,
+                committed_at: TimestampMs(0),
+                partitions: Vec::new(),
+            };
+            is_active(&offsets, TimestampMs(hours * 3_600_000))
+        };
+        assert_eq!([(false, 24), (false, 48), (true, 48)].map(is_active), [true, false, true]);
+    }
+}

@@ -1,0 +1,162 @@
+//! The next record after each committed offset, cached so that a group that stands still costs one read. Pure.
+
+use super::leader::{Extent, Next};
+use super::{Extents, Place};
+use crate::kafka::CommittedAt;
+use crate::limits::GROUP_LAG_OFFSETS_MAX;
+use crate::types::{Offset, TimestampMs, lag};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The offsets of one look, and as many that tools have asked about since.
+const ENTRIES_MAX: usize = 2 * GROUP_LAG_OFFSETS_MAX;
+
+#[derive(Debug)]
+struct Entry {
+    next: Next,
+    /// These three are of the log just before the read.
+    last_stable: Offset,
+    end: Offset,
+    compacted: Offset,
+    is_used: bool,
+}
+
+impl Entry {
+    /// Whether another read of a log with this extent would find the same.
+    fn holds(&self, now: &Extent) -> bool {
+        match self.next {
+            Next::Nothing => now.end == self.end,
+            Next::Record(offset, _) => {
+                let may_be_aborted =
+                    offset >= self.last_stable && now.last_stable != self.last_stable;
+                let may_be_compacted = offset < now.compacted && now.compacted != self.compacted;
+                !may_be_aborted && !may_be_compacted
+            }
+        }
+    }
+}
+
+/// By partition, and by the offset at which a group will resume there.
+#[derive(Debug, Default)]
+pub(super) struct NextRecords {
+    partitions: BTreeMap<Place, BTreeMap<Offset, Entry>>,
+    count: usize,
+}
+
+impl NextRecords {
+    /// The offsets that have to be read, the furthest behind first. The others count as used.
+    pub(super) fn missing(
+        &mut self,
+        extents: &Extents,
+        offsets: impl Iterator<Item = CommittedAt>,
+    ) -> Vec<CommittedAt> {
+        let mut missing = Vec::new();
+        for (place, committed) in offsets {
+            let Some(extent) = extents.get(&place) else { continue };
+            let from = committed.max(extent.start);
+            match self.partitions.get_mut(&place).and_then(|entries| entries.get_mut(&from)) {
+                Some(entry) if entry.holds(extent) => entry.is_used = true,
+                _ if from < extent.end => {
+                    missing.push((Reverse(extent.end.since(from)), place, from))
+                }
+                _ => {}
+            }
+        }
+        missing.sort_unstable();
+        missing.dedup();
+        missing.into_iter().map(|(_, place, from)| (place, from)).collect()
+    }
+
+    /// Stores what was read after `extents` were taken.
+    pub(super) fn learn(&mut self, extents: &Extents, found: Vec<(CommittedAt, Next)>) {
+        for ((place, from), next) in found {
+            let Some(&Extent { last_stable, end, compacted, .. }) = extents.get(&place) else {
+                continue;
+            };
+            if self.count < ENTRIES_MAX {
+                let entry = Entry { next, last_stable, end, compacted, is_used: true };
+                self.count += usize::from(
+                    self.partitions.entry(place).or_default().insert(from, entry).is_none(),
+                );
+            }
+        }
+    }
+
+    /// The age of the next record; 0 if there is none.
+    pub(super) fn age_ms(
+        &self,
+        (place, committed): CommittedAt,
+        extent: &Extent,
+        now: TimestampMs,
+    ) -> Option<i64> {
+        let from = committed.max(extent.start);
+        if from >= extent.end {
+            return Some(0);
+        }
+        match self.partitions.get(&place)?.get(&from).filter(|entry| entry.holds(extent))?.next {
+            Next::Record(_, timestamp) => lag::age_ms(timestamp, now),
+            Next::Nothing => Some(0),
+        }
+    }
+
+    /// Drops what nobody has asked for since the last call.
+    pub(super) fn forget_unused(&mut self) {
+        self.partitions.retain(|_, entries| {
+            entries.retain(|_, entry| std::mem::take(&mut entry.is_used));
+            !entries.is_empty()
+        });
+        self.count = self.partitions.values().map(BTreeMap::len).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{PartitionIndex, TopicId};
+
+    const PLACE: Place = (TopicId::ZERO, PartitionIndex(0));
+    const LOG: Extent = Extent {
+        start: Offset(2),
+        last_stable: Offset(20),
+        end: Offset(30),
+        compacted: Offset(5),
+        bytes: 0,
+    };
+
+    /// Whether a group at this offset needs another read, once the log has become `later`.
+    fn is_read_again(committed: i64, next: Next, later: Extent) -> bool {
+        let (mut cache, offsets) = (NextRecords::default(), [(PLACE, Offset(committed)); 2]);
+        let extents = Extents::from([(PLACE, LOG)]);
+        let [asked] = cache.missing(&extents, offsets.into_iter())[..] else { panic!("one read") };
+        cache.learn(&extents, vec![(asked, next)]);
+        cache.forget_unused();
+        !cache.missing(&Extents::from([(PLACE, later)]), offsets.into_iter()).is_empty()
+    }
+
+    #[test]
+    fn a_record_is_read_again_only_if_it_may_be_gone() {
+        let record = |offset| Next::Record(Offset(offset), TimestampMs(1));
+        let longer = Extent { last_stable: Offset(40), end: Offset(40), ..LOG };
+        assert!(!is_read_again(10, record(10), longer));
+        assert!(is_read_again(25, record(25), longer), "its transaction has ended");
+        assert!(is_read_again(10, record(10), Extent { start: Offset(11), ..LOG }));
+        assert!(is_read_again(10, record(10), Extent { compacted: Offset(11), ..LOG }));
+        assert!(!is_read_again(10, record(10), Extent { compacted: Offset(10), ..LOG }));
+        assert!(!is_read_again(0, record(3), LOG), "it was found after the last compaction");
+    }
+
+    #[test]
+    fn markers_are_read_again_only_when_the_log_grows() {
+        assert!(!is_read_again(29, Next::Nothing, LOG));
+        assert!(is_read_again(29, Next::Nothing, Extent { end: Offset(31), ..LOG }));
+    }
+
+    #[test]
+    fn an_offset_that_no_group_has_any_more_is_forgotten() {
+        let mut cache = NextRecords::default();
+        cache.learn(&Extents::from([(PLACE, LOG)]), vec![((PLACE, Offset(10)), Next::Nothing)]);
+        cache.forget_unused();
+        cache.forget_unused();
+        assert!(cache.partitions.is_empty() && cache.count == 0);
+    }
+}

@@ -1,0 +1,85 @@
+//! Whether retention is about to delete a group's next record. Pure.
+
+use super::leader::Extent;
+use crate::metadata::state::configs::TopicConfig;
+use crate::settings::topic::{RETENTION_BYTES, RETENTION_MS};
+use crate::types::lag::GroupPosition;
+
+/// A limit of which a group's backlog has used more than three quarters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) struct Threat {
+    /// The name of the topic config.
+    pub(in crate::node) limit: &'static str,
+    /// Until the limit is reached, if the group stands still.
+    pub(in crate::node) left_ms: Option<i64>,
+}
+
+impl Threat {
+    pub(super) fn of(
+        config: &TopicConfig,
+        extent: &Extent,
+        position: GroupPosition,
+    ) -> Option<Self> {
+        let limits = config.delete.then_some((config.retention_ms, config.retention_bytes))?;
+        Self::within(limits, extent, position)
+    }
+
+    fn within(
+        (ms_max, bytes_max): (i64, i64),
+        extent: &Extent,
+        position: GroupPosition,
+    ) -> Option<Self> {
+        let lag = position.lag.filter(|lag| *lag > 0)?;
+        let is_near = |used: i64, limit: i64| limit >= 0 && used > limit / 4 * 3;
+        let by_time = position.age_ms.filter(|age_ms| is_near(*age_ms, ms_max)).map(|age_ms| {
+            Self { limit: RETENTION_MS.name, left_ms: Some((ms_max - age_ms).max(0)) }
+        });
+        // Both are estimates: the backlog by its share of the offsets, and the rate by the time that it took.
+        let backlog =
+            extent.bytes as f64 * lag as f64 / extent.end.since(extent.start).max(1) as f64;
+        let has_record = position.age_ms != Some(0);
+        let by_size = (has_record && is_near(backlog as i64, bytes_max)).then(|| {
+            let left =
+                |age_ms| ((bytes_max as f64 / backlog - 1.0).max(0.0) * age_ms as f64) as i64;
+            Self { limit: RETENTION_BYTES.name, left_ms: position.age_ms.map(left) }
+        });
+        Self::sooner(by_time, by_size)
+    }
+
+    pub(super) fn sooner(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        one.into_iter().chain(other).min_by_key(|threat| threat.left_ms.unwrap_or(i64::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Offset;
+
+    /// In a log of 100 offsets and 1,000 bytes.
+    fn threat(
+        limits: (i64, i64),
+        lag: i64,
+        age_ms: Option<i64>,
+    ) -> Option<(&'static str, Option<i64>)> {
+        let extent = Extent { bytes: 1_000, ..Extent::between(Offset(100), Offset(200)) };
+        let position = GroupPosition { lag: Some(lag), age_ms, deleted_unread: None };
+        Threat::within(limits, &extent, position).map(|threat| (threat.limit, threat.left_ms))
+    }
+
+    #[test]
+    fn the_sooner_limit_warns_with_the_time_that_is_left() {
+        assert_eq!(threat((1_000, -1), 5, Some(800)), Some(("retention.ms", Some(200))));
+        assert_eq!(threat((1_000, -1), 5, Some(9_000)), Some(("retention.ms", Some(0))));
+        assert_eq!(threat((-1, 1_000), 80, Some(400)), Some(("retention.bytes", Some(100))));
+        assert_eq!(threat((500, 1_000), 80, Some(440)), Some(("retention.ms", Some(60))));
+        assert_eq!(threat((500, 1_000), 80, None), Some(("retention.bytes", None)));
+    }
+
+    #[test]
+    fn a_group_that_keeps_up_or_has_only_markers_left_is_safe() {
+        assert_eq!(threat((1_000, 1_000), 50, Some(700)), None);
+        assert_eq!(threat((-1, -1), 100, Some(i64::MAX)), None);
+        assert_eq!(threat((0, 0), 100, Some(0)), None);
+    }
+}
