@@ -29,6 +29,9 @@ const LOADING_CONFIGS: [(&str, &str); 4] = [
 const LOADING_WITHOUT_UPLOADS: [(&str, &str); 2] =
     [(topic::LOCAL_RETENTION_BYTES.name, "-2"), (topic::LOCAL_RETENTION_MS.name, "-2")];
 
+/// A restore that fails may need its topics deleted, and then needs the source's objects again.
+const LOADING_ATTACHED: (&str, &str) = (topic::REMOTE_DELETE_ATTACHED.name, "false");
+
 /// The next step for a target without an object store.
 pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
 
@@ -97,6 +100,7 @@ fn loading_configs(own: &Configs) -> Configs {
     let is_frozen =
         has_flag(own, REMOTE_STORAGE_ENABLE) && has_flag(own, topic::REMOTE_LOG_COPY_DISABLE);
     let all = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| is_frozen));
+    let all = all.chain(has_flag(own, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
     all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 

@@ -7,8 +7,8 @@ use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
 use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
 use crate::remote::heads::{self, Retired};
-use crate::remote::{self, Home, Inventory, Objects, Store};
-use crate::types::TopicId;
+use crate::remote::{self, Home, Inventory, Objects, Store, newest_pointer};
+use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -119,17 +119,23 @@ async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
 /// Removes the objects that a topic took over from another cluster.
 async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     let directory = |kind: &str| format!("{}/{kind}/{}", home.cluster, home.topic);
-    let current = heads::generations(store, &directory("heads")).await?;
     // Once tiering is turned off, a partition has only retired heads.
     let retired = Retired::list(store, &directory("retired")).await?;
-    let places = BTreeSet::from_iter(current.into_keys().chain(retired.iter().map(|it| it.place)));
-    for place @ (_, index) in places {
+    // A restore stores each partition's manifest, but its head follows only in the background.
+    let own = store.list(&directory("topics")).await?;
+    let of_manifests = own.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
+    let of_retired = retired.iter().map(|head| head.place.1);
+    for index in BTreeSet::from_iter(of_manifests.map(PartitionIndex).chain(of_retired)) {
         let (objects, mut all) = (Objects { store, home, index }, Vec::new());
-        if let Some(oldest) = retired.iter().find(|it| it.place == place) {
+        if let Some(oldest) = retired.iter().find(|head| head.place.1 == index) {
             all.extend(inventory_of(objects, oldest).await?.map(|it| it.1));
         }
-        if let Some(head) = heads::newest(store, home, index).await? {
-            match objects.inventory(&head.pointer).await {
+        let pointer = match heads::newest(store, home, index).await? {
+            Some(head) => Some(head.pointer),
+            None => newest_pointer(objects).await?,
+        };
+        if let Some(pointer) = pointer {
+            match objects.inventory(&pointer).await {
                 // An earlier attempt has got to the pages, which follow the blocks.
                 Err(remote::Error::Missing(_)) => {}
                 inventory => all.push(inventory?),

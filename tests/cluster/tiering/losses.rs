@@ -111,6 +111,27 @@ fn a_restored_topic_that_owns_its_objects_deletes_them() {
 }
 
 #[test]
+fn a_restored_topic_deletes_its_objects_although_it_never_wrote_a_head() {
+    let mut site = in_both_tiers("");
+    site.cluster.node(1).kill_nine();
+    let site = Site::start_on(site.s3, 1, "");
+    let restore = "cluster restore s3://bucket/prod -c purlin.remote.delete.attached=true";
+    let own = format!("{}/topics/", site.cluster.nodes()[0].ready().cluster);
+    // So it is when a script deletes the topic right after the restore.
+    site.when(|request| is_put(request, "/heads/"), Action::Status(403));
+    site.with_keys(&format!("{restore} --topic t --as shared"));
+    site.cluster.output("topic alter shared -c purlin.remote.delete.attached=false");
+    site.cluster.output("topic delete shared");
+    eventually("an empty tier", || site.objects(&own).is_empty().then_some(()));
+    assert_eq!(site.stored().len(), 12);
+
+    site.with_keys(restore);
+    site.cluster.output("topic delete t");
+    eventually("an empty tier", || site.objects(&own).is_empty().then_some(()));
+    assert_eq!(site.stored(), [0; 0]);
+}
+
+#[test]
 fn a_restored_topic_that_owns_its_objects_deletes_them_once_tiering_is_off() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
