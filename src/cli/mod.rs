@@ -195,7 +195,7 @@ fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),
         Command::Torture(args) => return torture::run(*args),
-        Command::Completion(args) => completion::run(&args),
+        Command::Completion(args) => return completion::run(&args),
     };
     result.map(|()| 0)
 }

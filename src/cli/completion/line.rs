@@ -1,0 +1,218 @@
+//! Finds out whether an unfinished command line ends in the name of a topic or a group.
+
+use clap::{Arg, Command};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Topic,
+    Group,
+}
+
+impl Kind {
+    fn of(argument: &Arg) -> Option<Self> {
+        let value = argument.get_value_names().and_then(|names| names.first());
+        let value = value.and_then(|name| name.split('[').next());
+        match (value, argument.get_long()) {
+            (Some("TOPIC"), _) | (_, Some("topic")) => Some(Self::Topic),
+            (Some("GROUP"), _) | (_, Some("group")) => Some(Self::Group),
+            _ => None,
+        }
+    }
+}
+
+/// A word as the shell will pass it on. Variables stay unexpanded.
+#[derive(Debug, Default)]
+struct Word {
+    text: String,
+    /// The quote that is still open at its end.
+    quote: Option<char>,
+    /// How much of `text` bash keeps: it completes only what follows `=`, `:` or an open quote.
+    kept: usize,
+}
+
+/// The last word is the one at the cursor, and may be empty.
+fn split(line: &str) -> (Vec<String>, Word) {
+    let (mut words, mut word, mut has_begun) = (Vec::new(), Word::default(), false);
+    let mut kept_unquoted = 0;
+    let mut characters = line.chars();
+    while let Some(character) = characters.next() {
+        match (word.quote, character) {
+            (None, ' ' | '\t' | '\n') => {
+                words.extend(has_begun.then_some(std::mem::take(&mut word).text));
+                has_begun = false;
+                continue;
+            }
+            (None, '\'' | '"') => {
+                word.quote = Some(character);
+                kept_unquoted = std::mem::replace(&mut word.kept, word.text.len());
+            }
+            (Some(open), _) if open == character => (word.quote, word.kept) = (None, kept_unquoted),
+            (None | Some('"'), '\\') => match characters.next() {
+                Some('\n') | None => continue,
+                Some(escaped) => word.text.push(escaped),
+            },
+            (None, '=' | ':') => {
+                word.text.push(character);
+                word.kept = word.text.len();
+            }
+            _ => word.text.push(character),
+        }
+        has_begun = true;
+    }
+    (words, word)
+}
+
+/// The option that a word names, and the value that the same word gives it.
+fn option<'a>(command: &'a Command, word: &'a str) -> Option<(&'a Arg, Option<&'a str>)> {
+    let mut arguments = command.get_arguments();
+    if let Some(long) = word.strip_prefix("--") {
+        let (name, value) = long.split_once('=').map_or((long, None), |(a, b)| (a, Some(b)));
+        let is_named = |one: &&Arg| {
+            one.get_long() == Some(name)
+                || one.get_all_aliases().unwrap_or_default().contains(&name)
+        };
+        return Some((arguments.find(is_named)?, value));
+    }
+    let mut letters = word.strip_prefix('-')?.chars();
+    let short = letters.next()?;
+    let value = Some(letters.as_str()).filter(|rest| !rest.is_empty());
+    Some((arguments.find(|one| one.get_short() == Some(short))?, value))
+}
+
+/// The name that is being typed.
+#[derive(Debug)]
+pub(super) struct Wanted {
+    pub(super) kind: Kind,
+    /// What precedes the name in its word, such as `--topic=`.
+    pub(super) flag: String,
+    /// What is typed of the name.
+    pub(super) start: String,
+    /// The words that choose the cluster.
+    pub(super) connection: Vec<String>,
+    word: Word,
+}
+
+impl Wanted {
+    /// `connect` has the flags that choose a cluster.
+    pub(super) fn at_end_of(line: &str, mut root: Command, connect: &Command) -> Option<Self> {
+        root.build();
+        let (words, word) = split(line);
+        let connects = |one: &Arg| connect.get_arguments().any(|own| own.get_id() == one.get_id());
+        let (mut command, mut path, mut connection) = (&root, Vec::new(), Vec::new());
+        let (mut operands, mut has_options, mut pending) = (0, true, None);
+        // Variables may be set before the program's name.
+        for text in words.iter().skip_while(|text| text.contains('=')).skip(1) {
+            let named = option(command, text).filter(|_| has_options);
+            if let Some(argument) = pending.take() {
+                connection.extend(connects(argument).then(|| text.clone()));
+            } else if let Some((argument, value)) = named {
+                connection.extend(connects(argument).then(|| text.clone()));
+                pending =
+                    (value.is_none() && argument.get_action().takes_values()).then_some(argument);
+            } else if has_options && text.starts_with('-') {
+                has_options = text != "--";
+            } else if let Some(below) = command.find_subcommand(text) {
+                command = below;
+                path.push(below.get_name());
+            } else {
+                operands += 1;
+            }
+        }
+        // A topic that is to be created has a new name.
+        if !command.get_arguments().any(connects) || path == ["topic", "create"] {
+            return None;
+        }
+        let (argument, start) = match pending {
+            Some(argument) => (argument, word.text.as_str()),
+            None if has_options && word.text.starts_with('-') => {
+                let (argument, value) = option(command, &word.text)?;
+                (argument, value?)
+            }
+            None => {
+                let repeats = |one: &&Arg| one.get_num_args().is_some_and(|n| n.max_values() > 1);
+                let last = command.get_positionals().last().filter(repeats);
+                (command.get_positionals().nth(operands).or(last)?, word.text.as_str())
+            }
+        };
+        let flag = word.text.strip_suffix(start)?.to_owned();
+        Some(Self { kind: Kind::of(argument)?, flag, start: start.to_owned(), connection, word })
+    }
+
+    /// What bash has to insert for a name, which it does not quote itself. `None` if the open quote
+    /// cannot hold the name.
+    pub(super) fn for_bash(&self, name: &str) -> Option<String> {
+        let whole = format!("{}{name}", self.flag);
+        let rest = whole.get(self.word.kept..)?;
+        match self.word.quote {
+            Some('\'') => (!rest.contains('\'')).then(|| rest.to_owned()),
+            Some(_) => (!rest.contains(['"', '$', '`', '\\', '!'])).then(|| rest.to_owned()),
+            None => {
+                let mut escaped = String::new();
+                for character in rest.chars() {
+                    if character.is_ascii_punctuation() && !"._-/,+".contains(character)
+                        || character == ' '
+                    {
+                        escaped.push('\\');
+                    }
+                    escaped.push(character);
+                }
+                Some(escaped)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Purlin, Typed};
+    use super::*;
+    use clap::CommandFactory as _;
+
+    fn wanted(line: &str) -> Option<Wanted> {
+        Wanted::at_end_of(&format!("purlin {line}"), Purlin::command(), &Typed::command())
+    }
+
+    #[test]
+    fn names_are_offered_wherever_a_command_takes_an_existing_one() {
+        for (line, expected) in [
+            ("topic delete ", Some((Kind::Topic, ""))),
+            ("topic delete a --yes or", Some((Kind::Topic, "or"))),
+            ("topic delete-records --before -3 o", Some((Kind::Topic, "o"))),
+            ("topic alter a ", None),
+            ("topic create ", None),
+            ("topic del", None),
+            ("topic delete --y", None),
+            ("topic delete -b ", None),
+            ("consume t -g bi", Some((Kind::Group, "bi"))),
+            ("consume t --group=bi", Some((Kind::Group, "bi"))),
+            ("group seek g --to latest -t ", Some((Kind::Topic, ""))),
+            ("group describe 'my g", Some((Kind::Group, "my g"))),
+            ("group describe -- -x", Some((Kind::Group, "-x"))),
+            ("acl add --user a --topic ", Some((Kind::Topic, ""))),
+            ("dev --topic ", None),
+        ] {
+            let found = wanted(line);
+            assert_eq!(found.as_ref().map(|one| (one.kind, &*one.start)), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_typed_flags_choose_the_cluster() {
+        let found = wanted("consume -n 1 -b h:1 --context=\"a b\" -X k=v ").expect("a topic");
+        assert_eq!(found.connection, ["-b", "h:1", "--context=a b", "-X", "k=v"]);
+    }
+
+    #[test]
+    fn bash_gets_the_rest_of_its_word_as_text() {
+        for (typed, name, expected) in [
+            ("-g ", "a $(b)", Some(r"a\ \$\(b\)")),
+            ("--group=a", "ab", Some("ab")),
+            ("-g a:", "a:b", Some("b")),
+            ("-g 'a ", "a $b", Some("a $b")),
+            ("-g \"a", "a$b", None),
+        ] {
+            let found = wanted(&format!("consume t {typed}")).expect(typed);
+            assert_eq!(found.for_bash(name).as_deref(), expected, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! `purlin completion`. A script completes commands and flags itself, and calls back for the names
+//! of topics and groups.
+
+mod line;
+
+use super::Purlin;
+use super::connect::{Connect, block_on};
+use super::failure::Failure;
+use crate::client::Admin;
+use crate::types::text::is_unprintable;
+use clap::CommandFactory as _;
+use clap_complete::Shell;
+use line::{Kind, Wanted};
+use std::io::Write as _;
+use std::time::Duration;
+
+/// The shell is blocked for this long if the cluster does not respond.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+/// The exit code that leaves a word to the generated part of the script.
+const NOT_A_NAME: u8 = 1;
+
+/// Names go into `COMPREPLY` as they are, because `compgen` would expand what a client chose.
+const BASH: &str = r#"
+_purlin_with_names() {
+    local names name
+    if ! names=$(purlin completion bash --line="${COMP_LINE:0:COMP_POINT}" 2>/dev/null </dev/null); then
+        _purlin "$@"
+        return
+    fi
+    COMPREPLY=()
+    while IFS= read -r name; do
+        [[ -n $name ]] && COMPREPLY+=("$name")
+    done <<<"$names"
+    compopt +o default +o bashdefault 2>/dev/null
+    return 0
+}
+complete -F _purlin_with_names -o nosort -o bashdefault -o default purlin 2>/dev/null ||
+    complete -F _purlin_with_names -o bashdefault -o default purlin
+"#;
+
+/// The first lines of the function `_purlin`.
+const ZSH: &str = r#"_purlin() {
+    local names
+    if names=$(purlin completion zsh --line="${(j: :)words[1,CURRENT-1]} $QIPREFIX$PREFIX" 2>/dev/null </dev/null); then
+        [[ -n $names ]] && compadd -- "${(@f)names}"
+        return
+    fi
+"#;
+
+const FISH: &str = r#"
+function __fish_purlin_names
+    set -l line (commandline --current-process --cut-at-cursor | string collect)
+    set -g __fish_purlin_found (purlin completion fish --line="$line" 2>/dev/null </dev/null)
+end
+complete -c purlin -n __fish_purlin_names -f -a '$__fish_purlin_found'
+complete -c purlin -n __fish_purlin_names -s t -l topic -s g -l group -x -a '$__fish_purlin_found'
+"#;
+
+/// Which shell.
+#[derive(Debug, clap::Args)]
+pub(super) struct CompletionArgs {
+    /// The shell, for instance: purlin completion bash > /etc/bash_completion.d/purlin
+    #[arg(value_enum)]
+    shell: Shell,
+    /// Print the names that complete this command line
+    #[arg(long, hide = true)]
+    line: Option<String>,
+}
+
+/// The flags of the typed command that choose its cluster.
+#[derive(Debug, clap::Parser)]
+struct Typed {
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Returns the exit code.
+pub(super) fn run(args: &CompletionArgs) -> Result<u8, Failure> {
+    let text = match &args.line {
+        None => script(args.shell),
+        Some(line) => match Wanted::at_end_of(line, Purlin::command(), &Typed::command()) {
+            Some(wanted) => candidates(&wanted, args.shell),
+            None => return Ok(NOT_A_NAME),
+        },
+    };
+    std::io::stdout().lock().write_all(text.as_bytes())?;
+    Ok(0)
+}
+
+fn script(shell: Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Purlin::command(), "purlin", &mut script);
+    let script = String::from_utf8_lossy(&script).into_owned();
+    match shell {
+        Shell::Bash => script + BASH,
+        Shell::Zsh => script.replacen("_purlin() {\n", ZSH, 1),
+        Shell::Fish => script + FISH,
+        _ => script,
+    }
+}
+
+/// One on each line. A cluster that cannot be asked has none.
+fn candidates(wanted: &Wanted, shell: Shell) -> String {
+    let lookup = async {
+        tokio::time::timeout(LOOKUP_MAX, names(wanted)).await.unwrap_or_else(|_| Ok(Vec::new()))
+    };
+    let mut names = block_on(lookup).unwrap_or_default();
+    let shows_internal = wanted.start.starts_with('_');
+    names.retain(|name| {
+        name.starts_with(&wanted.start)
+            && (shows_internal || !name.starts_with("__"))
+            && !name.contains(is_unprintable)
+    });
+    let word = |name: &String| match shell {
+        Shell::Bash => wanted.for_bash(name),
+        Shell::Zsh => Some(format!("{}{name}", wanted.flag)),
+        _ => Some(name.clone()),
+    };
+    names.iter().filter_map(word).map(|word| word + "\n").collect()
+}
+
+async fn names(wanted: &Wanted) -> Result<Vec<String>, Failure> {
+    let words = ["purlin"].into_iter().chain(wanted.connection.iter().map(String::as_str));
+    let typed: Typed = super::paths::parse(words.map(Into::into).collect())
+        .map_err(|error| Failure::Usage(error.to_string()))?;
+    let admin = Admin::new(typed.connect.first_cluster().await?);
+    Ok(match wanted.kind {
+        Kind::Topic => admin.all_topics().await?.topics.into_keys().collect(),
+        Kind::Group => admin.list_groups().await?.into_iter().map(|one| one.group).collect(),
+    })
+}
