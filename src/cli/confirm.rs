@@ -1,10 +1,58 @@
-//! Asks before a change that can lose data. Scripts are never asked.
+//! Says what a change puts at risk, and asks before it. Scripts are never asked.
 
 use super::failure::Failure;
 use super::output::printable;
+use super::progress::note;
+use crate::client::admin::assessment::{Assessment, Assessor};
+use crate::client::admin::{Admin, ConfigChange, Resource};
+use crate::types::risks::Risk;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 
 const ANSWER_BYTES_MAX: u64 = 256;
+
+/// Whether someone reads what a change risks. Otherwise nothing is spent on finding that out.
+pub(super) fn is_watched() -> bool {
+    io::stderr().is_terminal()
+}
+
+/// Shows a risk on a terminal.
+pub(super) fn state(risk: Risk) {
+    if is_watched() {
+        note(risk.text);
+    }
+}
+
+/// Fails if the cluster will refuse any of the changes. Otherwise shows on a terminal what they
+/// destroy, and how to undo that.
+pub(super) fn state_all(assessments: &[Assessment]) -> Result<(), Failure> {
+    if let Some(refusal) = assessments.iter().find_map(|one| one.refusal.as_ref()) {
+        return Err(Failure::plain(refusal));
+    }
+    for Assessment { effects, undo, .. } in assessments.iter().filter(|_| is_watched()) {
+        let sentences = effects.iter().chain(undo.iter().map(|undo| &undo.text));
+        sentences.for_each(|sentence| note(&printable(sentence)));
+        if let Some(command) = undo.as_ref().and_then(|undo| undo.command.as_ref()) {
+            note(&format!("  {}", printable(command)));
+        }
+    }
+    Ok(())
+}
+
+/// What a change of configs destroys, if anyone is there to read it.
+pub(super) async fn assess_configs(
+    admin: &Admin,
+    resource: &Resource,
+    changes: &[ConfigChange],
+) -> Result<Assessment, Failure> {
+    if !is_watched() || changes.is_empty() {
+        return Ok(Assessment::default());
+    }
+    // An invalid change needs no question. The real request reports why it is refused.
+    if admin.alter_configs(resource, changes, true).await.is_err() {
+        return Ok(Assessment::default());
+    }
+    Ok(Assessor::new(admin).config_change(resource, changes).await?)
+}
 
 /// The flag of commands that may ask.
 #[derive(Debug, clap::Args)]
@@ -18,6 +66,19 @@ impl Confirm {
     /// Whether [`Self::ask`] would put its question.
     pub(super) fn can_ask(&self) -> bool {
         !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
+    /// As [`Self::ask`], after showing the risk.
+    pub(super) fn ask_despite(&self, risk: Risk, question: &str) -> Result<(), Failure> {
+        state(risk);
+        self.ask(question)
+    }
+
+    /// As [`state_all`], and asks unless the changes are harmless.
+    pub(super) fn review(&self, assessments: &[Assessment]) -> Result<(), Failure> {
+        state_all(assessments)?;
+        let is_harmless = assessments.iter().all(|one| one.effects.is_empty());
+        if is_harmless { Ok(()) } else { self.ask("Continue?") }
     }
 
     /// Fails unless the user agrees, or cannot be asked.

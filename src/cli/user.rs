@@ -1,6 +1,7 @@
 //! `purlin user …`.
 
 use super::client_file;
+use super::confirm::{self, Confirm};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, warn};
 use super::output::printable;
@@ -9,6 +10,7 @@ use crate::security::access::{
     AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
 };
 use crate::security::tls::Secret;
+use crate::types::risks;
 use purlin_console::limits::access::PASSWORD_BYTES_MAX;
 use purlin_security::limits::access::SCRAM_ITERATIONS;
 use serde::Serialize;
@@ -65,6 +67,8 @@ pub(super) struct DeleteArgs {
     /// The user's name
     #[arg(value_parser = user_name)]
     name: String,
+    #[command(flatten)]
+    confirm: Confirm,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -140,6 +144,9 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     if !creates && existing.is_empty() {
         return Err(unknown(name, &known));
     }
+    if !creates {
+        confirm::state(risks::SET_PASSWORD);
+    }
     // The file comes first: a failure must not leave a user whose password nobody has.
     let file = args.client_file.as_deref();
     if let Some(path) = file {
@@ -202,6 +209,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         AclFilter { principal: Some(Principal::user(name).to_string()), ..Default::default() };
     // A cluster without an authoriser lists none.
     let acls = admin.acls(&filter).await.map_or(0, |acls| acls.len());
+    args.confirm.ask_despite(risks::DELETE_USER, &format!("Delete user {name}?"))?;
     admin.delete_user(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
     if acls > 0 {
         warn(

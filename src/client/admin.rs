@@ -1,6 +1,7 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
 
 mod access;
+pub mod assessment;
 mod bucket;
 mod deletions;
 mod groups;

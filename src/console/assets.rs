@@ -85,3 +85,21 @@ pub(super) fn protect(headers: &mut HeaderMap, cache_control: &'static str) {
         headers.insert(name, HeaderValue::from_static(value));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::risks;
+
+    #[test]
+    fn the_pages_name_only_risks_that_are_declared() {
+        let texts = ASSETS.iter().filter_map(|(_, bytes)| str::from_utf8(bytes).ok());
+        let calls = texts.flat_map(|text| text.split(" risk('").skip(1));
+        let names = Vec::from_iter(calls.filter_map(|call| call.split('\'').next()));
+        assert!(names.contains(&risks::DELETE_GROUP.name), "{names:?}");
+        for name in names {
+            let risk = risks::ALL.iter().find(|risk| risk.name == name).expect(name);
+            assert!(!risk.text.contains('{'), "only the server can complete {name}");
+        }
+    }
+}

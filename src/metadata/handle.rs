@@ -295,6 +295,19 @@ impl Handle {
         }
     }
 
+    /// The image, once it has all that was committed before this call. If the controller does not
+    /// respond `within` that time, the image as it is.
+    #[doc(hidden)]
+    pub async fn current_image(&self, within: Duration) -> Arc<Image> {
+        let catch_up = async {
+            if let Ok(quorum) = self.quorum().await {
+                self.0.proposer.publisher.wait_applied(quorum.high_watermark).await;
+            }
+        };
+        let _ = tokio::time::timeout(within, catch_up).await;
+        self.image()
+    }
+
     /// Whether this node's state equals the controller's after the same entries. `None` when that
     /// cannot be told now.
     #[doc(hidden)]

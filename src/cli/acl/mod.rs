@@ -3,13 +3,14 @@
 mod check;
 mod flags;
 
-use super::confirm::Confirm;
+use super::confirm::{self, Confirm};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
 use crate::client::Admin;
-use crate::security::access::{Acl, AclFilter, NameMatch};
+use crate::security::access::{Acl, AclFilter, NameMatch, Permission};
+use crate::types::risks::{self, Risk};
 use flags::AclFlags;
 use serde::Serialize;
 
@@ -110,6 +111,12 @@ async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Fail
     Ok(acls)
 }
 
+fn state_risk(acls: &[Acl], permission: Permission, risk: Risk) {
+    if acls.iter().any(|acl| acl.permission == permission) {
+        confirm::state(risk);
+    }
+}
+
 async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
     let admin = args.cluster.admin().await?;
@@ -120,6 +127,7 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
         .filter(|first| acls.iter().all(|acl| acl.principal == *first));
     let before =
         admin.acls(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
+    state_risk(&acls, Permission::Deny, risks::ADD_DENY);
     admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
     let verb = match acls.iter().filter(|acl| before.contains(acl)).count() {
         0 => "added".to_owned(),
@@ -148,6 +156,8 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     if args.dry_run {
         return print(&args.cluster.output, Some("would remove"), &acls);
     }
+    state_risk(&acls, Permission::Allow, risks::REMOVE_ALLOW);
+    state_risk(&acls, Permission::Deny, risks::REMOVE_DENY);
     args.confirm.ask(&format!("Remove {}?", counted(acls.len(), "ACL")))?;
     admin.delete_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
     print(&args.cluster.output, Some("removed"), &acls)

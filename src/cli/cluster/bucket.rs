@@ -4,6 +4,7 @@ use super::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::client::Admin;
+use crate::client::admin::assessment::Assessor;
 use crate::types::tier::{Effects, Resolution};
 use serde_json::json;
 
@@ -73,15 +74,20 @@ async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<
     })
 }
 
-/// A sentence for each partition that would lose records. One without a leader may.
+/// A sentence for each partition that would lose records. One without a leader may. Fails if it
+/// belongs to a protected topic.
 async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failure> {
     let mut sentences = Vec::new();
     for (topic, partitions) in &effects.replaced {
         let own = admin.offsets(topic).await?;
+        let refusal = Assessor::new(admin).refusal(topic).await;
         for (index, offsets) in partitions {
             let end = own.get(index).map_or(offsets.end, |(_, end)| offsets.end.min(*end));
             let (first, last) = (offsets.start, end.plus(-1));
             if first <= last {
+                if let Some(refusal) = &refusal {
+                    return Err(Failure::plain(refusal));
+                }
                 sentences.push(format!("{topic}-{index}: the bucket's records replace this cluster's offsets {first} to {last}"));
             }
         }

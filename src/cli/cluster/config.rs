@@ -1,6 +1,7 @@
 //! `purlin cluster config get|set|unset`: broker settings of a running cluster.
 
 use super::ClusterArgs;
+use crate::cli::confirm::{Confirm, assess_configs, state_all};
 use crate::cli::failure::{Failure, did_you_mean, nearest};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, ConfigEntry, Resource};
@@ -72,6 +73,8 @@ struct ChangeArgs {
     /// Check the change, and do not make it
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -177,6 +180,12 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)
     {
         return Err(unknown(key, BROKER_CONFIGS.iter().map(|one| one.name)));
+    }
+    let assessment = [assess_configs(&admin, &resource, &changes).await?];
+    if args.dry_run {
+        state_all(&assessment)?;
+    } else {
+        args.confirm.review(&assessment)?;
     }
     if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
         let is_static = |one: &ConfigChange| {

@@ -5,7 +5,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::strangers;
 use crate::cli::text::counted;
-use crate::client::admin::health::{Cause, Health, Reason, sentence};
+use crate::client::admin::health::{Advice, Cause, Health, Reason, sentence};
 use crate::client::{Admin, Cluster};
 use crate::types::NodeId;
 use crate::types::findings::SEED_CONFLICT;
@@ -56,19 +56,34 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
 }
 
 /// The health of the cluster and of the bootstrap list, and the next step if it is not healthy.
-pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, &'static str), Failure> {
+pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), Failure> {
     let admin = Admin::new(Arc::clone(cluster));
     let (health, found) = tokio::join!(admin.health(), strangers::find(cluster, STRANGERS_WAIT));
     let mut health = health?;
     let Some(found) = found else {
-        return Ok((health, "purlin node list; purlin topic describe TOPIC"));
+        let next = next_steps(&health);
+        return Ok((health, next));
     };
     let cause = Cause::Finding(NodeId::NONE, SEED_CONFLICT.finding(&found.cause));
+    health.cures.insert(0, cause.advice());
     health.reasons.insert(0, Reason { text: found.cause, cause });
     if health.healthy {
         (health.healthy, health.status) = (false, "degraded");
     }
-    Ok((health, strangers::ADVICE))
+    Ok((health, strangers::ADVICE.to_owned()))
+}
+
+/// The cures of the reasons, one on each line, and each once.
+fn next_steps(health: &Health) -> String {
+    let mut steps = Vec::new();
+    for Advice { next, command, .. } in health.reasons.iter().map(|reason| reason.cause.advice()) {
+        for step in next.into_iter().chain(command.map(|command| format!("  {command}"))) {
+            if !steps.contains(&step) {
+                steps.push(step);
+            }
+        }
+    }
+    if steps.is_empty() { "purlin node list".to_owned() } else { steps.join("\n") }
 }
 
 pub(super) fn as_text(health: &Health) -> String {
@@ -101,6 +116,20 @@ pub(super) fn as_text(health: &Health) -> String {
 mod tests {
     use super::*;
     use crate::client::admin::health::samples::with_finding;
+    use crate::types::findings::{Code, TRANSACTION_HANGING, UNDER_REPLICATED};
+
+    #[test]
+    fn the_next_steps_are_the_cures_in_the_table_of_findings() {
+        let mut health = with_finding(&[1, 2], Impact::Degraded, "of a later release");
+        let cure = |code: Code| code.cure().expect("declared");
+        assert_eq!(next_steps(&health), cure(UNDER_REPLICATED));
+        for node in [NodeId(1), NodeId(2)] {
+            let cause = Cause::Finding(node, TRANSACTION_HANGING.finding("open"));
+            health.reasons.push(Reason { text: String::new(), cause });
+        }
+        let expected = [cure(UNDER_REPLICATED), cure(TRANSACTION_HANGING)].join("\n");
+        assert_eq!(next_steps(&health), expected + "\n  purlin txn list --hanging");
+    }
 
     #[test]
     fn findings_are_printed_escaped() {

@@ -5,6 +5,7 @@ mod describe;
 mod redrive;
 mod seek;
 
+use super::confirm::Confirm;
 use super::connect::{ClusterArgs, block_on};
 use super::coordinated::Listed;
 use super::failure::{Failure, did_you_mean};
@@ -15,6 +16,7 @@ use crate::client::admin::{GroupListing, SHARE, TopicPartition};
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
 use crate::types::lag::GroupPosition;
+use crate::types::risks;
 use crate::types::text::shell_word;
 use futures::StreamExt as _;
 use serde::Serialize;
@@ -55,6 +57,8 @@ pub(super) struct DeleteArgs {
     /// Nothing to do when a group does not exist
     #[arg(long)]
     if_exists: bool,
+    #[command(flatten)]
+    confirm: Confirm,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -145,6 +149,7 @@ struct DeletedRow<'a> {
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let topics = Selection::parse_all(&args.topics)?;
     let admin = args.cluster.admin_to_change().await?;
+    args.confirm.ask_despite(risks::DELETE_GROUP, "Continue?")?;
     let (mut rows, mut failed) = (Vec::new(), None);
     for group in &args.groups {
         let deleted = delete_one(&admin, group, &topics, &args).await;

@@ -61,6 +61,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
         discards: args.discard_skipped,
         ..Options::default()
     };
+    crate::cli::confirm::state(crate::types::risks::REDRIVE);
     let status = StatusLine::new();
     let progress = |report: &Report| {
         status.show(&counted(report.total(|row| row.dead_letters), "dead letter"))

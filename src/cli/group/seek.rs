@@ -102,6 +102,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
         let found = admin.find_offsets(topic, partitions, start).await?;
         offsets.extend(found.into_iter().map(|(number, to)| ((topic.clone(), number), to)));
     }
+    crate::cli::confirm::state(crate::types::risks::RESET_OFFSETS);
     let moved = match (args.dry_run, is_share) {
         (true, _) => Ok(()),
         (false, true) => admin.seek_share_group(group, &offsets).await,

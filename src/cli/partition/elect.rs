@@ -6,6 +6,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::table;
 use crate::cli::selection::{self, Selection};
 use crate::protocol::ErrorCode;
+use crate::types::risks;
 use serde::Serialize;
 
 /// Flags of `partition elect`.
@@ -42,7 +43,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let chosen = selection::resolve(&admin, &args.topics).await?;
     if args.unclean {
-        args.confirm.ask("An unclean election can lose acknowledged records. Continue?")?;
+        args.confirm.ask_despite(risks::ELECT_UNCLEAN, "Continue?")?;
     }
     let chosen = (!args.all).then_some(&chosen);
     let outcomes = admin.elect_leaders(chosen, args.unclean, "electing leaders").await;

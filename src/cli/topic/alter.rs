@@ -1,6 +1,7 @@
 //! `purlin topic alter`.
 
 use super::{changes_of, refuse_unknown, with_key_suggestion};
+use crate::cli::confirm::{Confirm, assess_configs};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{carry_out, layout};
@@ -9,6 +10,7 @@ use crate::client::admin::{ConfigChange, Resource};
 use crate::metadata::state::plan::plan_weighted_replication_factor;
 use crate::metadata::state::{Reassignment, RefusalKind};
 use crate::types::rebalance::{Order, Phase};
+use crate::types::risks;
 use serde::Serialize;
 
 /// Rounds of planning: a rebalance may change partitions between a plan and its start.
@@ -58,6 +60,8 @@ pub(in crate::cli) struct AlterArgs {
     #[arg(long, help_heading = "Partitions and replicas")]
     unpin: bool,
     #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
     cluster: ClusterArgs,
 }
 
@@ -93,15 +97,20 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         altered.reassigned = replicate(&admin, None, &args).await?;
         return args.cluster.output.one(&altered, |_| Ok(String::new()));
     };
-    cluster.require_topic(topic).await?;
+    let present = cluster.require_topic(topic).await?.partitions.len();
     refuse_unknown(&admin, &args.delete_configs).await?;
     let look = format!("purlin topic describe {topic}");
-    if !changes.is_empty() {
-        let resource = Resource::Topic(topic.clone());
-        if let Err(error) = admin.alter_configs(&resource, &changes, false).await {
-            let keys = changes.iter().map(ConfigChange::name);
-            return Err(with_key_suggestion(&admin, error, keys, Some(&look)).await);
-        }
+    let resource = Resource::Topic(topic.clone());
+    let mut assessment = assess_configs(&admin, &resource, &changes).await?;
+    if args.partitions.is_some_and(|count| count as usize > present) {
+        assessment.effects.insert(0, risks::ADD_PARTITIONS.text.to_owned());
+    }
+    args.confirm.review(&[assessment])?;
+    if !changes.is_empty()
+        && let Err(error) = admin.alter_configs(&resource, &changes, false).await
+    {
+        let keys = changes.iter().map(ConfigChange::name);
+        return Err(with_key_suggestion(&admin, error, keys, Some(&look)).await);
     }
     if let Some(count) = args.partitions {
         let added = admin.add_partitions(topic, count).await;

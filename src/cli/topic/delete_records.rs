@@ -1,14 +1,17 @@
 //! `purlin topic delete-records`.
 
-use crate::cli::confirm::Confirm;
+use crate::cli::confirm::{Confirm, is_watched, state_all};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
-use crate::client::{Admin, Error};
+use crate::client::admin::assessment::{Assessment, Assessor};
+use crate::client::{Admin, Cluster, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
+use crate::types::Offset;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Flags of `topic delete-records`.
@@ -65,13 +68,22 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
             Err(error) => return Err(lookup_failure(&admin, error).await),
         }
     }
+    let mut assessments = Vec::new();
+    for (ranges, offsets, topic) in &plan {
+        assessments.push(assess(&admin, topic, ranges, offsets, args.dry_run).await);
+    }
+    if args.dry_run {
+        state_all(&assessments)?;
+    } else {
+        args.confirm.review(&assessments)?;
+    }
     let (mut rows, mut failure) = (Vec::new(), None);
-    for (ranges, offsets, topic) in plan {
+    for ((ranges, offsets, topic), assessment) in plan.into_iter().zip(&assessments) {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect()
         } else {
             let delete = async |keeps| admin.delete_saved_records(&topic, &offsets, keeps).await;
-            super::delete_saved(&args.confirm, delete).await
+            super::delete_saved(&args.confirm, assessment, delete).await
         };
         for (partition, outcome) in outcomes {
             let from = ranges.get(&partition).map(|(start, _)| start.0);
@@ -79,32 +91,51 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
             let error = outcome.as_ref().err().map(ToString::to_string);
             let deleted = !args.dry_run && to > from;
             rows.push(Row { topic: topic.clone(), partition, from, to, deleted, error });
-            if let Err(error) = outcome {
-                let look = format!("purlin topic describe {topic}");
-                // The response has no message.
-                let mirror = match error.code() {
-                    Some(ErrorCode::PolicyViolation) if failure.is_none() => {
-                        crate::cli::mirror::refusal(&cluster, &topic).await
-                    }
-                    _ => None,
-                };
-                failure = failure.or(mirror);
-                failure.get_or_insert(match error.code() {
-                    Some(ErrorCode::PolicyViolation) => Failure::new(
-                        format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),
-                        format!("purlin topic alter {topic} --append cleanup.policy=delete, which also enables retention"),
-                    ),
-                    Some(ErrorCode::OperationNotAttempted) => Failure::new(
-                        format!("records of '{topic}' were kept, because the bucket lacks them"),
-                        "purlin cluster health; or add --yes to delete them for good",
-                    ),
-                    _ => Failure::of_change(error, &look),
-                });
+            if let Err(error) = outcome
+                && failure.is_none()
+            {
+                failure = Some(explain(&cluster, &topic, error).await);
             }
         }
     }
     args.cluster.output.rows(&["topic", "partition", "from", "to", "deleted"], &rows)?;
     failure.map_or(Ok(()), Err)
+}
+
+/// A script gets only the refusal that its dry run would otherwise miss.
+async fn assess(
+    admin: &Admin,
+    topic: &str,
+    held: &BTreeMap<i32, (Offset, Offset)>,
+    before: &BTreeMap<i32, Offset>,
+    is_dry_run: bool,
+) -> Assessment {
+    let assessor = Assessor::new(admin);
+    if !is_watched() {
+        let refusal = if is_dry_run { assessor.refusal(topic).await } else { None };
+        return Assessment { refusal, ..Assessment::default() };
+    }
+    let deleted = |(partition, end): (&i32, &Offset)| {
+        (*partition, held.get(partition).map_or(Offset::ZERO, |(start, _)| *start)..*end)
+    };
+    assessor.record_deletion(topic, before.iter().map(deleted).collect()).await
+}
+
+async fn explain(cluster: &Cluster, topic: &str, error: Error) -> Failure {
+    match &error {
+        // Only a protected topic's refusal has a message.
+        Error::Refused { code: ErrorCode::PolicyViolation, message: None, .. } => {
+            crate::cli::mirror::refusal(cluster, topic).await.unwrap_or_else(|| Failure::new(
+                format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),
+                format!("purlin topic alter {topic} --append cleanup.policy=delete, which also enables retention"),
+            ))
+        }
+        Error::Refused { code: ErrorCode::OperationNotAttempted, .. } => Failure::new(
+            format!("records of '{topic}' were kept, because the bucket lacks them"),
+            "purlin cluster health; or add --yes to delete them for good",
+        ),
+        _ => Failure::of_change(error, &format!("purlin topic describe {topic}")),
+    }
 }
 
 fn no_quorum() -> Failure {

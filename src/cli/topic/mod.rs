@@ -4,10 +4,11 @@ mod alter;
 mod delete_records;
 mod describe;
 
-use super::confirm::Confirm;
+use super::confirm::{Confirm, is_watched};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, nearest};
 use super::output::Output;
+use crate::client::admin::assessment::{Assessment, Assessor};
 use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, NewTopic, Resource};
 use crate::client::cluster::TopicInfo;
 use crate::client::{Admin, Error};
@@ -303,15 +304,21 @@ struct DeletedRow<'a> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
+    let known = if is_watched() { admin.all_topics().await?.topics } else { Default::default() };
+    let mut assessments = Vec::new();
     for name in &args.topics {
         if let Some(holds) = internal_contents(name) {
             super::failure::warn(&format!("topic '{name}' is internal: it holds {holds}"));
-            args.confirm.ask("Delete it?")?;
         }
+        assessments.push(match known.contains_key(name) {
+            true => Assessor::new(&admin).topic_deletion(name).await,
+            false => Assessment::default(),
+        });
     }
+    args.confirm.review(&assessments)?;
     let (mut rows, mut failure) = (Vec::new(), None);
-    for topic in &args.topics {
-        let outcome = delete_one(&admin, topic, &args).await;
+    for (topic, assessment) in args.topics.iter().zip(&assessments) {
+        let outcome = delete_one(&admin, topic, assessment, &args).await;
         let deleted = matches!(outcome, Ok(true));
         rows.push(DeletedRow { topic, deleted });
         if deleted {
@@ -337,13 +344,16 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
 }
 
 /// Runs `delete`, which takes whether to keep records that the bucket lacks, and returns what it
-/// lacks. A user at a terminal decides about such records; anyone else gets a warning.
+/// lacks. A user at a terminal decides about such records, unless the assessment has already said
+/// that some are lacking; anyone else gets a warning.
 async fn delete_saved<T>(
     confirm: &Confirm,
+    assessment: &Assessment,
     delete: impl AsyncFn(bool) -> (T, Option<String>),
 ) -> T {
-    let (mut outcome, mut unsaved) = delete(confirm.can_ask()).await;
-    if let Some(lack) = unsaved.take_if(|_| confirm.can_ask())
+    let asks = confirm.can_ask() && !assessment.undo.as_ref().is_some_and(|undo| undo.is_partial);
+    let (mut outcome, mut unsaved) = delete(asks).await;
+    if let Some(lack) = unsaved.take_if(|_| asks)
         && confirm.ask(&format!("{lack}. Delete them for good?")).is_ok()
     {
         (outcome, unsaved) = delete(false).await;
@@ -355,10 +365,14 @@ async fn delete_saved<T>(
 }
 
 /// Whether the topic existed.
-async fn delete_one(admin: &Admin, name: &str, args: &DeleteArgs) -> Result<bool, Failure> {
-    match delete_saved(&args.confirm, async |keeps| admin.delete_saved_topic(name, keeps).await)
-        .await
-    {
+async fn delete_one(
+    admin: &Admin,
+    name: &str,
+    assessment: &Assessment,
+    args: &DeleteArgs,
+) -> Result<bool, Failure> {
+    let delete = async |keeps| admin.delete_saved_topic(name, keeps).await;
+    match delete_saved(&args.confirm, assessment, delete).await {
         Ok(()) => Ok(true),
         Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
             Err(Failure::of_change(error, "purlin topic list"))

@@ -15,10 +15,13 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+mod cures;
 #[cfg(any(test, feature = "testing"))]
 pub mod samples;
 #[cfg(test)]
 mod tests;
+
+pub use cures::Advice;
 
 const TOPICS_PER_REQUEST: usize = 500;
 /// How many partitions a reason names.
@@ -75,6 +78,8 @@ pub struct Health {
     pub reasons: Vec<Reason>,
     /// Risks of the cluster as a whole. They do not affect the status.
     pub warnings: Vec<Reason>,
+    /// What to do about the reasons and warnings.
+    pub cures: Vec<Advice>,
     /// All that still works, in sentences.
     pub works: Vec<String>,
 }
@@ -93,6 +98,8 @@ pub struct Reason {
 pub enum Cause {
     NoController,
     NodeDown(NodeId),
+    /// It is down, and holds a history that keeps it from rejoining.
+    NodeDiverged(NodeId),
     NodeFenced(NodeId),
     NodeUnreachable(NodeId),
     Finding(NodeId, Finding),
@@ -332,6 +339,7 @@ pub fn judge(facts: &Facts) -> Health {
     health.reasons = reasons(&health, facts, &diverged);
     health.warnings.extend(single_replicas(&health));
     health.warnings.extend(absences(&health, &diverged));
+    health.cures = cures::of(&health);
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
     let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
@@ -424,7 +432,7 @@ fn reasons(health: &Health, facts: &Facts, diverged: &BTreeSet<NodeId>) -> Vec<R
         };
         match (broker.fenced, health.unreachable.contains(&id.0)) {
             (true, true) => add(
-                Cause::NodeDown(id),
+                if diverged.contains(&id) { Cause::NodeDiverged(id) } else { Cause::NodeDown(id) },
                 format!("node {id} is down: fenced, and no response at {address}{outlook}"),
             ),
             (true, false) => add(

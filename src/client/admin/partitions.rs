@@ -5,7 +5,7 @@ use crate::client::{Error, requests};
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
-use purlin_messages::types::tags::UNSAVED_TAG;
+use purlin_messages::types::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use std::collections::BTreeMap;
 
 impl Admin {
@@ -125,7 +125,9 @@ impl Admin {
             let Some(row) = rows.as_ref().map_err(Clone::clone)?.get(&partition) else {
                 return Err(left_out(what));
             };
-            check(what, row.error_code, None).map(|()| row.low_watermark)
+            let why = row.unknown_tagged_fields.get(REFUSAL_TAG);
+            check(what, row.error_code, why.and_then(|text| str::from_utf8(text).ok()))
+                .map(|()| row.low_watermark)
         };
         (wanted.iter().map(|&(partition, _)| (partition, outcome(partition))).collect(), unsaved)
     }

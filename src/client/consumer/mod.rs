@@ -10,7 +10,7 @@ pub(super) mod offsets;
 mod partition;
 mod reset;
 mod slice;
-mod tail;
+pub(super) mod tail;
 
 pub use fetch::may_pass;
 pub use offsets::Lookup;

@@ -111,6 +111,16 @@ pub(super) fn find<'a>(
     })
 }
 
+/// How many records these offsets of the partitions hold.
+pub(in crate::client) async fn records_in(
+    lookup: Lookup<'_>,
+    ranges: BTreeMap<i32, Range<Offset>>,
+) -> Result<i64, Error> {
+    let whole = |(partition, range)| (partition, Search::new(range, i64::MAX));
+    let counts = count(lookup, &ranges.into_iter().map(whole).collect()).await?;
+    Ok(counts.values().map(|count| count.records).sum())
+}
+
 /// Reads the window of each search.
 async fn count(
     lookup: Lookup<'_>,

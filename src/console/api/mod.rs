@@ -23,12 +23,14 @@ use super::{Local, exposure, origin};
 use crate::security::access::{Operation, Resource, ResourceType};
 use crate::security::trust::AdminCaller;
 use crate::settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
+use crate::types::risks;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// One request.
@@ -112,6 +114,7 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["topics"] => topics::list(call).await,
         ["topics", name] => topics::show(call, name).await,
         ["topics", name, "configs"] => topics::configs(call, name).await,
+        ["topics", name, "risk"] => topics::risk(call, name).await,
         ["topics", name, "records"] => records::read(call, name).await,
         ["topics", name, "groups"] => groups::of_topic(call, name).await,
         ["groups"] => groups::list(call).await,
@@ -149,6 +152,7 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "nodes": call.local.image.brokers().map(|broker| broker.id).collect::<Vec<_>>(),
         "has_schemas": call.local.has_schemas,
         "actions_refused": actions::check_enabled(call).err().map(|error| error.to_json()),
+        "risks": BTreeMap::from_iter(risks::ALL.iter().map(|risk| (risk.name, risk.text))),
         "may": {
             "cluster": call.may.operations(Resource::CLUSTER),
             "see_topics": sees(ResourceType::Topic),

@@ -1,8 +1,10 @@
 //! Topics, their partitions and their configs.
 
 use super::{Call, Error, to_json};
-use crate::client::admin;
+use crate::client::admin::assessment::Assessor;
+use crate::client::admin::{self, ConfigChange};
 use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
+use crate::config::units;
 use crate::console::session::Session;
 use crate::console::survey::{self, Bounds, ByPartition, Disks};
 use crate::security::access::{Operation, Resource};
@@ -178,6 +180,31 @@ pub(super) async fn configs(call: &Call<'_>, name: &str) -> Result<String, Error
     )?;
     let resource = admin::Resource::Topic(name.to_owned());
     config_list(&session.admin.describe_configs(&resource, true).await?)
+}
+
+/// What deleting the topic would destroy, or else changing one `config`.
+pub(super) async fn risk(call: &Call<'_>, name: &str) -> Result<String, Error> {
+    let params = call.params(&["config", "value"])?;
+    let (session, ..) = find(call, name).await?;
+    let assessor = Assessor {
+        admin: &session.admin,
+        may_read: call.may.allows(Operation::Read, Resource::topic(name)),
+        may_describe_cluster: call.may.allows(Operation::DescribeConfigs, Resource::CLUSTER),
+    };
+    let Some(config) = params.text("config") else {
+        return to_json(&assessor.topic_deletion(name).await);
+    };
+    let what = "describe this topic's configs";
+    call.may.require(Operation::DescribeConfigs, Resource::topic(name), what)?;
+    let change = [config_change(config, params.text("value"))?];
+    to_json(&assessor.config_change(&admin::Resource::Topic(name.to_owned()), &change).await?)
+}
+
+/// A value may have units, as on the command line. None restores the default.
+pub(super) fn config_change(key: &str, value: Option<&str>) -> Result<ConfigChange, Error> {
+    let Some(value) = value else { return Ok(ConfigChange::Delete(key.to_owned())) };
+    let invalid = |why| Error::BadRequest(format!("{key} cannot be '{value}': {why}"));
+    Ok(ConfigChange::Set(key.to_owned(), units::plain_value(key, value).map_err(invalid)?))
 }
 
 pub(super) fn config_list(entries: &[admin::ConfigEntry]) -> Result<String, Error> {

@@ -9,6 +9,12 @@ export const caller = { info: null }
 /** @param {string} operation */
 export const mayOnCluster = (operation) => Boolean(caller.info?.may.cluster.includes(operation))
 
+/**
+ * What an action puts at risk, in the words of the command line.
+ * @param {string} name
+ */
+export const risk = (name) => caller.info?.risks[name] ?? ''
+
 /** The flag with which `consume` shows records as the console does. */
 export const decodeFlag = () => (caller.info?.has_schemas && caller.info.may.see_schemas ? ['--decode'] : [])
 

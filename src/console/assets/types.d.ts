@@ -9,13 +9,15 @@ export interface Paged<T> { total: number; skip: number; limit: number; items: T
 export interface Failure { code: string; message: string; next: string }
 export interface Info {
   node: number; cluster: string; version: string; commit: Maybe<string>; bootstrap: Maybe<string>; user: Maybe<string>
-  nodes: number[]; has_schemas: boolean; actions_refused: Maybe<Failure>
+  nodes: number[]; has_schemas: boolean; actions_refused: Maybe<Failure>; risks: Record<string, string>
   may: {
     cluster: string[]; see_topics: boolean; see_schemas: boolean; see_groups: boolean; see_transactions: boolean
     see_connectors: boolean; create_topics: boolean
   }
 }
 export interface Rights { operations: string[] }
+
+export interface Assessment { effects: string[]; undo: Maybe<{ text: string; command: Maybe<string> }>; refusal: Maybe<string> }
 
 export interface Reason {
   code: string; severity: 'warning' | 'degraded' | 'impaired'; node: Maybe<number>

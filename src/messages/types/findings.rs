@@ -45,6 +45,20 @@ impl Code {
         Self { impact, ..self }
     }
 
+    /// The cure as plain text. The page that it links to follows it.
+    pub fn cure(self) -> Option<String> {
+        Some(plain(self.explanation()?.cure))
+    }
+
+    /// The command that begins the cure.
+    pub fn command(self) -> Option<&'static str> {
+        self.explanation()?.command
+    }
+
+    fn explanation(self) -> Option<&'static Explanation> {
+        EXPLANATIONS.iter().find(|row| row.code.name == self.name)
+    }
+
     /// `message` has the cause and the next step.
     pub fn finding(self, message: impl Into<String>) -> Finding {
         Finding { code: self.name.to_owned(), impact: self.impact, message: message.into() }
@@ -57,18 +71,44 @@ pub struct Explanation {
     pub code: Code,
     pub meaning: &'static str,
     pub cure: &'static str,
+    command: Option<&'static str>,
+}
+
+/// Replaces each link by its text, and names the pages at the end.
+fn plain(mut markdown: &str) -> String {
+    let (mut text, mut pages) = (String::new(), Vec::new());
+    while let Some((before, rest)) = markdown.split_once('[')
+        && let Some((label, rest)) = rest.split_once("](")
+        && let Some((target, rest)) = rest.split_once(')')
+    {
+        text.extend([before, label]);
+        pages.push(match target.strip_prefix("../") {
+            Some(page) => format!("docs/{page}"),
+            None => format!("docs/reference/{target}"),
+        });
+        markdown = rest;
+    }
+    text.push_str(markdown);
+    if pages.is_empty() { text } else { format!("{text} See {}", pages.join(" and ")) }
 }
 
 macro_rules! table {
     ($($constant:ident = $name:literal, $impact:ident $(, $property:ident)* {
         meaning: $meaning:literal,
         cure: $cure:literal,
+        $(command: $command:literal,)?
     })*) => {
         $(pub const $constant: Code = Code::new($name, Impact::$impact)$(.$property())*;)*
         pub static ALL: &[Code] = &[$($constant),*];
-        pub static EXPLANATIONS: &[Explanation] =
-            &[$(Explanation { code: $constant, meaning: $meaning, cure: $cure }),*];
+        pub static EXPLANATIONS: &[Explanation] = &[$(Explanation {
+            code: $constant,
+            meaning: $meaning,
+            cure: $cure,
+            command: table!(@optional $($command)?),
+        }),*];
     };
+    (@optional) => { None };
+    (@optional $command:literal) => { Some($command) };
 }
 
 table! {
@@ -82,6 +122,7 @@ table! {
             `min.insync.replicas`, so it refuses `acks=all`.",
         cure: "Start the missing nodes. If all run, [check the \
             follower](../operating/MONITORING.md#purlinunderreplicated).",
+        command: "purlin topic describe TOPIC",
     }
     CLOCK_UNVERIFIED = "clock_unverified", Degraded {
         meaning: "The node can read no other clock.",
@@ -157,6 +198,7 @@ table! {
         meaning: "The controller has fenced the node.",
         cure: "Wait until it has caught up. If it lasts, check its CPU and the network between \
             the rpc ports.",
+        command: "purlin node list",
     }
     GROUP_RECORDS_DELETED = "group_records_deleted", Notice {
         meaning: "Within the last hour, records were deleted before an [active \
@@ -262,6 +304,7 @@ table! {
     NO_CONTROLLER = "no_controller", Unready {
         meaning: "No controller has confirmed the node's session for two session timeouts.",
         cure: "[Start a majority of the voters](../operating/MONITORING.md#purlinquorumlost).",
+        command: "purlin node list",
     }
     NODE_REPLACING = "node_replacing", Degraded, of_cluster {
         meaning: "A [dead node's](../operating/OPERATIONS.md#dead-nodes) replicas are being \
@@ -277,6 +320,7 @@ table! {
             written.",
         cure: "Start the missing nodes. If all run, see [what the partition waits \
             for](../operating/RECOVERY.md#when-a-partition-waits).",
+        command: "purlin topic describe TOPIC",
     }
     PARTITIONS_BLOCKED = "partitions_blocked", Degraded {
         meaning: "The node's partitions stayed locked for a second, so their findings are \
@@ -491,6 +535,7 @@ table! {
         meaning: "A transaction has been open for longer than `transaction.max.timeout.ms`, and \
             [blocks `read_committed` consumers](../using/TRANSACTIONS.md#health-findings).",
         cure: "[Find it, and abort it](../using/TRANSACTIONS.md#health-findings).",
+        command: "purlin txn list --hanging",
     }
     UNDER_REPLICATED = "under_replicated", Degraded, counted {
         meaning: "A partition with a replica here has one that is out of sync. A partition that \
@@ -513,5 +558,24 @@ table! {
         meaning: "A write to a partition that the node leads has waited for 3 s, so the \
             partition counts as not writable. The message names the awaited replicas.",
         cure: "Check the disks and links of those replicas.",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cure_is_plain_text_that_names_its_page() {
+        assert_eq!(
+            plain(
+                "Wait, or [fix it](../operating/TIERING.md#failures); see [its limit](LIMITS.md)."
+            ),
+            "Wait, or fix it; see its limit. See docs/operating/TIERING.md#failures and \
+             docs/reference/LIMITS.md"
+        );
+        for code in ALL {
+            assert!(code.cure().is_some_and(|cure| !cure.contains("](")), "{}", code.name);
+        }
     }
 }

@@ -44,6 +44,8 @@ pub const RESOLUTION_TAG: u32 = 10_501;
 /// DeleteTopics and DeleteRecords: refuses to delete what the bucket lacks. A row of their
 /// responses: what the bucket lacks, as text.
 pub const UNSAVED_TAG: u32 = 10_503;
+/// A row of a DeleteRecords response, which has no field for it: why it was refused, as text.
+pub const REFUSAL_TAG: u32 = 10_504;
 /// DescribeCluster: has the cluster take a restore point now.
 pub const RESTORE_POINT_TAG: u32 = 10_502;
 /// DescribeCluster: `purlin mirror`. A stored offset: that a mirror has copied it.

@@ -301,6 +301,9 @@ fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> 
             },
         };
     };
+    if let Some(refusal) = state.deletion_refusal(&topic.name) {
+        return DeletedTopic { name: Some(topic.name.into()), id: topic.id, outcome: Err(refusal) };
+    }
     super::bucket::note_deleted(state, &topic);
     super::mirror::note_deleted(state, &topic);
     super::first_epochs::note_deleted(state, &topic);

@@ -122,6 +122,9 @@ super::key::table! {
         .local();
     PREALLOCATE: Topic<bool> = inherit("preallocate", broker::LOG_PREALLOCATE.row,
         "Accepted, but has no effect.");
+    DELETION_PROTECTION: Topic<bool> = define("purlin.deletion.protection", Boolean, Some("false"), Any,
+        "Refuses to delete the topic or its records, and any change of configs by which it would keep fewer records.")
+        .listed(Listed::WhereSet).local().since(Feature::DeletionProtection);
     FORMER_PARTITIONS: Topic<String> = define(GROWTH_CONFIG, Text, Some(""), Any,
         "The topic's earlier partition counts, under which an HTTP write may have been stored.")
         .listed(Listed::Internal).local().since(Feature::IdempotencyKeys);

@@ -12,6 +12,7 @@ mod listings;
 mod offsets;
 mod records;
 mod reference;
+mod risks;
 mod settings;
 mod streams;
 mod units;

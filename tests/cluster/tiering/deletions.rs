@@ -70,6 +70,25 @@ fn the_records_behind_an_open_transaction_return_with_their_topic() {
 }
 
 #[test]
+fn the_command_that_a_deletion_shows_undoes_it_with_the_topics_protection() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], TIERED);
+    site.write(0..4);
+    let bootstrap = site.cluster.bootstrap();
+    for (line, copy) in [("topic delete-records t --before 2", 0..4), ("topic delete t", 2..4)] {
+        let command = purlin_at(&bootstrap, &Vec::from_iter(line.split(' ')));
+        let (succeeded, shown) = on_terminal(command, "y\n");
+        assert!(succeeded && shown.contains("To undo this within 24 h,"), "{shown}");
+        let undo = shown.lines().find_map(|line| line.trim().strip_prefix("purlin ")).unwrap();
+        site.with_keys(&format!("{undo} -c purlin.deletion.protection=true"));
+        assert!(site.numbers("t-before").ends_with(&Vec::from_iter(copy)), "{line}");
+        assert!(site.cluster.command(&["topic", "delete", "t-before"]).is_err());
+        site.cluster.output("topic alter t-before -d purlin.deletion.protection");
+        site.cluster.output("topic delete t-before");
+    }
+}
+
+#[test]
 fn retention_of_a_saved_topic_waits_for_a_restore_point() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], SAVED);
@@ -121,6 +140,9 @@ fn a_deletion_that_the_bucket_misses_goes_on_and_is_reported() {
     site.wait_for(PENDING, 3);
     site.when(|it| is_put(it, ".data"), Action::Status(403));
     site.write(3..6);
+    let line = "topic delete-records t --before 5 -X request.timeout.ms=2000";
+    let (succeeded, shown) = on_terminal(command(line), "y\nn\n");
+    assert!(!succeeded && shown.contains("Delete them for good?"), "{shown}");
     delete_within(&site, 2_000);
     site.heal();
     site.crash_and_restart(1);

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use super::saving::Shortfall;
+use super::saving::{Shortfall, image_for_deletion};
 use crate::coordinator::roles::Role;
 use crate::env::spawn;
 use crate::kafka::dispatch::{Broker, Call};
@@ -16,6 +16,7 @@ use crate::kafka::errors;
 use crate::kafka::view::View;
 use crate::limits::CONTROL_CALL_MS_MAX;
 use crate::metadata::Image;
+use crate::metadata::state::Refusal;
 use crate::metadata::state::bounds::{Advance, AdvanceBounds};
 use crate::partition::Partition;
 use crate::protocol::ErrorCode;
@@ -25,7 +26,7 @@ use crate::protocol::messages::delete_records::{
 };
 use crate::tiering::Removal;
 use crate::types::bounds::LogBounds;
-use crate::types::tags::UNSAVED_TAG;
+use crate::types::tags::{REFUSAL_TAG, UNSAVED_TAG};
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// Answers the request, once the records are gone from every replica that is alive.
@@ -38,7 +39,7 @@ pub(in crate::kafka) async fn handle(
         topic.partitions.iter().map(|row| Role::by_name(&topic.name, row.partition_index))
     });
     broker.context.roles().hold(roles).await;
-    let image = broker.context.metadata.image();
+    let image = image_for_deletion(broker).await;
     let deadline = common::admin_deadline(request.timeout_ms);
     let mut checks = Vec::new();
     for DeleteRecordsTopic { name, partitions, .. } in &request.topics {
@@ -77,7 +78,12 @@ pub(in crate::kafka) async fn handle(
         }))
     });
     let rows = join_all(rows).await;
-    let topics = request.topics.iter().zip(rows).map(|(topic, partitions)| {
+    let topics = request.topics.iter().zip(rows).map(|(topic, mut partitions)| {
+        if let Some(Refusal { message, .. }) = protection(&image, &topic.name) {
+            for row in &mut partitions {
+                row.unknown_tagged_fields.push(REFUSAL_TAG, message.clone().into());
+            }
+        }
         let name = topic.name.clone();
         DeleteRecordsTopicResult { name, partitions, ..Default::default() }
     });
@@ -103,6 +109,10 @@ impl Deletion {
     }
 }
 
+fn protection(image: &Image, topic: &str) -> Option<Refusal> {
+    image.state().deletion_refusal(&image.topic_by_name(topic)?.name)
+}
+
 fn check(
     broker: &Broker,
     image: &Image,
@@ -112,7 +122,7 @@ fn check(
     if common::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if image.state().mirror_refusal(name).is_some() {
+    if image.state().mirror_refusal(name).is_some() || protection(image, name).is_some() {
         return Err(ErrorCode::PolicyViolation);
     }
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;

@@ -3,7 +3,7 @@
 use crate::settings::broker::DELETE_TOPIC_ENABLE;
 use std::collections::BTreeMap;
 
-use super::saving::Shortfall;
+use super::saving::{Shortfall, image_for_deletion};
 use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
@@ -69,13 +69,17 @@ pub(in crate::kafka) async fn handle(
             )),
         }
     }
-    let image = broker.context.metadata.image();
+    let image = image_for_deletion(broker).await;
     selectors.retain(|selector| {
         let topic = find(&image, selector);
+        // The controller refuses too, but saving the records would already have stopped the writes.
+        let protection = topic.and_then(|topic| image.state().deletion_refusal(&topic.name));
         let (code, message) = if times_named.get(selector) > Some(&1) {
             (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
         } else if topic.is_some_and(|topic| common::is_protected(topic.name.as_str())) {
             (ErrorCode::InvalidRequest, "this topic belongs to the cluster and cannot be deleted")
+        } else if let Some(refusal) = &protection {
+            (errors::refusal_code(refusal.kind), refusal.message.as_str())
         } else if topic
             .is_some_and(|it| !mutations::admit(call, QUOTA_ERROR_SINCE, it.partition_count()))
         {

@@ -1,16 +1,34 @@
-//! The wait of DeleteTopics and DeleteRecords for the upload of what they remove.
+//! What DeleteTopics and DeleteRecords wait for: the current metadata, and the upload of what they
+//! remove.
 
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors;
+use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
 use crate::metadata::state::receipts::Receipts;
 use crate::protocol::ErrorCode;
 use crate::tiering::Removal;
 use crate::types::TopicId;
+use crate::types::version::Feature;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A deletion must go on without the bucket, for it may be what frees a full disk.
 const WAIT_MS_MAX: u64 = 10_000;
+
+/// Without a controller the deletion fails anyway, so this wait only delays that error.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// The metadata by which to judge a deletion. The caller may just have set or lifted a topic's
+/// protection through another node.
+pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
+    let metadata = &broker.context.metadata;
+    let image = metadata.image();
+    if !image.state().metadata_version().supports(Feature::DeletionProtection) {
+        return image;
+    }
+    metadata.current_image(CATCH_UP_MAX).await
+}
 
 /// What a request would remove that did not reach the bucket.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use super::{Call, Error, audited, failure};
 use crate::client::admin::{self, ConfigChange, NewTopic};
-use crate::config::units;
+use crate::console::api::topics::config_change;
 use crate::console::fields::Fields;
 use crate::security::access::{Operation, Resource};
 use crate::types::TopicName;
@@ -14,16 +14,8 @@ fn name(fields: Fields<'_>) -> Result<&str, Error> {
     Ok(name)
 }
 
-/// Values may have units, as on the command line. `null` restores the default.
 fn configs(fields: Fields<'_>) -> Result<Vec<ConfigChange>, Error> {
-    let change = |(key, value): (&str, Option<&str>)| {
-        let Some(value) = value else { return Ok(ConfigChange::Delete(key.to_owned())) };
-        let plain = units::plain_value(key, value);
-        let plain =
-            plain.map_err(|why| Error::BadRequest(format!("{key} cannot be '{value}': {why}")));
-        Ok(ConfigChange::Set(key.to_owned(), plain?))
-    };
-    fields.pairs("configs")?.into_iter().map(change).collect()
+    fields.pairs("configs")?.into_iter().map(|(key, value)| config_change(key, value)).collect()
 }
 
 /// Create and Delete on the cluster cover every topic.

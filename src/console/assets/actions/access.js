@@ -2,7 +2,7 @@
 
 /** @import { Acl, Action, Command, Maybe, User } from '../types' */
 import { act } from '../api.js'
-import { caller, option } from '../caller.js'
+import { caller, option, risk } from '../caller.js'
 import { toast } from '../dialog.js'
 import { h } from '../dom.js'
 import { choice, labelled, side, textInput, tick } from '../form.js'
@@ -27,12 +27,12 @@ export function setPassword(existing) {
   const user = textInput({ required: true })
   const password = textInput({ type: 'password', autocomplete: 'new-password' })
   const who = () => existing ?? user.value.trim()
-  const consequence = existing === caller.info?.user ? 'You will have to log in again.' : 'Its clients cannot log in again until they have the new one.'
+  const consequence = existing === caller.info?.user && ' You will have to log in again.'
   return {
     title: existing === null ? 'Create a user' : ['Replace the password of ', name(existing), '?'],
     label: existing === null ? 'Create' : 'Replace password',
     isDestructive: existing !== null,
-    fields: [existing === null ? labelled('Name', user) : h('p', {}, `The present password stops working. ${consequence}`),
+    fields: [existing === null ? labelled('Name', user) : h('p', {}, risk('set-password'), consequence),
       labelled('Password', password, 'Leave it empty to generate one.')],
     command: () => [['user', existing === null ? 'create' : 'set-password'], [who() || 'NAME'], password.value ? ['--password-file', 'password.txt'] : []],
     async run() {
@@ -54,7 +54,7 @@ export const deleteUser = (user) => ({
   title: ['Delete user ', name(user.name), '?'],
   label: 'Delete',
   isDestructive: true,
-  fields: h('p', {}, 'It can no longer log in. Open connections stay logged in.',
+  fields: h('p', {}, risk('delete-user'),
     user.acls > 0 && ` Its ${counted(user.acls, 'ACL')} will remain, and apply to a new user of this name.`),
   command: () => [['user', 'delete'], [user.name]],
   async run() {
@@ -129,7 +129,7 @@ export function addAcls(principal) {
       labelled('Host', host, 'An IP address or a CIDR range.')],
     command: () => aclCommand('add', acl()),
     review: async () => permission.value === 'Deny'
-      && notice('warn', h('strong', {}, `${inWords(acl())}? `), 'A Deny overrides every Allow, also for connected clients.'),
+      && notice('warn', h('strong', {}, `${inWords(acl())}? `), risk('add-deny')),
     async run() {
       const acls = acl().operation.split(',').map((operation) => ({ ...acl(), operation }))
       await act('add-acls', { acls })
@@ -147,7 +147,7 @@ export const removeAcl = (acl) => ({
   label: 'Remove',
   isDestructive: true,
   fields: [h('p', {}, h('strong', {}, inWords(acl))),
-    h('p', {}, acl.permission === 'Deny' ? 'Any Allow that it overrides takes effect.' : 'Clients that depend on it lose access at once.')],
+    h('p', {}, acl.permission === 'Deny' ? risk('remove-deny') : risk('remove-allow'))],
   command: () => aclCommand('remove', acl),
   async run() {
     await act('remove-acls', { acls: [acl] })

@@ -2,6 +2,7 @@
 
 /** @import { Action, Redriven } from '../types' */
 import { act } from '../api.js'
+import { risk } from '../caller.js'
 import { toast } from '../dialog.js'
 import { h } from '../dom.js'
 import { tick } from '../form.js'
@@ -17,7 +18,7 @@ export const deleteGroup = (group, list) => ({
   title: ['Delete group ', name(group), '?'],
   label: 'Delete',
   isDestructive: true,
-  fields: h('p', {}, 'The group forgets which records it has finished. It must have no members. This cannot be undone.'),
+  fields: h('p', {}, risk('delete-group'), ' The group must have no members.'),
   command: () => [['group', 'delete'], [group]],
   async run() {
     await act('delete-group', { group })
@@ -41,7 +42,7 @@ export function redrive(group) {
   return {
     title: ['Redrive the dead letters of ', name(group)],
     label: 'Redrive',
-    fields: [h('p', {}, 'Each record is appended to its source partition again, where every other consumer sees it too.'), force.element, discard.element],
+    fields: [h('p', {}, risk('redrive')), force.element, discard.element],
     command: () => [['group', 'redrive'], [group], [...(force.input.checked ? ['--force'] : []), ...(discard.input.checked ? ['--discard-skipped'] : [])]],
     async run() {
       const request = { group, force: force.input.checked, discard_skipped: discard.input.checked }

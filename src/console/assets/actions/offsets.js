@@ -2,7 +2,7 @@
 
 /** @import { Action, OffsetPreview } from '../types' */
 import { ApiError, act } from '../api.js'
-import { option } from '../caller.js'
+import { option, risk } from '../caller.js'
 import { toast } from '../dialog.js'
 import { h } from '../dom.js'
 import { choice, labelled, numberOf, side, textInput, timeOf } from '../form.js'
@@ -56,7 +56,7 @@ export function resetOffsets(group, topics) {
     title: ['Reset the offsets of group ', name(group)],
     label: 'Reset offsets',
     reviewLabel: 'Preview',
-    fields: [side(labelled('Topic', topic), labelled('Partitions', partitions)), side(labelled('Move to', to), extras.map((one) => one.field)),
+    fields: [h('p', {}, risk('reset-offsets')), side(labelled('Topic', topic), labelled('Partitions', partitions)), side(labelled('Move to', to), extras.map((one) => one.field)),
       h('datalist', { id: 'group-topics' }, topics.map((value) => h('option', { value })))],
     command() {
       const asked = request()

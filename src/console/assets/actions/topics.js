@@ -1,17 +1,23 @@
 // Produces a record, and creates, configures and deletes a topic.
 
-/** @import { Action, Config, Subjects, TopicDetail } from '../types' */
-import { act, get } from '../api.js'
-import { decodeFlag, option } from '../caller.js'
+/** @import { Action, Assessment, Config, Subjects } from '../types' */
+import { ApiError, act, get } from '../api.js'
+import { decodeFlag, option, risk } from '../caller.js'
 import { toast } from '../dialog.js'
-import { h } from '../dom.js'
+import { h, update } from '../dom.js'
 import { NUMBER_FORMATS } from '../field.js'
 import { choice, labelled, numberOf, pairsOf, side, textArea, textInput, tick } from '../form.js'
 import { count, counted, printable, sentence, withQuery } from '../format.js'
-import { name, notice } from '../widgets.js'
+import { commandLine, name, notice } from '../widgets.js'
 
-/** Configs by which a topic can lose records. */
-const DESTRUCTIVE = /retention|^cleanup\.policy$|compaction\.lag|^unclean\.|^write\.caching$|^remote\./
+/**
+ * What a change destroys, and how to undo it.
+ * @param {Assessment} assessment
+ */
+const consequences = ({ effects, undo }) => [
+  ...[...effects, ...(undo ? [undo.text] : [])].map((text) => h('p', {}, printable(text))),
+  undo?.command && commandLine(undo.command),
+]
 
 /**
  * The choice of how a key or value is written. It starts at the topic's subject, if that exists.
@@ -88,7 +94,7 @@ export function produce(topic) {
       side(labelled('Format', format), labelled('Partition', partition)), ofValue.details, labelled('Headers', headers, 'One on each line.')],
     command: () => [['produce'], [topic], ['-i', 'jsonl', ...ofKey.flags(), ...ofValue.flags()], [JSON.stringify(record())]],
     review: async () => value.disabled
-      && notice('warn', h('strong', {}, 'Produce a tombstone? '), 'In a compacted topic, it deletes the earlier records with this key.'),
+      && notice('warn', h('strong', {}, 'Produce a tombstone? '), risk('tombstone')),
     async run() {
       /** @type {{ partition: number, offset: number, warnings?: string[] }} */
       const stored = await act('produce', { topic, ...record(), ...ofKey.request(), ...ofValue.request() })
@@ -137,9 +143,17 @@ export function editConfig(topic, config) {
     label: 'Save',
     fields: [labelled(config.name, value, config.documentation), config.source === 'topic' && restore.element],
     command: () => [['topic', 'alter'], [topic], wanted() === null ? ['--delete-config', config.name] : ['--config', `${config.name}=${wanted()}`]],
-    review: async () => DESTRUCTIVE.test(config.name) && notice('warn',
-      h('strong', {}, `Change ${config.name} from ${printable(config.value || 'nothing')} to ${printable(wanted() ?? 'its default')}? `),
-      'This config decides which records are kept. Records that the topic loses by it cannot be restored.'),
+    async review() {
+      // An empty parameter counts as absent, and a comma is an empty list too.
+      const query = { config: config.name, value: wanted() === '' ? ',' : wanted() }
+      /** @type {Assessment} */
+      const assessment = await get(`topics/${topic}/risk`, query)
+      if (assessment.refusal) throw new ApiError({ code: 'bad_request', message: assessment.refusal, next: '' })
+      return assessment.effects.length > 0 && [
+        notice('warn', h('strong', {}, `Change ${config.name} from ${printable(config.value || 'nothing')} to ${printable(wanted() ?? 'its default')}?`)),
+        consequences(assessment),
+      ]
+    },
     async run() {
       await act('alter-topic', { topic, configs: { [config.name]: wanted() } })
       toast(`Changed ${config.name}.`)
@@ -160,7 +174,7 @@ export function addPartitions(topic, present) {
     fields: labelled('Partitions in total', total, `The topic has ${counted(present, 'partition')}.`),
     command: () => [['topic', 'alter'], [topic], option('--partitions', total.value)],
     review: async () => notice('warn', h('strong', {}, `Grow from ${count(present)} to ${count(numberOf(total))} partitions? `),
-      'Partitions cannot be removed, and new records of a key may go to another partition than its earlier ones.'),
+      risk('add-partitions')),
     async run() {
       await act('alter-topic', { topic, partitions: numberOf(total) })
       toast(`The topic now has ${count(numberOf(total))} partitions.`)
@@ -175,15 +189,15 @@ export function addPartitions(topic, present) {
 export function deleteTopic(topic) {
   const typed = textInput({ required: true })
   typed.oninput = () => typed.setCustomValidity(typed.value === topic ? '' : 'This is not the name of the topic.')
-  const records = h('span', {}, 'all its records')
-  get(`topics/${topic}`, { limit: 1 }).then((/** @type {TopicDetail} */ { topic: known }) => {
-    if (known.records !== null) records.textContent = `its ${counted(known.records, 'record')}`
+  const outcome = h('div', { class: 'stack' }, h('p', {}, 'This deletes the topic with all its records.'))
+  get(`topics/${topic}/risk`).then((/** @type {Assessment} */ assessment) => {
+    update(outcome, assessment.refusal ? notice('warn', sentence(printable(assessment.refusal))) : consequences(assessment))
   }, () => {})
   return {
     title: ['Delete topic ', name(topic), '?'],
     label: 'Delete',
     isDestructive: true,
-    fields: [h('p', {}, 'This deletes the topic and ', records, '. It cannot be undone.'), labelled('Type the name of the topic', typed)],
+    fields: [outcome, labelled('Type the name of the topic', typed)],
     command: () => [['topic', 'delete'], [topic]],
     async run() {
       await act('delete-topic', { topic })

@@ -5,7 +5,7 @@ use super::super::delta::Delta;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
-use super::{ConfigResource, defaults, effects, tier};
+use super::{ConfigResource, defaults, effects, protection, tier};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::settings::broker::{ADVERTISED_LISTENERS, RETAINED_DEFAULTS};
 use crate::settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
@@ -100,7 +100,8 @@ fn altered(
     let current = state.configs(resource).unwrap_or(&empty);
     let configs = changed(state, resource, current, change)?;
     // As in Kafka, what is wrong with the configs is reported before what is wrong with the name.
-    check_exists(state, resource).map(|()| configs)
+    check_exists(state, resource)?;
+    protection::check(state, resource, &configs).map(|()| configs)
 }
 
 fn check_exists(state: &State, resource: &ConfigResource) -> Result<(), Refusal> {

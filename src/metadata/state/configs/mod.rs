@@ -9,6 +9,7 @@ mod effective;
 mod effects;
 mod group_layers;
 pub mod named;
+mod protection;
 pub mod remote_url;
 pub mod share;
 mod shared;

@@ -43,6 +43,10 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
         names::MAX_CONNECTIONS_PER_IP => layers(None).connection_limits().1.to_string(),
+        // Its default depends on the cluster's age.
+        names::REMOTE_DELETE_GRACE_MS if entry.value.is_none() => {
+            image.tier_settings(context.node_id, &statics).grace_ms.to_string()
+        }
         names::OFFSETS_TOPIC_NUM_PARTITIONS
         | names::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS
         | names::TRANSACTION_STATE_LOG_NUM_PARTITIONS => internal()?.partition_count().to_string(),

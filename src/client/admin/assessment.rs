@@ -1,0 +1,228 @@
+//! What a deletion or a change of configs would destroy, and how to undo it. The commands and the
+//! console both show it before they act.
+
+mod configs;
+mod records;
+
+use super::health::name_some;
+use super::{Admin, ConfigChange, Resource};
+use crate::client::Error;
+use configs::TopicConfigs;
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::Offset;
+use purlin_base::types::text::shell_word;
+use purlin_messages::types::losses::{Loss, TIERING};
+use purlin_messages::types::risks::{self, Risk, protection_refusal};
+use purlin_messages::types::span;
+use records::Count;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+const GRACE_CONFIG: &str = "purlin.remote.delete.grace.ms";
+const URL_CONFIG: &str = "purlin.remote.url";
+const COPY_DISABLE_CONFIG: &str = "remote.log.copy.disable";
+const SNAPSHOT_CONFIG: &str = "purlin.remote.snapshot.enable";
+
+/// How long the records of all topics may take to count. After that their number is unknown.
+const COUNTING_MAX: Duration = Duration::from_secs(5);
+const TOPICS_AT_ONCE: usize = 8;
+
+/// What to tell the user before a change.
+#[derive(Debug, Default, Serialize)]
+pub struct Assessment {
+    /// Sentences. There are none if the change is harmless.
+    pub effects: Vec<String>,
+    /// Absent if the change destroys no records.
+    pub undo: Option<Undo>,
+    /// Why the cluster will refuse the change.
+    pub refusal: Option<String>,
+}
+
+/// Whether and how destroyed records can be brought back.
+#[derive(Debug, Serialize)]
+pub struct Undo {
+    pub text: String,
+    pub command: Option<String>,
+    /// The text says that the bucket lacks records.
+    #[serde(skip)]
+    pub is_partial: bool,
+}
+
+/// Assesses changes with one user's rights.
+#[derive(Debug, Clone, Copy)]
+pub struct Assessor<'a> {
+    pub admin: &'a Admin,
+    /// Whether records may be read to count them.
+    pub may_read: bool,
+    /// Whether the cluster's configs may be shown.
+    pub may_describe_cluster: bool,
+}
+
+/// Where deleted records stay, as far as the user may know.
+#[derive(Default)]
+struct Bucket {
+    url: Option<String>,
+    grace_ms: Option<i64>,
+}
+
+impl<'a> Assessor<'a> {
+    /// Leaves the rights to the brokers.
+    pub fn new(admin: &'a Admin) -> Self {
+        Self { admin, may_read: true, may_describe_cluster: true }
+    }
+
+    /// Never fails, because a topic must be deletable in a damaged cluster.
+    pub fn topic_deletion(self, topic: &'a str) -> BoxFuture<'a, Assessment> {
+        Box::pin(async move {
+            let records = match self.held(topic).await {
+                Some(held) => self.count(topic, held).await,
+                None => Count::Unknown,
+            };
+            let its = if matches!(records, Count::Exact(_)) { "its " } else { "" };
+            self.deletion(risks::DELETE_TOPIC, topic, &format!("{its}{records}")).await
+        })
+    }
+
+    /// For the deletion of these offsets of each partition.
+    pub async fn record_deletion(
+        self,
+        topic: &str,
+        offsets: BTreeMap<i32, Range<Offset>>,
+    ) -> Assessment {
+        if offsets.values().all(Range::is_empty) {
+            return Assessment::default();
+        }
+        let records = self.count(topic, offsets).await;
+        self.deletion(risks::DELETE_RECORDS, topic, &records.to_string()).await
+    }
+
+    /// Why the topic will refuse deletions, if the user may read its configs.
+    pub async fn refusal(self, topic: &str) -> Option<String> {
+        refusal(&self.configs(&[topic]).await.ok()?)
+    }
+
+    async fn deletion(self, risk: Risk, topic: &str, records: &str) -> Assessment {
+        let configs = self.configs(&[topic]).await.unwrap_or_default();
+        Assessment {
+            effects: vec![risk.of(records, &named(&[topic]))],
+            undo: Some(self.undo(&configs).await),
+            refusal: refusal(&configs),
+        }
+    }
+
+    /// For a change of one topic's configs, or of the defaults of all topics.
+    pub fn config_change(
+        self,
+        resource: &'a Resource,
+        changes: &'a [ConfigChange],
+    ) -> BoxFuture<'a, Result<Assessment, Error>> {
+        Box::pin(async move {
+            let mut by_loss = BTreeMap::<Loss, Vec<String>>::new();
+            let mut harmed = Vec::new();
+            for topic in self.configs_under(resource, changes).await? {
+                let losses = topic.losses(resource, changes);
+                for loss in &losses {
+                    by_loss.entry(*loss).or_default().push(topic.name.clone());
+                }
+                harmed.extend(losses.into_iter().any(Loss::destroys_records).then_some(topic));
+            }
+            let mut assessment = Assessment { refusal: refusal(&harmed), ..Assessment::default() };
+            let deadline = Instant::now() + COUNTING_MAX;
+            for (loss, topics) in by_loss {
+                let counts = stream::iter(0..topics.len()).map(|at| self.lost(&topics[at], loss));
+                let counts = counts.buffer_unordered(TOPICS_AT_ONCE).collect::<Vec<_>>();
+                let records = timeout_at(deadline, counts).await.map_or(Count::Unknown, Count::sum);
+                assessment.effects.push(loss.risk().of(&records.to_string(), &named(&topics)));
+            }
+            if !harmed.is_empty() {
+                assessment.undo = Some(self.undo(&harmed).await);
+            }
+            if self.shortens_grace(changes).await {
+                assessment.effects.push(risks::SHORTEN_GRACE.text.to_owned());
+            }
+            Ok(assessment)
+        })
+    }
+
+    async fn shortens_grace(self, changes: &[ConfigChange]) -> bool {
+        let wanted = changes.iter().find_map(|change| match change {
+            ConfigChange::Set(name, value) if name == GRACE_CONFIG => value.parse::<i64>().ok(),
+            _ => None,
+        });
+        let Some(wanted) = wanted else { return false };
+        let Bucket { url, grace_ms } = self.bucket().await.unwrap_or_default();
+        url.is_some() && grace_ms.is_some_and(|present| wanted < present)
+    }
+
+    async fn undo(self, topics: &[TopicConfigs]) -> Undo {
+        let without_command =
+            |text: &str| Undo { text: text.to_owned(), command: None, is_partial: false };
+        if topics.is_empty() {
+            return without_command("Only a backup can undo this, or a tiered topic's bucket.");
+        }
+        let is_saved = |topic: &&TopicConfigs| topic.is_on(TIERING) || topic.is_on(SNAPSHOT_CONFIG);
+        let saved = Vec::from_iter(topics.iter().filter(is_saved));
+        let bucket = if saved.is_empty() { None } else { self.bucket().await };
+        let Bucket { url, grace_ms } = bucket.unwrap_or_default();
+        if saved.is_empty() || grace_ms == Some(0) {
+            return without_command(
+                "This cannot be undone: without a backup, the records cannot be restored.",
+            );
+        }
+        let is_partial = saved.iter().any(|topic| topic.is_on(COPY_DISABLE_CONFIG));
+        let mut text = String::new();
+        if is_partial {
+            text += &format!("The bucket lacks what was written under {COPY_DISABLE_CONFIG}. ");
+        }
+        if saved.len() < topics.len() {
+            let names = Vec::from_iter(saved.iter().map(|topic| &topic.name));
+            text += &format!("The bucket has only the records of {}. ", named(&names));
+        }
+        let within = grace_ms.map_or_else(|| "the grace period".to_owned(), span::rounded);
+        text += &format!("To undo this within {within}, restore from the bucket:");
+        let name = match saved[..] {
+            [only] => only.name.as_str(),
+            _ => "TOPIC",
+        };
+        let command = format!(
+            "purlin cluster restore {} --at {} --topic {} --as {}",
+            url.map_or_else(|| "URL".to_owned(), shell_word),
+            SystemClock.now().0,
+            shell_word(name),
+            shell_word(format!("{}-before", name.trim_start_matches('_'))),
+        );
+        Undo { text, command: Some(command), is_partial }
+    }
+
+    async fn bucket(self) -> Option<Bucket> {
+        self.may_describe_cluster.then_some(())?;
+        let brokers = self.admin.describe_cluster().await.ok()?.brokers;
+        let live = Vec::from_iter(brokers.into_iter().filter(|broker| !broker.fenced));
+        let (node, report) = self.admin.reports(&live).await.pop_first()?;
+        let entries =
+            self.admin.describe_configs(&Resource::Broker(Some(node)), false).await.ok()?;
+        let value = |name| entries.iter().find(|entry| entry.name == name)?.value.as_deref();
+        // A bucket can hold several clusters.
+        let prefix = report.and_then(|report| report.bucket_prefix).unwrap_or_default();
+        let url = value(URL_CONFIG).map(|url| format!("{}/{prefix}", url.trim_end_matches('/')));
+        Some(Bucket { url, grace_ms: value(GRACE_CONFIG).and_then(|ms| ms.parse().ok()) })
+    }
+}
+
+fn refusal(topics: &[TopicConfigs]) -> Option<String> {
+    let protected = topics.iter().find(|topic| topic.is_protected())?;
+    Some(protection_refusal(&protected.name))
+}
+
+fn named(topics: &[impl AsRef<str>]) -> String {
+    let names = Vec::from_iter(topics.iter().map(|name| name.as_ref().to_owned()));
+    match &names[..] {
+        [only] => format!("topic '{only}'"),
+        _ => format!("{} topics ({})", names.len(), name_some(&names)),
+    }
+}

@@ -1,0 +1,183 @@
+//! The configs that decide what a topic keeps, now and after a change.
+
+use super::{Assessor, COPY_DISABLE_CONFIG, SNAPSHOT_CONFIG};
+use crate::client::Error;
+use crate::client::admin::{ConfigChange, Resource};
+use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
+use purlin_base::types::restore::RESTORE_CONFIG;
+use purlin_messages::types::losses::{self, Loss, Values};
+use purlin_messages::types::risks::PROTECTION_CONFIG;
+use std::collections::BTreeMap;
+
+const TOPICS_PER_REQUEST: usize = 500;
+
+/// Kafka's numbers of the places that set a value. The lowest wins.
+const OF_TOPIC: i8 = 1;
+const OF_BROKER: i8 = 2;
+const OF_CLUSTER: i8 = 3;
+const OF_RELEASE: i8 = 5;
+
+/// One config of a topic.
+#[derive(Debug, Default)]
+struct Layered {
+    value: Option<String>,
+    /// Each value that is set somewhere, by precedence: its place, its name there, and itself.
+    layers: Vec<(i8, String, String)>,
+}
+
+impl Layered {
+    /// The value in force after a change in `place`.
+    fn after(&self, place: i8, change: &ConfigChange) -> Option<String> {
+        let is_changed =
+            |(at, name, _): &&(i8, String, String)| *at == place && name == change.name();
+        // Brokers append to what is set in the same place, or else to the release's default.
+        let list = self.layers.iter().find(|layer| is_changed(layer) || layer.0 == OF_RELEASE);
+        let list = list.map_or("", |(.., value)| value.as_str());
+        let given = match change {
+            ConfigChange::Set(_, value) => Some(value.clone()),
+            ConfigChange::Delete(_) => None,
+            ConfigChange::Append(_, more) => Some(format!("{list},{more}")),
+            ConfigChange::Subtract(_, less) => {
+                let stays = |entry: &&str| less.split(',').all(|gone| gone.trim() != entry.trim());
+                Some(Vec::from_iter(list.split(',').filter(stays)).join(","))
+            }
+        };
+        match self.layers.iter().find(|layer| !is_changed(layer)) {
+            Some((at, name, value)) if *at < place || given.is_none() => Some(in_ms(name, value)),
+            _ => given,
+        }
+    }
+}
+
+/// A default of the retention may be in hours or minutes.
+fn in_ms(name: &str, value: &str) -> String {
+    let scale: i64 = match name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => return value.to_owned(),
+    };
+    value.trim().parse().map_or(-1, |count| scale.saturating_mul(count)).to_string()
+}
+
+/// The change of `resource` that sets this one of [`losses::CONFIGS`], or its default.
+fn change_of<'c>(
+    (own, default): (&str, Option<&str>),
+    resource: &Resource,
+    changes: &'c [ConfigChange],
+) -> Option<&'c ConfigChange> {
+    let name = if matches!(resource, Resource::Topic(_)) { own } else { default? };
+    changes.iter().find(|change| change.name() == name)
+}
+
+#[derive(Debug)]
+pub(super) struct TopicConfigs {
+    pub(super) name: String,
+    configs: BTreeMap<String, Layered>,
+}
+
+impl TopicConfigs {
+    fn value(&self, config: &str) -> Option<String> {
+        self.configs.get(config)?.value.clone()
+    }
+
+    pub(super) fn is_on(&self, config: &str) -> bool {
+        self.value(config).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    /// The protection of a restored topic begins when its restore ends.
+    pub(super) fn is_protected(&self) -> bool {
+        self.is_on(PROTECTION_CONFIG) && self.value(RESTORE_CONFIG).is_none_or(|id| id.is_empty())
+    }
+
+    pub(super) fn losses(&self, resource: &Resource, changes: &[ConfigChange]) -> Vec<Loss> {
+        let place = match resource {
+            Resource::Topic(_) => OF_TOPIC,
+            Resource::Broker(Some(_)) => OF_BROKER,
+            Resource::Broker(None) => OF_CLUSTER,
+        };
+        let unset = Layered::default();
+        let after = |config: &str| {
+            let row = losses::CONFIGS.into_iter().find(|(own, _)| *own == config)?;
+            match change_of(row, resource, changes) {
+                Some(change) => self.configs.get(config).unwrap_or(&unset).after(place, change),
+                None => self.value(config),
+            }
+        };
+        losses::between(Values(&|config| self.value(config)), Values(&after))
+    }
+}
+
+impl Assessor<'_> {
+    /// The configs of the topics that may keep less after these changes.
+    pub(super) async fn configs_under(
+        self,
+        resource: &Resource,
+        changes: &[ConfigChange],
+    ) -> Result<Vec<TopicConfigs>, Error> {
+        if losses::CONFIGS.into_iter().all(|row| change_of(row, resource, changes).is_none()) {
+            return Ok(Vec::new());
+        }
+        if let Resource::Topic(name) = resource {
+            return self.configs(&[name]).await;
+        }
+        let all = self.admin.all_topics().await?;
+        self.configs(&Vec::from_iter(all.topics.keys().map(String::as_str))).await
+    }
+
+    /// Leaves out the topics that are gone, and those whose configs the user may not read.
+    pub(super) async fn configs(self, topics: &[&str]) -> Result<Vec<TopicConfigs>, Error> {
+        let mut keys = losses::CONFIGS.map(|(own, _)| own).to_vec();
+        keys.extend([PROTECTION_CONFIG, RESTORE_CONFIG, COPY_DISABLE_CONFIG, SNAPSHOT_CONFIG]);
+        let mut found = Vec::new();
+        for topics in topics.chunks(TOPICS_PER_REQUEST) {
+            let mut request = describe_configs(TOPIC_RESOURCE, topics, Some(&keys));
+            request.include_synonyms = true;
+            let results = self.admin.cluster.ask_any(&request).await?.results;
+            for result in results.iter().filter(|result| result.error_code.is_ok()) {
+                let mut configs = BTreeMap::new();
+                for config in &result.configs {
+                    let layers = config.synonyms.iter().filter_map(|one| {
+                        Some((one.source, one.name.to_string(), one.value.as_ref()?.to_string()))
+                    });
+                    let value = config.value.as_ref().map(ToString::to_string);
+                    let layered = Layered { value, layers: layers.collect() };
+                    configs.insert(config.name.to_string(), layered);
+                }
+                found.push(TopicConfigs { name: result.resource_name.to_string(), configs });
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ConfigChange::{Append, Delete, Set, Subtract};
+
+    fn after(layers: &[(i8, &str, &str)], place: i8, change: &ConfigChange) -> Option<String> {
+        let own = |&(at, name, value): &(i8, &str, &str)| (at, name.to_owned(), value.to_owned());
+        Layered { value: None, layers: layers.iter().map(own).collect() }.after(place, change)
+    }
+
+    #[test]
+    fn a_change_counts_unless_a_nearer_place_overrides_it() {
+        let all = [(1, "retention.ms", "-1"), (5, "log.retention.hours", "2")];
+        let default = Set("log.retention.ms".into(), "5".into());
+        assert_eq!(after(&all, OF_CLUSTER, &default).as_deref(), Some("-1"));
+        assert_eq!(after(&all[1..], OF_CLUSTER, &default).as_deref(), Some("5"));
+        let unset = Delete("retention.ms".into());
+        assert_eq!(after(&all, OF_TOPIC, &unset).as_deref(), Some("7200000"));
+        assert_eq!(after(&all[..1], OF_TOPIC, &unset), None);
+    }
+
+    #[test]
+    fn a_list_grows_and_shrinks_as_on_the_broker() {
+        let key = || "cleanup.policy".to_owned();
+        let all = [(1, "cleanup.policy", "compact, delete"), (5, "log.cleanup.policy", "delete")];
+        let grown = after(&all[1..], OF_TOPIC, &Append(key(), "compact".into()));
+        assert_eq!(grown.as_deref(), Some("delete,compact"));
+        let shrunk = after(&all, OF_TOPIC, &Subtract(key(), "delete".into()));
+        assert_eq!(shrunk.as_deref(), Some("compact"));
+    }
+}

@@ -1,0 +1,136 @@
+//! How many records a change affects. Offsets have gaps, so only reading gives an exact number.
+
+use super::Assessor;
+use crate::client::StartAt;
+use crate::client::consumer::{Isolation, Lookup, tail};
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_messages::types::losses::Loss;
+use purlin_messages::types::tier_usage::TierUsage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// More offsets than these are not read, and reading ends after this time. An open transaction
+/// would hold it up for minutes.
+const READ_OFFSETS_MAX: i64 = 100_000;
+const READING_MAX: Duration = Duration::from_secs(2);
+
+type Ranges = BTreeMap<i32, Range<Offset>>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Count {
+    Exact(i64),
+    AtMost(i64),
+    Unknown,
+}
+
+impl Count {
+    /// An upper bound of all together.
+    pub(super) fn sum(counts: Vec<Self>) -> Self {
+        let add = |sum: i64, count| match count {
+            Self::Exact(number) | Self::AtMost(number) => Some(sum.saturating_add(number)),
+            Self::Unknown => None,
+        };
+        counts.into_iter().try_fold(0, add).map_or(Self::Unknown, Self::AtMost)
+    }
+}
+
+impl fmt::Display for Count {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (bound, number) = match *self {
+            Self::Unknown => return f.write_str("an unknown number of records"),
+            Self::Exact(number) | Self::AtMost(number @ 0) => ("", number),
+            Self::AtMost(number) => ("up to ", number),
+        };
+        write!(f, "{bound}{number} record{}", if number == 1 { "" } else { "s" })
+    }
+}
+
+fn offsets_in(ranges: &Ranges) -> i64 {
+    let lengths = ranges.values().map(|range| range.end.0.saturating_sub(range.start.0).max(0));
+    lengths.fold(0, i64::saturating_add)
+}
+
+impl Assessor<'_> {
+    /// The offsets of every partition, unless a leader does not tell them.
+    pub(super) async fn held(self, topic: &str) -> Option<Ranges> {
+        let known = self.admin.known_offsets(topic).await.ok()?;
+        let is_complete = known.len() == self.admin.cluster.topic(topic)?.partitions.len();
+        is_complete.then(|| known.into_iter().map(|(at, (start, end))| (at, start..end)).collect())
+    }
+
+    /// The committed records at these offsets.
+    pub(super) async fn count(self, topic: &str, mut ranges: Ranges) -> Count {
+        ranges.retain(|_, range| !range.is_empty());
+        let offsets = offsets_in(&ranges);
+        if !self.may_read || offsets > READ_OFFSETS_MAX {
+            return Count::AtMost(offsets);
+        }
+        let (cluster, isolation) = (&*self.admin.cluster, Isolation::ReadCommitted);
+        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
+        match timeout(READING_MAX, tail::records_in(lookup, ranges)).await {
+            Ok(Ok(records)) => Count::Exact(records),
+            _ => Count::AtMost(offsets),
+        }
+    }
+
+    /// An upper bound, because retention deletes whole segments and compaction depends on the keys.
+    pub(super) async fn lost(self, topic: &str, loss: Loss) -> Count {
+        if !loss.destroys_records() {
+            return Count::Exact(0);
+        }
+        let Some(mut ranges) = self.held(topic).await else { return Count::Unknown };
+        for (partition, kept) in self.first_kept(topic, &ranges, loss).await.unwrap_or_default() {
+            ranges.entry(partition).and_modify(|range| range.end = range.end.min(kept));
+        }
+        Count::AtMost(offsets_in(&ranges))
+    }
+
+    /// The offsets from which partitions certainly keep their records.
+    async fn first_kept(
+        self,
+        topic: &str,
+        held: &Ranges,
+        loss: Loss,
+    ) -> Option<BTreeMap<i32, Offset>> {
+        let mut kept = BTreeMap::new();
+        match loss {
+            Loss::Age(ms) => {
+                let oldest = TimestampMs(SystemClock.now().0.saturating_sub_unsigned(ms).max(0));
+                let partitions = Vec::from_iter(held.keys().copied());
+                let start = StartAt::Timestamp(oldest);
+                kept = self.admin.find_offsets(topic, &partitions, start).await.ok()?;
+            }
+            Loss::Size(limit) => {
+                for (partition, local, tiers) in self.usage(topic).await? {
+                    let remote = tiers.and_then(|tiers| tiers.remote_bytes).unwrap_or(0);
+                    let fits = remote.saturating_add_signed(local) <= limit;
+                    kept.extend(fits.then_some((partition, Offset::ZERO)));
+                }
+            }
+            Loss::RemoteTier => {
+                for (partition, _, tiers) in self.usage(topic).await? {
+                    let local_start = tiers.and_then(|tiers| tiers.local_start_offset);
+                    kept.extend(local_start.map(|start| (partition, Offset(start))));
+                }
+            }
+            _ => {}
+        }
+        Some(kept)
+    }
+
+    /// What each partition's leader stores. That needs Describe on the cluster.
+    async fn usage(self, topic: &str) -> Option<Vec<(i32, i64, Option<TierUsage>)>> {
+        let info = self.admin.cluster.topic(topic)?;
+        let mut all = Vec::new();
+        for node in BTreeSet::from_iter(info.partitions.iter().filter_map(|one| one.leader)) {
+            let leads = |index| info.partition(index).is_some_and(|one| one.leader == Some(node));
+            let replicas = self.admin.topic_usage(node, &info).await.ok()?;
+            all.extend(replicas.into_iter().filter(|(index, ..)| leads(*index)));
+        }
+        Some(all)
+    }
+}

@@ -1,0 +1,101 @@
+//! What to do about each reason. A finding's cure is in the table of findings.
+
+use super::{Cause, Health};
+use purlin_base::types::NodeId;
+use purlin_messages::types::findings::{self, Code};
+use purlin_messages::types::health::Impact;
+use serde::Serialize;
+
+/// The kind of a reason, with its cure.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Advice {
+    pub code: String,
+    /// `warning`, `degraded` or `impaired`.
+    pub severity: &'static str,
+    pub node: Option<NodeId>,
+    /// Absent where the message has it, and for a finding of a later release.
+    pub next: Option<String>,
+    pub command: Option<&'static str>,
+}
+
+impl Advice {
+    fn new(code: &str, severity: &'static str) -> Self {
+        Self { code: code.to_owned(), severity, node: None, next: None, command: None }
+    }
+
+    fn of_code(code: Code, severity: &'static str) -> Self {
+        Self::new(code.name, severity).cured_as(code)
+    }
+
+    fn cured_as(self, code: Code) -> Self {
+        Self { next: code.cure(), command: code.command(), ..self }
+    }
+
+    fn cure(self, next: &str, command: Option<&'static str>) -> Self {
+        Self { next: Some(next.to_owned()), command, ..self }
+    }
+
+    fn on(self, node: NodeId) -> Self {
+        Self { node: Some(node), ..self }
+    }
+}
+
+impl Cause {
+    pub fn advice(&self) -> Advice {
+        const NODES: Option<&str> = Some("purlin node list");
+        let degraded = |code| Advice::new(code, "degraded");
+        let impaired = |code| Advice::new(code, "impaired");
+        match self {
+            Self::Finding(node, finding) => {
+                let severity = match finding.impact {
+                    Impact::Notice => "warning",
+                    Impact::Degraded | Impact::Unready => "degraded",
+                    Impact::Impaired | Impact::Unwritable => "impaired",
+                };
+                let advice = Advice::new(&finding.code, severity).on(*node);
+                Code::named(&finding.code).into_iter().fold(advice, Advice::cured_as)
+            }
+            Self::NoController => Advice::of_code(findings::NO_CONTROLLER, "impaired"),
+            Self::Offline => Advice::of_code(findings::OFFLINE, "impaired"),
+            Self::ReadOnly => Advice::of_code(findings::READ_ONLY, "impaired"),
+            Self::BelowMinIsr => Advice::of_code(findings::BELOW_MIN_ISR, "impaired"),
+            Self::UnderReplicated => Advice::of_code(findings::UNDER_REPLICATED, "degraded"),
+            Self::Stalled => impaired("stalled")
+                .cure("Check the nodes that the writes wait for, and the quorum.", None),
+            Self::NodeDown(node) => degraded("node_down").on(*node).cure(
+                "Restart the node with its data directory, and it catches up. If it is gone for \
+                 good, join a new node and remove this one.",
+                Some("purlin node start --data-dir DIR"),
+            ),
+            Self::NodeDiverged(node) => {
+                degraded("node_down").on(*node).cured_as(findings::HISTORY_FORKED)
+            }
+            Self::NodeFenced(node) => degraded("node_fenced").on(*node).cured_as(findings::FENCED),
+            Self::NodeUnreachable(node) => degraded("node_unreachable").on(*node).cure(
+                "Check that the node runs, and that its advertised address is reachable.",
+                NODES,
+            ),
+            Self::LeaderUnreachable => impaired("leader_unreachable").cure(
+                "With a quorum, another replica takes over within seconds. Otherwise start the \
+                 leader.",
+                None,
+            ),
+            Self::DiskBlocked => {
+                impaired("disk_blocked").cure("Free space on that disk, or stop its node.", NODES)
+            }
+            Self::VoterMissing => degraded("voter_missing")
+                .cure("Do not stop another voter until this one is back.", None),
+            Self::SingleReplica => Advice::new("single_replica", "warning"),
+            Self::NodeReplaced(node) => Advice::new("node_replaced", "warning").on(*node),
+            Self::Maintenance(node) => Advice::new("maintenance", "warning").on(*node),
+        }
+    }
+}
+
+/// The cures of the reasons, and then of the warnings.
+pub(super) fn of(health: &Health) -> Vec<Advice> {
+    let stated = health.reasons.iter().chain(&health.warnings).map(|reason| reason.cause.advice());
+    let notices = health.findings.iter().filter(|one| one.finding.impact == Impact::Notice);
+    let notices = notices.map(|one| Cause::Finding(one.node, one.finding.clone()).advice());
+    stated.chain(notices).filter(|advice| advice.next.is_some()).collect()
+}
