@@ -9,7 +9,7 @@ use crate::metadata::state::Reassignment;
 use crate::metadata::state::configs::DRAIN;
 use crate::metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
 use crate::protocol::ErrorCode;
-use crate::settings::broker::MAINTENANCE;
+use crate::settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
 use crate::types::{NodeId, PartitionIndex};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
             id: broker.id,
             rack: broker.rack.clone(),
             active: !broker.fenced,
-            draining: !broker.fenced && is_draining(admin, broker.id).await,
+            draining: !broker.fenced && takes_no_replicas(admin, broker.id).await,
         });
     }
     let mut partitions = Vec::new();
@@ -58,11 +58,12 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
     Ok(Layout { brokers, partitions })
 }
 
-/// Whether a node is being drained; no for one that does not tell.
-pub(super) async fn is_draining(admin: &Admin, node: NodeId) -> bool {
+/// Whether a node is drained or cordoned; no for one that does not tell.
+async fn takes_no_replicas(admin: &Admin, node: NodeId) -> bool {
     let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await;
     let drains = |entry: &crate::client::admin::ConfigEntry| {
-        [DRAIN, MAINTENANCE.name].contains(&&*entry.name) && entry.value.as_deref() == Some("true")
+        let flags = [(DRAIN, "true"), (MAINTENANCE.name, "true"), (CORDONED_LOG_DIRS.name, "*")];
+        flags.contains(&(&entry.name, entry.value.as_deref().unwrap_or_default()))
     };
     entries.is_ok_and(|entries| entries.iter().any(drains))
 }

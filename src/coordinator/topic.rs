@@ -81,14 +81,15 @@ impl<M: Machine> Runtime<M> {
         configs.extend(
             min_isr.map(|count| config(topic::MIN_INSYNC_REPLICAS.name, count.to_string())),
         );
+        let has_cordon = image.brokers().any(|broker| image.state().is_cordoned(broker.id));
         let topic = NewTopic {
             name: M::TOPIC.to_owned(),
             id: TopicId(rng::id_bytes()),
             partitions: wanted.partitions.unwrap_or(partitions),
             replication_factor: match wanted.replicas {
                 Replicas::Exactly(factor) => factor,
-                // The controller's default, from the nodes that it knows.
-                Replicas::UpTo(INTERNAL_REPLICAS_MAX) => -1,
+                // The controller's default, from the nodes that it knows. It counts cordoned ones.
+                Replicas::UpTo(INTERNAL_REPLICAS_MAX) if !has_cordon => -1,
                 Replicas::UpTo(most) => factor_possible(&image, most),
             },
             assignments: Vec::new(),
@@ -136,8 +137,10 @@ impl<M: Machine> Runtime<M> {
 
 /// One replica per node that is alive, up to `most`.
 fn factor_possible(image: &Image, most: usize) -> i16 {
-    // Who is being drained is about to go, and its replicas with it.
-    let stays = |broker: &&Arc<Broker>| !image.state().is_draining(broker.id);
+    // Who is being drained or cordoned is about to go, and its replicas with it.
+    let stays = |broker: &&Arc<Broker>| {
+        !image.state().is_draining(broker.id) && !image.state().is_cordoned(broker.id)
+    };
     let alive = image.brokers_alive().filter(stays).count();
     i16::try_from(alive.min(most).max(1)).unwrap_or(i16::MAX)
 }

@@ -45,8 +45,9 @@ pub trait Host: Send + Sync {
     /// Whether `purlin.http.allowed.origins` lists this origin.
     fn allows_origin(&self, origin: &str) -> bool;
 
-    /// How many connections the port may have now: in all, and from one address.
-    fn connection_caps(&self) -> (usize, usize);
+    /// How many connections the port may have now: in all, and from one address. An `address`
+    /// may have a limit of its own.
+    fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize);
 
     /// Applies an address's connection quota, and accounts for a descriptor until the result is dropped.
     fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>>;

@@ -72,8 +72,8 @@ impl Handler for Listener {
         true
     }
 
-    fn connection_caps(&self) -> (usize, usize) {
-        self.port.host().connection_caps()
+    fn connection_caps(&self, address: IpAddr) -> (usize, usize) {
+        self.port.host().connection_caps(Some(address))
     }
 
     fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {

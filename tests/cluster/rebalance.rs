@@ -1,6 +1,7 @@
 //! Growth: rebalancing by command and after a join, pins, the throttle, and moved replicas' files.
 
 mod healing;
+mod throttles;
 
 use crate::common::cluster::{Cluster, View, block_on};
 use crate::common::load::{Load, Plan, Run, Start, native};

@@ -4,7 +4,7 @@ use crate::audit::{create, expiry, leader, record, send};
 use crate::common::cluster::Cluster;
 use crate::common::{now_ms, scratch};
 use purlin::protocol::records::{BatchHeader, TimestampKind};
-use purlin_net::settings::{self, Listed, Safer, Setting};
+use purlin_net::settings::{self, Dynamic, Listed, Safer, Setting, Verdict};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -74,4 +74,46 @@ fn every_topic_config_for_users_is_described_and_can_be_unset() {
     let names = Vec::from_iter(of_users.map(Setting::name));
     assert_eq!(Vec::from_iter(configs(&cluster, "t").keys()), names);
     cluster.output(&format!("topic alter t -d {}", names.join(" -d ")));
+}
+
+#[test]
+fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
+    let cluster = Cluster::start(1);
+    let set = |name: &str, value: &str, scope: &[&str]| {
+        let pair = format!("{name}={value}");
+        cluster.command(&[&["cluster", "config", "set", &pair, "--dry-run"], scope].concat())
+    };
+    for (name, instead) in settings::ABSENT {
+        let refusal = set(name, "1", &["--node", "1"]).expect_err(name);
+        assert!(refusal.contains(instead), "{refusal}");
+    }
+    for row in settings::BROKER.iter().filter(|row| row.listed == Listed::Always) {
+        let Some(value) = row.definition.default.filter(|value| !value.is_empty()) else {
+            continue;
+        };
+        let is_own = row.definition.dynamic == Dynamic::PerBroker;
+        let outcome = set(row.name(), value, if is_own { &["--node", "1"] } else { &[] });
+        match (row.verdict(), outcome) {
+            (Verdict::Refused(instead), Err(refusal)) if refusal.contains(instead) => {}
+            (Verdict::Works | Verdict::Ignored, Ok(_)) => {}
+            other => panic!("{}: {other:?}", row.name()),
+        }
+    }
+}
+
+#[test]
+fn a_cordoned_node_gets_no_new_replica_until_the_advice_is_followed() {
+    let cluster = Cluster::start(2);
+    cluster.output("cluster config set cordoned.log.dirs=* --node 2");
+    cluster.create_topic("t", 4, 1, &[]);
+    assert!(cluster.view().expect("a response").values().all(|one| one.replicas == [1]));
+    // An internal topic must not wait for the cordoned node.
+    cluster.output("consume t --group g -e -q");
+    let cure = "cluster config unset cordoned.log.dirs --node 2";
+    for line in ["topic create wide -r 2", "partition reassign t:0 --to 2", "topic alter t -r 2"] {
+        let refusal = cluster.command(&Vec::from_iter(line.split(' '))).expect_err(line);
+        assert!(refusal.contains(cure), "{refusal}");
+    }
+    cluster.output(cure);
+    cluster.output("topic create wide -r 2");
 }

@@ -48,7 +48,8 @@ use purlin::rpc::frame::FrameReader;
 use purlin::rpc::{Payload, handshake, replica};
 use purlin::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_base::protocol::messages::{
-    streams_group_describe, streams_group_heartbeat, streams_group_topology_description_update,
+    delegation_tokens, streams_group_describe, streams_group_heartbeat,
+    streams_group_topology_description_update,
 };
 use std::sync::Arc;
 
@@ -141,6 +142,10 @@ pub fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
             list_partition_reassignments::ListPartitionReassignmentsRequest,
             unregister_broker::UnregisterBrokerRequest,
             update_features::UpdateFeaturesRequest,
+            delegation_tokens::CreateDelegationTokenRequest,
+            delegation_tokens::RenewDelegationTokenRequest,
+            delegation_tokens::ExpireDelegationTokenRequest,
+            delegation_tokens::DescribeDelegationTokenRequest,
         ]
     )
 }

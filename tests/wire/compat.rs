@@ -286,6 +286,54 @@ fn broker_configs_show_the_value_in_force() {
     assert_eq!(listed(&mut node.client(), BROKER), [broker.as_str()]);
 }
 
+#[test]
+fn tools_find_a_recent_kafka_whose_tokens_are_disabled() {
+    let node = TestNode::start(&[]);
+    let mut client = node.client();
+    let broker = listed(&mut client, BROKER).remove(0);
+    assert_eq!(
+        describe(&mut client, BROKER, &broker, "inter.broker.protocol.version").0,
+        "3.9-IV0"
+    );
+    let created =
+        client.call(&crate::common::msg!(delegation_tokens::CreateDelegationTokenRequest {}), 3);
+    assert_eq!(created.error_code, ErrorCode::DelegationTokenRequestNotAllowed);
+    assert_eq!((&*created.principal_type, &*created.principal_name), ("User", "ANONYMOUS"));
+}
+
+#[test]
+fn an_address_has_its_own_connection_limit_and_new_connections_have_a_rate() {
+    const OVERRIDES: &str = "max.connections.per.ip.overrides";
+    let node = TestNode::start(&[]);
+    let mut client = node.client();
+    let mut set = |key, value| alter(&mut client, BROKER, "", key, value);
+    let is_served = || !listed(&mut node.client(), BROKER).is_empty();
+    assert_eq!(set(OVERRIDES, Some("localhost:1")), ErrorCode::InvalidRequest);
+    assert_eq!(set(OVERRIDES, Some("127.0.0.1:1")), ErrorCode::None);
+    assert!(node.client().is_closed());
+    assert_eq!(set(OVERRIDES, Some("127.0.0.2:1")), ErrorCode::None);
+    assert!(is_served(), "the limit of another address");
+    assert_eq!(set(OVERRIDES, Some("127.0.0.1:100")), ErrorCode::None);
+    assert_eq!(set("max.connections.per.ip", Some("1")), ErrorCode::None);
+    assert!(is_served(), "an override can raise the limit");
+
+    assert_eq!(set("max.connection.creation.rate", Some("10")), ErrorCode::None);
+    let began = Instant::now();
+    assert!((0..16).all(|_| is_served()));
+    assert!(began.elapsed() >= Duration::from_millis(500), "{:?}", began.elapsed());
+}
+
+#[test]
+fn a_changed_assignment_interval_of_the_brokers_is_the_default_of_groups() {
+    let node = TestNode::start(&[]);
+    let mut client = node.client();
+    for key in ["share.assignment.interval.ms", "streams.assignment.interval.ms"] {
+        let of_broker = format!("group.{key}");
+        assert_eq!(alter(&mut client, BROKER, "", &of_broker, Some("250")), ErrorCode::None);
+        assert_eq!(describe(&mut client, GROUP, "g", key).0, "250");
+    }
+}
+
 const CODECS: [(&str, Compression); 5] = [
     ("uncompressed", Compression::None),
     ("gzip", Compression::Gzip),

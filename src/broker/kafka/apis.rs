@@ -185,6 +185,10 @@ pub(super) fn route<'a>(
         alter_client_quotas::AlterClientQuotasRequest: cluster::alter_client_quotas;
         describe_user_scram_credentials::DescribeUserScramCredentialsRequest: cluster::describe_credentials;
         alter_user_scram_credentials::AlterUserScramCredentialsRequest: cluster::alter_credentials;
+        delegation_tokens::CreateDelegationTokenRequest: rules::anyone;
+        delegation_tokens::RenewDelegationTokenRequest: rules::anyone;
+        delegation_tokens::ExpireDelegationTokenRequest: rules::anyone;
+        delegation_tokens::DescribeDelegationTokenRequest: rules::anyone;
     })
 }
 

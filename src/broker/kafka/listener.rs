@@ -1,7 +1,8 @@
 //! Accepting connections, within their bounds.
 //!
 //! Invariant: the number of connections never exceeds the two caps (all, and per address), nor the
-//! clients' share of the descriptors; one that would is closed at once and counted.
+//! clients' share of the descriptors; one that would is closed at once and counted. Beyond the
+//! rate of new connections, they wait in the listeners' backlogs.
 
 use crate::env::sync::Mutex;
 use std::collections::HashMap;
@@ -15,12 +16,14 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 
 use super::metrics::Metrics;
 use crate::env::file_cache::FileCache;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::quorum::{KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S};
+use crate::partition::fetcher::Throttle;
 
 /// Pause after an accept that failed, usually for want of descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -30,8 +33,37 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 pub(super) struct ConnectionCaps {
     /// Of all addresses together.
     pub(super) total: usize,
-    /// Of one address.
+    /// Of the address that is connecting.
     pub(super) per_address: usize,
+    /// New ones a second, at least 1.
+    pub(super) per_second: u64,
+}
+
+/// Spaces new connections out, after a burst of one second's worth.
+struct AcceptRate {
+    bucket: Throttle,
+    began: Instant,
+}
+
+impl AcceptRate {
+    fn new() -> Self {
+        Self { bucket: Throttle::new(u64::MAX, 0), began: Instant::now() }
+    }
+
+    fn now_ms(&self) -> i64 {
+        i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Waits for the turn of one connection, which takes at most a second.
+    async fn take(&mut self, per_second: u64) {
+        let now_ms = self.now_ms();
+        self.bucket.set_rate(per_second, now_ms);
+        if !self.bucket.is_open(now_ms) {
+            let opens = Duration::from_millis(self.bucket.opens_at_ms().unsigned_abs());
+            tokio::time::sleep_until(self.began + opens).await;
+        }
+        self.bucket.spend(1, self.now_ms());
+    }
 }
 
 /// Counts connections by address.
@@ -94,7 +126,7 @@ impl Drop for Counted {
 /// until the shutdown. Returns once the last of them ended. The caps cover all listeners together.
 pub(super) async fn accept_all<F, S>(
     listeners: Vec<TcpListener>,
-    caps: impl Fn() -> ConnectionCaps,
+    caps: impl Fn(IpAddr) -> ConnectionCaps,
     descriptors: impl Fn() -> usize,
     metrics: Arc<Metrics>,
     mut shutdown: Shutdown,
@@ -107,6 +139,7 @@ pub(super) async fn accept_all<F, S>(
     // Closed once every connection dropped its end.
     let (alive, mut all_ended) = tokio::sync::mpsc::channel::<()>(1);
     let refusal_told = AtomicBool::new(false);
+    let mut rate = AcceptRate::new();
     let mut index = 0;
     loop {
         let accepted = tokio::select! {
@@ -120,7 +153,7 @@ pub(super) async fn accept_all<F, S>(
                 continue;
             }
         };
-        let (caps, descriptors) = (caps(), descriptors());
+        let (caps, descriptors) = (caps(peer.ip()), descriptors());
         let Some(counted) = census.admit(peer, caps, descriptors) else {
             // Once per run of refusals: an attacker must not fill the log.
             if !refusal_told.swap(true, Ordering::Relaxed) {
@@ -129,6 +162,11 @@ pub(super) async fn accept_all<F, S>(
             continue;
         };
         refusal_told.store(false, Ordering::Relaxed);
+        tokio::select! {
+            biased;
+            () = rate.take(caps.per_second) => {}
+            () = shutdown.wait() => break,
+        }
         if let Err(error) = configure(&socket) {
             purlin_base::debug!(%peer, %error, "a socket option was refused");
         }
@@ -187,18 +225,30 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let _client = TcpStream::connect(listener.local_addr().expect("bound")).await;
         let (trigger, shutdown) = crate::env::shutdown::channel();
-        let caps = ConnectionCaps { total: 1, per_address: 1 };
+        let caps = ConnectionCaps { total: 1, per_address: 1, per_second: 1 };
         let serve = |_, socket: TcpStream, _| {
             assert!(SockRef::from(&socket).keepalive().expect("readable"));
             trigger.begin();
             async {}
         };
-        accept_all(vec![listener], || caps, || 1, Arc::default(), shutdown, serve).await;
+        accept_all(vec![listener], |_| caps, || 1, Arc::default(), shutdown, serve).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_beyond_the_rate_wait_and_a_burst_within_it_does_not() {
+        let mut rate = AcceptRate::new();
+        for (connections, per_second, ends_ms) in [(10, 10, 0), (20, 10, 2_000), (1, 1_000, 2_001)]
+        {
+            for _ in 0..connections {
+                rate.take(per_second).await;
+            }
+            assert_eq!(rate.now_ms(), ends_ms);
+        }
     }
 
     #[test]
     fn connections_are_counted_in_all_and_by_address() {
-        let caps = ConnectionCaps { total: 3, per_address: 2 };
+        let caps = ConnectionCaps { total: 3, per_address: 2, per_second: 1 };
         let metrics = Arc::new(Metrics::default());
         let census = Arc::new(Census { counts: Mutex::default(), metrics: Arc::clone(&metrics) });
         let admit = |text: &str| census.admit(text.parse().expect("an address"), caps, usize::MAX);

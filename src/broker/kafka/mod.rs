@@ -68,7 +68,7 @@ pub use registry::{Registry, Rejection};
 pub use tap::{Interest, Tap, TappedConnection};
 
 use crate::env::budget;
-use crate::settings::broker::CONNECTIONS_MAX_IDLE_MS;
+use crate::settings::broker::{CONNECTIONS_MAX_IDLE_MS, MAX_CONNECTION_CREATION_RATE};
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,12 +106,15 @@ async fn serve_with_unboxed(
     shutdown: Shutdown,
 ) {
     let of_caps = context.clone();
-    let caps = move || {
+    let caps = move |address| {
         let image = of_caps.metadata.image();
         let statics = of_caps.statics();
         let configs = image.config_layers(None, of_caps.node_id, &statics);
-        let (total, per_address) = configs.connection_limits();
-        listener::ConnectionCaps { total, per_address }
+        listener::ConnectionCaps {
+            total: configs.connection_limits().0,
+            per_address: configs.connection_limit_of(address),
+            per_second: MAX_CONNECTION_CREATION_RATE.get(&configs).max(1),
+        }
     };
     let http = Arc::clone(&hooks.delegated);
     let descriptors = || Shares::current().clients().saturating_sub(http.sockets());

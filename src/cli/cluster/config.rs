@@ -5,8 +5,9 @@ use crate::cli::confirm::{Confirm, assess_configs, state_all};
 use crate::cli::failure::{Failure, did_you_mean, nearest};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, ConfigEntry, Resource};
-use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, Dynamic};
+use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind};
 use crate::protocol::ErrorCode;
+use crate::settings::{self, Verdict};
 use crate::types::NodeId;
 use serde::Serialize;
 
@@ -188,19 +189,17 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
         args.confirm.review(&assessment)?;
     }
     if let Err(error) = admin.alter_configs(&resource, &changes, args.dry_run).await {
-        let is_static = |one: &ConfigChange| {
-            definition(one.name()).is_some_and(|it| it.dynamic == Dynamic::ReadOnly)
-        };
-        return Err(match error.code() {
-            Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest)
-                if changes.iter().any(is_static) =>
-            {
-                Failure::new(
-                    error.to_string(),
-                    "set it in each node's config file or with --set, and restart the nodes",
-                )
+        let advice = changes.iter().find_map(|one| match settings::verdict(one.name())? {
+            Verdict::Refused(instead) if matches!(one, ConfigChange::Set(..)) => {
+                Some((one.name(), instead))
             }
-            Some(ErrorCode::InvalidConfig) => {
+            _ => None,
+        });
+        return Err(match (error.code(), advice) {
+            (Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest), Some((key, instead))) => {
+                Failure::new(format!("{key} cannot be changed while the node runs"), instead)
+            }
+            (Some(ErrorCode::InvalidConfig), _) => {
                 let keys = changes.iter().map(ConfigChange::name);
                 let mut unknown = keys.filter(|key| definition(key).is_none());
                 let near =

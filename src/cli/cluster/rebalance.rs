@@ -263,7 +263,7 @@ fn preview_text(preview: &Preview) -> Result<String, Failure> {
 fn exceptions(preview: &Preview) -> String {
     let mut lines = Vec::new();
     for row in preview.nodes.iter().filter(|row| !row.eligible) {
-        lines.push(format!("node {} is left out: it is down or drained", row.node));
+        lines.push(format!("node {} is left out: it is down, drained or cordoned", row.node));
     }
     if preview.pinned > 0 {
         let pinned = counted(preview.pinned, "partition");

@@ -22,7 +22,8 @@ const SETTLE_ROUNDS_MAX: usize = 25;
 /// Flags of `partition reassign`.
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("target").required(true).args(["to", "file", "cancel"]),
-    after_help = "A reassigned partition is pinned: rebalances leave it where it is.\n\nExamples:\n  \
+    after_help = "A reassigned partition is pinned: rebalances leave it where it is.\n\
+    A dead node's replicas are still rebuilt, if purlin.rebalance.soft.pins.enable is true.\n\nExamples:\n  \
     purlin partition reassign orders:0,1 --to 4,2,3\n  \
     purlin partition reassign --file plan.json --no-wait\n  \
     purlin partition reassign orders --cancel")]

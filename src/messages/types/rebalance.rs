@@ -9,7 +9,13 @@ use serde::{Deserialize, Serialize};
 pub enum Query {
     Status,
     Plan,
-    Pins { topic: String },
+    Pins {
+        topic: String,
+    },
+    /// The pins that stop only rebalancing. Brokers before metadata version 11 refuse it.
+    SoftPins {
+        topic: String,
+    },
 }
 
 /// A request that changes the cluster. The reply holds the status after the change.
@@ -254,7 +260,7 @@ pub struct Preview {
 pub struct NodeRow {
     pub node: NodeId,
     pub rack: Option<String>,
-    /// False for a node that is down or drained.
+    /// False for a node that is down, drained or cordoned.
     pub eligible: bool,
     /// The size of its disk, if it has reported one.
     #[serde(default)]

@@ -255,6 +255,12 @@ impl Handle {
                 let pins = state.topic_by_name(&topic).into_iter().flat_map(|topic| topic.pinned());
                 Reply::Pins(pins.map(|index| index.0).collect())
             }
+            Query::SoftPins { topic } => {
+                let topic = state.topic_by_name(&topic).into_iter();
+                let pins = topic
+                    .flat_map(|topic| topic.pinned().filter(|index| !topic.is_hard_pinned(*index)));
+                Reply::Pins(pins.map(|index| index.0).collect())
+            }
             Query::Plan => {
                 if let Err(message) = self.require_rebalancing("rebalancing") {
                     return Reply::Refused(message);

@@ -178,7 +178,7 @@ impl Topic {
 /// Reassignments that restore reduced replication factors, as far as the active brokers allow.
 /// At most `count_max` are returned.
 pub fn replenish(state: &State, count_max: usize) -> Vec<Reassignment> {
-    let usable = |broker: &&Arc<Broker>| broker.is_active() && !state.is_avoided(broker.id);
+    let usable = |broker: &&Arc<Broker>| state.takes_replicas(broker.id);
     let brokers = state.brokers().filter(usable).count();
     let due = |topic: &Topic| {
         let factor = usize::try_from(topic.replenish_to?).ok()?.min(brokers);

@@ -45,6 +45,8 @@ pub struct State {
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
+    /// The cluster was created with `Feature::KafkaReassignments`, not upgraded to it.
+    pub(super) has_soft_pins_by_default: bool,
     pub(super) healing: Arc<Healing>,
     pub(super) bucket: Arc<BucketState>,
     pub(super) deletions: super::deletions::Deletions,
@@ -75,6 +77,7 @@ impl Default for State {
             features: RedBlackTreeMapSync::new_sync(),
             producer_id_next: ProducerId(0),
             rebalancing: Arc::default(),
+            has_soft_pins_by_default: false,
             healing: Arc::default(),
             bucket: Arc::default(),
             deletions: Default::default(),
@@ -277,6 +280,13 @@ impl State {
     /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its storage is unfit.
     pub(crate) fn is_avoided(&self, id: NodeId) -> bool {
         self.is_draining(id) || super::configs::condition::Condition::of(self, id).is_some()
+    }
+
+    /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its own.
+    #[doc(hidden)]
+    pub fn is_cordoned(&self, id: NodeId) -> bool {
+        crate::settings::broker::CORDONED_LOG_DIRS
+            .has(&Only(self.configs(&ConfigResource::Broker(id))), "*")
     }
 
     pub(crate) fn is_in_maintenance(&self, id: NodeId) -> bool {

@@ -139,6 +139,19 @@ pub(super) fn placed(
     wanted: &Wanted<'_>,
 ) -> Result<Vec<Partition>, Refusal> {
     let mut candidates = Candidate::all(state);
+    let cordoned = candidates.iter().map(|node| node.id).find(|id| state.is_cordoned(*id));
+    let registered = candidates.len();
+    candidates.retain(|node| !state.is_cordoned(node.id));
+    if let Some(id) =
+        cordoned.filter(|_| (candidates.len() + 1..=registered).contains(&wanted.factor))
+    {
+        let message = format!(
+            "a replication factor of {} is out of reach: {}",
+            wanted.factor,
+            cordon_advice(id)
+        );
+        return Err(Refusal::new(RefusalKind::InvalidReplicationFactor, message));
+    }
     loop {
         let partitions = placed_on(state, &candidates, wanted)?;
         let overloaded = load.overloaded(state, wanted.topic, &partitions);
@@ -202,7 +215,7 @@ pub(super) fn on_replicas(
     (first..)
         .zip(assignments)
         .map(|(index, replicas)| {
-            check_assignment(state, replicas, factor)?;
+            check_assignment(state, replicas, &[], factor)?;
             election::new_partition(replicas.clone(), &standings).ok_or_else(|| {
                 refuse(format!(
                     "no broker among the replicas given for partition {index} is active"
@@ -212,10 +225,17 @@ pub(super) fn on_replicas(
         .collect()
 }
 
-/// Checks the replicas that a person chose for one partition.
+fn cordon_advice(id: NodeId) -> String {
+    format!(
+        "broker {id} is cordoned; undo that with `purlin cluster config unset cordoned.log.dirs --node {id}`"
+    )
+}
+
+/// Checks the replicas that a person chose for one partition, which is on the `current` ones.
 pub(super) fn check_assignment(
     state: &State,
     replicas: &[NodeId],
+    current: &[NodeId],
     factor: Option<usize>,
 ) -> Result<(), Refusal> {
     let refuse =
@@ -230,6 +250,9 @@ pub(super) fn check_assignment(
     }
     if let Some(unknown) = sorted.iter().find(|id| state.broker(**id).is_none()) {
         return refuse(format!("a partition was given broker {unknown}, which is not registered"));
+    }
+    if let Some(id) = sorted.iter().find(|id| !current.contains(id) && state.is_cordoned(**id)) {
+        return refuse(cordon_advice(*id));
     }
     match factor {
         Some(factor) if factor != replicas.len() => refuse(format!(

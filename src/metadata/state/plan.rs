@@ -35,7 +35,7 @@ impl LayoutBroker {
             id: broker.id,
             rack: broker.rack.clone(),
             active: broker.is_active(),
-            draining: state.is_avoided(broker.id),
+            draining: state.is_avoided(broker.id) || state.is_cordoned(broker.id),
         };
         state.brokers().map(broker).collect()
     }

@@ -35,7 +35,7 @@ pub(super) fn alter(
         let mut next = match &wanted.replicas {
             None => cancelled(&before)?,
             Some(replicas) => {
-                check_assignment(state, replicas, None)?;
+                check_assignment(state, replicas, &before.replicas, None)?;
                 started(&before, replicas, allow)?
             }
         };

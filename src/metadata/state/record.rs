@@ -4,7 +4,8 @@
 //! key                                value
 //! 'G' topic id 16                    when partitions were added, and to how many
 //! 'Y' topic id 16                    fence after a mirror's failover
-//! 'a' topic id 16                    pinned partitions, if there are any
+//! 'a' topic id 16                    partitions with a hard pin, if there are any
+//! 'a' topic id 16, 0                 partitions with a soft pin, if there are any
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
 //! 'd' topic id 16                    a deleted topic's number in the order of deletion
@@ -17,6 +18,7 @@
 //! 'k' topic id 16, partition u32     latest commit of records from an older epoch
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
+//! 'm' 0                              present if manual assignments get soft pins by default
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'o' topic id 16, partition u32     remote tier
 //! 'p' topic id 16, partition u32     partition
@@ -46,7 +48,7 @@ use super::configs::named::Named;
 use super::delta::{Delta, TopicChange};
 use super::mirror::record as mirrors;
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
-use super::rebalance::{Healing, Pins, Rebalancing};
+use super::rebalance::{Healing, PinMap, Pins, Rebalancing};
 use super::receipts::Receipts;
 use super::recovery::RiskyElection;
 use super::{access, deletions, first_epochs, topics};
@@ -102,13 +104,30 @@ fn pins_key(topic: TopicId) -> Vec<u8> {
     [&b"a"[..], &topic.0].concat()
 }
 
+fn soft_pins_key(topic: TopicId) -> Vec<u8> {
+    [&b"a"[..], &topic.0, &[0]].concat()
+}
+
+fn pin_default_key() -> Vec<u8> {
+    b"m\0".to_vec()
+}
+
+// Both are empty before `Feature::KafkaReassignments`.
+fn stored_soft_pins(topic: &Topic) -> Option<&PinMap> {
+    Some(&topic.pins.soft).filter(|pins| !pins.is_empty())
+}
+
+fn stored_pin_default(state: &State) -> Option<&bool> {
+    Some(&state.has_soft_pins_by_default).filter(|is_soft| **is_soft)
+}
+
 fn rebalancing_key() -> Vec<u8> {
     b"m".to_vec()
 }
 
 // Before `Feature::Rebalance` both are empty, so older binaries never meet these records.
-fn stored_pins(topic: &Topic) -> Option<&Pins> {
-    Some(&*topic.pins).filter(|pins| !pins.is_empty())
+fn stored_pins(topic: &Topic) -> Option<&PinMap> {
+    Some(&topic.pins.hard).filter(|pins| !pins.is_empty())
 }
 
 fn stored_rebalancing(state: &State) -> Option<&Rebalancing> {
@@ -237,6 +256,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     if let Some(rebalancing) = stored_rebalancing(state) {
         each(rebalancing_key(), codec::encode(VERSION, rebalancing));
     }
+    if let Some(is_soft) = stored_pin_default(state) {
+        each(pin_default_key(), codec::encode(VERSION, is_soft));
+    }
     for node in state.nodes() {
         each(node_key(node.id), codec::encode(VERSION, &**node));
     }
@@ -256,6 +278,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         }
         if let Some(pins) = stored_pins(topic) {
             each(pins_key(topic.id), codec::encode(VERSION, pins));
+        }
+        if let Some(pins) = stored_soft_pins(topic) {
+            each(soft_pins_key(topic.id), codec::encode(VERSION, pins));
         }
         for (index, election) in &topic.risky_elections {
             each(risky_election_key(topic.id, *index), codec::encode(VERSION, election));
@@ -353,6 +378,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             value(stored_rebalancing(after)),
         );
     }
+    push(pin_default_key(), value(stored_pin_default(before)), value(stored_pin_default(after)));
     if !Arc::ptr_eq(&before.healing, &after.healing) {
         push(healing_key(), value(stored_healing(before)), value(stored_healing(after)));
     }
@@ -377,6 +403,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         push(first_epoch_key(*id), of(old), of(new));
         if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
             push(pins_key(*id), value(old.and_then(stored_pins)), value(new.and_then(stored_pins)));
+            let of = |topic: Option<&Topic>| value(topic.and_then(stored_soft_pins));
+            push(soft_pins_key(*id), of(old), of(new));
         }
         let mut push_partition = |index: PartitionIndex| {
             let of = |topic: Option<&Topic>| value(topic.and_then(|topic| topic.partition(index)));
@@ -453,8 +481,14 @@ impl Loader {
         let (kind, rest) = key.split_first().ok_or_else(unknown)?;
         match kind {
             b'a' => {
-                let id = TopicId(rest.try_into().map_err(|_| unknown())?);
-                self.pins.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
+                let (id, suffix) = rest.split_first_chunk().ok_or_else(unknown)?;
+                let pins = self.pins.entry(TopicId(*id)).or_default();
+                let stored = match suffix {
+                    [] => &mut pins.hard,
+                    [0] => &mut pins.soft,
+                    _ => return Err(unknown()),
+                };
+                *stored = codec::decode(VERSION, value).map_err(wrong)?;
             }
             b'b' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));
@@ -518,6 +552,10 @@ impl Loader {
             }
             b'm' if rest.is_empty() => {
                 self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
+            }
+            b'm' if rest == [0] => {
+                self.state.has_soft_pins_by_default =
+                    codec::decode(VERSION, value).map_err(wrong)?;
             }
             b'n' => {
                 let id = NodeId(i32::from_be_bytes(rest.try_into().map_err(|_| unknown())?));

@@ -223,7 +223,7 @@ fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, 
     let mut by_index: BTreeMap<PartitionIndex, Partition> = BTreeMap::new();
     let mut factor = None;
     for (index, replicas) in &new.assignments {
-        check_assignment(state, replicas, factor)?;
+        check_assignment(state, replicas, &[], factor)?;
         factor = Some(replicas.len());
         let partition = election::new_partition(replicas.clone(), &standings);
         let partition = partition.ok_or_else(|| {

@@ -110,8 +110,8 @@ pub trait Handler: Send + Sync {
         false
     }
 
-    /// Further caps on connections: in all, and from one address.
-    fn connection_caps(&self) -> (usize, usize) {
+    /// Further caps on connections: in all, and from this address.
+    fn connection_caps(&self, _address: IpAddr) -> (usize, usize) {
         (usize::MAX, usize::MAX)
     }
 
@@ -173,7 +173,8 @@ pub fn serve_until(
                 accepted = Listener::accept(&mut listener) => accepted,
                 () = stop.wait() => break,
             };
-            let (ip, (total, each)) = (address.ip().to_canonical(), port.handler.connection_caps());
+            let ip = address.ip().to_canonical();
+            let (total, each) = port.handler.connection_caps(ip);
             let is_surplus = !open.admit(ip, (total.min((limits.connections)()), each)).await;
             let activity = Arc::new(Activity::new());
             let (port, own) = (Arc::clone(&port), Arc::clone(&activity));

@@ -17,6 +17,8 @@ const ASSIGNORS: &[&str] = &["uniform", "range"];
 const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+const REPLACE_FILE: &str =
+    "replace the file, which the node then loads by itself; another path needs a restart";
 const LARGEST: Safer = Safer::Largest { unlimited: -1 };
 
 /// A batch header and one empty record.
@@ -38,6 +40,9 @@ super::key::table! {
         .reloadable();
     AUTO_LEADER_REBALANCE_ENABLE: ReadOnly<bool> = define("auto.leader.rebalance.enable", Boolean, Some("true"), Any,
         "Whether leadership goes back to preferred replicas by itself.");
+    BACKGROUND_THREADS: ClusterWide<i32> = define("background.threads", Int, Some("10"), FROM_1,
+        "Kafka's threads for background work. Not a setting here: that work is tasks.")
+        .unused().since(Feature::KafkaReassignments);
     BROKER_HEARTBEAT_INTERVAL_MS: ReadOnly<u64> = define("broker.heartbeat.interval.ms", Int, Some("100"), FROM_1,
         "Milliseconds between two heartbeats to the controller.")
         .warn_above(&[BROKER_SESSION_TIMEOUT_MS.row], "the node is fenced between heartbeats");
@@ -72,6 +77,9 @@ super::key::table! {
     CONTROLLED_SHUTDOWN_ENABLE: ReadOnly<bool> = define("controlled.shutdown.enable", Boolean, Some("true"), Any,
         "Whether a stopping node hands its partitions over first. Accepted, but has no effect.")
         .unused();
+    CORDONED_LOG_DIRS: PerBroker<Vec<String>> = define("cordoned.log.dirs", List, Some(""), ListOf(&["*"]),
+        "With *, this broker gets no new replicas, and keeps those that it has.")
+        .since(Feature::KafkaReassignments);
     DEFAULT_REPLICATION_FACTOR: ReadOnly<i16> = define("default.replication.factor", Int, Some("1"), FROM_1,
         "Default replication factor of new topics. If unset, one replica per broker, up to 3.")
         .reloadable().unset(Unset::Replicas);
@@ -86,9 +94,18 @@ super::key::table! {
         .since(Feature::ShareGroups);
     FETCH_MAX_BYTES: ReadOnly<usize> = define("fetch.max.bytes", Int, Some("57671680"), AtLeast(1024),
         "Bytes of the largest fetch response.");
+    FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE: ClusterWide<bool> = define("follower.fetch.last.tiered.offset.enable", Boolean, Some("false"), Any,
+        "Where an empty follower of a tiered partition starts. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
     FOLLOWER_REPLICATION_THROTTLED_RATE: ClusterWide<u64> = define("follower.replication.throttled.rate", Long, Some("134217728"), FROM_1,
-        "Bytes a second that replicas which are far behind may fetch.")
+        "Bytes a second that replicas which are far behind may fetch. While any topic lists throttled replicas, it slows only those.")
         .reloadable();
+    GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS: ClusterWide<i32> = define("group.consumer.assignment.interval.ms", Int, Some("1000"), FROM_0,
+        "Accepted, but has no effect: consumer groups are assigned at once.")
+        .unused().since(Feature::KafkaReassignments);
+    GROUP_CONSUMER_ASSIGNOR_OFFLOAD_ENABLE: ClusterWide<bool> = define("group.consumer.assignor.offload.enable", Boolean, Some("true"), Any,
+        "Accepted, but has no effect: the coordinator computes assignments itself.")
+        .unused().since(Feature::KafkaReassignments);
     GROUP_CONSUMER_ASSIGNORS: ReadOnly<Vec<String>> = define("group.consumer.assignors", List, Some("uniform,range"), ListOf(ASSIGNORS),
         "How partitions can be spread over the members of consumer groups; the first is the default.");
     GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.consumer.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
@@ -111,6 +128,9 @@ super::key::table! {
         .warn_above(&[GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS.row], "no group can set its own timeout");
     GROUP_CONSUMER_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.consumer.session.timeout.ms", Int, Some("45000"), FROM_1,
         "Milliseconds of silence after which a member is put out of a consumer group.");
+    GROUP_COORDINATOR_CACHED_BUFFER_MAX_BYTES: ClusterWide<i32> = define("group.coordinator.cached.buffer.max.bytes", Int, Some("1048588"), AtLeast(524_288),
+        "Bytes of Kafka's buffer for the coordinator's writes. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
     GROUP_COORDINATOR_REBALANCE_PROTOCOLS: ReadOnly<Vec<String>> = define("group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
         ListOf(&["classic", "consumer", "share", "streams"]),
         "The protocols by which members may join a group. It must have classic. Share groups are always served.");
@@ -124,8 +144,12 @@ super::key::table! {
     GROUP_MIN_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.min.session.timeout.ms", Int, Some("6000"), Any,
         "Shortest session timeout that a group member may ask for, in milliseconds.")
         .warn_above(&[GROUP_MAX_SESSION_TIMEOUT_MS.row], "no classic member can join");
-    GROUP_SHARE_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.share.assignment.interval.ms", Int, Some("1000"), FROM_0,
-        "Default of the group config share.assignment.interval.ms.");
+    GROUP_SHARE_ASSIGNMENT_INTERVAL_MS: ClusterWide<i32> = define("group.share.assignment.interval.ms", Int, Some("1000"), FROM_0,
+        "Default of the group config share.assignment.interval.ms.")
+        .since(Feature::KafkaReassignments);
+    GROUP_SHARE_ASSIGNOR_OFFLOAD_ENABLE: ClusterWide<bool> = define("group.share.assignor.offload.enable", Boolean, Some("true"), Any,
+        "Accepted, but has no effect: the coordinator computes assignments itself.")
+        .unused().since(Feature::KafkaReassignments);
     GROUP_SHARE_ASSIGNORS: ReadOnly<Vec<String>> = define("group.share.assignors", List, Some("simple"), Any,
         "Accepted, but has no effect: share groups always use the simple assignor.")
         .unused();
@@ -170,8 +194,12 @@ super::key::table! {
         "Default of the group config share.record.lock.duration.ms.");
     GROUP_SHARE_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.share.session.timeout.ms", Int, Some("45000"), FROM_1,
         "Default of the group config share.session.timeout.ms.");
-    GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.assignment.interval.ms", Int, Some("1000"), FROM_0,
-        "Default of the group config streams.assignment.interval.ms.");
+    GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS: ClusterWide<i32> = define("group.streams.assignment.interval.ms", Int, Some("1000"), FROM_0,
+        "Default of the group config streams.assignment.interval.ms.")
+        .since(Feature::KafkaReassignments);
+    GROUP_STREAMS_ASSIGNOR_OFFLOAD_ENABLE: ClusterWide<bool> = define("group.streams.assignor.offload.enable", Boolean, Some("true"), Any,
+        "Accepted, but has no effect: the coordinator computes assignments itself.")
+        .unused().since(Feature::KafkaReassignments);
     GROUP_STREAMS_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
         "Default of the group config streams.heartbeat.interval.ms.");
     GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS: ReadOnly<i32> = define("group.streams.initial.rebalance.delay.ms", Int, Some("3000"), FROM_0,
@@ -198,6 +226,9 @@ super::key::table! {
         "Default of the group config streams.rack.aware.assignment.tags.");
     GROUP_STREAMS_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.streams.session.timeout.ms", Int, Some("45000"), FROM_1,
         "Default of the group config streams.session.timeout.ms.");
+    INTER_BROKER_PROTOCOL_VERSION: ReadOnly<String> = define("inter.broker.protocol.version", Text, Some("3.9-IV0"), Any,
+        "The last value that Kafka had for this setting. Tools such as Kafbat UI choose their features by it.")
+        .owner(Owner::Derived).instead("`purlin cluster upgrade finalize` raises the cluster's version");
     LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS: ReadOnly<u64> = define("leader.imbalance.check.interval.seconds", Long, Some("300"), FROM_1,
         "Seconds between two looks at the balance of leaders.");
     LEADER_IMBALANCE_PER_BROKER_PERCENTAGE: ReadOnly<i32> = define("leader.imbalance.per.broker.percentage", Int, Some("10"), Any,
@@ -221,6 +252,12 @@ super::key::table! {
         .deletes(LARGEST);
     LOG_CLEANER_ENABLE: ReadOnly<bool> = define("log.cleaner.enable", Boolean, Some("true"), Any,
         "Whether compacted topics are compacted.");
+    LOG_CLEANER_IO_BUFFER_LOAD_FACTOR: ClusterWide<f64> = define("log.cleaner.io.buffer.load.factor", Double, Some("0.9"), Any,
+        "How full compaction's table of keys may get. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
+    LOG_CLEANER_IO_BUFFER_SIZE: ClusterWide<i32> = define("log.cleaner.io.buffer.size", Int, Some("524288"), FROM_0,
+        "Bytes of compaction's buffers for reading and writing. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
     LOG_CLEANER_IO_MAX_BYTES_PER_SECOND: ClusterWide<f64> = define("log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"), BetweenFractions(1.0, f64::MAX),
         "Bytes a second that compaction reads and writes at most, both together.")
         .reloadable();
@@ -310,6 +347,9 @@ super::key::table! {
     LOG_SEGMENT_DELETE_DELAY_MS: ClusterWide<i64> = define("log.segment.delete.delay.ms", Long, Some("60000"), FROM_0,
         "Default of the topic config file.delete.delay.ms.")
         .unused();
+    MAX_CONNECTION_CREATION_RATE: ClusterWide<u64> = define("max.connection.creation.rate", Int, Some("2147483647"), FROM_0,
+        "New connections a second that this node's Kafka listeners accept together; further ones wait.")
+        .reloadable().since(Feature::KafkaReassignments).warn_below(1, "1 is used");
     MAX_CONNECTIONS: ClusterWide<usize> = define("max.connections", Int, Some("2147483647"), FROM_0,
         "Client connections that this node accepts; the open file limit may lower it.")
         .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
@@ -319,6 +359,9 @@ super::key::table! {
         .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT))
         .warn_above(&[MAX_CONNECTIONS.row], "no address can reach it")
         .warn_below(1, "1 is used");
+    MAX_CONNECTIONS_PER_IP_OVERRIDES: ClusterWide<String> = define("max.connections.per.ip.overrides", Text, Some(""), Any,
+        "Addresses with a limit of their own in place of max.connections.per.ip, such as 10.0.0.7:200,[::1]:50.")
+        .reloadable().since(Feature::KafkaReassignments);
     MAX_DECOMPRESSED_MESSAGE_BYTES: ClusterWide<i32> = define("max.decompressed.message.bytes", Int, Some("2147483639"), Between(1, RECORD_BYTES_UNLIMITED),
         "Default of the topic config of this name.")
         .since(Feature::KafkaConfigs);
@@ -335,12 +378,12 @@ super::key::table! {
     NODE_ID: ReadOnly<Option<i32>> = define("node.id", Int, None, Any,
         "This node's id.")
         .owner(Owner::Derived);
-    NUM_IO_THREADS: ReadOnly<i32> = define("num.io.threads", Int, Some("8"), FROM_1,
+    NUM_IO_THREADS: ClusterWide<i32> = define("num.io.threads", Int, Some("8"), FROM_1,
         "Kafka's threads for requests. Not a setting here: requests are tasks.")
-        .unused();
-    NUM_NETWORK_THREADS: ReadOnly<i32> = define("num.network.threads", Int, Some("3"), FROM_1,
+        .unused().since(Feature::KafkaReassignments);
+    NUM_NETWORK_THREADS: ClusterWide<i32> = define("num.network.threads", Int, Some("3"), FROM_1,
         "Kafka's threads for connections. Not a setting here: connections are tasks.")
-        .unused();
+        .unused().since(Feature::KafkaReassignments);
     NUM_PARTITIONS: ReadOnly<i32> = define("num.partitions", Int, Some("1"), FROM_1,
         "Default number of partitions of new topics.")
         .reloadable();
@@ -459,6 +502,9 @@ super::key::table! {
     REBALANCE_NODE_TIMEOUT_MS: ClusterWide<Option<i64>> = define("purlin.rebalance.node.timeout.ms", Long, None, AtLeast(-1),
         "Milliseconds that a node is down before its replicas and its vote go to other nodes; -1 turns that off. If not set: 900000 in new clusters, -1 in those upgraded from before metadata version 8.")
         .reloadable().since(Feature::SelfHealing);
+    REBALANCE_SOFT_PINS_ENABLE: ClusterWide<Option<bool>> = define("purlin.rebalance.soft.pins.enable", Boolean, None, Any,
+        "Whether a manual assignment stops only rebalancing, so that its replicas are still rebuilt and shed. If not set: true in new clusters, false in those upgraded from before metadata version 11.")
+        .owner(Owner::Cluster).since(Feature::KafkaReassignments);
     REMOTE_CACHE_BYTES: ReadOnly<u64> = define("purlin.remote.cache.bytes", Long, Some("268435456"), AtLeast(1_048_576),
         "Bytes of memory for records that were downloaded from the object store. If not set, a small purlin.memory.bytes lowers it.");
     REMOTE_DELETE_GRACE_MS: ClusterWide<Option<i64>> = define("purlin.remote.delete.grace.ms", Long, None, FROM_0,
@@ -494,14 +540,38 @@ super::key::table! {
     QUEUED_MAX_REQUESTS: ReadOnly<i32> = define("queued.max.requests", Int, Some("500"), FROM_1,
         "Requests that may wait. Accepted, but has no effect.")
         .unused();
+    REMOTE_FETCH_MAX_WAIT_MS: ClusterWide<i32> = define("remote.fetch.max.wait.ms", Int, Some("500"), FROM_1,
+        "Milliseconds that a fetch waits for the object store. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
+    REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS: ClusterWide<i64> = define("remote.list.offsets.request.timeout.ms", Long, Some("30000"), FROM_1,
+        "Milliseconds that ListOffsets waits for the object store. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
+    REMOTE_LOG_INDEX_FILE_CACHE_TOTAL_SIZE_BYTES: ClusterWide<i64> = define("remote.log.index.file.cache.total.size.bytes", Long, Some("1073741824"), FROM_1,
+        "Accepted, but has no effect: purlin.remote.cache.bytes sizes the cache of the object store.")
+        .unused().since(Feature::KafkaReassignments);
+    REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE: ClusterWide<i32> = define("remote.log.manager.copier.thread.pool.size", Int, Some("10"), FROM_1,
+        "Kafka's threads for uploads. Not a setting here: tiering runs as tasks.")
+        .unused().since(Feature::KafkaReassignments);
     REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND: ClusterWide<u64> = define("remote.log.manager.copy.max.bytes.per.second", Long, Some(NEVER), FROM_1,
         "Bytes a second that each node may upload to the object store.")
         .reloadable().since(Feature::Tiering);
+    REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE: ClusterWide<i32> = define("remote.log.manager.expiration.thread.pool.size", Int, Some("10"), FROM_1,
+        "Kafka's threads for remote retention. Not a setting here: tiering runs as tasks.")
+        .unused().since(Feature::KafkaReassignments);
     REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND: ClusterWide<u64> = define("remote.log.manager.fetch.max.bytes.per.second", Long, Some(NEVER), FROM_1,
         "Bytes a second that each node may download from the object store.")
         .reloadable().since(Feature::Tiering);
+    REMOTE_LOG_MANAGER_FOLLOWER_THREAD_POOL_SIZE: ClusterWide<i32> = define("remote.log.manager.follower.thread.pool.size", Int, Some("2"), FROM_1,
+        "Kafka's threads for tiered followers. Not a setting here: tiering runs as tasks.")
+        .unused().since(Feature::KafkaReassignments);
+    REMOTE_LOG_READER_THREADS: ClusterWide<i32> = define("remote.log.reader.threads", Int, Some("10"), FROM_1,
+        "Kafka's threads for remote reads. Not a setting here: tiering runs as tasks.")
+        .unused().since(Feature::KafkaReassignments);
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE: ReadOnly<Option<bool>> = define("remote.log.storage.system.enable", Boolean, None, Any,
         "Not needed: purlin.remote.url turns tiered storage on. A node that has the URL refuses false.");
+    REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND: ClusterWide<i64> = define("replica.alter.log.dirs.io.max.bytes.per.second", Long, Some(NEVER), FROM_0,
+        "Accepted, but has no effect: a node has one data directory, so no replica moves between two.")
+        .unused().since(Feature::KafkaReassignments);
     REPLICA_FETCH_MAX_BYTES: ReadOnly<i32> = define("replica.fetch.max.bytes", Int, Some("1048576"), FROM_0,
         "Bytes per partition that a follower asks for. Accepted, but has no effect.")
         .unused();
@@ -534,6 +604,9 @@ super::key::table! {
     SASL_SERVER_MAX_RECEIVE_SIZE: ReadOnly<usize> = define("sasl.server.max.receive.size", Int, Some("32768"), Between(1024, 524_288),
         "Bytes of the largest request before authentication.")
         .per_listener();
+    SHARE_COORDINATOR_CACHED_BUFFER_MAX_BYTES: ClusterWide<i32> = define("share.coordinator.cached.buffer.max.bytes", Int, Some("1048588"), AtLeast(524_288),
+        "Bytes of Kafka's buffer for the coordinator's writes. Accepted, but has no effect.")
+        .unused().since(Feature::KafkaReassignments);
     SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR: ReadOnly<i32> = define("share.coordinator.state.topic.min.isr", Short, Some("2"), FROM_1,
         "min.insync.replicas of __share_group_state when it is created; if unset, it follows the replica count.")
         .unset(Unset::InsyncMin);
@@ -560,16 +633,16 @@ super::key::table! {
         .per_listener();
     SSL_KEY_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.key.location", Text, None, Any,
         "PEM file with the private key, if ssl.keystore.location does not hold it.")
-        .per_listener();
+        .per_listener().instead(REPLACE_FILE);
     SSL_KEYSTORE_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.keystore.location", Text, None, Any,
         "PEM file with the certificate chain of TLS listeners; if unset, the built-in certificate.")
-        .per_listener();
+        .per_listener().instead(REPLACE_FILE);
     SSL_PRINCIPAL_MAPPING_RULES: ReadOnly<String> = define("ssl.principal.mapping.rules", Text, Some("DEFAULT"), Any,
         "Rules that turn a client certificate's subject into a user name.")
         .per_listener();
     SSL_TRUSTSTORE_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.truststore.location", Text, None, Any,
         "PEM file with the CAs of client certificates.")
-        .per_listener();
+        .per_listener().instead(REPLACE_FILE);
     SUPER_USERS: ReadOnly<Option<String>> = define("super.users", Text, None, Any,
         "Principals that ACLs do not apply to, separated by semicolons.");
     TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS: ReadOnly<i32> = define("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"), FROM_1,
@@ -578,7 +651,8 @@ super::key::table! {
     TRANSACTION_MAX_TIMEOUT_MS: ReadOnly<i32> = define("transaction.max.timeout.ms", Int, Some("900000"), FROM_1,
         "Longest transaction timeout that a producer may ask for, in milliseconds.");
     TRANSACTION_PARTITION_VERIFICATION_ENABLE: ReadOnly<bool> = define("transaction.partition.verification.enable", Boolean, Some("true"), OneOf(&["true"]),
-        "Leaders always verify that a partition was added to the transaction that writes to it.");
+        "Leaders always verify that a partition was added to the transaction that writes to it.")
+        .instead("leave it out, because leaders always verify");
     TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS: ReadOnly<i32> = define("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"), FROM_1,
         "Longest delay, in milliseconds, between a transactional id's expiry and its removal.")
         .unused();

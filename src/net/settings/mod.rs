@@ -1,6 +1,7 @@
 //! The tables of broker settings, topic configs and group configs. Each row declares the [`Key`] that
 //! reads it. Every list of them, every default and the reference derive from the rows.
 
+pub mod address_limits;
 pub mod broker;
 mod definition;
 pub mod group;
@@ -8,11 +9,13 @@ mod key;
 mod setting;
 pub mod topic;
 mod value;
+mod verdict;
 
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 pub use key::{ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value};
 pub use setting::{Listed, Owner, Safer, Setting, Unset};
 pub use value::{canonical, entries};
+pub use verdict::{ABSENT, Verdict, verdict};
 
 use std::collections::BTreeMap;
 

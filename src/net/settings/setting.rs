@@ -23,6 +23,8 @@ pub struct Setting {
     pub safer: Option<Safer>,
     /// Accepted only for the sake of Kafka's tools and templates.
     pub is_unused: bool,
+    /// What to do instead of changing a read-only broker setting, where a restart is not the answer.
+    pub(super) instead: Option<Str>,
     /// A topic config for replication, durability or tiering, which each cluster decides.
     pub is_local: bool,
     /// Whether `listener.name.<name>.<key>` overrides it.
@@ -108,6 +110,7 @@ pub(super) const fn define(
         since: None,
         safer: None,
         is_unused: false,
+        instead: None,
         is_local: false,
         is_per_listener: false,
         unset: Unset::Default,
@@ -178,6 +181,10 @@ impl Setting {
 
     pub(super) const fn unused(self) -> Self {
         Self { is_unused: true, ..self }
+    }
+
+    pub(super) const fn instead(self, advice: Str) -> Self {
+        Self { instead: Some(advice), ..self }
     }
 
     pub(super) const fn local(self) -> Self {

@@ -134,7 +134,7 @@ impl Gateway {
 
     pub(super) fn export_metrics(&self, out: &mut Page) {
         let Some(port) = self.port.get() else { return };
-        let (open, (most, _)) = (self.node.delegated.sockets(), self.node.connection_caps());
+        let (open, (most, _)) = (self.node.delegated.sockets(), self.node.connection_caps(None));
         out.gauge("purlin_http_connections", "Open connections of the HTTP port.", open);
         out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", most);
         port.export_metrics(out);
@@ -150,7 +150,7 @@ impl Gateway {
             ));
         }
         port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
-        let (total, each) = self.node.connection_caps();
+        let (total, each) = self.node.connection_caps(None);
         Some(codes::HTTP_REFUSING.finding(format!(
             "the HTTP port refuses clients: it may have {total} connections, {} of them from one \
              address; spread the clients over more nodes, or raise the lowest of \
@@ -218,10 +218,11 @@ impl Host for Node {
             .has(&image.config_layers(None, self.handles.node, &statics), origin)
     }
 
-    fn connection_caps(&self) -> (usize, usize) {
+    fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize) {
         let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
         let layers = image.config_layers(None, self.handles.node, &statics);
-        let (_, per_address) = layers.connection_limits();
+        let per_address = address
+            .map_or(layers.connection_limits().1, |address| layers.connection_limit_of(address));
         // Kafka clients can always have half of the descriptors, and keep any more that they hold.
         let (shared, kafka) =
             (Shares::current().clients(), kafka::Metrics::get(&self.kafka.connections_open));

@@ -29,12 +29,17 @@ pub fn is_reloadable(key: &str) -> bool {
 /// The broker configs that a node's settings may name.
 ///
 /// Only `purlin dev` restricts the group protocols. Other nodes ignore that line of a `server.properties`, as
-/// every release has, because applying it would stop running groups.
+/// every release has, because applying it would stop running groups. The controller sees a cordon only in the
+/// metadata, so that line is ignored too.
 pub fn definitions() -> impl Iterator<Item = &'static ConfigDef> {
     let is_given = |it: &&Setting| {
         it.listed == Listed::Always
             && it.owner != Owner::Derived
-            && it.name() != GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
+            && ![
+                GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name,
+                settings::broker::CORDONED_LOG_DIRS.name,
+            ]
+            .contains(&it.name())
     };
     settings::BROKER.iter().filter(is_given).map(|it| &it.definition)
 }

@@ -246,7 +246,7 @@ impl Fetchers for Outbox {
 
     fn set_address(&self, _: NodeId, _: &str) {}
 
-    fn set_throttled_rate(&self, _: u64) {}
+    fn set_throttles(&self, _: u64, _: Option<crate::partition::fetcher::ListedReplicas>) {}
 }
 
 impl Notices for Outbox {

@@ -4,7 +4,7 @@ use super::{json_lines, well_text};
 use crate::common::purlin;
 use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, Valid};
 use purlin_metadata::metadata::state::configs::{fixed_default, named::Named};
-use purlin_net::settings::{Listed, TOPIC};
+use purlin_net::settings::{ABSENT, Listed, TOPIC, Verdict, verdict};
 
 const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
 
@@ -90,8 +90,9 @@ fn broker_settings(text: &mut String) {
     text.push_str(
         "\n## Broker settings\n\n\
          *Changed by* names the ways to apply a new value: a `restart`, a [`reload`](operating/CONFIGURATION.md#reloading), or\n\
-         Kafka's config API for one `broker` or for the `cluster`. Rows without any are set by the node itself.\n\n\
-         | Key | Values | Default | Changed by | Description |\n|---|---|---|---|---|\n",
+         Kafka's config API for one `broker` or for the `cluster`. Rows without any are set by the node itself.\n\
+         *Config API* says whether such a change `works`, is stored and `ignored`, or is `refused`. A refusal names what to do instead.\n\n\
+         | Key | Values | Default | Changed by | Config API | Description |\n|---|---|---|---|---|---|\n",
     );
     let rows = json_lines(&well_text(purlin().args(["config", "show", "--all", "-o", "jsonl"])));
     for definition in BROKER_CONFIGS {
@@ -115,7 +116,19 @@ fn broker_settings(text: &mut String) {
         let follows_size =
             row.is_some_and(|row| row["value"].is_null()) && definition.default.is_some();
         let default = if follows_size { "by cluster size".to_owned() } else { default(definition) };
-        push_row(text, definition, &default, &ways.join(", "));
+        let outcome = match verdict(definition.name).expect("a row") {
+            Verdict::Works => "works",
+            Verdict::Ignored => "ignored",
+            Verdict::Refused(_) => "refused",
+        };
+        push_row(text, definition, &default, &format!("{} | {outcome}", ways.join(", ")));
+    }
+    text.push_str(
+        "\n### Kafka's settings that are refused\n\n\
+         Kafka can change these while it runs, and Purlin lacks them.\n\n| Key | Instead |\n|---|---|\n",
+    );
+    for (name, instead) in ABSENT {
+        text.push_str(&format!("| `{name}` | {instead} |\n"));
     }
 }
 

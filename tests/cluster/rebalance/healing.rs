@@ -223,3 +223,33 @@ fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
     grown.cluster.output(&format!("cluster config set {own} --node 2"));
     grown.wait_healthy();
 }
+
+#[test]
+fn a_reassigned_replica_is_rebuilt_and_one_that_was_pinned_by_hand_is_not() {
+    let mut four = Growing::start(3, &MANUAL);
+    for topic in ["raised", "pinned"] {
+        four.cluster.create_topic(topic, 1, 1, &[]);
+        four.fill(topic, 0, 5);
+        four.assign(topic, &[&[1, 2, 3]]);
+    }
+    four.cluster.output("topic alter pinned --pin");
+    four.cluster.wait_in_sync(LIMIT);
+    four.join();
+    four.cluster.node(3).kill_nine();
+    four.cluster.wait_for_output(&HEALTH, "node 3 is down");
+    four.cluster.output(&format!("cluster config set {TIMEOUT}=1000"));
+    four.cluster.wait_until("the replica is rebuilt", LIMIT, |view| {
+        let raised = &view[&("raised".to_owned(), 0)];
+        raised.replicas == [1, 2, 4] && raised.is_whole()
+    });
+    four.cluster.wait_for_output(&HEALTH, "cannot be replaced in pinned-0: pinned");
+    let pins = block_on(async {
+        let admin = Admin::new(native::connect(&four.cluster.bootstrap(), LIMIT).await);
+        [
+            admin.pins("raised").await,
+            admin.soft_pins("raised").await,
+            admin.soft_pins("pinned").await,
+        ]
+    });
+    assert_eq!(pins.map(|pins| pins.expect("a response")), [vec![0], vec![0], vec![]]);
+}

@@ -484,6 +484,13 @@ impl Table {
     fn security(&mut self) {
         let (describe, alter) = ([on_cluster(DESCRIBE)], [on_cluster(ALTER)]);
         self.check(&msg!(describe_acls::DescribeAclsRequest {}), &describe);
+        self.check(&msg!(delegation_tokens::CreateDelegationTokenRequest {}), &[]);
+        self.check(&msg!(delegation_tokens::RenewDelegationTokenRequest {}), &[]);
+        self.check(&msg!(delegation_tokens::ExpireDelegationTokenRequest {}), &[]);
+        self.check(&msg!(delegation_tokens::DescribeDelegationTokenRequest {}), &[]);
+        let tokens =
+            self.user.client.call(&msg!(delegation_tokens::DescribeDelegationTokenRequest {}), 3);
+        assert_eq!(tokens.error_code, ErrorCode::DelegationTokenAuthDisabled);
         let creations = vec![self.user.acl(ALLOW, (READ, TOPIC, "granted"))];
         self.check(&msg!(create_acls::CreateAclsRequest { creations }), &alter);
         let filter = DeleteAclsFilter { operation: READ, ..self.user.filter() };

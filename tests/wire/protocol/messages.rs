@@ -5,9 +5,9 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, Message as TheirMessage};
 use proptest::prelude::*;
-use purlin::protocol::messages as ours;
 use purlin::protocol::sample::Tape;
 use purlin::protocol::{ApiKey, Message, Reader, Request, Writer};
+use purlin_base::protocol::messages as ours;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
@@ -151,6 +151,14 @@ every_api! {
         list_transactions::ListTransactionsRequest, ListTransactionsResponse;
     txn_offset_commit:
         txn_offset_commit::TxnOffsetCommitRequest, TxnOffsetCommitResponse;
+    create_delegation_token:
+        delegation_tokens::CreateDelegationTokenRequest, CreateDelegationTokenResponse;
+    renew_delegation_token:
+        delegation_tokens::RenewDelegationTokenRequest, RenewDelegationTokenResponse;
+    expire_delegation_token:
+        delegation_tokens::ExpireDelegationTokenRequest, ExpireDelegationTokenResponse;
+    describe_delegation_token:
+        delegation_tokens::DescribeDelegationTokenRequest, DescribeDelegationTokenResponse;
     write_txn_markers:
         write_txn_markers::WriteTxnMarkersRequest, WriteTxnMarkersResponse;
     share_group_heartbeat:

@@ -17,6 +17,8 @@ pub mod consumer_group_heartbeat;
 pub mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
+#[doc(hidden)]
+pub mod delegation_tokens;
 pub mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
@@ -159,6 +161,10 @@ static ADDED: &[ServedApi] = &[
     api::<list_transactions::ListTransactionsRequest>(),
     api::<sasl_handshake::SaslHandshakeRequest>(),
     api::<sasl_authenticate::SaslAuthenticateRequest>(),
+    api::<delegation_tokens::CreateDelegationTokenRequest>(),
+    api::<delegation_tokens::RenewDelegationTokenRequest>(),
+    api::<delegation_tokens::ExpireDelegationTokenRequest>(),
+    api::<delegation_tokens::DescribeDelegationTokenRequest>(),
     api::<share_group_heartbeat::ShareGroupHeartbeatRequest>(),
     api::<share_group_describe::ShareGroupDescribeRequest>(),
     api::<share_fetch::ShareFetchRequest>(),

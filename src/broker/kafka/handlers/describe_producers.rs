@@ -1,4 +1,4 @@
-//! DescribeProducers: the producers that a partition's leader remembers (KIP-664).
+//! DescribeProducers: the producers that this node's replica of a partition remembers (KIP-664).
 
 use super::common;
 use crate::coordinator::roles::Role;
@@ -6,6 +6,7 @@ use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::log::ActiveProducer;
 use crate::metadata::Image;
+use crate::partition::Error;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
@@ -53,7 +54,13 @@ fn producers(
 ) -> Result<Vec<ActiveProducer>, ErrorCode> {
     TopicName::new(name).map_err(|_| ErrorCode::InvalidTopicException)?;
     let partition = common::hosted_by_name(&broker.context, image, name, index)?;
-    partition.producers().map_err(|error| errors::partition_code(&error))
+    match partition.producers() {
+        // `kafka-transactions --broker-id` asks followers too, to find a replica that differs.
+        Err(Error::NotLeader) => {
+            partition.ask_log(|log| Some(log.producers())).ok_or(ErrorCode::NotLeaderOrFollower)
+        }
+        found => found.map_err(|error| errors::partition_code(&error)),
+    }
 }
 
 fn state(producer: ActiveProducer) -> ProducerState {

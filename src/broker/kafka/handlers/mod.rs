@@ -19,6 +19,7 @@ pub(super) mod consumer_group_heartbeat;
 pub(super) mod create_acls;
 pub(super) mod create_partitions;
 pub(super) mod create_topics;
+pub(super) mod delegation_tokens;
 pub(super) mod delete_acls;
 pub(super) mod delete_groups;
 pub(super) mod delete_records;

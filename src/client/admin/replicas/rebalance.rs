@@ -37,6 +37,15 @@ impl Admin {
         }
     }
 
+    /// Those of [`Self::pins`] whose replicas are still rebuilt and shed.
+    #[doc(hidden)]
+    pub async fn soft_pins(&self, topic: &str) -> Result<Vec<i32>, Error> {
+        match self.query(&Query::SoftPins { topic: topic.to_owned() }).await? {
+            Reply::Pins(pins) => Ok(pins),
+            other => Err(refused(other)),
+        }
+    }
+
     /// Returns the status after the order took effect.
     #[doc(hidden)]
     pub async fn rebalance(&self, order: &Order) -> Result<Status, Error> {

@@ -7,9 +7,13 @@ use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
 use super::{ConfigResource, defaults, effects, protection, tier};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::settings::broker::{ADVERTISED_LISTENERS, RETAINED_DEFAULTS};
+use crate::settings::broker::{
+    ADVERTISED_LISTENERS, CORDONED_LOG_DIRS, MAX_CONNECTIONS_PER_IP_OVERRIDES, RETAINED_DEFAULTS,
+};
 use crate::settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
-use crate::settings::{self, ConfigDef, ConfigKind, Dynamic, Listed, Only, Owner, Setting};
+use crate::settings::{
+    self, ConfigDef, ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits,
+};
 use crate::types::restore::HIDDEN_CONFIGS;
 use crate::types::version::Feature;
 use std::collections::BTreeSet;
@@ -280,8 +284,23 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
         }
     };
     found.ok_or_else(|| {
-        Refusal::new(RefusalKind::InvalidConfig, format!("there is no {of} config named {name}"))
+        check_changeable(resource, name).err().unwrap_or_else(|| {
+            Refusal::new(
+                RefusalKind::InvalidConfig,
+                format!("there is no {of} config named {name}"),
+            )
+        })
     })
+}
+
+fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal> {
+    match settings::verdict(name) {
+        Some(Verdict::Refused(instead)) if !matches!(resource, ConfigResource::Topic(_)) => {
+            let message = format!("{name} cannot be changed while the node runs: {instead}");
+            Err(Refusal::new(RefusalKind::InvalidRequest, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), Refusal> {
@@ -293,13 +312,8 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
         ));
     }
     let refuse = |message: String| Err(Refusal::new(RefusalKind::InvalidRequest, message));
+    check_changeable(resource, name)?;
     match (resource, definition.dynamic) {
-        (ConfigResource::Broker(_) | ConfigResource::BrokerDefault, Dynamic::ReadOnly) => {
-            return refuse(format!(
-                "{name} is read from the settings at the start, and cannot be changed while the \
-                 node runs"
-            ));
-        }
         (ConfigResource::BrokerDefault, Dynamic::PerBroker) => {
             return refuse(format!("{name} is set for each broker, not for all at once"));
         }
@@ -313,6 +327,14 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
             ));
         }
         _ if name == RETAINED_DEFAULTS.name => defaults::check_retained(text).or_else(refuse)?,
+        _ if name == MAX_CONNECTIONS_PER_IP_OVERRIDES.name => {
+            if let Some(problem) = address_limits::problem(text) {
+                return refuse(format!("{name} cannot have {problem}"));
+            }
+        }
+        _ if name == CORDONED_LOG_DIRS.name && definition.check(text).is_err() => {
+            return refuse(format!("a node has one data directory, so write {name}=*"));
+        }
         _ => {}
     }
     definition.check(text).map_err(|message| {

@@ -3,10 +3,13 @@
 use super::super::election::insync_min_of;
 use super::super::model::ConfigMap;
 use crate::limits;
-use crate::settings::broker::{MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP};
+use crate::settings::broker::{
+    MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP, MAX_CONNECTIONS_PER_IP_OVERRIDES,
+};
 use crate::settings::{
     self, ConfigDef, ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset,
 };
+use core::net::IpAddr;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -135,6 +138,14 @@ impl<'a> ConfigLayers<'a> {
     #[doc(hidden)]
     pub fn connection_limits(&self) -> (usize, usize) {
         (MAX_CONNECTIONS.get(self).max(1), MAX_CONNECTIONS_PER_IP.get(self).max(1))
+    }
+
+    /// The connections that one address may have: its override, or else `max.connections.per.ip`.
+    #[doc(hidden)]
+    pub fn connection_limit_of(&self, address: IpAddr) -> usize {
+        let overrides = self.broker_given(MAX_CONNECTIONS_PER_IP_OVERRIDES.row);
+        let own = overrides.and_then(|list| settings::address_limits::find(&list, address));
+        own.unwrap_or_else(|| self.connection_limits().1)
     }
 
     /// The value of a topic config as it was written, for code that passes it on.

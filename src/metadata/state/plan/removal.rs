@@ -41,7 +41,9 @@ impl Obstacle {
             ),
             Self::Unavailable(other, topic) => (
                 RefusalKind::InvalidReplicationFactor,
-                format!("topic '{topic}' needs broker {other}; start it, or end its drain"),
+                format!(
+                    "topic '{topic}' needs broker {other}; start it, or end its drain or cordon"
+                ),
             ),
             Self::TooFewNodes(topic) => (
                 RefusalKind::InvalidReplicationFactor,

@@ -17,7 +17,7 @@ pub(super) use disks::shares;
 pub(crate) use driver::{Action, Driver, LinkPause};
 pub(crate) use heal::{Heal, Healer, is_rebuilding};
 pub(super) use heal::{Healing, forget};
-pub(super) use pins::{Pins, pin_new};
+pub(super) use pins::{PinMap, Pins, pin_new};
 pub(crate) use plan::{Plan, Sizes};
 pub(crate) use run::Change;
 pub(super) use run::{Rebalancing, apply, note_finalized, note_first_topic};

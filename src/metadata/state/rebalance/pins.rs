@@ -1,15 +1,29 @@
-//! Pins: partitions whose replicas were assigned explicitly, and which a rebalance leaves alone.
+//! Pins: partitions whose replicas were assigned explicitly.
+//!
+//! A rebalance leaves every pinned partition alone. A hard pin also stops self-healing. A soft one
+//! does not, because Kafka's tools must name the nodes even to change a replication factor.
 
+use super::super::configs::ConfigResource;
 use super::super::response::{Refusal, RefusalKind};
 use super::super::{AlterReassignments, Delta, State, Topic, reassignments, sweep};
+use crate::settings::Only;
+use crate::settings::broker::REBALANCE_SOFT_PINS_ENABLE;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The pinned partitions of one topic.
-pub(in super::super) type Pins = BTreeMap<PartitionIndex, Pin>;
+/// The pins of one topic. A partition can have both kinds; the hard one then decides.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(in super::super) struct Pins {
+    pub(in super::super) hard: PinMap,
+    /// Empty before `Feature::KafkaReassignments`.
+    pub(in super::super) soft: PinMap,
+}
+
+/// The stored form of one kind of pins.
+pub(in super::super) type PinMap = BTreeMap<PartitionIndex, Pin>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in super::super) struct Pin {
@@ -17,34 +31,67 @@ pub(in super::super) struct Pin {
     set_by: Option<Vec<NodeId>>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Strength {
+    Soft,
+    Hard,
+}
+
+impl Strength {
+    /// The pin that a manual assignment gets. It follows from replicated state alone, so that
+    /// every node applies a command alike.
+    fn of_assignments(state: &State) -> Self {
+        let cluster = Only(state.configs(&ConfigResource::BrokerDefault));
+        let is_soft =
+            REBALANCE_SOFT_PINS_ENABLE.get(&cluster).unwrap_or(state.has_soft_pins_by_default);
+        if is_soft { Self::Soft } else { Self::Hard }
+    }
+}
+
 impl Topic {
+    /// Whether a rebalance leaves the partition alone.
     pub(crate) fn is_pinned(&self, index: PartitionIndex) -> bool {
-        self.pins.contains_key(&index)
+        self.is_hard_pinned(index) || self.pins.soft.contains_key(&index)
     }
 
+    /// Whether self-healing leaves it alone too.
+    pub(crate) fn is_hard_pinned(&self, index: PartitionIndex) -> bool {
+        self.pins.hard.contains_key(&index)
+    }
+
+    /// In ascending order.
     pub(crate) fn pinned(&self) -> impl Iterator<Item = PartitionIndex> {
-        self.pins.keys().copied()
+        let mut all = BTreeSet::new();
+        all.extend(self.pins.hard.keys().chain(self.pins.soft.keys()).copied());
+        all.into_iter()
     }
 }
 
-fn pins_mut(state: &mut State, id: TopicId) -> Option<&mut Pins> {
+fn pins_mut(state: &mut State, id: TopicId, strength: Strength) -> Option<&mut PinMap> {
     let name = state.topic_names.get(&id)?;
-    Some(Arc::make_mut(&mut state.topics.get_mut(name)?.pins))
+    let pins = Arc::make_mut(&mut state.topics.get_mut(name)?.pins);
+    Some(match strength {
+        Strength::Soft => &mut pins.soft,
+        Strength::Hard => &mut pins.hard,
+    })
 }
 
-/// Pins a topic's partitions from `first` on, if the metadata version records pins. The caller's
-/// delta names the topic.
+/// Pins a topic's manually assigned partitions from `first` on, if the metadata version records
+/// pins. The caller's delta names the topic.
 pub(in super::super) fn pin_new(state: &mut State, id: TopicId, first: usize) {
-    if !state.metadata_version().supports(Feature::Rebalance) {
-        return;
+    if state.metadata_version().supports(Feature::Rebalance) {
+        pin_from(state, id, first, Strength::of_assignments(state));
     }
+}
+
+fn pin_from(state: &mut State, id: TopicId, first: usize, strength: Strength) {
     let count = state.topic_by_id(id).map_or(0, Topic::partition_count);
-    if let Some(pins) = pins_mut(state, id) {
+    if let Some(pins) = pins_mut(state, id, strength) {
         pins.extend((0..).take(count).skip(first).map(|i| (PartitionIndex(i), Pin::default())));
     }
 }
 
-/// Pins or unpins all partitions of a topic.
+/// Gives all partitions of a topic a hard pin, or removes all their pins.
 pub(super) fn set(
     state: &mut State,
     topic: &str,
@@ -54,10 +101,13 @@ pub(super) fn set(
     let unknown =
         || Refusal::new(RefusalKind::UnknownTopic, format!("there is no topic '{topic}'"));
     let id = state.topic_by_name(topic).ok_or_else(unknown)?.id;
+    for strength in [Strength::Soft, Strength::Hard] {
+        if let Some(pins) = pins_mut(state, id, strength) {
+            pins.clear();
+        }
+    }
     if pinned {
-        pin_new(state, id, 0);
-    } else if let Some(pins) = pins_mut(state, id) {
-        pins.clear();
+        pin_from(state, id, 0, Strength::Hard);
     }
     delta.change_partitions(id, []);
     Ok(())
@@ -70,21 +120,24 @@ pub(super) fn assign(
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
     let previous = state.clone();
+    let chosen = Strength::of_assignments(state);
     let results = reassignments::alter(state, command.clone(), delta);
     for (wanted, _) in command.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok())
     {
         let index = wanted.partition;
         let Ok((topic, before)) = sweep::by_name(&previous, &wanted.topic, index) else { continue };
-        let Some(pins) = pins_mut(state, topic.id) else { continue };
-        let stays = pins.get(&index).is_some_and(|pin| {
-            !before.is_reassigning() || pin.set_by.as_ref() != Some(&before.target())
-        });
-        if stays {
-            pins.insert(index, Pin::default());
-        } else if wanted.replicas.is_some() {
-            pins.insert(index, Pin { set_by: wanted.replicas.clone() });
-        } else {
-            pins.remove(&index);
+        for strength in [Strength::Soft, Strength::Hard] {
+            let Some(pins) = pins_mut(state, topic.id, strength) else { continue };
+            let stays = pins.get(&index).is_some_and(|pin| {
+                !before.is_reassigning() || pin.set_by.as_ref() != Some(&before.target())
+            });
+            if stays {
+                pins.insert(index, Pin::default());
+            } else if wanted.replicas.is_some() && strength == chosen {
+                pins.insert(index, Pin { set_by: wanted.replicas.clone() });
+            } else {
+                pins.remove(&index);
+            }
         }
         delta.change_partitions(topic.id, []);
     }

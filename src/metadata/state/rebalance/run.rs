@@ -146,8 +146,8 @@ impl Move {
 
 impl State {
     /// Whether a rebalance may give this node replicas or leaderships.
-    pub(super) fn takes_replicas(&self, id: NodeId) -> bool {
-        self.is_active(id) && !self.is_avoided(id)
+    pub(in super::super) fn takes_replicas(&self, id: NodeId) -> bool {
+        self.is_active(id) && !self.is_avoided(id) && !self.is_cordoned(id)
     }
 
     pub(super) fn usable_nodes(&self) -> BTreeSet<NodeId> {
@@ -184,7 +184,7 @@ impl State {
         let Rebalancing { nodes, run, .. } = &*self.rebalancing;
         let waiting_for = || {
             if let Some(id) = nodes.iter().find(|id| !self.takes_replicas(**id)) {
-                return Some(format!("node {id}, which is down or drained"));
+                return Some(format!("node {id}, which is down, drained or cordoned"));
             }
             let idle = run.moving.is_empty() && run.queued.partitions == 0;
             (idle && self.has_live_reassignments()).then(|| "other reassignments".to_owned())
@@ -211,6 +211,9 @@ pub(in super::super) fn note_finalized(state: &mut State) {
     }
     if state.nodes.is_empty() && state.metadata_version().supports(Feature::SelfHealing) {
         Arc::make_mut(&mut state.healing).on_by_default = true;
+    }
+    if state.nodes.is_empty() && state.metadata_version().supports(Feature::KafkaReassignments) {
+        state.has_soft_pins_by_default = true;
     }
 }
 

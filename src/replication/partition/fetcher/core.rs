@@ -85,6 +85,8 @@ struct Slot {
     /// Whether the leader has committed more than is here.
     behind: bool,
     backlog: Backlog,
+    /// When the throttle last made it wait.
+    throttled_at_ms: Option<i64>,
 }
 
 /// The partitions that this node copies from one leader node, and the session they are fetched in.
@@ -182,6 +184,7 @@ impl Core {
                 backoff_ms: 0,
                 behind: false,
                 backlog: Backlog::default(),
+                throttled_at_ms: None,
             },
         );
         self.changed.insert(key);
@@ -223,6 +226,16 @@ impl Core {
     #[must_use]
     pub fn behind_count(&self) -> usize {
         self.slots.values().filter(|slot| slot.behind).count()
+    }
+
+    /// The partitions that are behind, and have just waited for the throttle.
+    pub(super) fn throttled(&self, now_ms: i64) -> impl Iterator<Item = Key> {
+        // A partition that waits is looked at again within one check; the rest is slack for a fetch.
+        let since_ms = Some(now_ms - 3 * THROTTLE_CHECK_MS);
+        let slots = self.slots.iter();
+        slots
+            .filter(move |(_, slot)| slot.behind && slot.throttled_at_ms >= since_ms)
+            .map(|(key, _)| *key)
     }
 
     /// The next request to send, if it is time for one: when none is under way, or when there is
@@ -464,9 +477,10 @@ impl Core {
             if slot.rest_until_ms != i64::MIN {
                 continue;
             }
-            if slot.behind && !slot.backlog.is_free() && !throttle.is_open(now_ms) {
+            if slot.behind && !slot.backlog.is_free() && !throttle.of(key).is_open(now_ms) {
+                slot.throttled_at_ms = Some(now_ms);
                 // The rate may be raised meanwhile.
-                let until_ms = throttle.opens_at_ms().min(now_ms + THROTTLE_CHECK_MS);
+                let until_ms = throttle.of(key).opens_at_ms().min(now_ms + THROTTLE_CHECK_MS);
                 self.let_rest(key, until_ms);
                 continue;
             }
@@ -583,7 +597,7 @@ impl Core {
             let due = slot.backlog.advance(asked.end, position.end, fetched.high_watermark, *bytes);
             if due > 0 {
                 let throttle = &self.options.throttle;
-                throttle.lock().unwrap_or_else(PoisonError::into_inner).spend(due, now_ms);
+                throttle.lock().unwrap_or_else(PoisonError::into_inner).of(key).spend(due, now_ms);
             }
         }
         match took {

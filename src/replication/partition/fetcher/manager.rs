@@ -1,6 +1,6 @@
 //! The tasks that make the fetchers' calls, one per leader node.
 
-use super::{Core, Options, Sent, Throttle};
+use super::{Core, ListedReplicas, Options, Sent, Throttle};
 use crate::env::alarm::Alarm;
 use crate::env::clock::Clock;
 use crate::env::repoll::repolled;
@@ -171,6 +171,21 @@ impl Manager {
     /// The throttle's rate changed.
     pub fn set_throttled_rate(&self, bytes_per_second: u64) {
         lock(&self.throttle).set_rate(bytes_per_second, self.clock.monotonic_ms());
+    }
+
+    /// Gives some replicas a rate of their own, in place of the general one.
+    #[doc(hidden)]
+    pub fn set_listed_replicas(&self, listed: Option<ListedReplicas>) {
+        lock(&self.throttle).set_listed(listed, self.clock.monotonic_ms());
+    }
+
+    /// The partitions that a throttle holds back now.
+    #[doc(hidden)]
+    pub fn throttled(&self) -> Vec<(TopicId, PartitionIndex)> {
+        let workers: Vec<_> = lock(&self.inner).workers.values().cloned().collect();
+        let now_ms = self.clock.monotonic_ms();
+        let of = |worker: &Arc<Worker>| Vec::from_iter(lock(&worker.state).core.throttled(now_ms));
+        workers.iter().flat_map(of).collect()
     }
 
     /// Passes on what a partition flushed; called by

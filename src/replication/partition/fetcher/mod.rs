@@ -21,6 +21,8 @@ mod throttle;
 
 pub use self::core::{Core, Options, Sent};
 pub use manager::{Manager, ManagerOptions};
+#[doc(hidden)]
+pub use throttle::ListedReplicas;
 pub use throttle::Throttle;
 
 #[cfg(test)]

@@ -230,6 +230,29 @@ fn a_partition_that_is_behind_waits_for_the_throttle() {
 }
 
 #[test]
+fn a_listed_replica_waits_for_its_own_rate_and_delays_no_other() {
+    let listed = |index| ListedReplicas {
+        bytes_per_second: 1_000,
+        partitions: [(TOPIC, Some(PartitionIndex(index)))].into(),
+    };
+    let throttle = Arc::new(Mutex::new(Throttle::new(1_000_000, 0)));
+    let mut core = Core::new(Options::new(ME, BrokerEpoch(2), LEADER, Arc::clone(&throttle)));
+    (0..2).for_each(|index| core.add(follower(index), EPOCH));
+    let first = core.next_request(0).expect("asks");
+    core.on_response(0, first.id, answer(&first, vec![(0, nothing(50)), (1, nothing(50))]));
+    {
+        let mut throttle = throttle.lock().expect("whole");
+        throttle.set_listed(Some(listed(1)), 0);
+        throttle.of((TOPIC, PartitionIndex(1))).spend(9_000, 0);
+        // Another config change must not forgive the debt.
+        throttle.set_listed(Some(listed(0)), 0);
+    }
+    assert_eq!(named(&core.next_request(0).expect("for the other")), [1]);
+    assert_eq!(Vec::from_iter(core.throttled(0)), [(TOPIC, PartitionIndex(0))]);
+    assert_eq!(core.throttled(60_000).count(), 0);
+}
+
+#[test]
 fn a_report_that_was_not_taken_is_said_again_by_a_fetch() {
     let mut core = core(2);
     let first = core.next_request(0).expect("asks");

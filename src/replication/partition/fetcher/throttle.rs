@@ -1,5 +1,24 @@
 //! A token bucket: how fast followers that are far behind may catch up.
 
+use super::core::Key;
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::BTreeSet;
+
+/// Replicas that share a rate of their own.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedReplicas {
+    pub bytes_per_second: u64,
+    /// `None` stands for every partition of its topic.
+    pub partitions: BTreeSet<(TopicId, Option<PartitionIndex>)>,
+}
+
+impl ListedReplicas {
+    pub fn contains(&self, (topic, index): Key) -> bool {
+        [None, Some(index)].into_iter().any(|index| self.partitions.contains(&(topic, index)))
+    }
+}
+
 /// Lets so many bytes through a second, over all fetchers of a node, with a second's worth of
 /// burst. What has arrived is taken off after the fact, so the bucket may go below zero and is
 /// waited for.
@@ -8,6 +27,8 @@ pub struct Throttle {
     bytes_per_second: u64,
     tokens: i64,
     filled_ms: i64,
+    /// These replicas draw from a bucket of their own instead.
+    listed: Option<Box<(ListedReplicas, Self)>>,
 }
 
 impl Throttle {
@@ -15,7 +36,7 @@ impl Throttle {
     #[must_use]
     pub fn new(bytes_per_second: u64, now_ms: i64) -> Self {
         let tokens = i64::try_from(bytes_per_second).unwrap_or(i64::MAX);
-        Self { bytes_per_second, tokens, filled_ms: now_ms }
+        Self { bytes_per_second, tokens, filled_ms: now_ms, listed: None }
     }
 
     /// Changes the rate (`follower.replication.throttled.rate`).
@@ -23,6 +44,24 @@ impl Throttle {
         self.fill(now_ms);
         self.bytes_per_second = bytes_per_second;
         self.tokens = self.tokens.min(self.burst());
+    }
+
+    /// Replaces the listed replicas. Their bucket keeps its debt.
+    pub(super) fn set_listed(&mut self, listed: Option<ListedReplicas>, now_ms: i64) {
+        let before = self.listed.take().map(|before| before.1);
+        self.listed = listed.map(|listed| {
+            let mut bucket = before.unwrap_or_else(|| Self::new(listed.bytes_per_second, now_ms));
+            bucket.set_rate(listed.bytes_per_second, now_ms);
+            Box::new((listed, bucket))
+        });
+    }
+
+    /// The bucket that a partition draws from.
+    pub(super) fn of(&mut self, key: Key) -> &mut Self {
+        if !self.listed.as_ref().is_some_and(|listed| listed.0.contains(key)) {
+            return self;
+        }
+        &mut self.listed.as_mut().expect("invariant: it lists the partition").1
     }
 
     /// Whether more may be asked for at `now_ms`.

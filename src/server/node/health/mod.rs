@@ -15,6 +15,7 @@ pub(super) mod partitions;
 mod queues;
 mod remote;
 mod sync_speed;
+mod throttles;
 mod transactions;
 
 use super::running::Services;
@@ -264,8 +265,12 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
         let scan = move || {
             let _turn = turn;
             let (waiting, names) = partitions::stalls(&services);
-            let found =
-                [partitions::findings(&services), transactions::findings(&services), waiting];
+            let found = [
+                partitions::findings(&services),
+                transactions::findings(&services),
+                throttles::findings(&services),
+                waiting,
+            ];
             (found.concat(), names)
         };
         spawn::blocking("health", scan).await

@@ -112,7 +112,9 @@ fn repair_one(
     // The leader is the busiest, and the only peer that would pass a loss on.
     peers.sort_by_key(|peer| decided.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
-    let (rate, began) = (|| reconciler.throttled_rate(&metadata.image()), Instant::now());
+    let throttles = || reconciler.throttles(&metadata.image());
+    let rate = || throttles().rate(partition.topic_id(), name.partition).bytes_per_second;
+    let began = Instant::now();
     let now_ms = || began.elapsed().as_millis() as i64;
     let mut throttle = fetcher::Throttle::new(rate(), now_ms());
     let mut fetch = |request: &RangeRequest| {

@@ -1,5 +1,6 @@
 //! Passes roles and configs from the metadata to open partitions and their fetchers.
 
+use super::throttles::Throttles;
 use super::{Fetchers, Reconciler};
 use crate::log::LogConfig;
 use crate::metadata::state::configs::{ConfigResource, TopicConfig};
@@ -8,9 +9,7 @@ use crate::metadata::{Delta, Image};
 use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
 use crate::replica::Settings;
-use crate::settings::broker::{
-    FOLLOWER_REPLICATION_THROTTLED_RATE, PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS,
-};
+use crate::settings::broker::{PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeSet;
@@ -28,11 +27,14 @@ impl<F: Fetchers> Reconciler<F> {
                 || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
                 || (internal && INTERNAL_TOPICS.contains(&topic.name.as_str()))
         };
+        // A deleted topic may have had the last list of throttled replicas.
+        let deletes = delta.topics.values().any(|change| matches!(change, TopicChange::Deleted(_)));
+        if !delta.configs.is_empty() || delta.features || deletes {
+            let Throttles { general, listed } = self.throttles(image);
+            self.fetchers.set_throttles(general.bytes_per_second, listed.map(|(listed, _)| listed));
+        }
         if delta.configs.is_empty() && !internal {
             return;
-        }
-        if everywhere {
-            self.fetchers.set_throttled_rate(self.throttled_rate(image));
         }
         for topic in image.topics().filter(changed) {
             let values = image.topic_config(topic, self.node, &self.statics());
@@ -45,13 +47,9 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
-    /// Bytes a second for replicas that are far behind: a running rebalance's own rate, else what is
-    /// set while the node runs, else what it was started with.
-    pub(in crate::node) fn throttled_rate(&self, image: &Image) -> u64 {
-        let statics = self.statics();
-        let layers = image.config_layers(None, self.node, &statics);
-        let set = FOLLOWER_REPLICATION_THROTTLED_RATE.get(&layers);
-        image.state().rebalance_throttle().unwrap_or(set).max(1)
+    /// The rates for replicas that are far behind.
+    pub(in crate::node) fn throttles(&self, image: &Image) -> Throttles {
+        Throttles::new(image, self.node, &self.statics())
     }
 
     pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {

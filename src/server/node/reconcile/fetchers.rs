@@ -1,7 +1,7 @@
 //! The reconciler's interface to replica fetching, which a simulation replaces.
 
 use crate::partition::Partition;
-use crate::partition::fetcher::Manager;
+use crate::partition::fetcher::{ListedReplicas, Manager};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(in crate::node) trait Fetchers: Send + Sync {
     fn remove(&self, topic_id: TopicId, partition: PartitionIndex);
     fn set_broker_epoch(&self, epoch: BrokerEpoch);
     fn set_address(&self, leader: NodeId, address: &str);
-    fn set_throttled_rate(&self, bytes_per_second: u64);
+    fn set_throttles(&self, bytes_per_second: u64, listed: Option<ListedReplicas>);
 }
 
 impl Fetchers for Manager {
@@ -42,7 +42,9 @@ impl Fetchers for Manager {
         Self::set_address(self, leader, address);
     }
 
-    fn set_throttled_rate(&self, bytes_per_second: u64) {
-        Self::set_throttled_rate(self, bytes_per_second);
+    fn set_throttles(&self, bytes_per_second: u64, listed: Option<ListedReplicas>) {
+        // The list comes first, so that its replicas never copy at the rate of the others.
+        self.set_listed_replicas(listed);
+        self.set_throttled_rate(bytes_per_second);
     }
 }

@@ -22,6 +22,7 @@ mod open;
 mod promised;
 mod reload;
 mod remembered;
+pub(super) mod throttles;
 mod watermarks;
 
 pub(super) use directories::removal;

@@ -192,6 +192,12 @@ impl<'a> Check<'a> {
                 self.warn(key, &format!("is below {least}, so {effect}"));
             }
         }
+        let overrides = names::MAX_CONNECTIONS_PER_IP_OVERRIDES;
+        if let Some(problem) =
+            self.given(overrides).and_then(crate::settings::address_limits::problem)
+        {
+            self.warn(overrides, &format!("has no effect for {problem}"));
+        }
         let segment = given(names::LOG_SEGMENT_BYTES).or_else(|| default(names::LOG_SEGMENT_BYTES));
         if let Some((kept, segment)) = given(names::LOG_RETENTION_BYTES).zip(segment)
             && (1..segment).contains(&kept)

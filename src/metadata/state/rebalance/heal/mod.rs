@@ -6,7 +6,7 @@
 //!
 //! Invariants: a replica is dropped only by a completed reassignment, or if it was still being
 //! added and committed records do not depend on it. A partition without a leader is never changed.
-//! A pinned one only passes a node's replica to its successor.
+//! One with a hard pin only passes a node's replica to its successor.
 
 mod failed;
 mod moves;
@@ -139,7 +139,7 @@ fn start(state: &mut State, moves: &[Move], delta: &mut Delta) -> Vec<Result<(),
         };
         let keeps_place =
             |(old, new): (&NodeId, &NodeId)| old == new || heir(state, *old) == Some(*new);
-        (!topic.is_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_place))
+        (!topic.is_hard_pinned(one.partition) || one.from.iter().zip(&one.to).all(keeps_place))
             && partition.leader.is_some()
             && partition.target() == one.from
             && one.added().all(|id| state.takes_replicas(id))

@@ -19,7 +19,7 @@ struct Place<'a> {
 
 impl Place<'_> {
     fn obstacle(&self) -> Option<Obstacle> {
-        let pinned = self.topic.is_pinned(self.index).then_some(Obstacle::Pinned);
+        let pinned = self.topic.is_hard_pinned(self.index).then_some(Obstacle::Pinned);
         self.partition.leader.map_or(Some(Obstacle::NoLeader), |_| pinned)
     }
 }

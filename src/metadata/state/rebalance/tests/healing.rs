@@ -5,7 +5,9 @@ use super::super::super::{AdmitNode, succession};
 use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
 use crate::limits::rebalance::{NODE_TIMEOUT_MS_DEFAULT as TIMEOUT, SHED_PAUSE_MS};
-use crate::settings::broker::{MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS};
+use crate::settings::broker::{
+    CORDONED_LOG_DIRS, MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS, REBALANCE_SOFT_PINS_ENABLE,
+};
 use crate::types::rebalance::{DownNode, DownState, Obstacle, Progress};
 use std::collections::BTreeSet;
 
@@ -301,6 +303,7 @@ fn what_cannot_be_replaced_is_kept_and_explained_until_the_obstacle_goes() {
     let mut cluster = Cluster::new(3, 6, 3);
     cluster.world.topic("single", 3, 1);
     cluster.world.script.by_hand("pinned", &[&[1, 3]], &[("min.insync.replicas", "1")]);
+    cluster.world.change(Change::Pin { topic: "pinned".to_owned(), pinned: true });
     cluster.kill(3);
     cluster.run(2 * TIMEOUT);
     let mut expected =
@@ -470,4 +473,108 @@ fn a_node_is_not_succeeded_in_maintenance_nor_if_replacement_is_off_nor_from_ano
         );
         assert_eq!(cluster.is_in_sync(4, 2), setting.is_none());
     }
+}
+
+/// Four nodes that replace dead ones, and a topic with one replica of one partition.
+fn before_an_assignment(is_upgraded: bool) -> Cluster {
+    let mut cluster = Cluster::default();
+    let first = if is_upgraded { MetadataVersion(10) } else { MetadataVersion::LATEST };
+    cluster.world.script.apply(Command::UpdateFeatures(features::finalize(first)));
+    (1..=4).for_each(|id| cluster.world.join(id));
+    cluster.world.finalize();
+    cluster.world.topic("t", 1, 1);
+    cluster
+}
+
+/// Kills node 3, and returns the replicas that the partition of `topic` ends with.
+fn replicas_after_a_death(mut cluster: Cluster, topic: &str) -> Vec<NodeId> {
+    cluster.run(MINUTE);
+    cluster.kill(3);
+    cluster.run(2 * TIMEOUT);
+    assert_eq!(cluster.world.pins(topic), [0], "a rebalance still leaves it alone");
+    cluster.world.script.partition(topic, 0).replicas.clone()
+}
+
+#[test]
+fn an_assignment_stops_a_rebuild_only_in_an_upgraded_cluster_or_by_the_setting() {
+    for (is_upgraded, setting, last) in
+        [(false, None, 4), (true, None, 3), (true, Some("true"), 4), (false, Some("false"), 3)]
+    {
+        for topic in ["t", "created"] {
+            let mut cluster = before_an_assignment(is_upgraded);
+            if let Some(value) = setting {
+                cluster.set(None, REBALANCE_SOFT_PINS_ENABLE.name, value);
+            }
+            cluster.world.assign(0, Some(&[1, 2, 3]));
+            let mut created = cluster.world.script.new_topic("created", -1, -1);
+            created.assignments = vec![(PartitionIndex(0), ids(&[1, 2, 3]))];
+            cluster.world.validated(&Command::CreateTopics(create_topics(vec![created], false)));
+            let replicas = replicas_after_a_death(cluster, topic);
+            assert_eq!(replicas, ids(&[1, 2, last]), "{topic} {is_upgraded} {setting:?}");
+        }
+    }
+}
+
+#[test]
+fn a_hard_pin_outlasts_the_setting_and_a_later_reassignment() {
+    for is_stored in [false, true] {
+        let mut cluster = before_an_assignment(is_stored);
+        cluster.world.assign(0, Some(&[1, 2]));
+        cluster.run(MINUTE);
+        if is_stored {
+            cluster.set(None, REBALANCE_SOFT_PINS_ENABLE.name, "true");
+        } else {
+            cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: true });
+        }
+        cluster.world.assign(0, Some(&[1, 2, 3]));
+        assert_eq!(replicas_after_a_death(cluster, "t"), ids(&[1, 2, 3]));
+    }
+}
+
+#[test]
+fn a_cancelled_reassignment_leaves_a_soft_pin_soft() {
+    let mut cluster = before_an_assignment(false);
+    cluster.world.assign(0, Some(&[1, 2, 3]));
+    cluster.run(MINUTE);
+    cluster.set(None, REBALANCE_SOFT_PINS_ENABLE.name, "false");
+    cluster.world.assign(0, Some(&[1, 2, 4]));
+    cluster.world.assign(0, None);
+    assert_eq!(replicas_after_a_death(cluster, "t"), ids(&[1, 2, 4]));
+}
+
+#[test]
+fn a_full_disk_sheds_a_replica_with_a_soft_pin() {
+    let mut cluster = before_an_assignment(false);
+    cluster.world.assign(0, Some(&[1, 2, 3]));
+    cluster.run(MINUTE);
+    cluster.disks.insert(3, (100, 90));
+    cluster.run(MINUTE);
+    assert_eq!(cluster.world.script.partition("t", 0).replicas, ids(&[1, 2, 4]));
+}
+
+#[test]
+fn a_cordoned_node_keeps_its_replicas_and_gets_no_others_until_that_is_undone() {
+    let mut cluster = Cluster::new(4, 8, 3);
+    let held = cluster.held(4);
+    cluster.set(Some(4), CORDONED_LOG_DIRS.name, "*");
+    cluster.world.topic("new", 8, 3);
+    cluster.world.topic("everywhere", 1, 4);
+    assert!(cluster.state().topic_by_name("everywhere").is_none());
+    cluster.world.change(START);
+    cluster.run(MINUTE);
+    let lacking =
+        |index: &i32| !cluster.world.script.partition("t", *index).replicas.contains(&NodeId(4));
+    let (absent, present): (Vec<i32>, Vec<i32>) = (0..8).partition(lacking);
+    cluster.world.assign(absent[0], Some(&[1, 2, 4]));
+    cluster.world.assign(present[0], Some(&[4, 1, 2]));
+    assert_eq!(cluster.world.pins("t"), [present[0]], "only the one that adds it is refused");
+    cluster.run(MINUTE);
+    cluster.kill(3);
+    cluster.run(2 * TIMEOUT);
+    assert_eq!(cluster.held(4), held);
+    assert!(cluster.partitions().any(|one| one.leader == Some(NodeId(4))));
+
+    cluster.set(Some(4), CORDONED_LOG_DIRS.name, "");
+    cluster.run(MINUTE);
+    assert_eq!((cluster.held(3), cluster.held(4)), (0, 16));
 }

@@ -1,0 +1,126 @@
+//! What happens when Kafka's config API changes a broker setting.
+//!
+//! The verdict follows from the setting's row. Kafka's changeable settings that have no row here are
+//! in [`ABSENT`]. The differential test of Kafka's tools fails if one is in neither table.
+
+use super::{Dynamic, Owner, Setting};
+
+/// The outcome of a change to a running node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Works,
+    /// The value is stored and described, and changes nothing.
+    Ignored,
+    /// The text says what to do instead.
+    Refused(&'static str),
+}
+
+const KERBEROS: &str = "Kerberos is not supported; use SCRAM, OAUTHBEARER or client certificates";
+const NODE_LOGIN: &str = "nodes identify each other by the certificates of the cluster's own CA; create the cluster with --secure";
+const FIXED_TLS: &str = "the TLS library, its versions and its ciphers are fixed; to choose others, put a proxy in front";
+const PEM_KEY: &str = "put the chain and the unencrypted key into PEM files, and name them in \
+                       ssl.keystore.location and ssl.key.location in the node's settings";
+const PEM_TRUST: &str =
+    "put the CAs into a PEM file, and name it in ssl.truststore.location in the node's settings";
+
+/// The broker settings that Kafka can change and Purlin lacks, with what to do instead. Sorted by name.
+pub static ABSENT: &[(&str, &str)] = &[
+    (
+        "config.providers",
+        "Java plug-ins cannot be loaded; give values in the node's config file or its variables",
+    ),
+    ("metric.reporters", "Java plug-ins cannot be loaded; scrape /metrics on the admin port"),
+    (
+        "principal.builder.class",
+        "Java plug-ins cannot be loaded; use ssl.principal.mapping.rules or sasl.oauthbearer.sub.claim.name",
+    ),
+    ("sasl.jaas.config", "users are stored in the cluster; create them with `purlin user create`"),
+    ("sasl.kerberos.kinit.cmd", KERBEROS),
+    ("sasl.kerberos.min.time.before.relogin", KERBEROS),
+    ("sasl.kerberos.principal.to.local.rules", KERBEROS),
+    ("sasl.kerberos.service.name", KERBEROS),
+    ("sasl.kerberos.ticket.renew.jitter", KERBEROS),
+    ("sasl.kerberos.ticket.renew.window.factor", KERBEROS),
+    ("sasl.login.refresh.buffer.seconds", NODE_LOGIN),
+    ("sasl.login.refresh.min.period.seconds", NODE_LOGIN),
+    ("sasl.login.refresh.window.factor", NODE_LOGIN),
+    ("sasl.login.refresh.window.jitter", NODE_LOGIN),
+    ("sasl.mechanism.inter.broker.protocol", NODE_LOGIN),
+    ("ssl.cipher.suites", FIXED_TLS),
+    ("ssl.enabled.protocols", FIXED_TLS),
+    ("ssl.endpoint.identification.algorithm", NODE_LOGIN),
+    ("ssl.engine.factory.class", FIXED_TLS),
+    ("ssl.key.password", PEM_KEY),
+    ("ssl.keymanager.algorithm", FIXED_TLS),
+    ("ssl.keystore.certificate.chain", PEM_KEY),
+    ("ssl.keystore.key", PEM_KEY),
+    ("ssl.keystore.password", PEM_KEY),
+    ("ssl.keystore.type", PEM_KEY),
+    ("ssl.protocol", FIXED_TLS),
+    ("ssl.provider", FIXED_TLS),
+    ("ssl.secure.random.implementation", FIXED_TLS),
+    ("ssl.trustmanager.algorithm", FIXED_TLS),
+    ("ssl.truststore.certificates", PEM_TRUST),
+    ("ssl.truststore.password", PEM_TRUST),
+    ("ssl.truststore.type", PEM_TRUST),
+];
+
+impl Setting {
+    /// For a broker setting.
+    pub fn verdict(&self) -> Verdict {
+        match self.definition.dynamic {
+            Dynamic::ReadOnly => Verdict::Refused(self.instead.unwrap_or(match self.owner {
+                Owner::Derived => "the node sets it from its flags and its data directory",
+                _ if self.is_reloadable() => {
+                    "change it in the node's config file, and reload the node"
+                }
+                _ => "change it in the node's config file or with --set, and restart the node",
+            })),
+            _ if self.is_unused => Verdict::Ignored,
+            _ => Verdict::Works,
+        }
+    }
+}
+
+/// The verdict on a broker setting, also with the prefix of a listener. `None` if the name is unknown.
+pub fn verdict(name: &str) -> Option<Verdict> {
+    let Some(prefixed) = name.strip_prefix("listener.name.") else { return plain(name) };
+    let (_listener, name) = prefixed.split_once('.')?;
+    // The name of a SASL mechanism can follow that of the listener.
+    Some(match plain(name).or_else(|| plain(name.split_once('.')?.1))? {
+        refused @ Verdict::Refused(_) => refused,
+        _ => Verdict::Refused("set it without the prefix, for all listeners together"),
+    })
+}
+
+fn plain(name: &str) -> Option<Verdict> {
+    let absent = || ABSENT.iter().find(|(absent, _)| *absent == name);
+    super::broker(name).map(Setting::verdict).or_else(|| Some(Verdict::Refused(absent()?.1)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_setting_has_two_verdicts() {
+        assert!(ABSENT.is_sorted_by(|a, b| a.0 < b.0));
+        assert_eq!(ABSENT.iter().find(|(name, _)| super::super::broker(name).is_some()), None);
+    }
+
+    #[test]
+    fn a_listeners_prefix_leads_to_the_advice_of_the_setting() {
+        for (name, advice) in [
+            ("listener.name.web.ssl.keystore.location", "replace the file"),
+            ("listener.name.web.plain.sasl.jaas.config", "purlin user create"),
+            ("listener.name.web.max.connections", "without the prefix"),
+        ] {
+            let found = verdict(name);
+            assert!(
+                matches!(found, Some(Verdict::Refused(text)) if text.contains(advice)),
+                "{found:?}"
+            );
+        }
+        assert_eq!(verdict("listener.name.web.no.such.key"), None);
+    }
+}

@@ -1,0 +1,61 @@
+//! Names the replication rates that keep this node's replicas out of sync.
+
+use super::super::reconcile::throttles::{CopyRate, RateOrigin};
+use super::super::running::Services;
+use super::partitions::listing;
+use crate::metadata::state::Partition;
+use crate::settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
+use crate::types::NodeId;
+use crate::types::findings as codes;
+use crate::types::health::Finding;
+use std::collections::BTreeMap;
+
+/// One finding for each rate. Takes the fetchers' locks, which are held during appends.
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
+    let throttled = services.reconciler.fetchers.throttled();
+    if throttled.is_empty() {
+        return Vec::new();
+    }
+    let image = services.metadata.image();
+    let node = services.broker.node_id();
+    let throttles = services.reconciler.throttles(&image);
+    let mut by_rate: BTreeMap<CopyRate, Vec<String>> = BTreeMap::new();
+    for (id, index) in throttled {
+        let Some(topic) = image.topic_by_id(id) else { continue };
+        if topic.partition(index).is_some_and(|partition| is_recovering(partition, node)) {
+            let names = by_rate.entry(throttles.rate(id, index)).or_default();
+            names.push(format!("{}-{index}", topic.name));
+        }
+    }
+    by_rate.into_iter().filter_map(|(rate, names)| finding(rate, node, names)).collect()
+}
+
+/// Whether this node's copy makes up for a missing one. A move of a whole partition is no recovery:
+/// slowing it is what a throttle is for.
+fn is_recovering(partition: &Partition, node: NodeId) -> bool {
+    let is_out = |id: &NodeId| !partition.isr.contains(id);
+    let mut original = partition.replicas.iter().filter(|id| !partition.adding.contains(id));
+    is_out(&node) && original.any(is_out)
+}
+
+fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {
+    let unset = format!("raise it, or run `purlin cluster config unset {RATE}");
+    let (subject, next) = match rate.origin {
+        // Nobody has set it, so there is no leftover to find.
+        RateOrigin::Default => return None,
+        RateOrigin::Rebalance => (
+            "the rebalance's throttle",
+            "raise it with `purlin cluster rebalance --throttle RATE`".to_owned(),
+        ),
+        RateOrigin::Broker => (RATE.name, format!("{unset} --node {node}`")),
+        RateOrigin::Cluster => (RATE.name, format!("{unset}`")),
+        RateOrigin::NodeSettings => (
+            RATE.name,
+            format!(
+                "raise it in the node's settings, or with `purlin cluster config set {RATE}=RATE`"
+            ),
+        ),
+    };
+    let what = format!("{subject} limits the recovery to {} bytes a second", rate.bytes_per_second);
+    listing(codes::RECOVERY_THROTTLED, &what, names, &next)
+}

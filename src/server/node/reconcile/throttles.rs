@@ -1,0 +1,104 @@
+//! Decides how fast this node's replicas may catch up.
+//!
+//! `kafka-reassign-partitions --throttle` sets a rate on the brokers, lists the moving replicas on
+//! their topics, and leaves both until someone runs `--verify`. So while any topic lists replicas,
+//! the rate slows only those. Without a list it slows every replica.
+
+use crate::metadata::Image;
+use crate::metadata::state::configs::{ConfigResource, StaticConfigs};
+use crate::partition::fetcher::ListedReplicas;
+use crate::settings::Only;
+use crate::settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
+use crate::settings::topic::{
+    FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS,
+};
+use crate::types::version::Feature;
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use std::collections::BTreeSet;
+
+/// Where a rate is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) enum RateOrigin {
+    Rebalance,
+    Broker,
+    Cluster,
+    NodeSettings,
+    Default,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) struct CopyRate {
+    pub(in crate::node) bytes_per_second: u64,
+    pub(in crate::node) origin: RateOrigin,
+}
+
+/// The rates of one node.
+#[derive(Debug)]
+pub(in crate::node) struct Throttles {
+    /// The rate of the replicas that are not listed.
+    pub(super) general: CopyRate,
+    pub(super) listed: Option<(ListedReplicas, RateOrigin)>,
+}
+
+impl Throttles {
+    /// Visits every topic.
+    pub(in crate::node) fn new(image: &Image, node: NodeId, statics: &StaticConfigs) -> Self {
+        let rate = |bytes: u64, origin| CopyRate { bytes_per_second: bytes.max(1), origin };
+        let default = rate(RATE.default(), RateOrigin::Default);
+        let layers = image.config_layers(None, node, statics);
+        let places = [
+            (layers.broker, RateOrigin::Broker),
+            (layers.broker_default, RateOrigin::Cluster),
+            (Some(&statics.0), RateOrigin::NodeSettings),
+        ];
+        let given = |(configs, origin)| Some(rate(RATE.given(&Only(configs))?, origin));
+        let set = places.into_iter().find_map(given).unwrap_or(default);
+        let rebalance =
+            image.state().rebalance_throttle().map(|bytes| rate(bytes, RateOrigin::Rebalance));
+        let Some(partitions) = listed_partitions(image, node) else {
+            return Self { general: rebalance.unwrap_or(set), listed: None };
+        };
+        let CopyRate { bytes_per_second, origin } = rebalance.map_or(set, |own| own.min(set));
+        // A list must not slow the other replicas, where the rate was raised above the default.
+        let general = rebalance.unwrap_or(default.max(set));
+        Self { general, listed: Some((ListedReplicas { bytes_per_second, partitions }, origin)) }
+    }
+
+    pub(in crate::node) fn rate(&self, topic: TopicId, index: PartitionIndex) -> CopyRate {
+        match &self.listed {
+            Some((listed, origin)) if listed.contains((topic, index)) => {
+                CopyRate { bytes_per_second: listed.bytes_per_second, origin: *origin }
+            }
+            _ => self.general,
+        }
+    }
+}
+
+/// The listed replicas of `node`; `None` if no topic lists a replica of any node. Both lists count,
+/// because Kafka's tool puts the replicas that a moving partition already has into the leaders'.
+fn listed_partitions(
+    image: &Image,
+    node: NodeId,
+) -> Option<BTreeSet<(TopicId, Option<PartitionIndex>)>> {
+    if !image.state().metadata_version().supports(Feature::KafkaReassignments) {
+        return None;
+    }
+    let mut found = None;
+    for topic in image.topics() {
+        let configs = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
+        let lists =
+            [FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS];
+        for entry in lists.iter().filter_map(|list| list.given(&configs)).flatten() {
+            let own = found.get_or_insert_with(BTreeSet::new);
+            match entry.split_once(':') {
+                // The only valid entry without a colon is `*`.
+                None => own.extend([(topic.id, None)]),
+                Some((index, broker)) if broker.parse() == Ok(node.0) => {
+                    own.extend(index.parse().map(|index| (topic.id, Some(PartitionIndex(index)))));
+                }
+                Some(_) => {}
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,74 @@
+//! The rate and the lists that `kafka-reassign-partitions --throttle` leaves behind.
+
+use super::*;
+
+const RATE: &str = "follower.replication.throttled.rate";
+const FOLLOWERS: &str = "follower.replication.throttled.replicas";
+const LEADERS: &str = "leader.replication.throttled.replicas";
+const CODE: &str = "recovery_throttled";
+const HEALTH: [&str; 2] = ["cluster", "health"];
+
+/// Records of 10 kB: more than one fetch brings, and an hour's worth at 1,000 bytes a second.
+const BACKLOG: usize = 1_200;
+
+fn isr(view: &View, topic: &str) -> usize {
+    view[&(topic.to_owned(), 0)].isr.len()
+}
+
+impl Growing {
+    /// Restarts node 3 with a backlog in each topic.
+    fn restart_behind(&mut self, topics: &[&str]) {
+        assert!(self.cluster.node(3).terminate().success());
+        topics.iter().for_each(|topic| self.fill(topic, 0, BACKLOG));
+        self.cluster.restart(3);
+    }
+}
+
+#[test]
+fn a_rate_slows_only_listed_replicas_while_there_are_any_and_health_names_it() {
+    let mut three = Growing::start(3, &MANUAL);
+    three.cluster.create_topic("listed", 1, 3, &[]);
+    three.cluster.create_topic("other", 1, 3, &[]);
+    three.cluster.output(&format!("cluster config set {RATE}=1000 --node 3"));
+    three.cluster.output(&format!("topic alter listed -c {FOLLOWERS}=0:3"));
+    three.restart_behind(&["listed", "other"]);
+    three.cluster.wait_until("the other topic is in sync", LIMIT, |view| isr(view, "other") == 3);
+    let finding = format!("{RATE} limits the recovery to 1000 bytes a second: listed-0; raise it");
+    three.cluster.wait_for_output(&HEALTH, &finding);
+    assert_eq!(isr(&three.cluster.view().expect("a response"), "listed"), 2);
+
+    // A list that names only other nodes' replicas frees this one.
+    three.cluster.output(&format!("topic alter listed -d {FOLLOWERS} -c {LEADERS}=0:1,0:2"));
+    three.cluster.wait_in_sync(LIMIT);
+    three.cluster.node(3).wait_for_no_code(CODE);
+
+    // With the last list gone, the rate applies to every replica again.
+    three.cluster.output("topic delete listed --yes");
+    three.restart_behind(&["other"]);
+    let cure = format!("cluster config unset {RATE} --node 3");
+    three.cluster.wait_for_output(&HEALTH, &format!("other-0; raise it, or run `purlin {cure}`"));
+    three.cluster.wait_for_code(CODE);
+    three.cluster.output(&cure);
+    three.cluster.wait_in_sync(LIMIT);
+    three.cluster.node(3).wait_for_no_code(CODE);
+}
+
+#[test]
+fn a_throttled_move_of_a_whole_partition_is_no_finding() {
+    let two = Growing::start(2, &MANUAL);
+    two.cluster.create_topic("t", 1, 1, &[]);
+    two.assign("t", &[&[1]]);
+    two.fill("t", 0, BACKLOG);
+    two.cluster.output(&format!("cluster config set {RATE}=1000"));
+    two.cluster.output(&format!("topic alter t -c {FOLLOWERS}=*"));
+    two.cluster.output("partition reassign t --to 2 --no-wait");
+    let admin = &two.cluster.nodes()[1].ready().admin;
+    two.wait("the copy waits", || {
+        crate::common::cluster::metric(admin, "purlin_partitions_catching_up") == Some(1)
+    });
+    let health =
+        two.cluster.command(&["cluster", "health", "-o", "json"]).unwrap_or_else(|text| text);
+    assert!(health.contains("t-0") && !health.contains(CODE), "{health}");
+    two.cluster.output(&format!("cluster config unset {RATE}"));
+    two.cluster.wait_until("the move", LIMIT, |view| replicas(view, "t", 2) == [0, 1]);
+}
