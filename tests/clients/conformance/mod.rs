@@ -108,3 +108,22 @@ fn every_client_goes_on_while_a_node_is_killed() {
     let _alone = alone();
     cluster_round::every_client_goes_on_while_a_node_is_killed();
 }
+
+#[test]
+fn franz_go_takes_a_node_for_kafka_3_9_or_later() {
+    let program = crate::common::tools::franz_go_program("version", "conformance/version.go");
+    let mut command = std::process::Command::new(program.unwrap_or_else(|error| panic!("{error}")));
+    let broker = crate::common::broker::Broker::start();
+    let limit = std::time::Duration::from_secs(60);
+    let output = crate::common::shell::run_well(command.arg(broker.bootstrap()), limit);
+    let text = output.unwrap_or_else(|error| panic!("{error}")).text();
+    // A guess reads "v3.9", "at least v3.9" or "between v1.0 and v1.1".
+    let lowest = |line: &str| -> Option<(u32, u32)> {
+        let version = line.split(' ').find_map(|word| word.strip_prefix('v'))?;
+        let mut numbers = version.split('.').map(|number| number.parse().ok());
+        Some((numbers.next()??, numbers.next()??))
+    };
+    let versions: Vec<_> = text.lines().filter_map(lowest).collect();
+    // The franz-go for Debian's Go is older than Kafka 3.9.
+    assert!(matches!(versions[..], [guess, known] if guess >= known.min((3, 9))), "{text}");
+}

@@ -95,6 +95,8 @@ def cluster_requests(name: str) -> Iterator[Request]:
     yield "UnregisterBroker", {"BrokerId": 9}
     yield "UpdateFeatures", {"FeatureUpdates": [{"Feature": name}]}
     yield "ListConfigResources", {}
+    for action in ("Create", "Renew", "Expire", "Describe"):
+        yield f"{action}DelegationToken", {}
     yield "DescribeClientQuotas", {}
     yield "AlterClientQuotas", {"Entries": [{"Entity": [{"EntityType": "user", "EntityName": name}]}]}
     yield "DescribeUserScramCredentials", {"Users": [{"Name": name}]}

@@ -125,10 +125,9 @@ def main() -> None:
         for broker in brokers:
             stack.callback(broker.stop)
             broker.start()
-        jar = next(pathlib.Path(kafka.jars()).parent.glob(f"kafka-clients-{kafka.VERSION}.jar"))
         kinds = [kind for kind in KINDS if not options.kind or kind.__name__ in options.kind]
         seeds = range(options.seed, options.seed + options.count)
-        sys.exit(1 if compare(brokers, os.fspath(jar), kinds, seeds) else 0)
+        sys.exit(1 if compare(brokers, kafka.clients_jar(), kinds, seeds) else 0)
 
 
 if __name__ == "__main__":

@@ -26,6 +26,11 @@ def jars() -> str:
     return machine.jars(f"kafka-{VERSION}", machine.ROOT / "tests/clients/pom.xml", f"-Dkafka.version={VERSION}")
 
 
+def clients_jar() -> str:
+    """The jar with the schemas of the protocol's messages."""
+    return str(Path(jars()).parent / f"kafka-clients-{VERSION}.jar")
+
+
 def write_properties(path: Path, settings: Mapping[str, object]) -> Path:
     path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
     return path
