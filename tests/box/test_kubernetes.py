@@ -124,8 +124,9 @@ def pre_sync(replicas, flags):
     rendered = sh(f"helm template purlin deploy/helm/purlin {SMALL} --set image.tag={CURRENT.name},replicas={replicas} {flags} --show-only templates/hooks.yaml")
     [job] = [part for part in rendered.split("\n---\n") if "name: purlin-scale-down" in part]
     sh(f"kubectl create -f {write(BOX / 'job.yaml', job)}")
-    ended = eventually(lambda: api("/apis/batch/v1/namespaces/default/jobs/purlin-scale-down")[1]["status"].get("conditions"), "the end of the job", 120)
-    log = sh("kubectl logs job/purlin-scale-down; kubectl delete job purlin-scale-down")
+    ended = eventually(lambda: api("/apis/batch/v1/namespaces/default/jobs/purlin-scale-down")[1]["status"].get("conditions"), "the end of the job", 240)
+    log = sh("kubectl logs job/purlin-scale-down")
+    sh("kubectl delete job purlin-scale-down")
     return not any(one["type"].startswith("Fail") for one in ended), log
 
 
@@ -250,6 +251,12 @@ def test_the_job_of_argo_cd_logs_in_and_removes_pods_that_run_or_are_down():
     sh("kubectl scale statefulset purlin --replicas=3; kubectl wait --for=delete pod/purlin-3 --timeout=120s")
     has_succeeded, log = pre_sync(3, flags)
     assert not has_succeeded and "single" in log and len(nodes()) == 4, log
+    # A cluster that is broken anyway holds nothing up.
+    sh("kubectl scale statefulset purlin --replicas=2; kubectl wait --for=delete pod/purlin-2 --timeout=120s")
+    has_succeeded, log = pre_sync(3, flags)
+    assert has_succeeded and "the change goes on" in log, log
+    sh("kubectl scale statefulset purlin --replicas=3")
+    await_rollout()
     inside("topic delete single")
     syncs(3)
     assert len(nodes()) == 3

@@ -1,8 +1,8 @@
 //! `purlin node pre-scale`: the chart's job before a rollback, or a sync of Argo CD.
 //!
 //! Those tools delete the external Service of a pod at once, while its node may still have the only
-//! replica of a partition. A cluster that does not respond fails the job only if a pod that goes runs a
-//! node, so that the rollback of a broken cluster is not held up.
+//! replica of a partition. A broken cluster fails the job only if a pod that goes runs a node, since the
+//! rollback may be its cure.
 
 use super::pre_stop::Surplus;
 use super::remove::{self, Choices};
@@ -68,6 +68,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
         return Ok(());
     }
     hosts.retain(|host| surplus.has_host(host));
+    let all_are_down = hosts.is_empty();
 
     let ask = async {
         if let Some(file) = &args.cluster_secret_file {
@@ -78,7 +79,7 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
         Ok((admin, brokers))
     };
     let silent = |_| Err(Failure::plain("the cluster does not respond"));
-    let response = match hosts.is_empty() {
+    let response = match all_are_down {
         true => timeout(RESPONSE_MAX, ask).await.unwrap_or_else(silent),
         false => ask.await,
     };
@@ -87,13 +88,11 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
             "this change takes away the pods of nodes; first run: kubectl exec {set}-0 -c purlin -- purlin node remove --host {}",
             hosts.join(",")
         ));
+        note("to roll back without this job, and leave those nodes behind, add --no-hooks");
     };
     let (admin, brokers) = match response {
-        Err(failure) if hosts.is_empty() => {
-            failure.report();
-            warn(
-                "no pod that goes is running, so the change goes on; see purlin cluster health afterwards",
-            );
+        Err(failure) if all_are_down => {
+            go_on(&failure);
             return Ok(());
         }
         response => response.inspect_err(|_| advise(&hosts))?,
@@ -104,11 +103,25 @@ pub(super) async fn run(args: PreScaleArgs) -> Result<(), Failure> {
     if hosts.is_empty() {
         return Ok(());
     }
-    wait_for_restarts(&admin, &surplus).await;
+    let is_whole = wait_for_restarts(&admin, &surplus).await;
     let choices = Choices { cluster: &cluster, lower_replication_factor: false, dry_run: false };
     let removed = remove::remove_hosts(&admin, choices, &|host| surplus.has_host(host)).await;
+    if let Err(failure) = &removed
+        && all_are_down
+        && !(is_whole && remove::quorum(&admin, None).await.is_some())
+    {
+        go_on(failure);
+        return Ok(());
+    }
     let (result, text) = removed.inspect_err(|_| advise(&hosts))?;
     cluster.output.done(&result, &text)
+}
+
+fn go_on(despite: &Failure) {
+    despite.report();
+    warn(
+        "no pod that goes is running, so the change goes on; see purlin cluster health afterwards",
+    );
 }
 
 /// The certificates of the built-in CA. Before Argo CD's first sync there is no volume that has them.
@@ -126,14 +139,14 @@ async fn fetch_ca(secret_file: &Path, seeds: &[String]) -> Result<String, Failur
 }
 
 /// A rollback often interrupts a rolling update, and replicas cannot move to a node that is down.
-async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) {
+/// Returns whether all pods that stay run their nodes. If not, the removal says whether the others are enough.
+async fn wait_for_restarts(admin: &Admin, surplus: &Surplus<'_>) -> bool {
     let restarts = async {
         while !admin.describe_cluster().await.is_ok_and(|it| all_run(&it.brokers, surplus)) {
             sleep(RESTART_PAUSE).await;
         }
     };
-    // The removal itself says whether the nodes that run are enough.
-    let _ = timeout(RESTART_MAX, restarts).await;
+    timeout(RESTART_MAX, restarts).await.is_ok()
 }
 
 /// Whether each pod that stays runs a node. One that lost its volume also has a fenced predecessor.

@@ -251,7 +251,7 @@ async fn require_controller(
 }
 
 /// The metadata quorum, once it has a leader other than `former`. `None` if that takes too long.
-async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
+pub(super) async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
     let led = async {
         loop {
             match admin.describe_quorum().await {
