@@ -250,6 +250,16 @@ impl Inner {
                 at: log_start.max(log.log_start_offset())
             }];
         }
+        if let (Answer::Diverging { epoch, .. }, Some(log)) = (answer, &self.log)
+            && epoch < leader_epoch
+        {
+            for order in &mut orders {
+                if let Order::Truncate { to, unclean } | Order::Restart { at: to, unclean } = order
+                {
+                    *unclean &= !self.witness.has_only_holes(log, *to);
+                }
+            }
+        }
         let mut took = Took::Stale;
         for &order in &orders {
             let done = match order {
@@ -283,10 +293,6 @@ impl Inner {
     ) -> Result<Took, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         let promised = self.handover.promised(&self.replica);
-        let mut order = order;
-        if let Order::Truncate { to, unclean } | Order::Restart { at: to, unclean } = &mut order {
-            *unclean &= !self.witness.has_only_holes(log, *to);
-        }
         // What the order removes, if that may have been acknowledged.
         let at_risk = match order {
             Order::Truncate { to, unclean: true } | Order::Restart { at: to, unclean: true } => {

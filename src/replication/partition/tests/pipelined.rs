@@ -155,7 +155,7 @@ fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
             session_epoch,
             bytes_max: 1 << 20,
             wait_ms_max: 0,
-            partitions: vec![asked],
+            partitions: vec![asked.clone()],
             forgotten: Vec::new(),
         };
         let fetching = pair.server.begin(FOLLOWER, request).expect("taken");
