@@ -1,4 +1,4 @@
-//! Says what a change puts at risk, and asks before it. Scripts are never asked.
+//! Says what a change puts at risk, and asks before it.
 
 use super::failure::Failure;
 use super::output::printable;
@@ -13,6 +13,13 @@ const ANSWER_BYTES_MAX: u64 = 256;
 /// Whether someone reads what a change risks. Otherwise nothing is spent on finding that out.
 pub(super) fn is_watched() -> bool {
     io::stderr().is_terminal()
+}
+
+/// Whether a person typed this command. An interactive shell gives each command a process group of its
+/// own, while the commands of a script share the script's, also on a terminal.
+pub(super) fn is_typed() -> bool {
+    use rustix::process::{getpgid, getpgrp, getppid};
+    getppid().is_none_or(|parent| getpgid(Some(parent)) != Ok(getpgrp()))
 }
 
 /// Shows a risk on a terminal.
@@ -68,20 +75,20 @@ impl Confirm {
         !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
     }
 
-    /// As [`Self::ask`], after showing the risk.
+    /// Shows the risk, and asks unless a script runs the command.
     pub(super) fn ask_despite(&self, risk: Risk, question: &str) -> Result<(), Failure> {
         state(risk);
-        self.ask(question)
+        if is_typed() { self.ask(question) } else { Ok(()) }
     }
 
-    /// As [`state_all`], and asks unless the changes are harmless.
+    /// As [`state_all`], and asks unless the changes are harmless, or a script runs the command.
     pub(super) fn review(&self, assessments: &[Assessment]) -> Result<(), Failure> {
         state_all(assessments)?;
         let is_harmless = assessments.iter().all(|one| one.effects.is_empty());
-        if is_harmless { Ok(()) } else { self.ask("Continue?") }
+        if is_harmless || !is_typed() { Ok(()) } else { self.ask("Continue?") }
     }
 
-    /// Fails unless the user agrees, or cannot be asked.
+    /// Fails unless the user agrees, or cannot be asked. Released scripts expect these questions on a terminal.
     pub(super) fn ask(&self, question: &str) -> Result<(), Failure> {
         if !self.can_ask() {
             return Ok(());

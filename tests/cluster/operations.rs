@@ -162,6 +162,8 @@ pub fn on_terminal(mut command: Command, typed: &str) -> (bool, String) {
         (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave))
     };
     master.write_all(typed.as_bytes()).unwrap();
+    // As an interactive shell does.
+    std::os::unix::process::CommandExt::process_group(&mut command, 0);
     let status =
         command.stdin(slave.try_clone().unwrap()).stderr(slave).stdout(Stdio::null()).status();
     // Another test's process may have inherited the terminal, so its end cannot be waited for.

@@ -43,7 +43,8 @@ pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let chosen = selection::resolve(&admin, &args.topics).await?;
     if args.unclean {
-        args.confirm.ask_despite(risks::ELECT_UNCLEAN, "Continue?")?;
+        crate::cli::confirm::state(risks::ELECT_UNCLEAN);
+        args.confirm.ask("Continue?")?;
     }
     let chosen = (!args.all).then_some(&chosen);
     let outcomes = admin.elect_leaders(chosen, args.unclean, "electing leaders").await;

@@ -309,6 +309,10 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     for name in &args.topics {
         if let Some(holds) = internal_contents(name) {
             super::failure::warn(&format!("topic '{name}' is internal: it holds {holds}"));
+            // Otherwise the review asks.
+            if !super::confirm::is_typed() {
+                args.confirm.ask("Delete it?")?;
+            }
         }
         assessments.push(match known.contains_key(name) {
             true => Assessor::new(&admin).topic_deletion(name).await,
@@ -351,7 +355,8 @@ async fn delete_saved<T>(
     assessment: &Assessment,
     delete: impl AsyncFn(bool) -> (T, Option<String>),
 ) -> T {
-    let asks = confirm.can_ask() && !assessment.undo.as_ref().is_some_and(|undo| undo.is_partial);
+    let is_partial = assessment.undo.as_ref().is_some_and(|undo| undo.is_partial);
+    let asks = confirm.can_ask() && !(is_partial && super::confirm::is_typed());
     let (mut outcome, mut unsaved) = delete(asks).await;
     if let Some(lack) = unsaved.take_if(|_| asks)
         && confirm.ask(&format!("{lack}. Delete them for good?")).is_ok()

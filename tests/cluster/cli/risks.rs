@@ -67,6 +67,15 @@ fn a_terminal_is_told_how_many_records_a_change_destroys_and_is_asked() {
         let (succeeded, shown) = on_terminal(command(&cluster, line), "n\n");
         assert!(succeeded && !shown.contains("[y/N]"), "{line}: {shown}");
     }
+    // A script that someone starts by hand has a terminal too.
+    let mut by_hand = Command::new("sh");
+    by_hand.args(["-c", "\"$0\" topic alter t -c retention.bytes=1G -b \"$1\" && true"]);
+    by_hand.arg(crate::common::binary()).arg(cluster.bootstrap());
+    let (succeeded, shown) = on_terminal(by_hand, "n\n");
+    assert!(
+        succeeded && shown.contains("deletes 0 records") && !shown.contains("[y/N]"),
+        "{shown}"
+    );
     let script = finish(&mut command(&cluster, "topic delete-records t --before 2"));
     assert!(script.success && script.all().trim() == script.text().trim(), "{}", script.all());
 
