@@ -53,7 +53,7 @@ pub(in crate::cli) struct AlterArgs {
     /// Take from a setting that is a list; may be repeated
     #[arg(long, value_name = "KEY=VALUE", help_heading = "Settings")]
     subtract: Vec<String>,
-    /// Keep the topic's replicas where they are in every rebalance
+    /// Keep the topic's replicas where they are, also if a node dies or a disk fills
     #[arg(long, conflicts_with = "unpin", help_heading = "Partitions and replicas")]
     pin: bool,
     /// Let rebalances move the topic's replicas, also those that were assigned explicitly

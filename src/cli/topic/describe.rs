@@ -49,6 +49,8 @@ struct PartitionRow {
     removing: Vec<i32>,
     /// Whether a rebalance leaves its replicas alone.
     pinned: bool,
+    /// Whether its replicas are rebuilt and shed all the same.
+    soft_pin: bool,
     log_start_offset: Option<i64>,
     log_end_offset: Option<i64>,
     /// On the leader's disk.
@@ -120,6 +122,7 @@ async fn partition_rows(
     // Brokers that know of no ELR or of no moves leave those columns empty.
     let states = admin.partitions(&topic.name).await.unwrap_or_default();
     let moving = admin.moving().await.unwrap_or_default();
+    let soft_pins = admin.soft_pins(&topic.name).await.unwrap_or_default();
     let pins = admin.pins(&topic.name).await.unwrap_or_default();
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let row = |(number, partition): (usize, &PartitionInfo)| {
@@ -139,6 +142,7 @@ async fn partition_rows(
             adding: way.map_or_else(Vec::new, |way| ids(&way.adding)),
             removing: way.map_or_else(Vec::new, |way| ids(&way.removing)),
             pinned: pins.binary_search(&index).is_ok(),
+            soft_pin: soft_pins.binary_search(&index).is_ok(),
             log_start_offset: range.map(|(start, _)| start.0),
             log_end_offset: range.map(|(_, end)| end.0),
             bytes: leader.and_then(|leader| sizes.get(&(index, leader)).copied()),
@@ -157,12 +161,13 @@ fn describe_as_text(description: &Description, all: bool) -> Result<String, Fail
     let mut text = format!("topic {} (id {id}{internal})\n\n", description.topic);
     let mut columns = vec!["partition", "leader", "leader_epoch", "replicas", "isr"];
     // What is rarely so is shown only when it is.
-    let rare: [(&str, IsSo); 5] = [
+    let rare: [(&str, IsSo); 6] = [
         ("elr", |row| !row.elr.is_empty()),
         ("offline", |row| !row.offline.is_empty()),
         ("adding", |row| !row.adding.is_empty()),
         ("removing", |row| !row.removing.is_empty()),
         ("pinned", |row| row.pinned),
+        ("soft_pin", |row| row.soft_pin),
     ];
     for (column, is_so) in rare {
         if description.partitions.iter().any(is_so) {

@@ -76,7 +76,7 @@ super::key::table! {
          write.caching is on.")
         .synonyms(&[ms(broker::LOG_FLUSH_INTERVAL_MS.name), ms(broker::LOG_FLUSH_SCHEDULER_INTERVAL_MS.name)]).local();
     FOLLOWER_REPLICATION_THROTTLED_REPLICAS: Topic<Vec<String>> = define("follower.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
-        "Accepted, but has no effect: all replicas that are far behind are throttled.")
+        "Replicas, as PARTITION:BROKER or *, that follower.replication.throttled.rate slows. While any topic lists some, it slows no others.")
         .local();
     INDEX_INTERVAL_BYTES: Topic<i32> = inherit("index.interval.bytes", broker::LOG_INDEX_INTERVAL_BYTES.row,
         "Bytes of records between two entries of a segment's offset index.");
@@ -84,7 +84,7 @@ super::key::table! {
         "Overrides segment.bytes.")
         .listed(Listed::Internal).since(Feature::KafkaConfigs);
     LEADER_REPLICATION_THROTTLED_REPLICAS: Topic<Vec<String>> = define("leader.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
-        "Accepted, but has no effect: followers throttle themselves.")
+        "Replicas, as PARTITION:BROKER or *, that follower.replication.throttled.rate slows. While any topic lists some, it slows no others.")
         .local();
     LOCAL_RETENTION_BYTES: Topic<i64> = inherit("local.retention.bytes", broker::LOG_LOCAL_RETENTION_BYTES.row,
         "Bytes that a tiered partition keeps on local disks; -2 follows retention.bytes.")
