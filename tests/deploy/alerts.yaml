@@ -107,6 +107,21 @@ tests:
               runbook: docs/operating/MONITORING.md#purlinremoteunreadable
       - { eval_time: 22m, alertname: PurlinRemoteUnreadable }
 
+  - name: a group near retention raises one alert, with the time that is left
+    interval: 1m
+    input_series:
+      - { series: 'purlin_group_retention_left_seconds{job="purlin", instance="1", group="g", topic="t"}', values: 7200x20 }
+      - { series: 'purlin_health_finding{job="purlin", instance="1", code="group_retention_near"}', values: 1x20 }
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: PurlinGroupNearRetention
+        exp_alerts:
+          - exp_labels: { job: purlin, instance: "1", group: g, topic: t, severity: warning }
+            exp_annotations:
+              summary: In 2h 0m 0s, retention may delete records of t that the group g has not read
+              runbook: docs/operating/MONITORING.md#purlingroupnearretention
+      - { eval_time: 15m, alertname: PurlinNodeUnhealthy }
+
   - name: only a mirror that stays behind raises an alert
     interval: 1m
     input_series:

@@ -9,6 +9,7 @@ use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, Offse
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use purlin_messages::types::lag::Detail;
+use purlin_messages::types::tags::POSITION_TAG;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +119,11 @@ pub(crate) async fn fetch_details(
         let known = topic.partitions.iter().filter(|row| row.committed_offset >= Offset::ZERO);
         known.map(|row| {
             let place = (topic.name.to_string(), row.partition_index.0);
-            (place, row.committed_offset, Detail::of(&row.unknown_tagged_fields))
+            (
+                place,
+                row.committed_offset,
+                row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json)),
+            )
         })
     });
     Ok(rows.collect())

@@ -9,6 +9,7 @@ use crate::console::survey::{self, Bounds, ByPartition};
 use crate::limits::console::{GROUPS_PER_REQUEST, LAG_SORT_GROUPS_MAX};
 use crate::security::access::{Operation, Resource};
 use crate::types::lag::{Detail, GroupPosition};
+use crate::types::tags::POSITION_TAG;
 use crate::types::{NodeId, Offset};
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -92,7 +93,12 @@ async fn committed(
             for one in topic.partitions.iter().filter(|one| one.committed_offset.0 >= 0) {
                 offsets.insert(
                     (topic.name.to_string(), one.partition_index.0),
-                    (one.committed_offset, Detail::of(&one.unknown_tagged_fields)),
+                    (
+                        one.committed_offset,
+                        one.unknown_tagged_fields
+                            .get(POSITION_TAG)
+                            .and_then(|json| Detail::decode(json)),
+                    ),
                 );
             }
         }

@@ -1,8 +1,6 @@
 //! A consumer group's position: its one definition, for the commands, the console, metrics and HTTP.
 
-use super::tags::POSITION_TAG;
 use super::{Offset, TimestampMs};
-use purlin_base::protocol::TaggedFields;
 use serde::{Deserialize, Serialize};
 
 /// The offsets from `committed` to `end` that are not deleted. Not all of them need have a record.
@@ -50,7 +48,7 @@ impl GroupPosition {
     }
 }
 
-/// The part of a position that a partition's start and end do not show.
+/// The part of a position that a partition's start and end do not show. It travels in `POSITION_TAG`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Detail {
     pub age_ms: Option<i64>,
@@ -58,16 +56,12 @@ pub struct Detail {
 }
 
 impl Detail {
-    /// Reads it from a partition of an OffsetFetch response.
-    pub fn of(fields: &TaggedFields) -> Option<Self> {
-        serde_json::from_slice(fields.get(POSITION_TAG)?).ok()
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
     }
 
-    pub fn to_fields(self) -> TaggedFields {
-        let mut fields = TaggedFields::default();
-        let json = serde_json::to_vec(&self).expect("invariant: numbers serialise");
-        fields.push(POSITION_TAG, json.into());
-        fields
+    pub fn encode(self) -> Vec<u8> {
+        serde_json::to_vec(&self).expect("invariant: numbers serialise")
     }
 }
 

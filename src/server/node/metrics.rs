@@ -223,6 +223,9 @@ fn groups(out: &mut Page, services: &Services) {
     };
     let in_seconds = |(labels, ms): ([String; 2], i64)| (labels, ms as f64 / 1000.0);
     let labels = ["group", "topic"];
+    // Where series are dropped, those with the least time must stay.
+    let left =
+        rows(|one| Some(-one.threat?.left_ms?)).map(|(labels, ms)| in_seconds((labels, -ms)));
     let help = "Offsets that a group has yet to read; on its coordinator.";
     out.gauges("purlin_group_lag_records", help, labels, rows(|one| one.position.lag));
     let help = "The age of the oldest of a group's next records; 0 with nothing to read.";
@@ -241,12 +244,7 @@ fn groups(out: &mut Page, services: &Services) {
     );
     let help =
         "Until retention overtakes an active group; only in the last quarter of the retention.";
-    out.gauges(
-        "purlin_group_retention_left_seconds",
-        help,
-        labels,
-        rows(|one| one.threat?.left_ms).map(in_seconds),
-    );
+    out.gauges("purlin_group_retention_left_seconds", help, labels, left);
 }
 
 /// The share-partitions that this node leads, by group and topic.

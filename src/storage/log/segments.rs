@@ -56,6 +56,15 @@ impl Segments {
         self.iter().map(|segment| segment.size).sum()
     }
 
+    /// About the bytes from the log start on. The first segment counts by its share of offsets.
+    pub fn live_bytes(&self) -> u64 {
+        let place = self.place_of(self.start());
+        let (first, end) = (&self[place], self.get(place + 1).map_or(self.end(), Segment::base));
+        let share = end.since(self.start()) as f64 / end.since(first.base()).max(1) as f64;
+        let later: u64 = self.iter().skip(place + 1).map(|segment| segment.size).sum();
+        later + (first.size as f64 * share) as u64
+    }
+
     pub(super) fn iter_mut(&mut self) -> vec_deque::IterMut<'_, Segment> {
         self.list.iter_mut()
     }

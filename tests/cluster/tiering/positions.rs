@@ -379,8 +379,8 @@ fn health_warns_before_retention_overtakes_a_group_and_after_it() {
     cluster.wait_for_code("group_records_deleted");
     let health = cluster.output("cluster health");
     assert!(
-        health.contains("group slow on near (in about ")
-            && health.contains(" min, by retention.ms)"),
+        health.contains("group slow on near (in ")
+            && health.contains(" min at the earliest, by retention.ms)"),
         "{health}"
     );
     assert!(
@@ -389,6 +389,14 @@ fn health_warns_before_retention_overtakes_a_group_and_after_it() {
     );
     let left_ms = metrics(&cluster, 3, "slow", "near")["left_ms"].as_i64().expect("a warning");
     assert!((5 * MINUTE_MS..10 * MINUTE_MS).contains(&left_ms), "{left_ms}");
+
+    // One record counts like many. The deleted bytes of a segment are no backlog.
+    cluster.output("topic delete-records away --before 1");
+    cluster.output("topic delete-records lost --before latest");
+    cluster.output("topic alter lost -c retention.bytes=1000");
+    write(&cluster, "lost", 1, 1);
+    cluster.wait_for_output(&["cluster", "health"], "group slow on away (1 offset in all)");
+    assert!(!cluster.output("cluster health").contains("retention.bytes"));
 
     cluster.output("topic alter near -c retention.ms=86400000");
     cluster.node(3).kill_nine();
@@ -399,6 +407,6 @@ fn health_warns_before_retention_overtakes_a_group_and_after_it() {
     let slow = cluster.json("group describe slow")[0].take();
     assert_eq!(
         [&slow["lag"], &slow["age_ms"], &slow["deleted_unread"]],
-        [&Value::Null, &Value::Null, &json!(90)]
+        [&Value::Null, &Value::Null, &json!(91)]
     );
 }

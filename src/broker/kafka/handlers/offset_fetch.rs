@@ -11,6 +11,7 @@ use crate::protocol::messages::offset_fetch::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::lag::Detail;
+use crate::types::tags::POSITION_TAG;
 use crate::types::{LeaderEpoch, Offset};
 use std::sync::Arc;
 
@@ -60,7 +61,11 @@ async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
     for topic in groups.iter_mut().flat_map(|group| &mut group.topics) {
         let mut id = None;
         for row in &mut topic.partitions {
-            let Some(detail) = Detail::of(&row.unknown_tagged_fields) else { continue };
+            let Some(detail) =
+                row.unknown_tagged_fields.get(POSITION_TAG).and_then(|json| Detail::decode(json))
+            else {
+                continue;
+            };
             id =
                 id.or_else(|| Some(broker.context.metadata.image().topic_by_name(&topic.name)?.id));
             if let Some(id) = id {
@@ -74,7 +79,8 @@ async fn add_ages(broker: &Broker, groups: &mut [OffsetFetchGroupResult]) {
     };
     for ((row, detail), age_ms) in rows.into_iter().zip(Arc::clone(reporter).ages_ms(offsets).await)
     {
-        row.unknown_tagged_fields = Detail { age_ms, ..detail }.to_fields();
+        row.unknown_tagged_fields = Default::default();
+        row.unknown_tagged_fields.push(POSITION_TAG, Detail { age_ms, ..detail }.encode().into());
     }
 }
 

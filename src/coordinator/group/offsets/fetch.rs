@@ -57,7 +57,8 @@ impl Groups {
             if let Some(stored) = self.offsets.store.get(group, &topic.name, row.partition_index) {
                 let start = step.topics.log_start(id, row.partition_index);
                 let deleted_unread = stored.unread().total(stored.offset, start);
-                row.unknown_tagged_fields = Detail { age_ms: None, deleted_unread }.to_fields();
+                let detail = Detail { age_ms: None, deleted_unread };
+                row.unknown_tagged_fields.push(POSITION_TAG, detail.encode().into());
             }
         }
     }

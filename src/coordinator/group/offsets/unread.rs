@@ -5,6 +5,7 @@
 
 use super::super::record::OffsetValue;
 use super::super::{Group, Groups};
+use super::mirrored::Author;
 use crate::protocol::Str;
 use crate::types::tags::POSITION_TAG;
 use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
@@ -112,7 +113,10 @@ impl Groups {
                 });
             }
             let last = all.last_mut().expect("invariant: pushed with the first partition");
-            last.committed_at = last.committed_at.max(committed.commit_time);
+            // A mirror also renews the offsets of abandoned groups.
+            if committed.author() != Author::Mirror {
+                last.committed_at = last.committed_at.max(committed.commit_time);
+            }
             last.partitions.push((partition, committed.offset, committed.unread()));
             *budget = budget.saturating_sub(1);
         }

@@ -18,12 +18,12 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     };
     let near = of_groups(
         codes::GROUP_RETENTION_NEAR,
-        "retention will delete records that are not read yet",
+        "retention may delete records that are not read yet",
         |reading| {
             let threat = reading.threat?;
             let when = match threat.left_ms {
-                Some(..1_000) => "at any time".to_owned(),
-                Some(ms) => format!("in about {}", span::rounded(ms)),
+                Some(..1_000) => "from now on".to_owned(),
+                Some(ms) => format!("in {} at the earliest", span::rounded(ms)),
                 None => "soon".to_owned(),
             };
             Some(format!("{when}, by {}", threat.limit))
@@ -35,7 +35,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
         "records were deleted before they were read",
         |reading| {
             let count = reading.position.deleted_unread.filter(|_| reading.has_lost_recently)?;
-            Some(format!("{count} offsets in all"))
+            Some(format!("{count} offset{} in all", if count == 1 { "" } else { "s" }))
         },
         "raise the topic's retention, and produce them again if the group needs them",
     );

@@ -10,6 +10,7 @@ use crate::protocol::records::{BatchHeader, BatchIter, decode_records};
 use crate::rpc::{Declined, Message, Payload, Reply, Request, Service};
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs};
 use bytes::Bytes;
+use futures::StreamExt as _;
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,7 @@ const CALL_OFFSETS_MAX: usize = 10_000;
 /// Both calls together fit into the time for which the console waits for a node.
 const CALL_MAX: Duration = Duration::from_millis(1_200);
 const READING_MAX: Duration = Duration::from_millis(1_000);
+const READS_AT_ONCE: usize = 8;
 const READ_BYTES: usize = 16 * 1024;
 /// Reads of nothing but markers and aborted records, after which the last of them stands for the next record.
 const SKIPPED_READS_MAX: usize = 64;
@@ -68,7 +70,9 @@ impl Extent {
             last_stable: offsets.last_stable,
             end: offsets.high_watermark,
             compacted: partition.compacted_offset().unwrap_or(Offset::ZERO),
-            bytes: partition.size_bytes().max(tier.map_or(0, |pointer| pointer.bytes)),
+            bytes: partition
+                .ask_log(|log| log.segments().live_bytes())
+                .max(tier.map_or(0, |pointer| pointer.bytes)),
         })
     }
 
@@ -126,7 +130,7 @@ pub(super) async fn extents(node: &Handles, places: BTreeSet<Place>) -> Extents 
     all
 }
 
-/// The next records that the leaders find in time. They look in the order of `offsets`.
+/// The next records that the leaders find in time. They look in the order of `offsets`, at local ones first.
 pub(super) async fn next_records(
     node: &Handles,
     offsets: Vec<CommittedAt>,
@@ -167,20 +171,33 @@ async fn respond(node: &Handles, call: Call) -> Option<Payload> {
         Call::Extents(places, reply) => {
             reply.with(&places.into_iter().map(|place| Extent::of(node, place)).collect())
         }
-        Call::NextRecords(offsets, reply) => {
-            let deadline = Instant::now() + READING_MAX;
-            let mut found = Vec::new();
-            for ((topic, index), offset) in offsets {
-                let read = async { next_record(&*node.table.by_id(topic, index)?, offset).await };
-                match timeout_at(deadline, read).await {
-                    Ok(next) if Instant::now() < deadline => found.push(next),
-                    _ => break,
-                }
-                tokio::task::coop::consume_budget().await;
-            }
-            reply.with(&found)
-        }
+        Call::NextRecords(offsets, reply) => reply.with(&read_in_time(node, offsets).await),
     })
+}
+
+/// A slow bucket must not hide the ages in other partitions, nor one slow object those in others.
+async fn read_in_time(node: &Handles, offsets: Vec<CommittedAt>) -> Vec<Option<Next>> {
+    let deadline = Instant::now() + READING_MAX;
+    let mut found = vec![None; offsets.len()];
+    let (mut reads, mut remote) = (Vec::new(), Vec::new());
+    for (row, ((topic, index), offset)) in offsets.into_iter().enumerate() {
+        let Some(partition) = node.table.by_id(topic, index) else { continue };
+        let list = if partition.tiered().is_remote(offset) { &mut remote } else { &mut reads };
+        list.push((row, partition, offset));
+    }
+    reads.append(&mut remote);
+    let read = |(row, partition, offset): (usize, Arc<Partition>, Offset)| async move {
+        (row, next_record(&partition, offset).await)
+    };
+    let mut results =
+        futures::stream::iter(reads).map(read).buffer_unordered(READS_AT_ONCE).boxed();
+    while Instant::now() < deadline
+        && let Ok(Some((row, next))) = timeout_at(deadline, results.next()).await
+    {
+        found[row] = next;
+        tokio::task::coop::consume_budget().await;
+    }
+    found
 }
 
 /// `None` if the log cannot be read there.

@@ -56,6 +56,7 @@ pub(super) struct Reading {
     /// This and the next are only set for an active group.
     pub(super) threat: Option<Threat>,
     pub(super) has_lost_recently: bool,
+    lost_at: TimestampMs,
 }
 
 /// The last look, and what it has read.
@@ -100,7 +101,7 @@ impl Lags {
         self.next_records.lock().learn(extents, found);
     }
 
-    async fn look(&self, node: &Handles, losses: &mut Losses) {
+    async fn look(&self, node: &Handles) {
         // More cost more than the numbers are worth; tools compute them for one group at a time.
         let mut all = node.coordinators.topic_offsets(GROUP_LAG_OFFSETS_MAX);
         let image = node.metadata.image();
@@ -123,12 +124,19 @@ impl Lags {
         known.forget_unused();
         let (now, statics) = (node.clock.now(), node.statics());
         let look = Look { extents: &extents, next_records: &known, now };
-        let (earlier, mut configs) = (std::mem::take(losses), BTreeMap::new());
+        let last_look = self.readings();
+        let mut earlier = BTreeMap::new();
+        earlier.extend(last_look.iter().map(|reading| ((&reading.group, &reading.topic), reading)));
+        let mut configs = BTreeMap::new();
         let reading = |offsets: &TopicOffsets| {
             let topic = image.topic_by_id(offsets.topic_id)?;
             let config = || image.topic_config(topic, node.node, &statics);
             let config = configs.entry(topic.id).or_insert_with(config);
-            Some(look.read(offsets, (topic, config), &earlier, losses))
+            Some(look.read(
+                offsets,
+                (topic, config),
+                earlier.get(&(&offsets.group, &offsets.topic)).copied(),
+            ))
         };
         *self.readings.lock() = Arc::new(all.iter().filter_map(reading).collect());
     }
@@ -144,9 +152,6 @@ fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
     })
 }
 
-/// For groups whose commit lies below a log start: how much they have lost, and since when that much.
-type Losses = BTreeMap<(Str, TopicId), (i64, TimestampMs)>;
-
 /// What one look has found.
 struct Look<'a> {
     extents: &'a Extents,
@@ -159,8 +164,7 @@ impl Look<'_> {
         &self,
         offsets: &TopicOffsets,
         (topic, config): (&Topic, &TopicConfig),
-        earlier: &Losses,
-        losses: &mut Losses,
+        earlier: Option<&Reading>,
     ) -> Reading {
         let (mut threat, mut lost_at, mut is_losing) = (None, TimestampMs::NONE, false);
         let position =
@@ -184,11 +188,15 @@ impl Look<'_> {
                 is_losing |= unread.is_losing(committed, decided);
                 position
             }));
-        if let Some(count) = position.deleted_unread.filter(|_| is_losing) {
-            let key = (offsets.group.clone(), topic.id);
-            let loss = earlier.get(&key).copied().filter(|(before, _)| *before == count);
-            lost_at = losses.entry(key).or_insert(loss.unwrap_or((count, self.now))).1;
-        }
+        // A single offset is a marker, unless the group had a record to read.
+        let is_new_loss = earlier.map_or(is_losing, |earlier| {
+            position.deleted_unread > earlier.position.deleted_unread
+                && (is_losing || earlier.position.age_ms > Some(0))
+        });
+        let lost_at = match is_new_loss {
+            true => self.now,
+            false => earlier.map_or(lost_at, |earlier| earlier.lost_at.max(lost_at)),
+        };
         let is_active = is_active(offsets, self.now);
         Reading {
             group: offsets.group.clone(),
@@ -196,6 +204,7 @@ impl Look<'_> {
             position,
             threat: threat.filter(|_| is_active),
             has_lost_recently: is_active && is_within(lost_at, self.now, LOSS_REPORT_MS),
+            lost_at,
         }
     }
 }
@@ -212,11 +221,10 @@ fn is_active(offsets: &TopicOffsets, now: TimestampMs) -> bool {
 
 /// Looks every few seconds, until the shutdown.
 pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
-    let mut losses = Losses::new();
     while super::maintenance::sleep(Duration::from_millis(GROUP_LAG_LOOK_MS), &mut shutdown).await {
         tokio::select! {
             () = shutdown.wait() => return,
-            () = services.lags.look(&services.handles, &mut losses) => {}
+            () = services.lags.look(&services.handles) => {}
         }
     }
 }
