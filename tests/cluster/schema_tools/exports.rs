@@ -199,6 +199,15 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
             "",
             r#"{"index":"Fiat","mpg":"32.4","cyl":"4"}"#,
         ),
+        ("\"\",\"x\"\n\"a\",\"b\"\n", "", "", r#"{"index":"a","x":"b"}"#),
+        ("\"name\" \"age\"\n\"1\" \"Ann\" 31\n", "", "", r#"{"name":"Ann","age":"31"}"#),
+        ("\"name\",\"age\"\n\"1\",\"Ann\",31\n", "", "", r#"{"name":"Ann","age":"31"}"#),
+        (
+            "\"x\",\"y\"\n\"a\",\"b\",\"c\"\n",
+            "",
+            "--header-line 2",
+            r#"{"index":"a","x":"b","y":"c"}"#,
+        ),
         (
             "id\tsize\n1\t\"big\n2\tsmall\n3\t12\"\n",
             "",

@@ -1,24 +1,23 @@
 //! Finds the delimiter and the columns at the start of a file.
 
-use super::rows::{Quoting, Rows};
+use super::r_table::{self, Verdict};
+use super::sample::{Row, Sample, is_value};
 use super::table::{Column, Fault, Table};
 use super::{DELIMITERS, Options, line_ends};
 use crate::schema::is_same_name;
 use crate::typed::text::{quoted, without_bom};
 use std::collections::BTreeSet;
 
-/// Rows among which a header is suggested, if the first is none.
-const SAMPLE_ROWS: usize = 20;
-
 /// The most columns for which advice lists names.
 const ADVISED_NAMES_MAX: usize = 40;
 
-/// The field for a data frame's index, if that is more than row numbers.
-const INDEX: &str = "index";
+/// The field for a data frame's index, if that is more than row numbers: the first that no column has.
+const INDEX_FIELDS: [&str; 2] = ["index", "row_name"];
 
 /// What the start of a file says about its rows.
 pub(super) struct Header {
     pub(super) delimiter: u8,
+    pub(super) escapes_only_quotes: bool,
     /// Whether the header has no delimiter, so that it may be a title.
     pub(super) may_lack_delimiter: bool,
     /// The names in the file. Empty if it has no header.
@@ -32,59 +31,6 @@ pub(super) struct Header {
     /// Whether the header looks like data.
     pub(super) has_value: bool,
     is_assumed: bool,
-}
-
-/// The first rows, as one delimiter splits them.
-struct Sample {
-    delimiter: u8,
-    rows: Vec<Row>,
-}
-
-struct Row {
-    line: u64,
-    start: usize,
-    end: usize,
-    cells: Vec<String>,
-    is_valid: bool,
-}
-
-impl Row {
-    fn filled(&self) -> usize {
-        self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
-    }
-
-    fn has_value(&self) -> bool {
-        self.cells.iter().any(|cell| is_value(cell))
-    }
-}
-
-impl Sample {
-    fn read(text: &[u8], start: usize, delimiter: u8, is_last: bool, options: &Options) -> Self {
-        let mut rows = Rows::new(&text[start..], delimiter, options, is_last);
-        let next = || {
-            let (place, quoting) = rows.next()?;
-            let cells =
-                rows.cells.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect();
-            Some(Row {
-                line: 1 + line_ends(&text[..start + place.start]),
-                start: start + place.start,
-                end: start + place.end,
-                cells,
-                is_valid: quoting == Quoting::Valid,
-            })
-        };
-        Self { delimiter, rows: std::iter::from_fn(next).take(SAMPLE_ROWS).collect() }
-    }
-
-    fn splits_header(&self) -> bool {
-        self.rows.first().is_some_and(|header| header.is_valid && header.cells.len() > 1)
-    }
-
-    fn fits_next_row(&self) -> bool {
-        self.rows
-            .get(1)
-            .is_none_or(|row| row.is_valid && row.cells.len() == self.rows[0].cells.len())
-    }
 }
 
 /// Reads the header from the start of a file. `None` until the row after it is there too, and for an
@@ -109,6 +55,16 @@ pub(super) fn open(
             None if is_last => return Err(whole_file(format!("it has no line {}", above + 2))),
             None => return Ok(None),
         }
+    }
+    match r_table::recognise(text, start, given, is_last, options) {
+        Verdict::Table(sample) => {
+            let header = Header::of(&sample, true, options);
+            return Ok(Some(Table::new(
+                header.map_err(|fault| (Some(sample.rows[0].line), fault))?,
+            )));
+        }
+        Verdict::TooEarly => return Ok(None),
+        Verdict::Other => {}
     }
     let delimiters = if given.is_some() { given.as_slice() } else { &DELIMITERS };
     let samples: Vec<_> =
@@ -198,9 +154,14 @@ impl Header {
         let cells: Vec<String> = first.cells.iter().map(|name| name.trim().to_owned()).collect();
         let mut header = Self {
             delimiter: sample.delimiter,
+            escapes_only_quotes: sample.escapes_only_quotes,
             may_lack_delimiter: !has_delimiter && cells.len() == 1,
             names: if options.columns.is_empty() { cells.clone() } else { options.columns.clone() },
-            written: if options.has_header() { cells } else { Vec::new() },
+            written: if options.has_header() {
+                cells[usize::from(sample.omits_row_names)..].to_vec()
+            } else {
+                Vec::new()
+            },
             columns: Vec::new(),
             key: None,
             end: if options.has_header() { first.end } else { first.start },
@@ -308,10 +269,14 @@ impl Header {
         if is_index && matches!(&*row.cells[0], "0" | "1") {
             return true;
         }
-        // One name above words is more likely a title.
-        if is_index && (others.len() > 1 || row.has_value()) && !others.iter().any(|it| it == INDEX)
+        // One name above words is more likely a title, unless both rows begin with a quote, as R's do.
+        let is_from_r = sample.rows[0].starts_with_quote && row.starts_with_quote;
+        let field = INDEX_FIELDS.into_iter().find(|field| !others.iter().any(|name| name == field));
+        if let Some(field) = field
+            && is_index
+            && (others.len() > 1 || row.has_value() || is_from_r)
         {
-            self.names[0] = INDEX.to_owned();
+            self.names[0] = field.to_owned();
         }
         false
     }
@@ -343,15 +308,6 @@ impl Header {
             advice
         }
     }
-}
-
-/// Whether a cell is more likely data than a name: a number, a time or a mail address.
-fn is_value(cell: &str) -> bool {
-    let cell = cell.trim();
-    let digits = cell.bytes().filter(u8::is_ascii_digit).count();
-    (digits > 0 && !cell.contains(char::is_alphabetic))
-        || (digits >= 8 && cell.starts_with(|first: char| first.is_ascii_digit()))
-        || cell.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
 }
 
 /// Whether two cells differ only in their digits, as `A100` and `A101` do.
@@ -391,6 +347,13 @@ fn doubt(sample: &Sample, options: &Options) -> Option<String> {
             quoted(name),
             advise_no_header(options),
             syntax.bare("header_line", header.line)
+        ));
+    }
+    let is_wordy = below.is_some_and(|row| !row.has_value());
+    if sample.omits_row_names && sample.delimiter != b' ' && is_wordy && is_assumed {
+        return Some(format!(
+            "it has one cell less than the next row, whose first cell is read as its name; if it is a title, use {}",
+            syntax.bare("header_line", below?.line)
         ));
     }
     if options.columns.is_empty() && header.cells.iter().any(|name| name.trim() != name) {

@@ -6,7 +6,9 @@
 mod header;
 mod options;
 mod piece;
+mod r_table;
 mod rows;
+mod sample;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ pub(super) struct Rows<'a> {
     delimiter: u8,
     has_backslashes: bool,
     has_no_quoting: bool,
+    escapes_only_quotes: bool,
     is_last: bool,
     /// Of the last row.
     pub(super) cells: ByteRecord,
@@ -44,10 +45,16 @@ impl<'a> Rows<'a> {
             delimiter,
             has_backslashes,
             has_no_quoting,
+            escapes_only_quotes: false,
             is_last,
             cells: ByteRecord::new(),
             end: 0,
         }
+    }
+
+    /// R's `write.table` puts a backslash before a quote within a cell, and escapes nothing else.
+    pub(super) fn escaping_only_quotes(self, escapes_only_quotes: bool) -> Self {
+        Self { escapes_only_quotes, ..self }
     }
 
     /// The next row that is not empty, without its line end.
@@ -56,8 +63,13 @@ impl<'a> Rows<'a> {
         loop {
             self.end += self.text[self.end..].iter().take_while(is_line_end).count();
             let start = self.end;
-            let (end, line_end, quoting) =
-                if self.has_no_quoting { self.split_unquoted()? } else { self.split()? };
+            let (end, line_end, quoting) = if self.has_no_quoting {
+                self.split_unquoted()?
+            } else if self.escapes_only_quotes {
+                self.split_with_escaped_quotes()?
+            } else {
+                self.split()?
+            };
             if !self.is_last && (line_end == 0 || quoting == Quoting::Unclosed) {
                 return None;
             }
@@ -78,6 +90,39 @@ impl<'a> Rows<'a> {
         let raw = &self.text[self.end..end];
         let line_end = raw.iter().rev().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
         Some((end, line_end, quoting(raw, self.delimiter, self.has_backslashes)))
+    }
+
+    /// The same for R's tables, in which the `csv` crate would drop the backslash of `"C:\dir"`.
+    fn split_with_escaped_quotes(&mut self) -> Option<(usize, usize, Quoting)> {
+        let mut rest = &self.text[self.end..];
+        rest.first()?;
+        self.cells.clear();
+        let mut cell = Vec::new();
+        let mut quoting = Quoting::Valid;
+        let (mut is_open, mut is_closed) = (false, false);
+        let line_end = loop {
+            let Some((&byte, after)) = rest.split_first() else { break 0 };
+            rest = after;
+            match byte {
+                b'\\' | b'"' if is_open && rest.first() == Some(&b'"') => {
+                    cell.push(b'"');
+                    rest = &rest[1..];
+                }
+                b'"' if is_open => (is_open, is_closed) = (false, true),
+                _ if is_open => cell.push(byte),
+                b'\r' | b'\n' => break 1,
+                _ if byte == self.delimiter => {
+                    self.cells.push_field(cell.drain(..).as_slice());
+                    is_closed = false;
+                }
+                _ if is_closed => quoting = Quoting::TextAfterQuote,
+                b'"' if cell.is_empty() => is_open = true,
+                _ => cell.push(byte),
+            }
+        };
+        self.cells.push_field(&cell);
+        let quoting = if is_open { Quoting::Unclosed } else { quoting };
+        Some((self.text.len() - rest.len(), line_end, quoting))
     }
 
     /// The same for the text format of PostgreSQL and MySQL, which the `csv` crate does not read.
@@ -110,10 +155,12 @@ impl<'a> Rows<'a> {
 }
 
 /// Whether each cell of a valid row stands in quotes.
-pub(super) fn quoted_cells(row: &[u8], delimiter: u8) -> Vec<bool> {
+pub(super) fn quoted_cells(row: &[u8], delimiter: u8, escapes_only_quotes: bool) -> Vec<bool> {
     let mut is_open = false;
+    let mut is_escaped = false;
     let cells = row.split(|byte| {
-        is_open ^= *byte == b'"';
+        is_open ^= *byte == b'"' && !is_escaped;
+        is_escaped = escapes_only_quotes && is_open && *byte == b'\\';
         *byte == delimiter && !is_open
     });
     cells.map(|cell| cell.starts_with(b"\"")).collect()

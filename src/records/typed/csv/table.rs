@@ -69,6 +69,7 @@ impl Table {
 
     pub(super) fn rows<'a>(&self, text: &'a [u8], is_last: bool, options: &Options) -> Rows<'a> {
         Rows::new(text, self.header.delimiter, options, is_last)
+            .escaping_only_quotes(self.header.escapes_only_quotes)
     }
 
     /// Checks the form of a row, and pads it if that is allowed.
@@ -167,7 +168,8 @@ impl Table {
         // Where only some cells have quotes, those are text, as R's "NA" for Namibia is.
         let is_null = |index: usize, cell: &str| {
             format.is_null(cell) && {
-                let quoted = quoted_cells(raw, self.header.delimiter);
+                let quoted =
+                    quoted_cells(raw, self.header.delimiter, self.header.escapes_only_quotes);
                 quoted.get(index) != Some(&true) || !quoted.contains(&false)
             }
         };

@@ -107,3 +107,67 @@ fn any_bytes_are_read_without_a_panic() {
         assert!(lines.is_sorted(), "{bytes:?} in {label}; PURLIN_TEST_SEED={seed}");
     }
 }
+
+/// The rows as JSON, which must be the same wherever the file is cut.
+fn records(text: &str, options: &Options) -> Result<Vec<String>, String> {
+    let whole = read(text.as_bytes(), usize::MAX, options);
+    for step in 1..4 {
+        assert_eq!(read(text.as_bytes(), step, options), whole, "{text:?}");
+    }
+    let json = |row: Row| String::from_utf8(row.json.into()).unwrap();
+    whole?.into_iter().map(|(_, row)| row.map(json)).collect()
+}
+
+#[test]
+fn what_r_writes_by_default_is_read() {
+    let people = [r#"{"name":"Ann Lee","age":"31"}"#, r#"{"name":"Bob","age":"NA"}"#];
+    for (text, expected) in [
+        ("\"\",\"name\",\"age\"\n\"1\",\"Ann Lee\",31\n\"2\",\"Bob\",NA\n", &people[..]),
+        ("\"name\" \"age\"\n\"1\" \"Ann Lee\" 31\n\"2\" \"Bob\" NA\n", &people),
+        ("\"name\" \"age\"\r\n\"Ann Lee\" 31\r\n\"Bob\" NA\r\n", &people),
+        ("\"name\",\"age\"\n\"1\",\"Ann Lee\",31\n\"2\",\"Bob\",NA\n", &people),
+        ("\"name\"\t\"age\"\n\"1\"\t\"Ann Lee\"\t31\n\"2\"\t\"Bob\"\tNA", &people),
+        ("\"\",\"x\"\n\"a\",\"b\"\n", &[r#"{"index":"a","x":"b"}"#]),
+        ("\"\",\"index\"\n\"a\",5\n", &[r#"{"row_name":"a","index":"5"}"#]),
+        ("\"x\"\n\"a\" \"b,c\"\n", &[r#"{"index":"a","x":"b,c"}"#]),
+        ("\"x\"\n\"1\",\"b\"\n", &[r#"{"x":"b"}"#]),
+        (
+            "\"mpg\" \"cyl\"\n\"Fiat 128\" 32.4 4\n",
+            &[r#"{"index":"Fiat 128","mpg":"32.4","cyl":"4"}"#],
+        ),
+        (
+            "\"a\" \"b\"\n\"1\" \"say \\\"hi\\\" \ntwice\" \"C:\\dir\"\n",
+            &[r#"{"a":"say \"hi\" \ntwice","b":"C:\\dir"}"#],
+        ),
+        ("\"a\" \"b\"\n", &[]),
+    ] {
+        assert_eq!(records(text, &Options::default()).expect(text), expected, "{text:?}");
+    }
+    let mut options = Options { header_line: Some(1), ..Options::default() };
+    options.columns = ["row", "a", "b"].map(str::to_owned).into();
+    options.format.nulls = vec!["NA".to_owned()];
+    let text = "\"x\" \"y\"\n\"1\" \"\\\"\" NA\n";
+    assert_eq!(records(text, &options).unwrap(), [r#"{"row":"1","a":"\"","b":null}"#]);
+}
+
+#[test]
+fn files_that_resemble_a_table_of_r_are_read_as_before() {
+    for (text, expected) in [
+        ("\"a\",\"b\"\n\"C:\\\",1\n", r#"{"a":"C:\\","b":"1"}"#),
+        ("\"full name\"\nAnn Lee\n", r#"{"full name":"Ann Lee"}"#),
+    ] {
+        assert_eq!(records(text, &Options::default()).expect(text), [expected]);
+    }
+    for (text, cause) in [
+        ("a,b\n1,Lee, Ann\n", "has 3 cells"),
+        ("\"a\",\"b\"\n1,Lee, Ann\n", "has 3 cells"),
+        ("\"a\",\"b\"\n\"1\",\"2\",\n", "has 3 cells"),
+        ("\"Report\"\n\"a\",\"b\"\n", "has 2 cells"),
+        ("\"a\" \"b\"\n\"1\" 2 3\n\"2\" 4\n", "has 2 cells"),
+        ("\"a\" \"b\"\n\"1\" 2 3\n\"a\" \"b\"\n", "another header"),
+        ("\"a\" \"b\"\n\"1\" 2 \"C:\\\"\n\"2\" 4 \"x\"\n", "quote"),
+    ] {
+        let said = records(text, &Options::default()).expect_err(text);
+        assert!(said.contains(cause), "{text:?}: {said}");
+    }
+}

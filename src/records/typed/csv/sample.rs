@@ -1,0 +1,93 @@
+//! The first rows of a file, from which its layout is told.
+
+use super::rows::{Quoting, Rows};
+use super::{Options, line_ends};
+
+/// Rows among which a header is suggested, if the first is none.
+const SAMPLE_ROWS: usize = 20;
+
+/// The first rows, as one delimiter splits them.
+pub(super) struct Sample {
+    pub(super) delimiter: u8,
+    pub(super) rows: Vec<Row>,
+    pub(super) escapes_only_quotes: bool,
+    /// Whether the file's header leaves out the row names. The first row then has an empty cell for them.
+    pub(super) omits_row_names: bool,
+}
+
+pub(super) struct Row {
+    pub(super) line: u64,
+    pub(super) start: usize,
+    pub(super) end: usize,
+    pub(super) cells: Vec<String>,
+    pub(super) is_valid: bool,
+    pub(super) starts_with_quote: bool,
+}
+
+impl Row {
+    pub(super) fn filled(&self) -> usize {
+        self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
+    }
+
+    pub(super) fn has_value(&self) -> bool {
+        self.cells.iter().any(|cell| is_value(cell))
+    }
+}
+
+impl Sample {
+    pub(super) fn read(
+        text: &[u8],
+        start: usize,
+        delimiter: u8,
+        is_last: bool,
+        options: &Options,
+    ) -> Self {
+        Self::read_as(text, start, delimiter, is_last, options, false)
+    }
+
+    pub(super) fn read_as(
+        text: &[u8],
+        start: usize,
+        delimiter: u8,
+        is_last: bool,
+        options: &Options,
+        escapes_only_quotes: bool,
+    ) -> Self {
+        let mut rows = Rows::new(&text[start..], delimiter, options, is_last)
+            .escaping_only_quotes(escapes_only_quotes);
+        let next = || {
+            let (place, quoting) = rows.next()?;
+            let cells =
+                rows.cells.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect();
+            Some(Row {
+                starts_with_quote: text[start + place.start] == b'"',
+                line: 1 + line_ends(&text[..start + place.start]),
+                start: start + place.start,
+                end: start + place.end,
+                cells,
+                is_valid: quoting == Quoting::Valid,
+            })
+        };
+        let rows = std::iter::from_fn(next).take(SAMPLE_ROWS).collect();
+        Self { delimiter, rows, escapes_only_quotes, omits_row_names: false }
+    }
+
+    pub(super) fn splits_header(&self) -> bool {
+        self.rows.first().is_some_and(|header| header.is_valid && header.cells.len() > 1)
+    }
+
+    pub(super) fn fits_next_row(&self) -> bool {
+        self.rows
+            .get(1)
+            .is_none_or(|row| row.is_valid && row.cells.len() == self.rows[0].cells.len())
+    }
+}
+
+/// Whether a cell is more likely data than a name: a number, a time or a mail address.
+pub(super) fn is_value(cell: &str) -> bool {
+    let cell = cell.trim();
+    let digits = cell.bytes().filter(u8::is_ascii_digit).count();
+    (digits > 0 && !cell.contains(char::is_alphabetic))
+        || (digits >= 8 && cell.starts_with(|first: char| first.is_ascii_digit()))
+        || cell.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
+}
