@@ -1,4 +1,4 @@
-//! Saving and restoring users, ACLs and quotas.
+//! Saving and restoring users, memberships, ACLs and quotas.
 //!
 //! A restore only adds. It keeps the target's own users and quotas, so that it never changes the
 //! password that it is logged in with.
@@ -7,11 +7,13 @@ use super::plan::listed;
 use super::{Error, Session};
 use crate::client;
 use crate::client::admin::QuotaChange;
-use crate::client::bulk::{is_missing, or_empty};
+use crate::client::bulk::{Change, is_missing, or_empty};
 use crate::protocol::ErrorCode;
 use crate::security::access::{
-    Acl, AclFilter, Entity, QuotaKind, Rules, ScramCredential, ScramMechanism, check_user_name,
+    Acl, AclFilter, Entity, Membership, QuotaKind, Rules, ScramCredential, ScramMechanism,
+    check_user_name,
 };
+use crate::settings::broker::ACL_GROUPS_ENABLE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
@@ -20,13 +22,17 @@ use std::fmt;
 
 /// The entry in a manifest's `requires`.
 pub(super) const EXTENSION: &str = "access";
+/// The entry for memberships. A restore that skipped them would drop each Deny for their groups.
+pub(super) const MEMBERSHIPS: &str = "memberships";
 
-/// The users, ACLs and quotas of a snapshot.
+/// The users, memberships, ACLs and quotas of a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Access {
     pub(super) credentials: Vec<Credential>,
     pub(super) acls: Vec<Acl>,
     pub(super) quotas: Vec<Quotas>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) memberships: Vec<Membership>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -56,6 +62,7 @@ pub(super) struct Quotas {
 pub(super) struct Additions<'a> {
     credentials: Vec<(&'a str, ScramMechanism, ScramCredential)>,
     acls: &'a [Acl],
+    memberships: &'a [Membership],
     quotas: Vec<QuotaChange>,
 }
 
@@ -65,6 +72,7 @@ impl Access {
         Self {
             credentials: credentials.collect(),
             acls: rules.acls().iter().map(|acl| Acl::clone(acl)).collect(),
+            memberships: rules.memberships().iter().cloned().collect(),
             quotas: Quotas::group(rules.quotas().map(|(of, kind, rate)| (of, kind, rate.get()))),
         }
     }
@@ -84,6 +92,7 @@ impl Access {
     /// Validates everything, as a broker would.
     pub(super) fn parse(&self) -> Result<Additions<'_>, String> {
         self.acls.iter().try_for_each(Acl::check)?;
+        self.memberships.iter().try_for_each(Membership::check)?;
         Ok(Additions {
             credentials: self
                 .credentials
@@ -91,6 +100,7 @@ impl Access {
                 .map(Credential::parse)
                 .collect::<Result<_, _>>()?,
             acls: &self.acls,
+            memberships: &self.memberships,
             quotas: self.quotas.iter().map(Quotas::parse).collect::<Result<_, _>>()?,
         })
     }
@@ -156,9 +166,11 @@ impl Session<'_> {
         let read = async || {
             let users = or_empty(self.admin.export_users().await)?;
             let acls = or_empty(self.admin.acls(&AclFilter::default()).await)?;
-            Ok((users, acls, or_empty(self.admin.quotas().await)?))
+            let memberships = self.admin.memberships().await?.unwrap_or_default().memberships;
+            Ok((users, acls, memberships, or_empty(self.admin.quotas().await)?))
         };
-        let (users, acls, quotas) = self.retrying(Some(&[]), read).await.map_err(explain)?;
+        let (users, acls, memberships, quotas) =
+            self.retrying(Some(&[]), read).await.map_err(explain)?;
         if users.iter().any(|user| user.stored.is_none()) {
             self.meter
                 .warn("this cluster does not export passwords; users were not saved".to_owned());
@@ -167,7 +179,7 @@ impl Session<'_> {
             .iter()
             .filter_map(|it| Some(Credential::new(&it.user, it.mechanism, it.stored.as_ref()?)));
         let quotas = Quotas::group(quotas.iter().map(|it| (&it.entity, it.kind, it.rate.get())));
-        Ok(Access { credentials: credentials.collect(), acls, quotas })
+        Ok(Access { credentials: credentials.collect(), acls, quotas, memberships })
     }
 
     /// Checks that the target can take `saved`, and leaves out what it has already.
@@ -218,6 +230,45 @@ impl Session<'_> {
             warnings.push(format!("quotas that keep the target's value: {kept}"));
         }
         Ok(additions)
+    }
+
+    /// Checks that the target can store the memberships, and warns if groups will have no effect there
+    /// after the restore has set `configs`.
+    pub(super) async fn plan_groups(
+        &self,
+        saved: &Access,
+        configs: &[Change],
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Error> {
+        let has_acls = saved.acls.iter().any(|acl| acl.group().is_some());
+        if !has_acls && saved.memberships.is_empty() {
+            return Ok(());
+        }
+        let read = async || self.admin.memberships().await;
+        let target = self.retrying(Some(&[]), read).await.map_err(explain)?;
+        if target.is_none() && !saved.memberships.is_empty() {
+            return Err(Error::refused(
+                "the target cannot store the memberships of groups",
+                "a target whose upgrade is finalized, or --without-access",
+            ));
+        }
+        let mut values = configs.iter().flat_map(|change| &change.values);
+        let is_enforced = match values.find(|(key, _)| key == ACL_GROUPS_ENABLE.name) {
+            Some((_, Some(value))) => value.trim().eq_ignore_ascii_case("true"),
+            _ => target.is_some_and(|target| target.is_enforced),
+        };
+        if has_acls && !is_enforced {
+            warnings.push(format!(
+                "ACLs for groups match nobody on the target; if the source applied them, run \
+                 purlin cluster config set {ACL_GROUPS_ENABLE}=true"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore_memberships(&self, additions: &Additions<'_>) -> Result<(), Error> {
+        let add = async || self.admin.add_memberships(additions.memberships).await;
+        self.retrying(Some(&[]), add).await.map_err(explain)
     }
 
     pub(super) async fn restore_rights(&self, additions: &Additions<'_>) -> Result<(), Error> {

@@ -134,7 +134,7 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
             // Their ends are read below, after all positions.
             Kind::Topics => {}
             // No offset depends on them, so `take` reads them after the cut.
-            Kind::Rights | Kind::Quotas | Kind::Schemas => {}
+            Kind::Memberships | Kind::Rights | Kind::Quotas | Kind::Schemas => {}
         }
     }
     let read = async || read_bounds(session, filter, &infos, &topic_configs, taken_ms).await;

@@ -18,7 +18,8 @@ use std::path::Path;
 const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
 const SHARE_GROUPS: &str = "share_groups";
-const EXTENSIONS: [&str; 3] = [access::EXTENSION, SHARE_GROUPS, schemas::EXTENSION];
+const EXTENSIONS: [&str; 4] =
+    [access::EXTENSION, SHARE_GROUPS, schemas::EXTENSION, access::MEMBERSHIPS];
 /// The extension and the field of a catalog whose large fields are separate objects.
 pub(super) const PARTS: &str = "parts";
 
@@ -148,6 +149,7 @@ pub struct Summary {
     /// Versions of subjects.
     pub schemas: usize,
     pub users: usize,
+    pub memberships: usize,
     pub acls: usize,
     pub quotas: usize,
     pub records: u64,
@@ -193,6 +195,7 @@ impl Snapshot {
             share_groups: self.share_groups.len(),
             schemas: schemas::version_count(&self.schemas),
             users: self.access.user_count(),
+            memberships: self.access.memberships.len(),
             acls: self.access.acls.len(),
             quotas: self.access.quota_count(),
             records: chunks().map(|chunk| chunk.records).fold(0, u64::saturating_add),
@@ -225,8 +228,12 @@ impl Snapshot {
 
     /// Names the content that a release without it must refuse to restore.
     pub(super) fn note_extensions(&mut self) {
-        let is_unused =
-            [self.access.is_empty(), self.share_groups.is_empty(), self.schemas.is_empty()];
+        let is_unused = [
+            self.access.is_empty(),
+            self.share_groups.is_empty(),
+            self.schemas.is_empty(),
+            self.access.memberships.is_empty(),
+        ];
         let used = EXTENSIONS.iter().zip(is_unused).filter(|(_, is_unused)| !is_unused);
         self.requires = used.map(|(name, _)| (*name).to_owned()).collect();
     }

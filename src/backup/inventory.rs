@@ -16,7 +16,10 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// Users and ACLs. First, so that no topic is readable without its ACLs.
+    /// Which users are in the groups that ACLs name. First, so that no ACL allows a user what its
+    /// group is denied.
+    Memberships,
+    /// Users and ACLs. Before the data, so that no topic is readable without its ACLs.
     Rights,
     /// The registry's entries. Before the records that name them.
     Schemas,

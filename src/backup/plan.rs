@@ -165,6 +165,7 @@ impl<'a> Job<'a> {
         let configs = self.config_changes(&mut warnings).await?;
         session.alter(&configs, true).await?;
         let access = session.plan_access(&self.snapshot.access, &mut warnings).await?;
+        session.plan_groups(&self.snapshot.access, &configs, &mut warnings).await?;
         Ok(Plan { survey, target_cluster: target.id, brokers, configs, access, warnings })
     }
 

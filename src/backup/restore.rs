@@ -16,6 +16,7 @@ use crate::client::requests::none_if;
 use crate::client::{self};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
+use crate::settings::broker::ACL_GROUPS_ENABLE;
 use crate::settings::topic::RETENTION_MS;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::version::Feature;
@@ -153,6 +154,10 @@ pub(super) fn apply_options(
     }
     if options.without_access {
         snapshot.access = Default::default();
+        // It would change what the target's own ACLs allow.
+        for saved in &mut snapshot.configs {
+            saved.values.remove(ACL_GROUPS_ENABLE.name);
+        }
     }
     if options.without_schemas {
         snapshot.schemas.clear();
@@ -228,6 +233,7 @@ impl<'a> Job<'a> {
         let (mut topics, mut loaded) = Default::default();
         for kind in INVENTORY {
             match kind {
+                Kind::Memberships => session.restore_memberships(&plan.access).await?,
                 Kind::Rights => session.restore_rights(&plan.access).await?,
                 Kind::Schemas => session.import_schemas(&self.snapshot.schemas, false).await?,
                 Kind::Settings => session.alter(&plan.configs, false).await?,

@@ -8,7 +8,7 @@ use crate::metadata;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::Table;
 use crate::rpc::Peers;
-use crate::security::access::Rules;
+use crate::security::access::{Enforced, Rules};
 use crate::types::NodeId;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -26,6 +26,11 @@ pub struct Core {
 }
 
 impl Core {
+    /// The rules of `image`, as this node enforces them.
+    pub fn enforced<'a>(&self, image: &'a metadata::Image) -> Enforced<'a> {
+        image.enforced(self.node, &self.config)
+    }
+
     /// The settings of the process, including reloaded ones.
     pub fn statics(&self) -> Arc<StaticConfigs> {
         let reloaded = self.config.with_reloads(&self.statics.0).map(StaticConfigs);

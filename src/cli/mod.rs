@@ -120,7 +120,7 @@ enum Command {
     /// Run pipelines between topics, files and PostgreSQL, or to Iceberg, Parquet and webhooks
     #[command(subcommand)]
     Connect(pipeline::PipelineCommand),
-    /// Create, list and delete users, and set their passwords
+    /// Create, list and delete users, set their passwords, and put them into groups
     #[command(subcommand)]
     User(user::UserCommand),
     /// Grant, revoke, list and check access rights

@@ -1,5 +1,7 @@
 //! `purlin user …`.
 
+pub(super) mod groups;
+
 use super::client_file;
 use super::confirm::{self, Confirm};
 use super::connect::{ClusterArgs, block_on};
@@ -34,12 +36,15 @@ pub(super) enum UserCommand {
         purlin user set-password alice  # prints a new password\n  \
         purlin user set-password alice --password-file - < secret.txt")]
     SetPassword(PasswordArgs),
-    /// List users and their mechanisms
+    /// List users, with their mechanisms and groups
     List(ClusterArgs),
     /// Delete a user
     #[command(after_help = "Examples:\n  \
         purlin user delete alice")]
     Delete(DeleteArgs),
+    /// Add users to the groups that ACLs name, remove and list them
+    #[command(subcommand)]
+    Group(groups::GroupCommand),
 }
 
 /// Flags of `user create` and `user set-password`.
@@ -93,6 +98,7 @@ pub(super) fn run(command: UserCommand) -> Result<(), Failure> {
         UserCommand::SetPassword(args) => block_on(set_password(args, false)),
         UserCommand::List(args) => block_on(list(args)),
         UserCommand::Delete(args) => block_on(delete(args)),
+        UserCommand::Group(command) => groups::run(command),
     }
 }
 
@@ -178,18 +184,24 @@ struct Row<'a> {
     user: &'a str,
     mechanisms: Vec<&'static str>,
     iterations: Vec<u32>,
+    groups: Vec<&'a str>,
 }
 
 async fn list(args: ClusterArgs) -> Result<(), Failure> {
-    let all = args.admin().await?.users().await?;
+    let admin = args.admin().await?;
+    let all = admin.users().await?;
+    let stored = admin.memberships().await?.unwrap_or_default();
     let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|own| {
         Some(Row {
             user: &own.first()?.user,
             mechanisms: own.iter().map(|it| it.mechanism.name()).collect(),
             iterations: own.iter().map(|it| it.iterations).collect(),
+            groups: stored.groups_of(&own.first()?.user).collect(),
         })
     });
-    args.output.rows(&["user", "mechanisms", "iterations"], &rows.collect::<Vec<_>>())
+    let mut columns = vec!["user", "mechanisms", "iterations"];
+    columns.extend((!stored.memberships.is_empty()).then_some("groups"));
+    args.output.rows(&columns, &rows.collect::<Vec<_>>())
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
@@ -209,6 +221,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         AclFilter { principal: Some(Principal::user(name).to_string()), ..Default::default() };
     // A cluster without an authoriser lists none.
     let acls = admin.acls(&filter).await.map_or(0, |acls| acls.len());
+    let groups = admin.memberships().await?.unwrap_or_default().groups_of(name).count();
     args.confirm.ask_despite(risks::DELETE_USER, &format!("Delete user {name}?"))?;
     admin.delete_user(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
     if acls > 0 {
@@ -217,7 +230,13 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
              purlin acl remove --user NAME revokes them",
         );
     }
-    let deleted = json!({ "user": name, "acls_left": acls });
+    if groups > 0 {
+        warn(
+            "the name stays in its groups, also for open connections and for a new user of that \
+             name; purlin user group list --user NAME shows them",
+        );
+    }
+    let deleted = json!({ "user": name, "acls_left": acls, "groups_left": groups });
     args.cluster.output.done(&deleted, &format!("deleted user {name}"))
 }
 

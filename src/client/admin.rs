@@ -6,6 +6,7 @@ mod bucket;
 mod deletions;
 mod groups;
 pub mod health;
+mod memberships;
 mod partitions;
 pub mod positions;
 mod replicas;

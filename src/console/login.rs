@@ -8,7 +8,7 @@ use crate::limits::console::NODE_WAIT_MS;
 use crate::metadata::Image;
 use crate::metadata::state::Endpoint;
 use crate::security::access::{
-    Operation, Policy, Principal, Resource, ResourceType, ScramMechanism, Session, audit,
+    Enforced, Operation, Policy, Principal, Resource, ResourceType, ScramMechanism, Session, audit,
 };
 use crate::security::login::Protocol;
 use crate::security::trust::{AdminCaller, AdminLogin};
@@ -23,22 +23,32 @@ use std::sync::Arc;
 pub(super) struct Permissions {
     policy: Policy,
     image: Arc<Image>,
+    applies_groups: bool,
     session: Session,
 }
 
 impl Permissions {
     pub(super) fn of(local: &Local, caller: &AdminCaller) -> Self {
         let session = session(caller, "admin");
-        Self { policy: local.config.access_policy(), image: Arc::clone(&local.image), session }
+        Self {
+            policy: local.config.access_policy(),
+            image: Arc::clone(&local.image),
+            applies_groups: local.image.applies_groups(local.node, &local.config),
+            session,
+        }
+    }
+
+    pub(super) fn enforced(&self) -> Enforced<'_> {
+        Enforced { rules: self.image.state().access(), applies_groups: self.applies_groups }
     }
 
     /// For listings; a denial is not audited.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.policy.allows(self.image.state().access(), &self.session, operation, resource)
+        self.policy.allows(self.enforced(), &self.session, operation, resource)
     }
 
     pub(super) fn allows_any(&self, operation: Operation, kind: ResourceType) -> bool {
-        self.policy.allows_any(self.image.state().access(), &self.session, operation, kind)
+        self.policy.allows_any(self.enforced(), &self.session, operation, kind)
     }
 
     /// The names of the allowed operations, among those that the console uses.
@@ -70,8 +80,7 @@ impl Permissions {
         resource: Resource<'_>,
         action: &str,
     ) -> Result<(), Error> {
-        let rules = self.image.state().access();
-        if self.policy.authorize(rules, &self.session, operation, resource, "console") {
+        if self.policy.authorize(self.enforced(), &self.session, operation, resource, "console") {
             return Ok(());
         }
         Err(Error::Forbidden(format!("{} may not {action}", self.session.principal)))
@@ -80,11 +89,8 @@ impl Permissions {
 
 fn session(caller: &AdminCaller, listener: &str) -> Session {
     let user = caller.login.as_ref().map(|login| Principal::user(&login.user));
-    Session {
-        principal: user.unwrap_or_else(Principal::anonymous),
-        address: caller.address.ip().to_canonical(),
-        listener: listener.into(),
-    }
+    let principal = user.unwrap_or_else(Principal::anonymous);
+    Session::new(principal, caller.address.ip().to_canonical(), listener.into())
 }
 
 fn protocol(endpoint: &Endpoint) -> Option<Protocol> {

@@ -2,7 +2,7 @@
 
 use crate::{Error, Port, Session, network};
 use purlin_net::http::Login;
-use purlin_security::security::access::{self, Operation, Principal, Resource};
+use purlin_security::security::access::{self, Enforced, Operation, Principal, Resource};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +49,7 @@ impl Caller {
         // Only brokers check the rights to schemas.
         let may_share = !(decodes && self.port.policy().restricts(self.principal()));
         let rules = self.port.host().rules().filter(|_| may_share);
-        let shared =
-            rules.map(|rules| network::representative(rules.acls(), self.identity(), topic));
+        let shared = rules.map(|rules| network::representative(&rules, self.identity(), topic));
         self.port
             .sessions()
             .open(self.port.host(), shared.as_ref().unwrap_or(self.identity()))
@@ -65,7 +64,9 @@ impl Caller {
         }
         let rules = self.port.host().rules();
         let rules = rules.ok_or_else(|| Error::unavailable("this node is starting"))?;
-        if policy.authorize(&rules, self.identity(), operation, resource, "HTTP") {
+        let enforced =
+            Enforced { rules: &rules, applies_groups: self.port.host().applies_groups() };
+        if policy.authorize(enforced, self.identity(), operation, resource, "HTTP") {
             return Ok(());
         }
         let (user, Resource { kind, name }) = (self.principal(), resource);

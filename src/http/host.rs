@@ -32,6 +32,12 @@ pub trait Host: Send + Sync {
     /// ACLs, users and quotas; `None` while those of a restarted node may be outdated.
     fn rules(&self) -> Option<Arc<Rules>>;
 
+    /// Whether this node applies the ACLs of groups.
+    fn applies_groups(&self) -> bool;
+
+    /// Whether all nodes understand a caller that has a token's groups.
+    fn can_state_groups(&self) -> bool;
+
     fn topic(&self, name: &str) -> Option<TopicFacts>;
 
     /// The leader epoch of each partition.

@@ -131,7 +131,10 @@ impl Listener {
         page: &Page,
     ) -> Result<Caller, Error> {
         let rules = || self.port.host().rules();
-        let login = self.guard.authenticate(&rules, peer, header).await?;
+        let mut login = self.guard.authenticate(&rules, peer, header).await?;
+        if !login.session.groups.is_none() && !self.port.host().can_state_groups() {
+            login.session.groups = Default::default();
+        }
         // A browser adds passwords and certificates by itself, but never a token.
         let has_token =
             header.and_then(|it| it.get(..7)).is_some_and(|it| it.eq_ignore_ascii_case(b"bearer "));

@@ -1,6 +1,6 @@
 //! Which addresses the ACLs treat alike, so that their readers can share one client.
 
-use purlin_security::security::access::{Acls, Operation, Policy, Resource, Session};
+use purlin_security::security::access::{Enforced, Operation, Policy, Resource, Rules, Session};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::LazyLock;
 
@@ -18,10 +18,15 @@ fn network(address: IpAddr, bits: u32) -> IpAddr {
 }
 
 /// The caller at the first address of its widest network for which the same ACLs decide on reading `topic`.
-pub(crate) fn representative(acls: &Acls, caller: &Session, topic: &str) -> Session {
+pub(crate) fn representative(rules: &Rules, caller: &Session, topic: &str) -> Session {
     let decisions = |session: &Session| {
-        [Operation::Read, Operation::Describe]
-            .map(|it| STRICT.decide(acls, session, it, Resource::topic(topic)))
+        // Nodes may also differ in whether they apply groups.
+        [false, rules.acls().has_groups()].map(|applies_groups| {
+            let enforced = Enforced { rules, applies_groups };
+            [Operation::Read, Operation::Describe].map(|operation| {
+                STRICT.decide(enforced, session, operation, Resource::topic(topic))
+            })
+        })
     };
     let (own, width) = (decisions(caller), if caller.address.is_ipv4() { 32 } else { 128 });
     let networks = (1..=width).rev().step_by(4).map(|bits| network(caller.address, bits));
@@ -33,32 +38,37 @@ pub(crate) fn representative(acls: &Acls, caller: &Session, topic: &str) -> Sess
 mod tests {
     use super::*;
     use purlin_security::security::access::{
-        Acl, PatternType, Permission, Principal, ResourceType,
+        Acl, Change, PatternType, Permission, Principal, ResourceType, TokenGroups,
     };
 
     #[test]
     fn addresses_share_a_client_unless_an_acl_tells_them_apart() {
-        let mut acls = Acls::default();
-        for (host, permission) in
-            [("10.1.0.0/16", Permission::Allow), ("10.1.2.3", Permission::Deny)]
-        {
-            acls.insert(&Acl {
+        let mut rules = Rules::default();
+        for (principal, host, permission) in [
+            ("User:*", "10.1.0.0/16", Permission::Allow),
+            ("User:*", "10.1.2.3", Permission::Deny),
+            ("Group:g", "10.3.0.0/16", Permission::Allow),
+        ] {
+            rules.apply(Change::AddAcl(Acl {
                 resource_type: ResourceType::Topic,
                 pattern_type: PatternType::Literal,
                 name: "t".to_owned(),
-                principal: "User:*".to_owned(),
+                principal: principal.to_owned(),
                 host: host.to_owned(),
                 operation: Operation::Read,
                 permission,
-            });
+            }));
         }
-        let shared = ["10.1.2.4", "10.1.9.9", "10.1.2.3", "10.2.0.1", "fd00::1"].map(|address| {
-            let (principal, address) =
-                (Principal::anonymous(), address.parse().expect("an address"));
-            representative(&acls, &Session { principal, address, listener: "http".into() }, "t")
-                .address
-                .to_string()
+        let addresses = ["10.1.2.4", "10.1.9.9", "10.1.2.3", "10.2.0.1", "fd00::1", "10.3.0.1"];
+        let shared = addresses.map(|address| {
+            let caller = Session {
+                principal: Principal::anonymous(),
+                address: address.parse().expect("an address"),
+                listener: "http".into(),
+                groups: TokenGroups::new(["g"], false),
+            };
+            representative(&rules, &caller, "t").address.to_string()
         });
-        assert_eq!(shared, ["10.1.0.0", "10.1.0.0", "10.1.2.3", "0.0.0.0", "::"]);
+        assert_eq!(shared, ["10.1.0.0", "10.1.0.0", "10.1.2.3", "0.0.0.0", "::", "10.3.0.0"]);
     }
 }

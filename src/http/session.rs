@@ -1,11 +1,11 @@
-//! One Kafka client for each principal and address, kept between requests.
+//! One Kafka client for each principal, address and set of a token's groups, kept between requests.
 
 use crate::states::States;
 use crate::{Error, Host};
 use purlin_base::env::sync::Mutex;
 use purlin_client::{Cluster, ClusterOptions};
 use purlin_records::schema_client::Registry;
-use purlin_security::security::access::{self, Principal};
+use purlin_security::security::access::{self, Principal, TokenGroups};
 use std::any::Any;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -22,6 +22,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub struct Session {
     pub cluster: Arc<Cluster>,
     pub registry: Registry,
+    /// Those with which its connections are stated.
+    pub(crate) groups: TokenGroups,
     states: States,
 }
 
@@ -54,7 +56,7 @@ impl Entry {
 
 /// The sessions of a node.
 pub(crate) struct Sessions {
-    entries: Mutex<HashMap<(Principal, IpAddr), Entry>>,
+    entries: Mutex<HashMap<(Principal, IpAddr, TokenGroups), Entry>>,
     capacity: usize,
 }
 
@@ -76,13 +78,14 @@ impl Sessions {
             let options = ClusterOptions { client_id: CLIENT_ID.to_owned(), ..Default::default() };
             let cluster = host.connect(caller, options).await?;
             let registry = Registry::through(&cluster);
-            Ok(Arc::new(Session { cluster, registry, states: States::default() }))
+            let groups = caller.groups.clone();
+            Ok(Arc::new(Session { cluster, registry, groups, states: States::default() }))
         };
         self.slot(caller, Instant::now())?.get_or_try_init(connect).await.cloned()
     }
 
     fn slot(&self, caller: &access::Session, now: Instant) -> Result<Slot, Error> {
-        let key = (caller.principal.clone(), caller.address);
+        let key = (caller.principal.clone(), caller.address, caller.groups.clone());
         let mut entries = self.entries.lock();
         if entries.len() >= self.capacity && !entries.contains_key(&key) {
             let idle = entries.values().filter(|entry| !entry.is_held());
@@ -118,7 +121,7 @@ mod tests {
         let (sessions, now) = (Sessions::new(2), Instant::now());
         let slot = |host: u8| {
             let (principal, address) = (Principal::anonymous(), [127, 0, 0, host].into());
-            sessions.slot(&access::Session { principal, address, listener: "http".into() }, now)
+            sessions.slot(&access::Session::new(principal, address, "http".into()), now)
         };
         let (first, second) = (slot(1).expect("free"), slot(2).expect("free"));
         assert!(slot(3).is_err_and(|error| error.is_retriable()));

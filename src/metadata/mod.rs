@@ -14,6 +14,7 @@
 mod contact;
 pub mod controller;
 mod doubt;
+mod enforced;
 mod handle;
 mod image;
 pub mod liveness;

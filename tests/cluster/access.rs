@@ -157,6 +157,60 @@ fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see
 }
 
 #[test]
+fn commands_manage_memberships_and_a_backup_keeps_them() {
+    let source = Node::init(&AUTHORIZER);
+    let mut target = Node::init(&AUTHORIZER);
+    let scratch = scratch("memberships-");
+    let dir = scratch.path().join("backup").display().to_string();
+    exits(&source, 0, "user create alice");
+    assert!(exits(&source, 0, "user group add devs alice bob").contains("match nobody until"));
+    assert!(
+        exits(&source, 0, "user group add Group:devs User:bob cy").contains("1 existed already")
+    );
+    exits(&source, 0, "user group add ops alice");
+    assert!(exits(&source, 2, "user group add ops Group:devs").contains("do not nest"));
+    assert!(exits(&source, 2, "user group add ops *").contains("User:*"));
+    assert!(exits(&source, 2, "acl add --user-group * --operation read -t t").contains("User:*"));
+    assert!(exits(&source, 1, "user group remove devs cy alicia").contains("did you mean 'alice'"));
+    assert_eq!(column(&json(&source, "user group list devs"), "user"), ["alice", "bob", "cy"]);
+    exits(&source, 0, "user group remove devs cy");
+    assert_eq!(column(&json(&source, "user group list -u alice"), "group"), ["devs", "ops"]);
+    assert_eq!(json(&source, "user list")[0]["groups"], json!(["devs", "ops"]));
+
+    exits(&source, 0, "acl add --user-group devs --operation read -t t");
+    assert!(exits(&source, 0, "acl list --user Group:devs").contains("use --user-group"));
+    let check = "acl check -u bob --operation read -t t";
+    exits(&source, 1, check);
+    exits(&source, 0, &format!("cluster backup {dir}-idle"));
+    let said = exits(&target, 0, &format!("cluster restore {dir}-idle --dry-run"));
+    assert!(said.contains("match nobody on the target"), "{said}");
+    exits(&source, 0, "cluster config set purlin.acl.groups.enable=true");
+    assert!(!exits(&source, 0, check).contains("warning"));
+    assert!(exits(&source, 1, "acl remove -u bob").contains("keeps the rights of its groups"));
+    assert!(exits(&source, 0, &format!("cluster backup {dir}")).contains("3 memberships"));
+    let manifest = std::fs::read_to_string(format!("{dir}/snapshots/000001")).expect("a manifest");
+    let saved: Value =
+        serde_json::from_str(manifest.split_once('\n').expect("a header").1).expect("JSON");
+    assert_eq!(saved["requires"], json!(["access", "memberships"]));
+
+    exits(&target, 0, &format!("cluster restore {dir} --without-access"));
+    assert!(exits(&target, 0, "user group add own dee").contains("match nobody until"));
+    assert!(!exits(&target, 0, &format!("cluster restore {dir}")).contains("match nobody"));
+    target.kill_nine();
+    target.restart();
+    assert_eq!(column(&json(&target, "user group list"), "user"), ["alice", "bob", "alice", "dee"]);
+    exits(&target, 0, check);
+
+    assert!(exits(&source, 0, "user delete alice").contains("stays in its groups"));
+    exits(&source, 0, "acl add -u ANONYMOUS --operation describe --cluster");
+    assert!(
+        exits(&source, 1, "user group add ops ANONYMOUS").contains("CLUSTER_AUTHORIZATION_FAILED")
+    );
+    let is_audited = || source.log().contains("remove membership").then_some(());
+    eventually("the audit log", is_audited);
+}
+
+#[test]
 fn acls_hold_without_a_quorum_and_after_a_restart_without_one() {
     let mut cluster = Cluster::start_with(3, &AUTHORIZER);
     cluster.fill("open", &[3, 1, 2]);

@@ -7,7 +7,7 @@ use super::history::History;
 use super::parts;
 use super::point::{Point, PointTopic, positions};
 use crate::backup::Error;
-use crate::backup::access::Access;
+use crate::backup::access::{Access, MEMBERSHIPS};
 use crate::bucket::Bucket;
 use crate::client::bulk::{
     Configs, Group, GroupOffset, Resource, ResourceConfigs, ShareGroup, SharePartition,
@@ -114,7 +114,7 @@ pub struct CatalogTopic {
 }
 
 impl Catalog {
-    /// Takes the users, ACLs and quotas.
+    /// Takes the users, memberships, ACLs and quotas.
     pub fn set_access(&mut self, rules: &Rules) {
         self.access = Access::of_rules(rules);
     }
@@ -255,7 +255,19 @@ impl Catalog {
 
     /// A version without parts. Fails if no reader would accept the size.
     pub fn encode(&self) -> io::Result<bytes::Bytes> {
-        parts::encode(self)
+        #[derive(Serialize)]
+        struct Stored<'a> {
+            #[serde(flatten)]
+            catalog: &'a Catalog,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            requires: Vec<&'static str>,
+        }
+        parts::encode(&Stored { catalog: self, requires: self.requires().collect() })
+    }
+
+    /// The content that a release without it must refuse to restore.
+    pub(super) fn requires(&self) -> impl Iterator<Item = &'static str> {
+        (!self.access.memberships.is_empty()).then_some(MEMBERSHIPS).into_iter()
     }
 
     /// The newest intact version. `skipped` is told of newer ones that are corrupt.

@@ -120,7 +120,7 @@ impl Parts {
 
     /// Takes the large fields out of a version. An unchanged one keeps its id.
     pub fn split(&self, catalog: &Catalog) -> io::Result<Split> {
-        let version = encode(catalog)?;
+        let version = catalog.encode()?;
         if version.len() <= WHOLE_BYTES_MAX {
             return Ok(Split { version, parts: Self::default() });
         }
@@ -138,7 +138,8 @@ impl Parts {
         }
         if !parts.stored.is_empty() {
             fields.insert(PARTS.to_owned(), to_raw_value(&Vec::from_iter(parts.ids()))?);
-            fields.insert("requires".to_owned(), to_raw_value(&[PARTS])?);
+            let requires = Vec::from_iter(catalog.requires().chain([PARTS]));
+            fields.insert("requires".to_owned(), to_raw_value(&requires)?);
         }
         Ok(Split { version: encode(&fields)?, parts })
     }

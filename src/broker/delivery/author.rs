@@ -1,10 +1,15 @@
 //! The user who set up a group's dead letters. They are written with that user's rights.
+//!
+//! Those follow the ACLs and the stored memberships. A token's groups stay as they were at that login.
 
 use crate::metadata::Image;
 use crate::metadata::state::configs::share::DeadLetters;
 use crate::metadata::state::configs::validation::Validation;
-use crate::security::access::{Operation, Policy, Resource};
-use crate::security::access::{Principal, Session};
+use crate::security::access::{
+    Enforced, Operation, Policy, Principal, Resource, Session, TokenGroups,
+};
+use crate::types::version::{Feature, MetadataVersion};
+use std::net::IpAddr;
 
 /// `None` for a user whom no ACL restricted.
 pub(crate) struct Author(Option<Session>);
@@ -14,18 +19,30 @@ impl Author {
         Self(policy.restricts(&session.principal).then(|| session.clone()))
     }
 
-    /// The stored form: the address, a space and the user's name; or nothing.
-    pub(crate) fn encode(&self) -> String {
-        self.0.iter().map(|it| format!("{} {}", it.address, it.principal.name())).collect()
+    /// The stored form: the address, a space and the user's name; or nothing. With a token's groups,
+    /// it is a JSON array of the three.
+    pub(crate) fn encode(&self, version: MetadataVersion) -> String {
+        let Some(Session { address, principal, groups, .. }) = &self.0 else {
+            return String::new();
+        };
+        if groups.is_none() || !version.supports(Feature::GroupPrincipals) {
+            return format!("{address} {}", principal.name());
+        }
+        serde_json::json!([address, principal.name(), groups]).to_string()
     }
 
     pub(super) fn decode(text: &str) -> Self {
-        Self(text.split_once(' ').and_then(|(address, user)| {
-            Some(Session {
-                principal: Principal::user(user),
-                address: address.parse().ok()?,
-                listener: "".into(),
-            })
+        let plain = || {
+            let (address, user) = text.split_once(' ')?;
+            Some((address.parse().ok()?, user.to_owned(), TokenGroups::default()))
+        };
+        let parts: Option<(IpAddr, String, TokenGroups)> =
+            plain().or_else(|| serde_json::from_str(text).ok());
+        Self(parts.map(|(address, user, groups)| Session {
+            principal: Principal::user(&user),
+            address,
+            listener: "".into(),
+            groups,
         }))
     }
 
@@ -34,13 +51,12 @@ impl Author {
         &self,
         policy: &Policy,
         image: &Image,
+        enforced: Enforced<'_>,
         letters: &DeadLetters,
         sources: &[&str],
     ) -> Result<(), String> {
         let Some(session) = &self.0 else { return Ok(()) };
-        let allows = |operation, resource| {
-            policy.allows(image.state().access(), session, operation, resource)
-        };
+        let allows = |operation, resource| policy.allows(enforced, session, operation, resource);
         let user = session.principal.as_str();
         let further = match image.topic_by_name(&letters.topic) {
             None => (letters.auto_create && !allows(Operation::Create, Resource::CLUSTER))
@@ -65,5 +81,21 @@ impl Author {
             ));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tokens_groups_are_stored_once_every_node_can_read_them() {
+        let plain = Session::new(Principal::user("a b"), [10, 0, 0, 1].into(), "".into());
+        let session = Session { groups: TokenGroups::new(["c d"], false), ..plain.clone() };
+        let author = Author(Some(session.clone()));
+        assert_eq!(author.encode(MetadataVersion(10)), "10.0.0.1 a b");
+        assert_eq!(Author::decode("10.0.0.1 a b").0, Some(plain));
+        assert_eq!(Author::decode(&author.encode(MetadataVersion(11))).0, Some(session));
+        assert_eq!(Author::decode("").0, None);
     }
 }

@@ -197,8 +197,9 @@ impl Delivery {
         config.check_name().map_err(Failure::Refused)?;
         if let Some(author) = config.author.as_deref().map(Author::decode) {
             let policy = self.host.config.access_policy();
+            let image = self.host.metadata.image();
             author
-                .check(&policy, &self.host.metadata.image(), config, &[source])
+                .check(&policy, &image, self.host.enforced(&image), config, &[source])
                 .map_err(Failure::Refused)?;
         }
         let name = &config.topic;

@@ -5,11 +5,13 @@
 use crate::env::sync::Mutex;
 use std::sync::Arc;
 
+use super::context::Context;
+use crate::config::BrokerConfig;
 use crate::coordinator::group::Viewer;
 use crate::metadata::{self, Image};
 use crate::protocol::{ApiKey, ErrorCode};
-use crate::security::access::{Operation, Policy, Resource, ResourceType, Session};
-use crate::types::{TopicId, TopicName};
+use crate::security::access::{Enforced, Operation, Policy, Resource, ResourceType, Session};
+use crate::types::{NodeId, TopicId, TopicName};
 
 /// Checks for one request. The default allows everything.
 #[derive(Debug, Clone, Default)]
@@ -21,11 +23,13 @@ pub(super) struct Restrictions {
     policy: Arc<Policy>,
     session: Arc<Session>,
     metadata: metadata::Handle,
+    node: NodeId,
+    config: Arc<BrokerConfig>,
     readable: LastAllowed,
     writable: LastAllowed,
 }
 
-/// The topic that was last allowed, and the ACL revision at the time.
+/// The topic that was last allowed, and the revision of the rules at the time.
 type LastAllowed = Mutex<Option<(u64, TopicName)>>;
 
 impl Restrictions {
@@ -33,18 +37,24 @@ impl Restrictions {
     pub(super) fn of(
         policy: &Arc<Policy>,
         session: &Arc<Session>,
-        metadata: &metadata::Handle,
+        context: &Context,
     ) -> Option<Arc<Self>> {
         policy.restricts(&session.principal).then(|| {
             let (policy, session) = (Arc::clone(policy), Arc::clone(session));
             Arc::new(Self {
                 policy,
                 session,
-                metadata: metadata.clone(),
+                metadata: context.metadata.clone(),
+                node: context.node_id,
+                config: Arc::clone(&context.config),
                 readable: Mutex::default(),
                 writable: Mutex::default(),
             })
         })
+    }
+
+    fn enforced<'a>(&self, image: &'a Image) -> Enforced<'a> {
+        image.enforced(self.node, &self.config)
     }
 }
 
@@ -64,7 +74,7 @@ impl Access {
     /// Decides, and audits a denial.
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.check(|this, image, api| {
-            let rules = image.state().access();
+            let rules = this.enforced(image);
             this.policy.authorize(rules, &this.session, operation, resource, api.name())
         })
     }
@@ -72,7 +82,7 @@ impl Access {
     /// Decides silently: for listings, and for the first of two alternatives.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.check(|this, image, _| {
-            this.policy.allows(image.state().access(), &this.session, operation, resource)
+            this.policy.allows(this.enforced(image), &this.session, operation, resource)
         })
     }
 
@@ -83,7 +93,7 @@ impl Access {
 
     pub(super) fn may_write_some_topic(&self) -> bool {
         self.check(|this, image, _| {
-            let rules = image.state().access();
+            let rules = this.enforced(image);
             this.policy.allows_any(rules, &this.session, Operation::Write, ResourceType::Topic)
         })
     }
@@ -111,7 +121,7 @@ impl Access {
         cache: fn(&Restrictions) -> &LastAllowed,
     ) -> bool {
         self.check(|this, image, _| {
-            let revision = image.state().access().acls().revision();
+            let revision = this.enforced(image).revision();
             let mut last = cache(this).lock();
             if last.as_ref().is_some_and(|(at, name)| *at == revision && name == topic) {
                 return true;
@@ -161,10 +171,15 @@ impl Access {
     /// The topics that this sender's regular expressions may match, under the current ACLs.
     pub(super) fn viewer(&self) -> Option<Viewer> {
         let (this, _) = self.0.as_ref()?;
-        let rules = Arc::clone(this.metadata.image().state().access());
+        let image = this.metadata.image();
+        let enforced = this.enforced(&image);
+        let applies_groups = enforced.applies_groups;
+        let of_token = if applies_groups { this.session.groups.revision() } else { 0 };
+        let rules = Arc::clone(image.state().access());
         let (policy, session) = (Arc::clone(&this.policy), Arc::clone(&this.session));
-        Some(Viewer::new(rules.acls().revision(), move |topic| {
-            policy.allows(&rules, &session, Operation::Describe, Resource::topic(topic))
+        Some(Viewer::new(enforced.revision().wrapping_add(of_token), move |topic| {
+            let enforced = Enforced { rules: &rules, applies_groups };
+            policy.allows(enforced, &session, Operation::Describe, Resource::topic(topic))
         }))
     }
 }

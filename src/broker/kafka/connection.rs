@@ -107,6 +107,9 @@ pub(super) trait Service: Send + Sync {
         Next::Request
     }
 
+    /// Called before the connection closes, because a frame exceeds the limit of [`Next::Login`].
+    fn refused_login_frame(&self, _bytes: usize, _bytes_max: usize) {}
+
     /// The time for which no frame may be read, because of a quota.
     fn muted_for(&self) -> Option<Duration> {
         None
@@ -290,6 +293,11 @@ async fn read_requests(
             Ok(frame) => frame,
             Err(FrameError::Idle(_)) if service.is_at_work() => continue,
             Err(error) => {
+                if let FrameError::Length { length: length @ 0.., max } = error
+                    && login_bytes_max.is_some()
+                {
+                    service.refused_login_frame(length.unsigned_abs() as usize, max);
+                }
                 if !matches!(error, FrameError::Closed | FrameError::Idle(_)) {
                     purlin_base::info!(%error, "closing a client connection");
                 }

@@ -96,7 +96,7 @@ impl Delegated {
         spawn::spawn("delegated connection", async move {
             let Serving { broker, options, shutdown, .. } = &*serving;
             let requests = Requests::new(Arc::clone(broker), caller.address, caller.listener);
-            requests.authenticate(caller.principal);
+            requests.authenticate(caller.principal, caller.groups);
             let (stream, peer) = (Stream::Pipe(pipe), SocketAddr::new(caller.address, 0));
             repolled(pin!(connection::run(stream, peer, options, &requests, shutdown.clone())))
                 .await;

@@ -27,13 +27,14 @@ use super::tap::TappedConnection;
 use super::throttle::{self, Mute, Quotas};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn::Handover;
+use crate::env::sync::Mutex;
 use crate::log::{Cursors, Part};
 use crate::partition::late;
 use crate::protocol::messages::served;
 use crate::protocol::{
     ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
 };
-use crate::security::access::{Meters, Policy, Principal, Session};
+use crate::security::access::{Meters, Policy, Principal, Session, TokenGroups};
 use crate::{delivery, metrics};
 
 /// What all connections share.
@@ -171,6 +172,13 @@ impl Call {
     }
 }
 
+/// A connection's latest login.
+#[derive(Debug)]
+struct Authenticated {
+    session: Arc<Session>,
+    restrictions: Option<Arc<Restrictions>>,
+}
+
 /// The requests of one connection.
 #[derive(Debug)]
 pub(super) struct Requests {
@@ -186,7 +194,7 @@ pub(super) struct Requests {
     as_producer: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
-    authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
+    authenticated: Mutex<Option<Authenticated>>,
     mute: Arc<Mute>,
     tap: Option<Box<dyn TappedConnection>>,
 }
@@ -205,12 +213,8 @@ impl Requests {
             is_flexible: AtomicBool::new(false),
             as_producer: OnceLock::new(),
             broker,
-            unauthenticated: Arc::new(Session {
-                principal: Principal::anonymous(),
-                address,
-                listener,
-            }),
-            authenticated: OnceLock::new(),
+            unauthenticated: Arc::new(Session::new(Principal::anonymous(), address, listener)),
+            authenticated: Mutex::default(),
             mute: Arc::default(),
             tap: None,
         }
@@ -222,18 +226,15 @@ impl Requests {
         self
     }
 
-    /// Sets the principal. A connection keeps its first one.
-    pub(super) fn authenticate(&self, principal: Principal) {
-        self.authenticated.get_or_init(|| {
-            let session = Arc::new(Session { principal, ..Session::clone(&self.unauthenticated) });
-            let Broker { policy, context, .. } = &*self.broker;
-            let restrictions = Restrictions::of(policy, &session, &context.metadata);
-            (session, restrictions)
-        });
-    }
-
-    pub(super) fn principal(&self) -> Option<&Principal> {
-        self.authenticated.get().map(|(session, _)| &session.principal)
+    /// Notes a login. A connection keeps its first principal, and has the groups of its last token.
+    pub(super) fn authenticate(&self, principal: Principal, groups: TokenGroups) {
+        let mut authenticated = self.authenticated.lock();
+        let first = authenticated.as_ref().map(|login| login.session.principal.clone());
+        let principal = first.unwrap_or(principal);
+        let session =
+            Arc::new(Session { principal, groups, ..Session::clone(&self.unauthenticated) });
+        let restrictions = Restrictions::of(&self.broker.policy, &session, &self.broker.context);
+        *authenticated = Some(Authenticated { session, restrictions });
     }
 }
 
@@ -312,7 +313,7 @@ impl Requests {
         if key == ApiKey::ApiVersions {
             return Ok(());
         }
-        if self.principal().is_none() {
+        if Arc::ptr_eq(&call.session, &self.unauthenticated) {
             return Err(format!("{key} was sent before authentication"));
         }
         if call.access.is_restricted() && self.broker.context.metadata.has_outdated_access() {
@@ -337,15 +338,15 @@ impl Requests {
 
     fn call_of(&self, header: RequestHeader, frame_bytes: usize) -> Call {
         let can_repeat = self.note_version(&header);
-        let (session, access, quotas) = match self.authenticated.get() {
-            Some((session, restrictions)) => {
+        let (session, access, quotas) = match &*self.authenticated.lock() {
+            Some(Authenticated { session, restrictions }) => {
                 let image = self.broker.context.metadata.image();
                 let (rules, client_id) = (image.state().access(), header.client_id.as_ref());
                 let quotas =
                     Quotas::new(rules, &self.broker.meters, &self.mute, session, client_id);
-                (session, Access::new(restrictions.as_ref(), header.api_key), quotas)
+                (Arc::clone(session), Access::new(restrictions.as_ref(), header.api_key), quotas)
             }
-            None => (&self.unauthenticated, Access::default(), Quotas::default()),
+            None => (Arc::clone(&self.unauthenticated), Access::default(), Quotas::default()),
         };
         Call {
             version: header.api_version,
@@ -360,7 +361,7 @@ impl Requests {
                 .then(|| Arc::clone(self.cursors.get_or_init(Arc::default))),
             connection: Arc::clone(&self.connection),
             can_repeat,
-            session: Arc::clone(session),
+            session,
             access,
             quotas,
             received_at: Instant::now(),

@@ -13,7 +13,7 @@ use crate::limits::login::{
     LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX, LOGINS_PENDING_MAX,
 };
 use crate::metrics;
-use crate::security::access::{Principal, audit};
+use crate::security::access::{Principal, TokenGroups, audit};
 use crate::security::login::{Guesses, PendingLogins, TokenValidator};
 use crate::security::tls::{self, Acceptor, Failure, MappingRules, Stream};
 use std::net::SocketAddr;
@@ -119,7 +119,7 @@ impl Port {
         let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name))
             .tapped(&self.shutdown);
         if listener.sasl.is_none() {
-            requests.authenticate(principal);
+            requests.authenticate(principal, TokenGroups::default());
         }
         let pending = pending.filter(|_| listener.sasl.is_some());
         let gate = Gate::new(requests, &self, &broker.context, &listener, peer.ip(), pending);

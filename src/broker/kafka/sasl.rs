@@ -23,6 +23,7 @@ use crate::security::access::{Principal, audit};
 use crate::security::login::{
     Exchange, Login, Mechanism, PendingLogin, Rejection, Step, verify_password,
 };
+use crate::settings::broker::SASL_SERVER_MAX_RECEIVE_SIZE;
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -111,6 +112,19 @@ impl Service for Gate<'_> {
             None if state.session.is_some() => Next::Request,
             None => Next::Login { bytes_max: sasl.settings.frame_bytes_max },
         }
+    }
+
+    fn refused_login_frame(&self, bytes: usize, bytes_max: usize) {
+        // Before a handshake, the bytes are more likely another protocol than a long token.
+        let Some(mechanism) = self.state.lock().attempt.as_ref().map(|attempt| attempt.mechanism)
+        else {
+            return;
+        };
+        let message = format!(
+            "the login has {bytes} bytes, and the limit is {bytes_max}; raise \
+             {SASL_SERVER_MAX_RECEIVE_SIZE}, or have the identity provider list fewer groups"
+        );
+        self.report(Some(mechanism), &Rejection::malformed(&message));
     }
 
     async fn call(&self, frame: Bytes) -> Outcome {
@@ -380,7 +394,7 @@ impl<'a> Gate<'a> {
         let lifetime_ms =
             [login.valid_ms, sasl.settings.session_ms_max].into_iter().flatten().min();
         let expires = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
-        self.requests.authenticate(Principal::user(&login.user));
+        self.requests.authenticate(Principal::user(&login.user), login.groups);
         state.session = Some(Session { mechanism, user: login.user, expires, renewable });
         (state.pending, state.early_requests) = (None, 0);
         Ok(lifetime_ms.unwrap_or(0))

@@ -8,6 +8,9 @@ pub(crate) const ACLS_MAX: usize = 100_000;
 /// SCRAM credentials of a cluster. A user has one per mechanism.
 pub(crate) const CREDENTIALS_MAX: usize = 100_000;
 
+/// Stored memberships of a cluster. A mirror can remember as many as those that it has added.
+pub(crate) const MEMBERSHIPS_MAX: usize = crate::metadata::state::mirror::NOTES_MAX;
+
 /// Quota values of a cluster.
 pub(crate) const QUOTAS_MAX: usize = 100_000;
 

@@ -4,7 +4,9 @@ use super::route::{Listing, Needs, Op, Route, Verb};
 use crate::coordinator::SCHEMAS_TOPIC;
 use crate::coordinator::schemas::{Error, Selector, code};
 use crate::metadata;
-use crate::security::access::{Operation, Policy, Principal, Resource, Rules, Session, audit};
+use crate::security::access::{
+    Enforced, Operation, Policy, Principal, Resource, Rules, Session, TokenGroups, audit,
+};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,19 +21,38 @@ pub(super) struct Caller {
     user: String,
     address: IpAddr,
     listener: Arc<str>,
+    /// Those of its token, if that node applies groups. Older nodes know no such field, so it
+    /// travels beside the caller.
+    #[serde(skip)]
+    pub(super) groups: Option<TokenGroups>,
 }
 
 /// A caller's rights under the current ACLs.
 #[derive(Debug, Clone)]
-pub(super) struct Rights(Option<(Policy, Arc<Rules>, Session)>);
+pub(super) struct Rights(Option<Restricted>);
+
+#[derive(Debug, Clone)]
+struct Restricted {
+    policy: Policy,
+    rules: Arc<Rules>,
+    applies_groups: bool,
+    session: Session,
+}
+
+impl Restricted {
+    fn enforced(&self) -> Enforced<'_> {
+        Enforced { rules: &self.rules, applies_groups: self.applies_groups }
+    }
+}
 
 impl Caller {
-    pub(super) fn new(policy: &Policy, session: &Session) -> Self {
+    pub(super) fn new(policy: &Policy, session: &Session, applies_groups: bool) -> Self {
         Self {
             policy: policy.restricts(&session.principal).then(|| policy.clone()),
             user: session.principal.name().to_owned(),
             address: session.address,
             listener: Arc::clone(&session.listener),
+            groups: applies_groups.then(|| session.groups.clone()),
         }
     }
 
@@ -42,14 +63,19 @@ impl Caller {
     /// The node itself.
     pub(super) fn node() -> Self {
         let address = IpAddr::from([0; 4]);
-        Self { policy: None, user: String::new(), address, listener: Arc::default() }
+        Self { policy: None, user: String::new(), address, listener: Arc::default(), groups: None }
     }
 
     pub(super) fn rights(&self, metadata: &metadata::Handle) -> Rights {
         Rights(self.policy.clone().map(|policy| {
             let (principal, listener) = (Principal::user(&self.user), Arc::clone(&self.listener));
-            let session = Session { principal, address: self.address, listener };
-            (policy, Arc::clone(metadata.image().state().access()), session)
+            let groups = self.groups.clone().unwrap_or_default();
+            Restricted {
+                policy,
+                rules: Arc::clone(metadata.image().state().access()),
+                applies_groups: self.groups.is_some(),
+                session: Session { principal, address: self.address, listener, groups },
+            }
         }))
     }
 
@@ -98,8 +124,8 @@ impl Rights {
 
     /// Decides silently, for listings.
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
-        self.0.as_ref().is_none_or(|(policy, rules, session)| {
-            policy.allows(rules, session, operation, Resource::subject(subject))
+        self.0.as_ref().is_none_or(|own| {
+            own.policy.allows(own.enforced(), &own.session, operation, Resource::subject(subject))
         })
     }
 
@@ -109,8 +135,8 @@ impl Rights {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Error> {
-        let Some((policy, rules, session)) = &self.0 else { return Ok(()) };
-        if policy.authorize(rules, session, operation, resource, REQUEST) {
+        let Some(own @ Restricted { policy, session, .. }) = &self.0 else { return Ok(()) };
+        if policy.authorize(own.enforced(), session, operation, resource, REQUEST) {
             return Ok(());
         }
         let (user, Resource { kind, name }) = (&session.principal, resource);
@@ -123,7 +149,7 @@ impl Rights {
         &self,
         subjects: impl Iterator<Item = &'a str>,
     ) -> Result<(), Error> {
-        let Some((.., session)) = &self.0 else { return Ok(()) };
+        let Some(Restricted { session, .. }) = &self.0 else { return Ok(()) };
         let mut denied = None;
         for subject in subjects {
             if self.allows(Operation::Read, subject) {

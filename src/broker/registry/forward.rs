@@ -10,6 +10,7 @@ use crate::env::spawn;
 use crate::env::turns::Turns;
 use crate::limits::registry::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_MS};
 use crate::rpc::{self, Declined, Message, Payload, Reply, Service};
+use crate::security::access::TokenGroups;
 use crate::types::registry::Request;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex};
@@ -22,8 +23,41 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// A call to the leader. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
-    Api { caller: Caller, request: Request },
+    Api {
+        caller: Caller,
+        request: Request,
+    },
     Lookup(Lookup),
+    /// From a node that applies the ACLs of groups, which needs `Feature::GroupPrincipals`.
+    ApiWithGroups {
+        caller: Caller,
+        request: Request,
+        groups: TokenGroups,
+    },
+}
+
+impl Call {
+    pub(super) fn api(caller: Caller, request: Request) -> Self {
+        match caller.groups.clone() {
+            Some(groups) => Self::ApiWithGroups { caller, request, groups },
+            None => Self::Api { caller, request },
+        }
+    }
+
+    /// Gives a caller that has come from another node its groups back.
+    fn received(mut self) -> Self {
+        if let Self::ApiWithGroups { caller, groups, .. } = &mut self {
+            caller.groups = Some(groups.clone());
+        }
+        self
+    }
+
+    fn user(&self) -> &str {
+        match self {
+            Self::Api { caller, .. } | Self::ApiWithGroups { caller, .. } => caller.user(),
+            Self::Lookup(_) => "",
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -111,8 +145,7 @@ impl Registry {
             Needs::Lookup => &self.slots.0[1],
             Needs::Write | Needs::Deletion => &self.slots.0[2],
         };
-        let slot =
-            slots.take(if let Call::Api { caller, .. } = call { caller.user() } else { "" }).await;
+        let slot = slots.take(call.user()).await;
         if !self.has_topic() {
             self.catch_up().await?;
         }
@@ -173,6 +206,7 @@ impl Registry {
 
     async fn serve_peer_unboxed(self: &Arc<Self>, call: Payload) -> Result<Payload, Declined> {
         let (this, Forwarded::<Call>(call, reply)) = (Arc::clone(self), call.decode()?);
+        let call = call.received();
         let serving = spawn::run_on(self.host.peers.data(), "registry call", async move {
             let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
             let work = async { this.execute(&this.schemas.view().await?, &call, deadline).await };

@@ -133,7 +133,9 @@ impl Registry {
         deadline: Instant,
     ) -> Result<Answer, Error> {
         let (caller, request) = match call {
-            Call::Api { caller, request } => (caller, request),
+            Call::Api { caller, request } | Call::ApiWithGroups { caller, request, .. } => {
+                (caller, request)
+            }
             Call::Lookup(lookup) => {
                 let found = view.read(|store| validation::find(store, lookup));
                 // A miss is certain only on the current leader.

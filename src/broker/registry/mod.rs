@@ -124,11 +124,12 @@ impl Registry {
             Op::Export if self.has_nothing_to_export().await => return Ok(transfer::empty_page()),
             _ => {}
         }
-        let caller = Caller::new(&self.policy, session);
+        let applies_groups = self.host.enforced(&self.host.metadata.image()).applies_groups;
+        let caller = Caller::new(&self.policy, session, applies_groups);
         caller.authorize(&self.host.metadata, &route.op)?;
         let audit = Audit::begin(session, &route);
         let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
-        let call = Call::Api { caller, request };
+        let call = Call::api(caller, request);
         let result = self.on_leader(call, route.needs(), deadline).await;
         let result = result.and_then(forward::Answer::into_body);
         // A user's own costly requests can time out on a registry that works.

@@ -4,11 +4,13 @@ use super::Row;
 use super::flags::{OperationFlags, ResourceFlags, principal};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::{Failure, warn};
+use crate::cli::user::groups::{group_name, warn_unless_enforced};
 use crate::client::{Admin, admin};
 use crate::security::access::{
-    AclFilter, Acls, Decision, Operation, Policy, Principal, Resource, ResourceType, Session,
-    WILDCARD,
+    Acl, AclFilter, Change, Decision, Enforced, Operation, Policy, Principal, Resource,
+    ResourceType, Rules, Session, TokenGroups, WILDCARD,
 };
+use crate::settings::broker::ACL_GROUPS_ENABLE;
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -16,11 +18,15 @@ use std::net::{IpAddr, Ipv4Addr};
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     purlin acl check --user alice --operation write --topic orders\n  \
+    purlin acl check --user carol --user-group devs --operation read --topic logs\n  \
     purlin acl check --user bob --consumer --topic logs --group bob --host 10.0.0.7")]
 pub(in crate::cli) struct CheckArgs {
     /// The user who sends the request
     #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
     user: Principal,
+    /// A group that the user's token lists; may be repeated. Stored memberships always count
+    #[arg(long, value_name = "NAME", value_parser = group_name)]
+    user_group: Vec<String>,
     #[command(flatten)]
     resources: ResourceFlags,
     #[command(flatten)]
@@ -54,18 +60,25 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     }
     let admin = args.cluster.admin().await?;
     let policy = policy(&admin).await?;
-    let mut acls = Acls::default();
-    if policy.is_enabled() {
-        admin.acls(&AclFilter::default()).await?.iter().for_each(|acl| acls.insert(acl));
-    }
-    let mut own = acls.iter().filter(|it| [args.user.as_str(), "User:*"].contains(&&*it.principal));
-    if args.host.is_none() && own.any(|acl| acl.host != WILDCARD) {
+    let (rules, applies_groups) =
+        if policy.is_enabled() { rules(&admin).await? } else { Default::default() };
+    let enforced = Enforced { rules: &rules, applies_groups };
+    let session = Session {
+        principal: args.user.clone(),
+        address: args.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        listener: "".into(),
+        groups: TokenGroups::new(args.user_group.iter().map(String::as_str), false),
+    };
+    super::warn_of_groups_as_users(std::slice::from_ref(&args.user));
+    let is_own = |acl: &Acl| match acl.group() {
+        Some(group) => applies_groups && enforced.is_member(&session, group),
+        None => [args.user.as_str(), "User:*"].contains(&&*acl.principal),
+    };
+    if args.host.is_none() && rules.acls().iter().any(|acl| acl.host != WILDCARD && is_own(acl)) {
         warn("some of this user's ACLs depend on the client's address; add --host");
     }
-    let address = args.host.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-    let session = Session { principal: args.user.clone(), address, listener: "".into() };
     let verdicts = questions.into_iter().map(|(operation, resource)| {
-        let decision = decide(&policy, &acls, &session, operation, resource);
+        let decision = decide(&policy, enforced, &session, operation, resource);
         Verdict {
             allowed: decision.is_allowed(),
             operation: operation.name(),
@@ -90,19 +103,37 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
     }
 }
 
+/// The controller's ACLs and memberships, and whether it applies groups.
+async fn rules(admin: &Admin) -> Result<(Rules, bool), Failure> {
+    let mut rules = Rules::default();
+    for acl in admin.acls(&AclFilter::default()).await? {
+        rules.apply(Change::AddAcl(acl));
+    }
+    if !rules.acls().has_groups() {
+        return Ok((rules, false));
+    }
+    let stored = admin.memberships().await?;
+    warn_unless_enforced(stored.as_ref());
+    let stored = stored.unwrap_or_default();
+    for membership in stored.memberships {
+        rules.apply(Change::AddMembership(membership));
+    }
+    Ok((rules, stored.is_enforced))
+}
+
 /// Create or Delete on the cluster covers every topic.
 fn decide<'a>(
     policy: &Policy,
-    acls: &'a Acls,
+    enforced: Enforced<'a>,
     session: &Session,
     operation: Operation,
     resource: Resource<'_>,
 ) -> Decision<'a> {
-    let on_cluster = policy.decide(acls, session, operation, Resource::CLUSTER);
+    let on_cluster = policy.decide(enforced, session, operation, Resource::CLUSTER);
     let is_covered = resource.kind == ResourceType::Topic
         && matches!(operation, Operation::Create | Operation::Delete)
         && on_cluster.is_allowed();
-    if is_covered { on_cluster } else { policy.decide(acls, session, operation, resource) }
+    if is_covered { on_cluster } else { policy.decide(enforced, session, operation, resource) }
 }
 
 /// The controller's settings. Each node decides by its own, so a difference is reported.
@@ -110,20 +141,21 @@ async fn policy(admin: &Admin) -> Result<Policy, Failure> {
     let cluster = admin.describe_cluster().await?;
     let of = async |node| {
         let configs = admin.describe_configs(&admin::Resource::Broker(Some(node)), false).await?;
-        Ok::<_, Failure>(Policy::from_settings(|name| {
-            configs.iter().find(|entry| entry.name == name)?.value.as_deref()
-        }))
+        let value = |name: &str| configs.iter().find(|entry| entry.name == name)?.value.as_deref();
+        let applies_groups =
+            value(ACL_GROUPS_ENABLE.name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        Ok::<_, Failure>((Policy::from_settings(value), applies_groups))
     };
     let nodes = || cluster.brokers.iter().filter(|it| !it.fenced).map(|it| it.id);
     let no_node = || Failure::new("the cluster lists no node", "purlin cluster health");
     let controller = cluster.controller.or(nodes().next()).ok_or_else(no_node)?;
-    let policy = of(controller).await?;
+    let settings = of(controller).await?;
     for node in nodes().filter(|node| *node != controller) {
-        if of(node).await.is_ok_and(|other| other != policy) {
+        if of(node).await.is_ok_and(|other| other != settings) {
             warn(&format!(
                 "node {node} has other authorizer settings than node {controller}, whose are used here"
             ));
         }
     }
-    Ok(policy)
+    Ok(settings.0)
 }

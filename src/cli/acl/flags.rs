@@ -1,8 +1,9 @@
 //! The flags that describe ACLs, and their expansion into ACLs or filters.
 
+use crate::cli::user::groups::group_name;
 use crate::security::access::{
-    Acl, AclFilter, CLUSTER_NAME, NameMatch, Operation, PatternType, Permission, Principal,
-    ResourceType, WILDCARD,
+    Acl, AclFilter, CLUSTER_NAME, GROUP_PREFIX, NameMatch, Operation, PatternType, Permission,
+    Principal, ResourceType, WILDCARD,
 };
 use crate::types::TopicName;
 
@@ -48,7 +49,10 @@ pub(super) struct OperationFlags {
 pub(super) struct AclFlags {
     /// A user, or '*' for everyone; may be repeated
     #[arg(short = 'u', long, value_name = "NAME", value_parser = principal)]
-    user: Vec<Principal>,
+    pub(super) user: Vec<Principal>,
+    /// A group of users, which ACLs call Group:NAME; may be repeated
+    #[arg(long, value_name = "NAME", value_parser = group_name)]
+    user_group: Vec<String>,
     #[command(flatten)]
     resources: ResourceFlags,
     /// The names are prefixes
@@ -134,6 +138,11 @@ impl OperationFlags {
 }
 
 impl AclFlags {
+    fn principals(&self) -> Vec<String> {
+        let groups = self.user_group.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
+        self.user.iter().map(Principal::to_string).chain(groups).collect()
+    }
+
     fn pattern_type(&self, kind: ResourceType) -> PatternType {
         let is_prefix = self.prefix && kind != ResourceType::Cluster;
         if is_prefix { PatternType::Prefixed } else { PatternType::Literal }
@@ -145,10 +154,15 @@ impl AclFlags {
 
     /// Every combination of the flags.
     pub(super) fn to_add(&self) -> Result<Vec<Acl>, String> {
-        if self.user.is_empty() || self.resources.all().is_empty() || self.operations.is_empty() {
-            return Err("an ACL needs --user; --topic, --group, --transactional-id, --subject or \
-                        --cluster; and --operation, --producer or --consumer"
-                .to_owned());
+        if self.principals().is_empty()
+            || self.resources.all().is_empty()
+            || self.operations.is_empty()
+        {
+            return Err(
+                "an ACL needs --user or --user-group; --topic, --group, --transactional-id, \
+                        --subject or --cluster; and --operation, --producer or --consumer"
+                    .to_owned(),
+            );
         }
         let acl = |filter: AclFilter| {
             let resource_type = filter.resource_type?;
@@ -171,8 +185,9 @@ impl AclFlags {
 
     /// Names match exactly. A Deny is removed only with `--deny`, because that grants access.
     pub(super) fn to_remove(&self) -> Result<Vec<AclFilter>, String> {
-        if self.user.is_empty() && self.resources.all().is_empty() {
-            return Err("name a --user or a resource; this would remove every ACL".to_owned());
+        if self.principals().is_empty() && self.resources.all().is_empty() {
+            return Err("name a --user, a --user-group or a resource; this would remove every ACL"
+                .to_owned());
         }
         let mut filters = self.to_list()?;
         for filter in &mut filters {
@@ -202,10 +217,10 @@ impl AclFlags {
                 permission: self.deny.then_some(Permission::Deny),
                 ..AclFilter::default()
             };
-            for user in or_any(&self.user) {
+            for principal in or_any(&self.principals()) {
                 for host in or_any(&self.host) {
                     filters.extend(or_any(&operations).into_iter().map(|operation| AclFilter {
-                        principal: user.as_ref().map(Principal::to_string),
+                        principal: principal.clone(),
                         host: host.clone(),
                         operation,
                         ..base.clone()

@@ -8,8 +8,9 @@ use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
+use super::user::groups::warn_unless_enforced;
 use crate::client::Admin;
-use crate::security::access::{Acl, AclFilter, NameMatch, Permission};
+use crate::security::access::{Acl, AclFilter, GROUP_PREFIX, NameMatch, Permission, Principal};
 use crate::types::risks::{self, Risk};
 use flags::AclFlags;
 use serde::Serialize;
@@ -37,6 +38,7 @@ pub(super) enum AclCommand {
 #[command(after_help = "Examples:\n  \
     purlin acl add --user alice --producer --topic orders\n  \
     purlin acl add --user bob --consumer --topic logs- --group bob- --prefix\n  \
+    purlin acl add --user-group devs --operation read --topic logs\n  \
     purlin acl add --user '*' --deny --operation all --topic '*' --host 10.9.0.0/16")]
 pub(super) struct AddArgs {
     #[command(flatten)]
@@ -117,8 +119,35 @@ fn state_risk(acls: &[Acl], permission: Permission, risk: Risk) {
     }
 }
 
+/// `--user` has always named a user, whatever its text.
+fn warn_of_groups_as_users(users: &[Principal]) {
+    if users.iter().any(|user| user.name().starts_with(GROUP_PREFIX)) {
+        warn("--user names a user, even if it begins with Group:; for a group, use --user-group");
+    }
+}
+
+/// Only a warning depends on the cluster's answer, so a failure is ignored.
+async fn warn_of_idle_acls(admin: &Admin, acls: &[Acl]) {
+    if acls.iter().any(|acl| acl.group().is_some())
+        && let Ok(stored) = admin.memberships().await
+    {
+        warn_unless_enforced(stored.as_ref());
+    }
+}
+
+/// Removing a user's ACLs must not pass for cutting it off.
+async fn warn_of_memberships(admin: &Admin, users: &[Principal]) {
+    let stored = admin.memberships().await.ok().flatten().filter(|stored| stored.is_enforced);
+    if stored.is_some_and(|stored| {
+        users.iter().any(|user| stored.groups_of(user.name()).next().is_some())
+    }) {
+        warn("the user keeps the rights of its groups; purlin user group list --user NAME");
+    }
+}
+
 async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
+    warn_of_groups_as_users(&args.acls.user);
     let admin = args.cluster.admin().await?;
     // Only for the count, so a failure must not prevent the change.
     let principal = acls
@@ -129,6 +158,7 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
         admin.acls(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
     state_risk(&acls, Permission::Deny, risks::ADD_DENY);
     admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    warn_of_idle_acls(&admin, &acls).await;
     let verb = match acls.iter().filter(|acl| before.contains(acl)).count() {
         0 => "added".to_owned(),
         old => format!("{old} existed already; added {} of", acls.len() - old),
@@ -138,8 +168,12 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let filters = args.acls.to_remove().map_err(Failure::Usage)?;
+    warn_of_groups_as_users(&args.acls.user);
     let admin = args.cluster.admin_to_change().await?;
     let acls = matching(&admin, &filters).await?;
+    if !args.acls.user.is_empty() {
+        warn_of_memberships(&admin, &args.acls.user).await;
+    }
     if acls.is_empty() {
         let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");
         return Err(Failure::new("no ACL matches", next));
@@ -165,6 +199,9 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
 
 async fn list(args: AddArgs) -> Result<(), Failure> {
     let filters = args.acls.to_list().map_err(Failure::Usage)?;
+    warn_of_groups_as_users(&args.acls.user);
     let admin = args.cluster.admin().await?;
-    print(&args.cluster.output, None, &matching(&admin, &filters).await?)
+    let acls = matching(&admin, &filters).await?;
+    warn_of_idle_acls(&admin, &acls).await;
+    print(&args.cluster.output, None, &acls)
 }

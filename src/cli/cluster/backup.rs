@@ -160,6 +160,7 @@ pub(super) fn contents_with(summary: &Summary, records: &str) -> String {
         (summary.share_groups, "share group"),
         (summary.schemas, "schema"),
         (summary.users, "user"),
+        (summary.memberships, "membership"),
         (summary.acls, "ACL"),
         (summary.quotas, "quota"),
     ];

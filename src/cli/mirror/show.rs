@@ -217,7 +217,12 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
     ];
     let counts = counts.map(|(count, noun)| counted(count, noun)).join(", ");
     let size = report.topics.iter().map(|it| it.bytes).sum::<Option<u64>>();
-    let size = size.map_or(String::new(), |it| format!("; {} per replica", bytes_for_people(it)));
+    let in_words = |bytes, is_estimate| {
+        format!("{}{}", if is_estimate { "about " } else { "" }, bytes_for_people(bytes))
+    };
+    let is_estimate = report.topics.iter().any(|topic| topic.is_estimate);
+    let size = size
+        .map_or(String::new(), |bytes| format!("; {} per replica", in_words(bytes, is_estimate)));
     let gaps = Vec::from_iter(report.gaps.iter().map(ToString::to_string));
     let others = report.not_copied.iter().filter(|it| !gaps.contains(it));
     let left =
@@ -230,7 +235,7 @@ fn report_as_text(args: &Named, report: &Report, dry_run: bool) -> Result<String
     }
     let rows = report.topics.iter().map(|it| {
         let mut row = json!(it);
-        row["size"] = json!(it.bytes.map(bytes_for_people));
+        row["size"] = json!(it.bytes.map(|bytes| in_words(bytes, it.is_estimate)));
         row
     });
     let rows = table(&["topic", "partitions", "records", "size"], &Vec::from_iter(rows))?;

@@ -28,7 +28,7 @@ use purlin_messages::types::tags::CREDENTIAL_TAG;
 use purlin_messages::types::tags::SUBJECT_ACLS_TAG;
 
 /// Items per request: few enough for one quick Raft entry.
-const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
+pub(super) const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;
 
 /// One mechanism of one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -264,7 +264,7 @@ impl Admin {
         Ok(())
     }
 
-    async fn alter_credentials(
+    pub(super) async fn alter_credentials(
         &self,
         upsertions: Vec<ScramCredentialUpsertion>,
         deletions: Vec<ScramCredentialDeletion>,

@@ -35,6 +35,7 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
     for acl in all_acls(call).await?.unwrap_or_default() {
         *counts.entry(acl.principal).or_default() += 1;
     }
+    let stored = call.session().await?.admin.memberships().await?.unwrap_or_default();
     let users = credentials.chunk_by(|a, b| a.user == b.user).collect();
     let page = params.page(users)?.map(|own| {
         let name = own.first().map_or("", |one| &one.user);
@@ -44,6 +45,7 @@ pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {
             "mechanisms": own.iter().map(|one| one.mechanism.name()).collect::<Vec<_>>(),
             "super_user": call.may.is_super_user(&principal),
             "acls": counts.get(principal.as_str()).unwrap_or(&0),
+            "groups": Vec::from_iter(stored.groups_of(name)),
         })
     });
     to_json(&json!({ "users": page }))
@@ -73,7 +75,12 @@ pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
             && (matches(&acl.principal) || matches(&acl.name))
     });
     shown.sort_by_key(|acl| &acl.principal);
-    to_json(&json!({ "acls": params.page(shown)?.map(acl_row), "enforced": all.is_some() }))
+    let has_groups = all.iter().flatten().any(|acl| acl.group().is_some());
+    to_json(&json!({
+        "acls": params.page(shown)?.map(acl_row),
+        "enforced": all.is_some(),
+        "ignores_groups": has_groups && !call.may.enforced().applies_groups,
+    }))
 }
 
 pub(super) async fn quotas(call: &Call<'_>) -> Result<String, Error> {

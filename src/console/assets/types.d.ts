@@ -80,7 +80,7 @@ export interface SearchProgress {
 }
 export interface SearchLine { record?: TopicRecord; progress?: SearchProgress; end?: string; error?: Maybe<Failure> }
 
-export interface User { name: string; mechanisms: string[]; super_user: boolean; acls: number }
+export interface User { name: string; mechanisms: string[]; super_user: boolean; acls: number; groups: string[] }
 export interface Acl {
   permission: string; principal: string; operation: string; resource_type: string; pattern_type: string; name: string; host: string
 }

@@ -27,6 +27,9 @@ pub const PLANNED_TAG: u32 = 10_101;
 pub const CONTROL_TAG: u32 = 10_200;
 /// The SCRAM APIs: a stored credential, for backups (docs/contributing/FORMAT.md).
 pub const CREDENTIAL_TAG: u32 = 10_200;
+/// DescribeUserScramCredentials: requests the memberships of groups, and carries them. An item of
+/// AlterUserScramCredentials: the group that its user joins or leaves.
+pub const MEMBERSHIP_TAG: u32 = 10_201;
 /// DescribeCluster: `cluster verify`.
 pub const VERIFY_TAG: u32 = 10_300;
 /// DescribeCluster: a request to the schema registry.

@@ -16,7 +16,8 @@ impl Handle {
         // An older controller could not decode the call.
         let image = self.image();
         let version = image.state().metadata_version();
-        version.require(Feature::Security, "this change").map_err(Error::Failed)?;
+        let feature = Change::feature_of(&changes).unwrap_or(Feature::Security);
+        version.require(feature, "this change").map_err(Error::Failed)?;
         let sets_password = changes.iter().any(|it| matches!(it, Change::SetCredential { .. }));
         if sets_password && image.state().access().decoy_key().is_none() {
             changes.push(Change::SetDecoyKey(Some(DecoyKey::generate())));

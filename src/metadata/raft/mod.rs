@@ -59,7 +59,6 @@ pub(super) use types::{LogId, Peer, Raft, node_id, raft_id};
 pub(super) use voter::Voter;
 
 use super::publisher::Publisher;
-use super::state::proposal::{Extension, Proposal};
 use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
@@ -227,7 +226,7 @@ fn access_logged(log: &LogStore, start: &Applied, ends: Opened) -> u64 {
     let is_other = |index: u64| {
         let payload = log.entry(index).ok().flatten().map(|entry| entry.payload);
         payload.is_some_and(|payload| {
-            !matches!(payload, EntryPayload::Normal(Proposal::Extension(Extension::AlterAccess(_))))
+            !matches!(payload, EntryPayload::Normal(proposal) if proposal.changes_access())
         })
     };
     let mut unapplied = start.last.next_index()..ends.last.next_index();

@@ -1,4 +1,4 @@
-//! ACLs, users and quotas in the metadata, and their records.
+//! ACLs, users, memberships and quotas in the metadata, and their records.
 //!
 //! A record's value is the change that sets the item. Its key is the change that removes it, which
 //! names the item and holds nothing else. Before `Feature::Security` there are no such records.
@@ -63,7 +63,7 @@ mod tests {
     use super::super::{Delta, forced, record};
     use super::*;
     use crate::security::access::{
-        Acl, DecoyKey, Entity, Quota, QuotaKind, ScramCredential, ScramMechanism,
+        Acl, DecoyKey, Entity, Membership, Quota, QuotaKind, ScramCredential, ScramMechanism,
     };
     use crate::types::NodeId;
     use std::collections::BTreeMap;
@@ -85,20 +85,32 @@ mod tests {
             Change::SetCredential { user: "a".to_owned(), mechanism, credential },
             Change::SetQuota(Quota { entity, kind, rate: kind.rate(value.into()).expect("valid") }),
             Change::SetDecoyKey(Some(DecoyKey([value; 32]))),
+            Change::AddMembership(Membership { user: "a".to_owned(), group: "g".to_owned() }),
         ]
     }
 
     #[test]
     fn the_stored_format_is_stable() {
-        let expected: [&[u8]; 4] = [
+        let expected: [&[u8]; 5] = [
             b"\x02\x00\x00\x01\x01t\x06User:a\x01*\x01\x01",
             b"\x02\x02\x01a\x01\x01\x01\x01\x02\x01\x02\xc8",
             b"\x02\x04\x01\x01\x01a\x01\x00\x00\x01\xfd\0\0\0\0\0\0\0\x40",
             &[&b"\x02\x06\x01"[..], &[2; 32]].concat(),
+            b"\x02\x07\x01a\x01g",
         ];
         for (item, bytes) in items(2).iter().zip(expected) {
             assert_eq!(codec::encode(VERSION, item), bytes, "{item}");
         }
+    }
+
+    #[test]
+    fn only_a_membership_needs_the_version_that_has_groups() {
+        use super::super::proposal::{Extension, Proposal};
+        use crate::types::version::Feature;
+        let feature =
+            |changes: &[Change]| Proposal::from(Extension::AlterAccess(changes.into())).feature();
+        assert_eq!(feature(&items(1)), Some(Feature::GroupPrincipals));
+        assert_eq!(feature(&items(1)[..4]), Some(Feature::Security));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
 use super::{Command, Delta, Response, State};
 use crate::security::access::Change;
+use crate::settings::broker::ACL_GROUPS_ENABLE;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
@@ -65,7 +66,9 @@ impl Proposal {
             Extension::AddTopicsWithPins(_)
             | Extension::AddPartitionsWithPins(_)
             | Extension::Rebalance(_) => Feature::Rebalance,
-            Extension::AlterAccess(_) => Feature::Security,
+            Extension::AlterAccess(changes) => {
+                Change::feature_of(changes).unwrap_or(Feature::Security)
+            }
             Extension::AdvanceBounds(command) => command.feature(),
             Extension::MoveLeaders(_) => Feature::SelfHealing,
             Extension::Bucket(change) => change.feature(),
@@ -74,6 +77,21 @@ impl Proposal {
             Extension::AddPartitionsAt(..) => Feature::IdempotencyKeys,
             Extension::Cleared(..) => Feature::HandoverRefusals,
         })
+    }
+
+    /// Whether it can take a right away from someone.
+    pub(crate) fn changes_access(&self) -> bool {
+        let Self::Extension(extension) = self else { return false };
+        match extension {
+            Extension::AlterAccess(_) => true,
+            Extension::Mirror(change) => matches!(change.step, super::mirror::Step::Access(_)),
+            Extension::SetConfigs(updates) => updates.iter().any(|update| {
+                let name = ACL_GROUPS_ENABLE.name;
+                update.before.get(name) != update.after.get(name)
+            }),
+            Extension::Cleared(_, proposal) => proposal.changes_access(),
+            _ => false,
+        }
     }
 
     /// As [`super::apply`]. An extension responds with one outcome per item, in the shape of

@@ -172,6 +172,7 @@ fn sasl(scope: &Scope<'_>, protocol: Protocol) -> Result<SaslSettings, Invalid> 
             issuer: broker::SASL_OAUTHBEARER_EXPECTED_ISSUER.get(scope),
             audiences: broker::SASL_OAUTHBEARER_EXPECTED_AUDIENCE.get(scope).unwrap_or_default(),
             user_claim: broker::SASL_OAUTHBEARER_SUB_CLAIM_NAME.get(scope),
+            groups_claim: broker::OAUTHBEARER_GROUPS_CLAIM_NAME.get(scope),
             clock_skew_s: broker::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS.get(scope),
         });
     Ok(SaslSettings {

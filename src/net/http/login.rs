@@ -4,12 +4,13 @@ use super::{Peer, Tls};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::metrics;
 use crate::security::access::{Principal, Rules, ScramMechanism, Session, audit};
-use crate::security::login::{BasicLogins, BasicRefusal, TokenValidator};
+use crate::security::login::{BasicLogins, BasicRefusal, Rejection, TokenValidator};
 use crate::security::tls::{Acceptor, MappingRules, Secret};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const TOKEN_BYTES_MAX: usize = 16 * 1024;
+/// A token that lists many groups is large. This is more than SASL accepts by default.
+const TOKEN_BYTES_MAX: usize = 48 * 1024;
 
 /// Gives `None` until a restarted node has replayed its log, because it may know a deleted user.
 pub type CurrentRules<'a> = &'a (dyn Fn() -> Option<Arc<Rules>> + Sync);
@@ -119,15 +120,17 @@ impl Guard {
             let end_ms = peer.not_after?.saturating_mul(1000);
             // A connection can outlast the certificate that it began with.
             (SystemClock.now().0 <= end_ms)
-                .then(|| (Principal::user(&user), Validity::Until(end_ms)))
+                .then(|| self.login(Principal::user(&user), peer.ip(), Validity::Until(end_ms)))
         };
-        let (principal, validity) = match offered.or_else(certified) {
-            Some(login) => login,
-            None if self.needs_login => return Err(unauthenticated(&self.advice())),
-            None => (Principal::anonymous(), Validity::Unlimited),
-        };
-        let session = Session { principal, address: peer.ip(), listener: self.name.into() };
-        Ok(Login { session, validity })
+        match offered.or_else(certified) {
+            Some(login) => Ok(login),
+            None if self.needs_login => Err(unauthenticated(&self.advice())),
+            None => Ok(self.login(Principal::anonymous(), peer.ip(), Validity::Unlimited)),
+        }
+    }
+
+    fn login(&self, principal: Principal, address: IpAddr, validity: Validity) -> Login {
+        Login { session: Session::new(principal, address, self.name.into()), validity }
     }
 
     fn advice(&self) -> String {
@@ -146,19 +149,12 @@ impl Guard {
         rules: CurrentRules<'_>,
         address: IpAddr,
         header: &[u8],
-    ) -> Result<Option<(Principal, Validity)>, LoginError> {
+    ) -> Result<Option<Login>, LoginError> {
         let bearer = header.split_at_checked(7).filter(|it| it.0.eq_ignore_ascii_case(b"bearer "));
         if let Some((_, token)) = bearer {
             let Some(tokens) = &self.tokens else { return Ok(None) };
-            let token = std::str::from_utf8(token).ok().filter(|it| it.len() <= TOKEN_BYTES_MAX);
-            let token = Secret::new(token.unwrap_or_default().trim());
-            tokens.learn_key_of(&token).await;
-            let now_ms = SystemClock.now().0;
-            return match tokens.validate(&token, now_ms) {
-                Ok(login) => {
-                    let end_ms = now_ms.saturating_add_unsigned(login.valid_ms.unwrap_or(u64::MAX));
-                    Ok(Some((Principal::user(&login.user), Validity::Until(end_ms))))
-                }
+            return match self.with_token(tokens, address, token).await {
+                Ok(login) => Ok(Some(login)),
                 Err(rejection) => {
                     metrics::authentication_failed("bearer", rejection.reason);
                     let (user, cause) = (rejection.user.as_deref(), &rejection.message);
@@ -170,10 +166,38 @@ impl Guard {
         let Some(passwords) = &self.passwords else { return Ok(None) };
         let rules = rules().ok_or(LoginError::Starting)?;
         match passwords.check(address, &rules, header).await {
-            Ok(login) => Ok(Some((Principal::user(&login.user), Validity::Password(rules)))),
+            Ok(login) => Ok(Some(self.login(
+                Principal::user(&login.user),
+                address,
+                Validity::Password(rules),
+            ))),
             Err(BasicRefusal::Wrong) => Err(unauthenticated("wrong user name or password")),
             Err(BasicRefusal::Throttled) => Err(LoginError::Throttled),
             Err(BasicRefusal::Busy) => Err(LoginError::Busy),
         }
+    }
+
+    async fn with_token(
+        &self,
+        tokens: &Arc<TokenValidator>,
+        address: IpAddr,
+        token: &[u8],
+    ) -> Result<Login, Rejection> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(Rejection::malformed(&format!(
+                "the token has {} bytes, and the limit is {TOKEN_BYTES_MAX}; have the identity \
+                 provider list fewer groups",
+                token.len()
+            )));
+        }
+        let token = Secret::new(std::str::from_utf8(token).unwrap_or_default().trim());
+        tokens.learn_key_of(&token).await;
+        let now_ms = SystemClock.now().0;
+        let verified = tokens.validate(&token, now_ms)?;
+        let end_ms = now_ms.saturating_add_unsigned(verified.valid_ms.unwrap_or(u64::MAX));
+        let mut login =
+            self.login(Principal::user(&verified.user), address, Validity::Until(end_ms));
+        login.session.groups = verified.groups;
+        Ok(login)
     }
 }

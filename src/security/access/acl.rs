@@ -141,7 +141,7 @@ pub struct Acl {
     pub resource_type: ResourceType,
     pub pattern_type: PatternType,
     pub name: String,
-    /// `User:NAME`, or `User:*` for everyone.
+    /// `User:NAME`, `User:*` for everyone, or `Group:NAME`.
     pub principal: String,
     /// An address, a CIDR range, or `*`.
     pub host: String,
@@ -193,6 +193,7 @@ impl Acl {
         if self.pattern_type == PatternType::Prefixed && self.name.ends_with(WILDCARD) {
             return Err("a prefix needs no *; for all names, use '*' without --prefix".to_owned());
         }
+        self.group().map_or(Ok(()), super::check_group_name)?;
         let used: &[Operation] = match self.resource_type {
             ResourceType::Topic => &[O::Read, O::Write, O::Create, O::Delete, O::Alter],
             ResourceType::Group => &[O::Read, O::Delete],
@@ -212,6 +213,11 @@ impl Acl {
                 Err(format!("no request needs {} on a {}", self.operation, self.resource_type))
             }
         }
+    }
+
+    /// The group of users that it is for, if it is for one.
+    pub fn group(&self) -> Option<&str> {
+        self.principal.strip_prefix(super::GROUP_PREFIX)
     }
 
     /// Whether the pattern selects a resource of this name.

@@ -67,7 +67,9 @@ pub(super) fn denied(
     resource: Resource<'_>,
     request: &str,
     decision: Decision<'_>,
+    omits_groups: bool,
 ) {
+    const OMITTED: &str = "; the token omits some of its groups, so each group's Deny applies";
     metrics::denied(resource.kind.name(), operation.name());
     if Allowance::take(&DENIALS, "access denied") {
         tracing::info!(
@@ -79,7 +81,7 @@ pub(super) fn denied(
             operation = operation.name(),
             resource_type = resource.kind.name(),
             resource = excerpt(resource.name),
-            reason = decision.reason().as_str(),
+            reason = (decision.reason() + if omits_groups { OMITTED } else { "" }).as_str(),
             "access denied"
         );
     }

@@ -1,9 +1,12 @@
 //! All ACLs, indexed by pattern and principal, so that a decision takes a few map lookups.
 
 use super::acl::Hosts;
-use super::{Acl, Operation, PatternType, Resource, ResourceType, Session, WILDCARD};
+use super::{
+    Acl, Enforced, GROUP_PREFIX, Operation, PatternType, Permission, Resource, ResourceType,
+    Session, WILDCARD,
+};
 use rpds::RedBlackTreeMapSync as Map;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
@@ -15,16 +18,31 @@ pub(super) struct Pattern(Map<Arc<str>, Map<Arc<Acl>, Hosts>>);
 
 impl Pattern {
     /// The ACLs that decide this operation for this sender.
-    pub(super) fn deciding(
-        &self,
+    pub(super) fn deciding<'a>(
+        &'a self,
+        enforced: Enforced<'_>,
         session: &Session,
         operation: Operation,
-    ) -> impl Iterator<Item = &Acl> {
+    ) -> impl Iterator<Item = &'a Acl> {
         let own = [session.principal.as_str(), EVERYONE].map(|name| self.0.get(name));
+        let groups = enforced.applies_groups.then(|| self.of_groups());
+        let of_groups = groups.into_iter().flatten().flat_map(move |(group, acls)| {
+            let is_member = enforced.is_member(session, group);
+            // A group that the token omits must not take its Deny with it.
+            let may_be_member = is_member || session.groups.is_incomplete();
+            let acls = may_be_member.then_some(acls).into_iter().flatten();
+            acls.filter(move |(acl, _)| is_member || acl.permission == Permission::Deny)
+        });
         let address = session.address;
-        own.into_iter().flatten().flatten().filter_map(move |(acl, hosts)| {
+        own.into_iter().flatten().flatten().chain(of_groups).filter_map(move |(acl, hosts)| {
             (acl.covers(operation) && hosts.contains(address)).then_some(&**acl)
         })
+    }
+
+    /// By the group's name. A pattern has few groups, while a token may list hundreds.
+    fn of_groups(&self) -> impl Iterator<Item = (&str, &Map<Arc<Acl>, Hosts>)> {
+        let from_prefix = self.0.range::<str, _>((Included(GROUP_PREFIX), Unbounded));
+        from_prefix.map_while(|(name, acls)| Some((name.strip_prefix(GROUP_PREFIX)?, acls)))
     }
 }
 
@@ -33,18 +51,20 @@ impl Pattern {
 pub struct Acls {
     patterns: Map<(ResourceType, PatternType), Map<Arc<str>, Pattern>>,
     count: usize,
+    /// How many of them are for groups.
+    group_count: usize,
     /// The sum of the ACLs' hashes.
     revision: u64,
 }
 
-fn hash(acl: &Acl) -> u64 {
+pub(super) fn hash(item: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    acl.hash(&mut hasher);
+    item.hash(&mut hasher);
     hasher.finish()
 }
 
 /// Changes the value under `key`, which starts as the default. Drops it if it ends as the default.
-fn update<K: Ord + Clone, V: Clone + Default + PartialEq, T>(
+pub(super) fn update<K: Ord + Clone, V: Clone + Default + PartialEq, T>(
     map: &mut Map<K, V>,
     key: K,
     change: impl FnOnce(&mut V) -> T,
@@ -65,6 +85,11 @@ impl Acls {
         self.count
     }
 
+    /// Whether any of them is for a group.
+    pub fn has_groups(&self) -> bool {
+        self.group_count > 0
+    }
+
     /// Differs between different sets. Not stable across releases.
     pub fn revision(&self) -> u64 {
         self.revision
@@ -82,10 +107,11 @@ impl Acls {
         own.is_some_and(|own| own.contains_key(acl))
     }
 
-    pub fn insert(&mut self, acl: &Acl) {
+    pub(super) fn insert(&mut self, acl: &Acl) {
         if !self.contains(acl) {
             self.change(acl, |own| own.insert_mut(Arc::new(acl.clone()), Hosts::parse(&acl.host)));
             self.count += 1;
+            self.group_count += usize::from(acl.group().is_some());
             self.revision = self.revision.wrapping_add(hash(acl));
         }
     }
@@ -93,6 +119,7 @@ impl Acls {
     pub(super) fn remove(&mut self, acl: &Acl) {
         if self.change(acl, |own| own.remove_mut(acl)) {
             self.count -= 1;
+            self.group_count -= usize::from(acl.group().is_some());
             self.revision = self.revision.wrapping_sub(hash(acl));
         }
     }

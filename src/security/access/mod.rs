@@ -1,10 +1,11 @@
 //! Principals, ACL decisions, quotas and the audit log.
 //!
-//! [`Rules`] is the replicated part: ACLs, users and quotas. [`Policy`] is one node's settings,
-//! and decides requests by those rules. Both are pure; [`audit`] and [`Meters`] read the clock.
+//! [`Rules`] is the replicated part: ACLs, users, memberships and quotas. [`Policy`] is one node's
+//! settings, and decides requests by those rules. Both are pure; [`audit`] and [`Meters`] read the clock.
 
 mod acl;
 pub mod audit;
+mod groups;
 mod index;
 mod meters;
 mod policy;
@@ -25,10 +26,18 @@ pub use acl::Permission;
 pub use acl::Resource;
 pub use acl::ResourceType;
 pub use acl::WILDCARD;
+pub use groups::GROUP_PREFIX;
+pub use groups::Membership;
+pub use groups::MembershipList;
+pub use groups::Memberships;
+pub use groups::TokenGroups;
+pub use groups::check_group_name;
+pub use groups::check_member_name;
 pub use index::Acls;
 pub use meters::Meters;
 pub use policy::AUTHORIZERS;
 pub use policy::Decision;
+pub use policy::Enforced;
 pub use policy::Policy;
 pub use quota::Entity;
 pub use quota::EntityName;

@@ -1,8 +1,8 @@
 //! Decides requests as Kafka's StandardAuthorizer does (KIP-801).
 
 use super::{
-    Acl, Acls, Operation, PatternType, Permission, Principal, Resource, ResourceType, Rules,
-    Session, WILDCARD, audit,
+    Acl, Operation, PatternType, Permission, Principal, Resource, ResourceType, Rules, Session,
+    WILDCARD, audit,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -21,6 +21,31 @@ pub struct Policy {
     is_enabled: bool,
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
+}
+
+/// The rules as one node enforces them at one moment.
+#[derive(Debug, Clone, Copy)]
+pub struct Enforced<'a> {
+    pub rules: &'a Rules,
+    /// Otherwise an ACL for a group matches nobody.
+    pub applies_groups: bool,
+}
+
+impl Enforced<'_> {
+    /// Changes whenever a decision about the same session may change.
+    pub fn revision(self) -> u64 {
+        let acls = self.rules.acls().revision();
+        match self.applies_groups {
+            true => acls.wrapping_add(self.rules.memberships().revision()).wrapping_add(1),
+            false => acls,
+        }
+    }
+
+    /// Whether the caller is known to be in the group, by its token or by a stored membership.
+    pub fn is_member(self, session: &Session, group: &str) -> bool {
+        session.groups.contains(group)
+            || self.rules.memberships().has(session.principal.name(), group)
+    }
 }
 
 /// An outcome and its reason, in order of precedence.
@@ -82,7 +107,7 @@ impl Policy {
 
     pub fn decide<'a>(
         &self,
-        acls: &'a Acls,
+        enforced: Enforced<'a>,
         session: &Session,
         operation: Operation,
         resource: Resource<'_>,
@@ -91,9 +116,9 @@ impl Policy {
             return if self.is_enabled { Decision::SuperUser } else { Decision::NoAuthorizer };
         }
         let (mut is_protected, mut allowed_by) = (false, None);
-        for pattern in acls.selecting(resource) {
+        for pattern in enforced.rules.acls().selecting(resource) {
             is_protected = true;
-            for acl in pattern.deciding(session, operation) {
+            for acl in pattern.deciding(enforced, session, operation) {
                 if acl.permission == Permission::Deny {
                     return Decision::Acl(acl);
                 }
@@ -110,26 +135,27 @@ impl Policy {
     /// Decides silently, as for the items of a listing.
     pub fn allows(
         &self,
-        rules: &Rules,
+        enforced: Enforced<'_>,
         session: &Session,
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        self.decide(rules.acls(), session, operation, resource).is_allowed()
+        self.decide(enforced, session, operation, resource).is_allowed()
     }
 
     /// Decides, and audits a denial. `request` names the API or route.
     pub fn authorize(
         &self,
-        rules: &Rules,
+        enforced: Enforced<'_>,
         session: &Session,
         operation: Operation,
         resource: Resource<'_>,
         request: &str,
     ) -> bool {
-        let decision = self.decide(rules.acls(), session, operation, resource);
+        let decision = self.decide(enforced, session, operation, resource);
         if !decision.is_allowed() {
-            audit::denied(session, operation, resource, request, decision);
+            let omits_groups = enforced.applies_groups && session.groups.is_incomplete();
+            audit::denied(session, operation, resource, request, decision, omits_groups);
         }
         decision.is_allowed()
     }
@@ -137,16 +163,18 @@ impl Policy {
     /// Whether the operation is allowed on some resource of a type, existing or not (KIP-679).
     pub fn allows_any(
         &self,
-        rules: &Rules,
+        enforced: Enforced<'_>,
         session: &Session,
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
         // No real name contains it, so only prefixes and the wildcard select a name that does.
         const UNNAMED: &str = "\0";
-        let allows = |name: &str| self.allows(rules, session, operation, Resource { kind, name });
-        let patterns = rules.acls().of_type(kind);
-        let mut candidates = patterns.flat_map(|pattern| pattern.deciding(session, operation));
+        let allows =
+            |name: &str| self.allows(enforced, session, operation, Resource { kind, name });
+        let patterns = enforced.rules.acls().of_type(kind);
+        let mut candidates =
+            patterns.flat_map(|pattern| pattern.deciding(enforced, session, operation));
         allows(UNNAMED)
             || candidates.any(|acl| match acl.pattern_type {
                 PatternType::Literal => acl.name != WILDCARD && allows(&acl.name),

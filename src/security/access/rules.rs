@@ -1,9 +1,10 @@
-//! The replicated security state: ACLs, users and quotas.
+//! The replicated security state: ACLs, users, memberships and quotas.
 
 use super::{
-    Acl, Acls, DecoyKey, Entity, EntityName, Limit, Quota, QuotaKind, Rate, ScramCredential,
-    ScramMechanism,
+    Acl, Acls, DecoyKey, Entity, EntityName, Limit, Membership, Memberships, Quota, QuotaKind,
+    Rate, ScramCredential, ScramMechanism,
 };
+use crate::types::version::Feature;
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -21,9 +22,18 @@ pub enum Change {
     SetQuota(Quota),
     RemoveQuota { entity: Entity, kind: QuotaKind },
     SetDecoyKey(Option<DecoyKey>),
+    AddMembership(Membership),
+    RemoveMembership(Membership),
 }
 
 impl Change {
+    /// The feature that must be enabled before these changes are proposed.
+    pub fn feature_of(changes: &[Self]) -> Option<Feature> {
+        let is_membership =
+            |change: &Self| matches!(change, Self::AddMembership(_) | Self::RemoveMembership(_));
+        changes.iter().any(is_membership).then_some(Feature::GroupPrincipals)
+    }
+
     /// The change that removes what this one sets.
     pub fn removal(&self) -> Self {
         match self.clone() {
@@ -33,6 +43,7 @@ impl Change {
             }
             Self::SetQuota(Quota { entity, kind, .. }) => Self::RemoveQuota { entity, kind },
             Self::SetDecoyKey(_) => Self::SetDecoyKey(None),
+            Self::AddMembership(membership) => Self::RemoveMembership(membership),
             removal => removal,
         }
     }
@@ -55,6 +66,8 @@ impl fmt::Display for Change {
             }
             Self::RemoveQuota { entity, kind } => write!(f, "remove {} of {entity}", kind.key()),
             Self::SetDecoyKey(_) => write!(f, "set the decoy key"),
+            Self::AddMembership(membership) => write!(f, "add membership: {membership}"),
+            Self::RemoveMembership(membership) => write!(f, "remove membership: {membership}"),
         }
     }
 }
@@ -66,6 +79,7 @@ pub struct Rules {
     credentials: Map<(String, ScramMechanism), ScramCredential>,
     quotas: Map<(QuotaKind, Entity), Rate>,
     decoy_key: Option<DecoyKey>,
+    memberships: Memberships,
 }
 
 impl Rules {
@@ -86,6 +100,8 @@ impl Rules {
                 self.quotas.remove_mut(&(kind, entity));
             }
             Change::SetDecoyKey(key) => self.decoy_key = key,
+            Change::AddMembership(membership) => self.memberships.insert(membership),
+            Change::RemoveMembership(membership) => self.memberships.remove(&membership),
         }
     }
 
@@ -106,10 +122,16 @@ impl Rules {
             let set = |rules: &Self| rules.decoy_key.map(|key| Change::SetDecoyKey(Some(key)));
             each(set(self), set(after));
         }
+        let [old, new] = [self, after].map(|rules| rules.memberships.iter().map(|one| (one, &())));
+        diff(old, new, &mut each, |membership, ()| Change::AddMembership(membership.clone()));
     }
 
     pub fn acls(&self) -> &Acls {
         &self.acls
+    }
+
+    pub fn memberships(&self) -> &Memberships {
+        &self.memberships
     }
 
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {

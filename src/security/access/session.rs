@@ -1,5 +1,6 @@
 //! Who sends a request.
 
+use super::TokenGroups;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,4 +48,13 @@ pub struct Session {
     pub address: IpAddr,
     /// The name of the listener that accepted the connection.
     pub listener: Arc<str>,
+    /// Stored memberships are not among them, because each decision reads the current ones.
+    pub groups: TokenGroups,
+}
+
+impl Session {
+    /// For a login without a token.
+    pub fn new(principal: Principal, address: IpAddr, listener: Arc<str>) -> Self {
+        Self { principal, address, listener, groups: TokenGroups::default() }
+    }
 }

@@ -37,11 +37,20 @@ fn policy(allows_without_acls: &'static str) -> Policy {
 
 fn session(user: &str, address: &str) -> Session {
     let address = address.parse().expect("an address");
-    Session { principal: Principal::user(user), address, listener: "TEST".into() }
+    Session::new(Principal::user(user), address, "TEST".into())
+}
+
+fn enforced(rules: &Rules) -> Enforced<'_> {
+    Enforced { rules, applies_groups: true }
 }
 
 fn allows(rules: &Rules, user: &str, operation: Operation, topic: &str) -> bool {
-    policy("false").allows(rules, &session(user, "10.0.0.1"), operation, Resource::topic(topic))
+    policy("false").allows(
+        enforced(rules),
+        &session(user, "10.0.0.1"),
+        operation,
+        Resource::topic(topic),
+    )
 }
 
 #[test]
@@ -51,6 +60,75 @@ fn a_super_user_beats_a_deny_and_a_deny_beats_an_allow() {
     assert!(!allows(&rules, "a", Write, "logs"));
     assert!(allows(&rules, "root", Write, "logs") && allows(&rules, "CN=a,O=b", Write, "logs"));
     assert!(!allows(&rules, "b", Read, "logs") && !allows(&rules, "a", Read, "logs2"));
+}
+
+fn group_acl(permission: Permission, group: &str, operation: Operation, name: &str) -> Acl {
+    Acl { principal: format!("Group:{group}"), ..acl(permission, "", operation, name) }
+}
+
+fn membership(user: &str, group: &str) -> Membership {
+    Membership { user: user.to_owned(), group: group.to_owned() }
+}
+
+#[test]
+fn a_deny_for_any_of_a_callers_principals_wins() {
+    let mut rules = rules([
+        group_acl(Allow, "devs", All, "lo+"),
+        group_acl(Deny, "interns", Write, "logs"),
+        acl(Deny, "b", Read, "logs"),
+        acl(Allow, "c", Write, "logs"),
+    ]);
+    rules.apply(Change::AddMembership(membership("a", "devs")));
+    rules.apply(Change::AddMembership(membership("c", "interns")));
+    let may = |user, groups: &[&str], operation| {
+        let groups = TokenGroups::new(groups.iter().copied(), false);
+        let session = Session { groups, ..session(user, "::1") };
+        policy("false").allows(enforced(&rules), &session, operation, Resource::topic("logs"))
+    };
+    assert!(may("a", &[], Write) && !may("a", &["interns"], Write));
+    assert!(may("b", &["devs"], Write) && !may("b", &["devs"], Read));
+    assert!(!may("c", &[], Write) && !may("c", &["devs"], Write) && may("c", &["devs"], Read));
+    assert!(!may("devs", &[], Read) && !may("Group:devs", &[], Read) && !may("d", &["dev"], Read));
+    assert!(may("root", &["interns"], Write));
+    let member = session("a", "::1");
+    assert!(policy("false").allows_any(enforced(&rules), &member, Write, ResourceType::Topic));
+}
+
+#[test]
+fn without_the_setting_an_acl_for_a_group_matches_nobody() {
+    let mut rules = rules([
+        group_acl(Allow, "devs", Read, "t"),
+        group_acl(Deny, "devs", Write, "t"),
+        acl(Allow, "a", Write, "t"),
+    ]);
+    let mut revisions = vec![enforced(&rules).revision()];
+    rules.apply(Change::AddMembership(membership("a", "devs")));
+    let session = Session { groups: TokenGroups::new(["devs"], true), ..session("a", "::1") };
+    for applies_groups in [false, true] {
+        let enforced = Enforced { rules: &rules, applies_groups };
+        let may = |what| policy("true").allows(enforced, &session, what, Resource::topic("t"));
+        assert_eq!([may(Read), may(Write)], [applies_groups, !applies_groups]);
+        assert!(!revisions.contains(&enforced.revision()));
+        revisions.push(enforced.revision());
+    }
+}
+
+#[test]
+fn a_token_that_omits_groups_gets_each_deny_and_no_further_allow() {
+    let rules = rules([
+        acl(Allow, "a", All, "a+"),
+        group_acl(Deny, "interns", Read, "a-payroll"),
+        group_acl(Allow, "devs", Read, "logs"),
+        group_acl(Allow, "ops", Read, "alerts"),
+    ]);
+    for is_incomplete in [false, true] {
+        let groups = TokenGroups::new(["ops"], is_incomplete);
+        let session = Session { groups, ..session("a", "::1") };
+        let reads =
+            |name| policy("false").allows(enforced(&rules), &session, Read, Resource::topic(name));
+        assert!(reads("a-open") && reads("alerts") && !reads("logs"));
+        assert_eq!(reads("a-payroll"), !is_incomplete);
+    }
 }
 
 #[test]
@@ -67,8 +145,9 @@ fn an_allow_implies_describe_and_a_deny_does_not() {
 #[test]
 fn everyone_is_allowed_only_where_nobody_has_an_acl() {
     let rules = rules([acl(Allow, "a", Read, "private-+")]);
-    let allows =
-        |topic| policy("true").allows(&rules, &session("b", "::1"), Write, Resource::topic(topic));
+    let allows = |topic| {
+        policy("true").allows(enforced(&rules), &session("b", "::1"), Write, Resource::topic(topic))
+    };
     assert!(allows("public") && !allows("private-1"));
 }
 
@@ -83,8 +162,12 @@ fn hosts_are_addresses_or_ranges() {
     ];
     for (host, address, expected) in cases {
         let rules = rules([Acl { host: host.to_owned(), ..acl(Allow, "a", Read, "t") }]);
-        let allowed =
-            policy("false").allows(&rules, &session("a", address), Read, Resource::topic("t"));
+        let allowed = policy("false").allows(
+            enforced(&rules),
+            &session("a", address),
+            Read,
+            Resource::topic("t"),
+        );
         assert_eq!(allowed, expected, "{host} and {address}");
     }
     for host in ["example.com", "10.0.0.0/33", ""] {
@@ -96,7 +179,7 @@ fn hosts_are_addresses_or_ranges() {
 fn write_on_some_topic_needs_an_allow_that_no_deny_covers() {
     let any = |acls: &[Acl]| {
         let (rules, session) = (rules(acls.to_vec()), session("a", "::1"));
-        policy("false").allows_any(&rules, &session, Write, ResourceType::Topic)
+        policy("false").allows_any(enforced(&rules), &session, Write, ResourceType::Topic)
     };
     assert!(!any(&[]) && !any(&[acl(Allow, "a", Read, "*"), acl(Allow, "b", Write, "*")]));
     assert!(any(&[acl(Allow, "a", Write, "ab+"), acl(Deny, "a", Write, "ab")]));

@@ -35,3 +35,9 @@ pub(crate) const AUDIT_LINES_PER_SECOND_MAX: u32 = 100;
 
 /// Characters of one field of an audit line.
 pub(crate) const AUDIT_TEXT_CHARS_MAX: usize = 4096;
+
+/// Groups that are taken from one token. A token with more counts as one that omits some.
+pub(crate) const TOKEN_GROUPS_MAX: usize = 1024;
+
+/// Bytes of their names together. They must fit into the frame that opens a stream in a tunnel.
+pub(crate) const TOKEN_GROUP_BYTES_MAX: usize = 40 * 1024;

@@ -1,7 +1,7 @@
 //! The server's side of one SASL exchange. It decides, and leaves slow checks to its caller.
 
 use super::{Mechanism, oauth, plain, scram};
-use crate::security::access::{ScramCredential, ScramMechanism};
+use crate::security::access::{ScramCredential, ScramMechanism, TokenGroups};
 use crate::security::tls::Secret;
 
 /// Why a login failed.
@@ -43,6 +43,13 @@ pub struct Login {
     pub user: String,
     /// How long the credential stays valid, if it expires.
     pub valid_ms: Option<u64>,
+    pub groups: TokenGroups,
+}
+
+impl Login {
+    fn with_password(user: String) -> Self {
+        Self { user, valid_ms: None, groups: TokenGroups::default() }
+    }
 }
 
 /// The state between two messages of the client.
@@ -104,7 +111,7 @@ impl Exchange {
             }
             Self::Challenged(challenge) => challenge
                 .verify(message)
-                .map(|reply| Step::Accept(reply, Login { user: challenge.user, valid_ms: None })),
+                .map(|reply| Step::Accept(reply, Login::with_password(challenge.user))),
             Self::Begun(Mechanism::Plain) => {
                 plain::parse(message).map(|(user, password)| Step::CheckPassword { user, password })
             }
@@ -120,7 +127,7 @@ impl Step {
     /// The reply is empty, because old versions of franz-go fail on any other.
     pub fn after_password(user: String, matches: bool) -> Self {
         if matches {
-            Self::Accept(Vec::new(), Login { user, valid_ms: None })
+            Self::Accept(Vec::new(), Login::with_password(user))
         } else {
             Self::Reject(Rejection::bad_credentials(&user))
         }

@@ -20,6 +20,7 @@ pub fn sasl(data: &[u8]) {
         issuer: None,
         audiences: Vec::new(),
         user_claim: "sub".to_owned(),
+        groups_claim: "groups".to_owned(),
         clock_skew_s: 0,
     };
     let keys = jwks::parse_keys(KEYS.as_bytes()).expect("invariant: the document is valid");

@@ -1,7 +1,7 @@
 //! Verifies JSON Web Tokens with an identity provider's published keys (KIP-768).
 
 use super::signing_key::{Key, decode_base64, is_supported};
-use super::{Location, Login, Rejection};
+use super::{Location, Login, Rejection, groups_claim};
 use crate::env::spawn;
 use crate::env::sync::RwLock;
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
@@ -26,6 +26,8 @@ pub struct TokenSettings {
     pub audiences: Vec<String>,
     /// The claim that holds the user name.
     pub user_claim: String,
+    /// The claim that lists the user's groups.
+    pub groups_claim: String,
     pub clock_skew_s: u64,
 }
 
@@ -159,7 +161,8 @@ pub(super) fn validate(
     let left_ms = check_parties(settings, &claims)
         .and_then(|()| time_left_ms(settings, &claims, now_ms))
         .map_err(|rejection| rejection.of(user))?;
-    Ok(Login { user: user.to_owned(), valid_ms: Some(left_ms) })
+    let groups = groups_claim::read(&claims, &settings.groups_claim);
+    Ok(Login { user: user.to_owned(), valid_ms: Some(left_ms), groups })
 }
 
 fn invalid(message: impl Into<String>) -> Rejection {

@@ -4,6 +4,7 @@ mod basic;
 mod client;
 mod exchange;
 pub mod fuzz;
+mod groups_claim;
 mod guesses;
 mod http;
 mod jwks;

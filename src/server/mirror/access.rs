@@ -1,20 +1,21 @@
-//! Copies ACLs, and the users of a Purlin source. It changes only those that it has added.
+//! Copies ACLs, and the users and memberships of a Purlin source. It changes only those that it has added.
 //!
 //! One that an earlier mirror or the operator added is named when the source revokes it, and not removed:
 //! its team may have moved here, and be cleaning up at the source.
 
-use super::items::Item;
+use super::items::{Item, Standing};
 use super::source::{Source, Topics, is_denied};
-use super::{Result, Task, readiness, visibility};
+use super::{Result, Task, memberships, readiness, visibility};
 use crate::client;
 use crate::client::bulk::or_empty;
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::mirror::{Mirror, Notes, Phase, Sheet, Step};
 use crate::security::access::{
-    Acl, AclFilter, Change, DecoyKey, Operation, PatternType, Permission, Principal, ResourceType,
-    Rules, ScramCredential, ScramMechanism, WILDCARD,
+    Acl, AclFilter, Change, DecoyKey, Membership, Operation, PatternType, Permission, Principal,
+    ResourceType, Rules, ScramCredential, ScramMechanism, WILDCARD,
 };
 use crate::types::text::shell_word;
+use crate::types::version::Feature;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why an ACL of the source stays there.
@@ -78,6 +79,7 @@ impl<'a> Plan<'a> {
     fn new(mirror: &'a Mirror, rules: &'a Rules, shared: &Notes) -> Self {
         let users = rules.credentials().map(|(user, ..)| format!("user:{user}"));
         let present = users.chain(rules.acls().iter().map(|it| name_of(it)));
+        let present = present.chain(rules.memberships().iter().map(memberships::name_of));
         let shared =
             present.filter(|it| shared.contains_key(it)).map(|it| (it, String::new())).collect();
         Self { mirror, rules, shared, changes: Vec::new(), items: Vec::new() }
@@ -127,6 +129,27 @@ impl<'a> Plan<'a> {
         for name in kept.filter(follows).filter(is_relevant).map(name_of) {
             let cause = "the source has removed it, but this mirror did not add it; remove it here with purlin acl remove";
             self.items.extend(self.shared.contains_key(&name).then(|| Item::left_out(name, cause)));
+        }
+    }
+
+    fn memberships(&mut self, theirs: &BTreeSet<Membership>, added: &Notes, can_store: bool) {
+        let administers = |acl: &&Acl| {
+            acl.resource_type == ResourceType::Cluster
+                && acl.permission == Permission::Allow
+                && exclusion(acl).is_some()
+        };
+        let acls = self.rules.acls().iter().map(|acl| &**acl);
+        let target = memberships::Target {
+            own: self.rules.memberships(),
+            added,
+            shared: &self.shared,
+            administrators: acls.filter(administers).filter_map(Acl::group).collect(),
+            can_store,
+        };
+        let (changes, items) = target.follow(theirs);
+        self.changes.extend(changes);
+        for item in items {
+            if item.state == Standing::Equal { self.share(item) } else { self.items.push(item) }
         }
     }
 
@@ -199,23 +222,46 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// A mirror that does not exist yet, with what it would take for its own.
+#[derive(Default)]
+pub(super) struct Preview {
+    pub(super) mirror: Mirror,
+    pub(super) added_memberships: Notes,
+}
+
 /// With a `preview` of a mirror that does not exist yet, it changes nothing.
 pub(super) async fn copy(
     task: &Task,
     source: &Source,
     topics: &Topics,
-    preview: Option<&Mirror>,
+    preview: Option<&Preview>,
 ) -> Result<Vec<Item>> {
     if source.settings.without_access {
         return Ok(Vec::new());
     }
     let any = AclFilter::default();
-    let (acls, users) = futures::join!(source.admin.acls(&any), source.admin.export_users());
+    let (acls, users, members) = futures::join!(
+        source.admin.acls(&any),
+        source.admin.export_users(),
+        Box::pin(memberships::read(source))
+    );
     source.confirm().await?;
     let (image, policy) = (task.node.image(), task.node.host.config.access_policy());
     let shared = image.state().mirrors().rights_shared_with(&source.id);
-    let mut plan =
-        Plan::new(preview.map_or_else(|| task.mirror(&image), Ok)?, image.state().access(), shared);
+    let (mirror, added) = match preview {
+        Some(preview) => (&preview.mirror, &preview.added_memberships),
+        None => (
+            task.mirror(&image)?,
+            image.state().mirrors().notes(&task.name, Sheet::AddedMemberships),
+        ),
+    };
+    let mut plan = Plan::new(mirror, image.state().access(), shared);
+    let can_store = image.state().metadata_version().supports(Feature::GroupPrincipals);
+    match members {
+        Ok(Some(theirs)) => plan.memberships(&theirs, added, can_store),
+        Ok(None) => {}
+        Err(error) => plan.items.push(Item::left_out("memberships", error.to_string()).firm()),
+    }
     match acls {
         Ok(acls) => {
             let opened = image

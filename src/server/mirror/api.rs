@@ -45,6 +45,8 @@ pub enum Command {
     Lineages,
     /// The ACLs, users and group configs that the mirror has added.
     Access,
+    /// The keys of the memberships that the mirror has added.
+    AddedMemberships,
     /// The number of partitions of each topic that the mirror should have now.
     Expected,
     /// A [`Report`].
@@ -230,8 +232,11 @@ pub struct TopicSize {
     pub partitions: usize,
     /// Offsets, so it includes markers and what compaction removed.
     pub records: u64,
-    /// Of one replica, on the brokers' disks.
+    /// Of one replica, with the records that only the source's object store has.
     pub bytes: Option<u64>,
+    /// Kafka does not report the size of its remote tier.
+    #[serde(default)]
+    pub is_estimate: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

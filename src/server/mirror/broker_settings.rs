@@ -79,8 +79,10 @@ const RULES: &[(&str, Need, &str)] = &[
     ("offset.metadata.max.bytes", Need::AtLeast, "commits with much metadata are refused"),
     ("offsets.retention.minutes", Need::AtLeast, "idle groups lose their offsets sooner"),
     ("producer.id.expiration.ms", Need::AtLeast, "idle producers are forgotten sooner"),
+    ("purlin.acl.groups.enable", Need::Same, "the members of groups get other rights"),
     ("purlin.http.allowed.origins", Need::Includes, "web pages are refused"),
     ("purlin.http.idempotency.ms", Need::AtLeast, "late retries are stored twice"),
+    ("purlin.oauthbearer.groups.claim.name", Need::Same, "tokens give other groups"),
     ("socket.request.max.bytes", Need::AtLeast, "large requests are refused"),
     (
         "ssl.principal.mapping.rules",
@@ -161,6 +163,7 @@ fn may_deny_by_default(values: &Values) -> bool {
 }
 
 /// A difference between two products' defaults is only noted, since nobody has asked for either value.
+/// So is a value that is less strict here, since every application works with it.
 fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
     let (own, mut theirs) = (modernised(own), modernised(theirs));
     let authorises = [&own, &theirs].map(has_authorizer);
@@ -186,11 +189,16 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
     for (key, need, effect) in RULES {
         let Some((own, theirs)) = own.get(*key).zip(theirs.get(*key)) else { continue };
         let name = format!("setting:{key}");
-        if need.is_met(&own.text, &theirs.text) || (*key == ALLOW_EVERYONE && !authorises[1]) {
+        let is_met = need.is_met(&own.text, &theirs.text);
+        // Someone chose a limit at the source, which would be gone after the move.
+        let is_laxer = is_met && theirs.is_set && !need.is_met(&theirs.text, &own.text);
+        if (is_met && !is_laxer) || (*key == ALLOW_EVERYONE && !authorises[1]) {
             items.push(Item::equal(name));
             continue;
         }
-        let is_moot = matches!(need, Need::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
+        let effect = if is_laxer { "this cluster is less strict" } else { *effect };
+        let is_moot =
+            is_laxer || matches!(need, Need::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
         let state = if !is_moot && (own.is_set || theirs.is_set) {
             Standing::LeftOut
         } else {
@@ -279,12 +287,22 @@ mod tests {
         assert!(RULES.iter().all(|(key, ..)| settings::broker(key).is_some()));
         for (key, own, theirs, state) in [
             ("transaction.max.timeout.ms", "(9)", "10", Standing::LeftOut),
-            ("transaction.max.timeout.ms", "(9)", "8", Standing::Equal),
+            ("transaction.max.timeout.ms", "(9)", "8", Standing::Noted),
+            ("transaction.max.timeout.ms", "(9)", "(8)", Standing::Equal),
+            ("log.retention.bytes", "(-1)", "9223372036854775807", Standing::Equal),
             ("group.min.session.timeout.ms", "9", "(8)", Standing::LeftOut),
             ("log.retention.bytes", "9", "(-1)", Standing::LeftOut),
-            ("auto.create.topics.enable", "(true)", "false", Standing::Equal),
+            ("auto.create.topics.enable", "(true)", "false", Standing::Noted),
+            ("auto.create.topics.enable", "(true)", "true", Standing::Equal),
+            ("purlin.acl.groups.enable", "(false)", "true", Standing::LeftOut),
             ("purlin.http.allowed.origins", "()", "https://a", Standing::LeftOut),
-            ("purlin.http.allowed.origins", "https://b, https://a", "https://a", Standing::Equal),
+            ("purlin.http.allowed.origins", "https://b, https://a", "https://a", Standing::Noted),
+            (
+                "purlin.http.allowed.origins",
+                "https://b, https://a",
+                "https://a,https://b",
+                Standing::Equal,
+            ),
             ("num.partitions", "(1)", "3", Standing::Noted),
             (BOUNDS[0], "(9)", "(10)", Standing::Noted),
             (ALLOW_EVERYONE, "(false)", "true", Standing::Equal),

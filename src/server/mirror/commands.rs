@@ -13,7 +13,7 @@ use crate::limits::mirror::{
 };
 use crate::metadata::Image;
 use crate::metadata::state;
-use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Step};
+use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Sheet, Step};
 use crate::protocol::ErrorCode;
 use crate::security::access::{Operation, Resource, Session, audit};
 use crate::types::version::Feature;
@@ -55,9 +55,11 @@ async fn authorised(
         "the request is too large, or needs a later release".to_owned(),
     ))?;
     let (operation, change) = match &command {
-        Command::List | Command::Describe | Command::Access | Command::Lineages => {
-            (Operation::Describe, None)
-        }
+        Command::List
+        | Command::Describe
+        | Command::Access
+        | Command::AddedMemberships
+        | Command::Lineages => (Operation::Describe, None),
         Command::Sync
         | Command::Verify(_)
         | Command::VerifyRecords(..)
@@ -80,7 +82,7 @@ async fn authorised(
     };
     let image = node.image();
     if !node.host.config.access_policy().authorize(
-        image.state().access(),
+        node.host.enforced(&image),
         session,
         operation,
         Resource::CLUSTER,
@@ -150,6 +152,9 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
         Command::Access => {
             return task.mirror(&image).map(|it| json!((&it.acls, &it.users, &it.group_configs)));
+        }
+        Command::AddedMemberships => {
+            return Ok(json!(readiness::notes(task, Sheet::AddedMemberships)));
         }
         Command::Expected => return expected(task, task.mirror(&image)?).await,
         Command::Verify(id) => return Ok(json!(verify_with_gaps(task, id).await?)),

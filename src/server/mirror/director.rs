@@ -163,9 +163,9 @@ impl Director {
                 Kind::Settings => (Duty::Configs, "settings", Ok(std::mem::take(&mut compared))),
                 Kind::Topics => (Duty::Topics, "topics", survey.apply(task).await),
                 Kind::Groups => (Duty::Groups, "groups", groups::copy(task, source, &[]).await),
-                // Queues and groups' configs go with the groups, and quotas with the settings. Schemas have
-                // their own rounds.
-                Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
+                // Queues and groups' configs go with the groups, quotas with the settings, and memberships
+                // with the rights. Schemas have their own rounds.
+                Kind::Memberships | Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
             };
             publish(task, duty, or_gap(source, plural, outcome).await?).await?;
         }

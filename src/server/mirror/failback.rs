@@ -1,18 +1,22 @@
 //! The old source's part in a failback: it truncates its topics, and mirrors them back.
 
+use super::access::Preview;
 use super::api::Command;
 use super::commands::{add, admit, settled_ends};
 use super::site::{self, Split, TopicOffsets, Truncation};
 use super::source::{Source, Topics};
-use super::{Error, Result, Task, compare, fail, peers, readiness, report, status, topics};
+use super::{
+    Error, Result, Task, compare, fail, memberships, peers, readiness, report, status, topics,
+};
 use crate::client::bulk::concurrently;
 use crate::env::spawn;
 use crate::metadata::Image;
-use crate::metadata::state::mirror::{Mirror, Place, Return, Step, splits_tier};
+use crate::metadata::state::mirror::{Mirror, Notes, Place, Return, Sheet, Step, splits_tier};
 use crate::metadata::state::{self, DeleteTopics, Topic, TopicSelector};
 use crate::tiering::{self, Tiering};
 use crate::types::Offset;
 use crate::types::tier::Pointer;
+use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -141,7 +145,10 @@ pub(super) async fn run(
         plan(&task.node.image(), split, &ends)
     };
     let returning = Vec::from_iter(truncations.iter().map(|it| it.topic.clone()));
-    let waivers = report::check_failback(task, source, &survey, &returning, &inherited).await?;
+    let added_memberships = Box::pin(memberships::added_by(source, &task.name)).await?;
+    let preview =
+        Preview { mirror: inherited.clone(), added_memberships: added_memberships.clone() };
+    let waivers = report::check_failback(task, source, &survey, &returning, preview).await?;
     let image = task.node.image();
     let (mut returns, mut deleted, mut afresh) = (Vec::new(), Vec::new(), Vec::new());
     for it in truncations {
@@ -168,6 +175,10 @@ pub(super) async fn run(
         let command = state::Command::DeleteTopics(DeleteTopics { topics: deleted });
         topics::propose(task, command).await?;
         add(task, source, inherited, |it| Step::Create(it, returns)).await?;
+    }
+    if image.state().metadata_version().supports(Feature::GroupPrincipals) {
+        readiness::rewrite(task, Sheet::AddedMemberships, &Notes::new(), &added_memberships)
+            .await?;
     }
     if readiness::has_notes(task) {
         readiness::waive(task, waivers, Vec::new()).await?;

@@ -21,7 +21,7 @@ pub const GAP_SEPARATOR: &str = " | ";
 /// Its cause holds no value: whoever may list ACLs can tell whether there is an authorizer.
 pub(super) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
 
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 11] = [
     "topic",
     "topic-config",
     "producer",
@@ -29,6 +29,7 @@ const KINDS: [&str; 10] = [
     "group-config",
     "subject",
     "user",
+    "membership",
     "acl",
     "quota",
     "setting",

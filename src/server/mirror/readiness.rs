@@ -18,7 +18,7 @@ const SECTIONS: [(Duty, &[&str]); 5] = [
     (Duty::Topics, &["topic"]),
     (Duty::Configs, &["setting", "quota"]),
     (Duty::Groups, &["group"]),
-    (Duty::Access, &["user", "acl"]),
+    (Duty::Access, &["user", "membership", "acl"]),
     (Duty::Schemas, &["subject"]),
 ];
 

@@ -1,20 +1,19 @@
 //! The migration report: what a mirror would copy, and what it would leave behind.
 
+use super::access::Preview;
 use super::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
 use super::groups::SourceGroups;
 use super::items::{Item, Readiness, Scope, Standing};
 use super::readiness::or_gap;
 use super::source::Source;
 use super::topics::Survey;
-use super::{Result, Task, access, batches, director, group_configs, schemas};
+use super::{Result, Task, access, batches, director, group_configs, schemas, source_sizes};
 use crate::backup::inventory::{INVENTORY, Kind};
 use crate::client::admin::{Resource, TransactionFilter};
 use crate::client::bulk::{self, Bound, Offsets, or_empty};
 use crate::limits::mirror::STALL_TIMEOUT;
-use crate::metadata::state::mirror::Mirror;
 use crate::protocol::records::BatchError;
 use futures::StreamExt;
-use futures::future::join_all;
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 
@@ -34,14 +33,14 @@ async fn preview(
     task: &Task,
     source: &Source,
     survey: &Survey,
-    inherited: &Mirror,
+    mut preview: Preview,
     report: &mut Report,
 ) -> Result<Vec<Item>> {
-    let mirror = Mirror { settings: source.settings.clone(), ..inherited.clone() };
+    preview.mirror.settings = source.settings.clone();
     let mut items = Vec::new();
     for kind in INVENTORY {
         items.extend(match kind {
-            Kind::Rights => access::copy(task, source, &survey.selected, Some(&mirror)).await?,
+            Kind::Rights => access::copy(task, source, &survey.selected, Some(&preview)).await?,
             Kind::Schemas => {
                 let subjects;
                 (subjects, report.schemas) = schemas::copy(task, source, true).await?;
@@ -55,13 +54,14 @@ async fn preview(
                     report.groups = groups.count();
                     let topics = survey.selected.keys().map(String::as_str).collect();
                     let configs =
-                        group_configs::copy(task, source, &groups, &topics, Some(&mirror)).await?;
+                        group_configs::copy(task, source, &groups, &topics, Some(&preview.mirror))
+                            .await?;
                     Ok([groups.gaps(), configs].concat())
                 };
                 or_gap(source, "groups", Box::pin(read).await).await?
             }
-            // They are read with the groups, and with the settings.
-            Kind::Queues | Kind::Quotas => continue,
+            // They are read with the groups, the settings and the rights.
+            Kind::Queues | Kind::Quotas | Kind::Memberships => continue,
         });
     }
     Ok(items)
@@ -74,7 +74,7 @@ pub(super) async fn check_failback(
     source: &Source,
     survey: &Survey,
     returning: &[String],
-    inherited: &Mirror,
+    inherited: Preview,
 ) -> Result<Vec<String>> {
     let old: Option<Description> = source.ask(&task.name, Command::Describe).await?;
     let scope = Scope { topics: Vec::new(), waivers: old.map(|it| it.waivers).unwrap_or_default() };
@@ -98,7 +98,7 @@ pub(super) async fn check_failback(
 
 pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Result<Report> {
     let mut report = Report { source_cluster: source.id.clone(), ..Report::default() };
-    let items = Box::pin(preview(task, source, survey, &Mirror::default(), &mut report)).await?;
+    let items = Box::pin(preview(task, source, survey, Preview::default(), &mut report)).await?;
     let list = Readiness::of(&items, &Scope::default());
     report.acls = list.equal.get("acl").copied().unwrap_or_default();
     report.gaps = list.with(Standing::LeftOut).cloned().collect();
@@ -147,31 +147,20 @@ async fn records(source: &Source, survey: &Survey, report: &mut Report) -> Resul
             partitions: it.partitions.len(),
             records: 0,
             bytes: None,
+            is_estimate: false,
         })
         .collect();
     let (mut starts, ends) = (
         source.offsets(topics, Bound::Start).await?,
         source.offsets(topics, Bound::HighWatermark).await?,
     );
-    let usages = join_all(
-        source.cluster.snapshot().brokers.into_keys().map(|node| source.admin.usage(node)),
-    )
-    .await;
     for row in &mut report.topics {
         let places = || (0..).take(row.partitions).map(|index| (row.topic.clone(), index));
         row.records = places()
             .filter_map(|it| Some(ends.get(&it)?.since(*starts.get(&it)?).unsigned_abs()))
             .sum();
-        row.bytes = places()
-            .map(|place| {
-                usages
-                    .iter()
-                    .flatten()
-                    .filter_map(|it| Some(it.get(&place)?.bytes.unsigned_abs()))
-                    .max()
-            })
-            .sum();
     }
+    Box::pin(source_sizes::measure(source, topics, [&starts, &ends], &mut report.topics)).await;
     starts.retain(|place, start| ends.get(place) > Some(start) && topics.contains_key(&place.0));
     if !source.admin.is_purlin().await? {
         timeout(STALL_TIMEOUT, old_formats(source, survey, &starts, report)).await??;

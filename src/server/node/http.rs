@@ -191,6 +191,14 @@ impl Host for Node {
         self.handles.current_rules()
     }
 
+    fn applies_groups(&self) -> bool {
+        self.handles.enforced(&self.handles.metadata.image()).applies_groups
+    }
+
+    fn can_state_groups(&self) -> bool {
+        self.handles.metadata.image().state().metadata_version().supports(Feature::GroupPrincipals)
+    }
+
     fn topic(&self, name: &str) -> Option<TopicFacts> {
         let image = self.handles.metadata.image();
         let topic = image.topic_by_name(name)?;

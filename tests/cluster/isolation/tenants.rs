@@ -96,6 +96,50 @@ fn dead_letters_need_their_authors_rights() {
 }
 
 #[test]
+fn stored_memberships_hold_for_open_connections_the_console_and_dead_letters() {
+    let ports = crate::common::ports::Ports::reserve();
+    let [http, ..] = ports.addresses("127.0.0.1");
+    let site =
+        Site::start(&["purlin.acl.groups.enable=true", &format!("purlin.http.listener={http}")]);
+    let mut root = site.login("root");
+    let mut eve = site.login("eve");
+    let theirs = root.create_named("dlq.theirs", 1, &[TAKES_LETTERS]);
+    registry(&mut root, "POST /subjects/theirs/versions", &simple("Theirs")).id();
+    site.run("acl add --user-group ops --operation write --topic dlq.theirs --subject theirs");
+    site.run("acl add --user-group ops --operation describe --cluster");
+    let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-g");
+    let mut expect = |is_member: bool| {
+        let status = if is_member { 200 } else { 403 };
+        let written = eve.produce(&theirs, crate::common::wire::batch(&["x"])).error_code;
+        assert_eq!(written, if is_member { OK } else { DENIED });
+        assert_eq!(registry(&mut eve, "GET /subjects/theirs/versions", &Value::Null).0, status);
+        assert_eq!(site.get("eve", "/api/v1/users").0, status);
+        assert_eq!(site.get("eve", "/metrics").0, status);
+        assert_eq!(
+            site.call(&http, "eve", "POST /v1/topics/dlq.theirs/records", "Accept: */*", "x").0,
+            status
+        );
+    };
+    expect(false);
+    site.run("user group add ops eve");
+    expect(true);
+    assert!(site.get("eve", "/api/v1/users").1.contains(r#""groups":["ops"]"#));
+    assert_eq!(set(&mut site.login("eve"), GROUP, "eve-g", LETTERS, "dlq.theirs"), OK);
+    reject(&mut jobs, site.login("eve"), 0);
+    expect_end(&mut root, &theirs, 3);
+
+    site.run("user group remove ops eve");
+    expect(false);
+    reject(&mut jobs, site.login("eve"), 1);
+    site.status_with("dead_letters_blocked");
+    site.run("user group add ops eve");
+    expect_end(&mut root, &theirs, 4);
+    // The cluster's value overrides the node's.
+    site.run("cluster config set purlin.acl.groups.enable=false");
+    expect(false);
+}
+
+#[test]
 fn dead_letters_without_an_author_work_on_with_a_warning() {
     let mut node = crate::common::Node::init(&[
         "--set",

@@ -1,6 +1,7 @@
 //! Several listeners, TLS and SASL, on one node that all cases share.
 
 mod certificates;
+mod groups;
 mod raw;
 mod sasl;
 mod settings;

@@ -3,6 +3,7 @@
 use super::{SMALL, node, single_nodes};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::mirror::Pair;
+use crate::common::share::offset_at;
 use crate::common::{Node, Place, binary, link::Links, msg, ports::Ports, scratch, wire};
 use purlin::protocol::ErrorCode;
 use purlin::types::Offset;
@@ -86,6 +87,42 @@ fn s27_revocations_are_named_after_a_mirror_was_made_again() {
         mirror; a user delete alice; a acl remove -u alice -t t --operation read
         fails 'user:alice: .*purlin user delete alice' m verify; [[ $said == *user:bob* && $said == *acl:User:alice* ]]
         for user in alice bob; do b user delete $user; done; b acl remove -u alice -t t --operation read; m verify"#);
+}
+
+#[test]
+fn memberships_follow_the_source_and_come_back_with_a_failback() {
+    let nodes = [(); 2].map(|()| node(&AUTHORIZER));
+    Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
+        members() { $1 user group list -o jsonl 2>/dev/null | tr -d '{}"' | sed 's/user://; s/,group:/@/'; }
+        a topic create t -p 1; a acl add --user-group devs -t t --operation read
+        a user group add devs ann bob cy; a user group add admins eve; a cluster config set purlin.acl.groups.enable=true
+        b user group add devs own; b acl add --user-group admins --cluster --operation alter
+        mirror --without-schemas; fails 'setting:purlin.acl.groups.enable: .*config set' m verify
+        grep -q 'membership:admins:eve: .*administers' <<<"$said"; is 'ann@devs bob@devs cy@devs own@devs' members b
+        b cluster config set purlin.acl.groups.enable=true; b user group add admins eve; a user group remove devs cy
+        m verify; is 'eve@admins ann@devs bob@devs own@devs' members b; b acl check -u ann -t t --operation read
+        m promote; b user group remove devs bob; m failback; a mirror verify t
+        is 'eve@admins ann@devs own@devs' members a"#);
+}
+
+#[test]
+fn a_dry_run_names_a_laxer_setting_and_counts_what_only_the_bucket_has() {
+    let bucket = scratch("mirror-");
+    let url = format!("--set=purlin.remote.url=file://{}", bucket.path().display());
+    let uploads = "--set=purlin.remote.upload.interval.ms=100";
+    let nodes = [node(&[&url, uploads, "--set=auto.create.topics.enable=false"]), node(&[])];
+    let pair = Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t");
+    pair.run(r#"
+        a topic create t -p 1 -c remote.storage.enable=true -c segment.bytes=1000000 -c local.retention.bytes=2000000
+        seq -f %0990.0f 20000 | a produce t -q --compression none --batch-bytes 100000"#);
+    let [mut client, _] = pair.clients();
+    let topic = pair.topic(&mut client);
+    const LOCAL_START: i64 = -4;
+    wire::eventually(|| (offset_at(&mut client, &topic, LOCAL_START) >= 16_000).then_some(()));
+    pair.run(r#"
+        soon says '^t +1 +20000 +20\.[0-9] MB' mirror --dry-run
+        says 'setting:auto.create.topics.enable: it is false at the source and true here' mirror --dry-run
+        [[ $said != *'to fix or waive'* ]]"#);
 }
 
 #[test]

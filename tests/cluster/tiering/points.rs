@@ -694,3 +694,18 @@ fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_sche
     site.cluster.output("cluster verify");
     eventually("both again", || (large().len() == 2).then_some(()));
 }
+
+#[test]
+fn a_restore_from_the_bucket_brings_memberships_back() {
+    let site = Site::start(1, "");
+    site.cluster.output("topic create t -p 1 -c remote.storage.enable=true");
+    site.cluster.output("user group add devs ann");
+    eventually("the catalog", || {
+        let newest = site.objects("/catalog/").pop()?.1;
+        let catalog: Value =
+            serde_json::from_str(str::from_utf8(&newest).ok()?.split_once('\n')?.1).ok()?;
+        (catalog["requires"] == serde_json::json!(["memberships"])).then_some(())
+    });
+    let restored = site.restored("").0.cluster.json("user group list");
+    assert_eq!(restored, serde_json::json!([{"group": "devs", "user": "ann"}]));
+}

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::resources::Refused;
 use crate::kafka::audit::Entry;
 use crate::kafka::dispatch::{Broker, Call};
-use crate::limits::access::{ACLS_MAX, CHANGES_PER_REQUEST_MAX, CREDENTIALS_MAX, QUOTAS_MAX};
+use crate::limits::access::{
+    ACLS_MAX, CHANGES_PER_REQUEST_MAX, CREDENTIALS_MAX, MEMBERSHIPS_MAX, QUOTAS_MAX,
+};
 use crate::protocol::messages::delete_acls::DeleteAclsFilter;
 use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::security::access::{
@@ -80,6 +82,9 @@ pub(super) async fn commit(
     if changes.iter().any(is_on_subject) {
         require(broker, Feature::Schemas, "an ACL on a subject")?;
     }
+    if let Some(feature) = Change::feature_of(&changes) {
+        require(broker, feature, "a membership of a group")?;
+    }
     check_count(changes.len())?;
     check_room(&applied(broker), &changes)?;
     let entry = Entry::new(call, api, changes.iter().map(Change::to_string).collect());
@@ -92,6 +97,7 @@ pub(super) async fn commit(
 fn check_room(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
     let (mut acls, mut credentials, mut quotas) =
         (rules.acls().len(), rules.credentials().len(), rules.quotas().len());
+    let mut memberships = rules.memberships().len();
     for change in changes {
         let (count, limit, what) = match change {
             Change::AddAcl(acl) if !rules.acls().contains(acl) => (&mut acls, ACLS_MAX, "ACLs"),
@@ -102,6 +108,9 @@ fn check_room(rules: &Rules, changes: &[Change]) -> Result<(), Refused> {
             }
             Change::SetQuota(quota) if rules.quota(&quota.entity, quota.kind).is_none() => {
                 (&mut quotas, QUOTAS_MAX, "quotas")
+            }
+            Change::AddMembership(membership) if !rules.memberships().contains(membership) => {
+                (&mut memberships, MEMBERSHIPS_MAX, "memberships")
             }
             _ => continue,
         };

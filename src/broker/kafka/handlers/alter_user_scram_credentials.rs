@@ -1,7 +1,7 @@
 //! AlterUserScramCredentials: sets and removes passwords; of one user, all or none (KIP-554).
 //!
 //! As KIP-554 specifies, a request may change several mechanisms of a user, but may not both set and
-//! remove them.
+//! remove them. With a tagged field, an item adds the user to a group, or removes it from one.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,10 @@ use crate::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{Change, Rules, ScramCredential, ScramMechanism, check_user_name};
-use crate::types::tags::CREDENTIAL_TAG;
+use crate::security::access::{
+    Change, Membership, Rules, ScramCredential, ScramMechanism, check_user_name,
+};
+use crate::types::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -55,9 +57,11 @@ fn unacceptable(message: impl Into<String>) -> Refused {
 }
 
 fn add(mut changes: Vec<Change>, change: Change) -> Result<Vec<Change>, Refused> {
-    let conflicts = |earlier: &Change| {
-        earlier.removal() == change.removal()
-            || std::mem::discriminant(earlier) != std::mem::discriminant(&change)
+    let conflicts = |earlier: &Change| match earlier {
+        _ if std::mem::discriminant(earlier) != std::mem::discriminant(&change) => true,
+        // A user can join thousands of groups in one request, and repeating one is harmless.
+        Change::AddMembership(_) | Change::RemoveMembership(_) => false,
+        _ => earlier.removal() == change.removal(),
     };
     if changes.iter().any(conflicts) {
         let message = "a request may set or remove a user's credentials, each once";
@@ -74,7 +78,18 @@ fn mechanism(user: &str, code: i8) -> Result<ScramMechanism, Refused> {
     })
 }
 
+fn membership(user: &str, group: &[u8]) -> Result<Membership, Refused> {
+    let group = str::from_utf8(group).map_err(|_| "the group's name is not UTF-8".to_owned());
+    let group = group.map_err(Refused::invalid_request)?;
+    let membership = Membership { user: user.to_owned(), group: group.to_owned() };
+    membership.check().map_err(Refused::invalid_request)?;
+    Ok(membership)
+}
+
 fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, Refused> {
+    if let Some(group) = item.unknown_tagged_fields.get(MEMBERSHIP_TAG) {
+        return membership(&item.name, group).map(Change::RemoveMembership);
+    }
     let mechanism = mechanism(&item.name, item.mechanism)?;
     if rules.credential(&item.name, mechanism).is_none() {
         let message = format!("the user has no {} credential", mechanism.name());
@@ -84,6 +99,9 @@ fn removal(rules: &Rules, item: &ScramCredentialDeletion) -> Result<Change, Refu
 }
 
 fn update(item: &ScramCredentialUpsertion) -> Result<Change, Refused> {
+    if let Some(group) = item.unknown_tagged_fields.get(MEMBERSHIP_TAG) {
+        return membership(&item.name, group).map(Change::AddMembership);
+    }
     let mechanism = mechanism(&item.name, item.mechanism)?;
     let iterations = u32::try_from(item.iterations).unwrap_or(0);
     let credential = match item.unknown_tagged_fields.get(CREDENTIAL_TAG) {

@@ -210,6 +210,7 @@ mod tests {
                 principal: crate::security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),
                 listener: "PLAINTEXT".into(),
+                groups: Default::default(),
             }),
             access: Default::default(),
             quotas: Default::default(),

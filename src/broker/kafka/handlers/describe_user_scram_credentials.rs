@@ -1,5 +1,5 @@
 //! DescribeUserScramCredentials: users and their mechanisms (KIP-554). A backup also asks for the
-//! stored credentials, with a tagged field.
+//! stored credentials, with a tagged field. Another one asks for the memberships of groups instead.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,9 @@ use crate::protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{Rules, ScramMechanism, audit};
-use crate::types::tags::CREDENTIAL_TAG;
+use crate::security::access::{MembershipList, Rules, ScramMechanism, audit};
+use crate::types::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
+use crate::types::version::Feature;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -19,6 +20,9 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
+    if request.unknown_tagged_fields.get(MEMBERSHIP_TAG).is_some() {
+        return memberships(broker);
+    }
     let rules = applied(broker);
     let exports = request.unknown_tagged_fields.get(CREDENTIAL_TAG).is_some();
     if exports && rules.has_users() {
@@ -48,6 +52,21 @@ pub(in crate::kafka) async fn handle(
         }
     });
     DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// Until the cluster can store memberships, the response lacks the field, as an older release's does.
+fn memberships(Broker { context, .. }: &Broker) -> DescribeUserScramCredentialsResponse {
+    let image = context.metadata.image();
+    let mut response = DescribeUserScramCredentialsResponse::default();
+    if image.state().metadata_version().supports(Feature::GroupPrincipals) {
+        let list = MembershipList {
+            is_enforced: image.applies_groups(context.node_id, &context.config),
+            memberships: image.state().access().memberships().iter().cloned().collect(),
+        };
+        let json = serde_json::to_vec(&list).expect("invariant: plain data encodes");
+        response.unknown_tagged_fields.push(MEMBERSHIP_TAG, json.into());
+    }
+    response
 }
 
 fn credentials(rules: &Rules, user: &str, exports: bool) -> Vec<CredentialInfo> {

@@ -71,10 +71,10 @@ export const deleteUser = (user) => ({
 function aclCommand(verb, acl) {
   const flag = RESOURCES[acl.resource_type]?.flag
   // Kafka's tools can store ACLs for which there is no flag.
-  if (!flag || !acl.principal.startsWith('User:')) return [['acl', 'list']]
-  const user = acl.principal.slice('User:'.length)
+  const [, kind, who] = /^(User|Group):(.*)$/s.exec(acl.principal) ?? []
+  if (!flag || !kind) return [['acl', 'list']]
   return [['acl', verb], [], [
-    ...option('--user', user.startsWith('User:') ? acl.principal : user || 'NAME'),
+    ...option(kind === 'Group' ? '--user-group' : '--user', /^(User|Group):/.test(who) ? acl.principal : who || 'NAME'),
     ...(flag === '--cluster' ? [flag] : option(flag, acl.name || 'NAME')), ...(acl.pattern_type === 'Prefixed' ? ['--prefix'] : []),
     ...option('--operation', acl.operation), ...option('--host', acl.host), ...(acl.permission === 'Deny' ? ['--deny'] : []),
   ]]
@@ -99,7 +99,7 @@ const inWords = (acl) =>
  * @returns {Action}
  */
 export function addAcls(principal) {
-  const user = textInput({ required: true, value: principal?.replace(/^User:/, '') ?? null })
+  const user = textInput({ required: true, value: principal?.replace(/^User:(?!Group:)/, '') ?? null })
   const [permission, host] = [choice([['Allow'], ['Deny']]), textInput({ placeholder: 'Any' })]
   const type = choice(Object.entries(RESOURCES).map(([value, { label }]) => [value, label]))
   const [resource, prefix] = [textInput({ required: true }), tick('The name is a prefix')]
@@ -112,7 +112,7 @@ export function addAcls(principal) {
     operations.at(-1)?.input.setCustomValidity(chosen.length > 0 ? '' : 'Choose at least one operation.')
     return {
       permission: permission.value,
-      principal: `User:${user.value.trim().replace(/^User:/, '')}`,
+      principal: user.value.trim().replace(/^(?!User:|Group:)/, 'User:'),
       operation: chosen.join(),
       resource_type: type.value,
       pattern_type: prefix.input.checked && !resource.disabled ? 'Prefixed' : 'Literal',
@@ -123,7 +123,7 @@ export function addAcls(principal) {
   return {
     title: 'Add ACLs',
     label: 'Add',
-    fields: [side(labelled('User', user, '* is everyone.'), labelled('Permission', permission)),
+    fields: [side(labelled('User', user, '* is everyone, and Group:NAME a group of users.'), labelled('Permission', permission)),
       side(labelled('Resource', type), labelled('Name', resource, '* is all of them.')), prefix.element,
       h('fieldset', { class: 'ticks' }, h('legend', {}, 'Operations'), operations.map((one) => one.element)),
       labelled('Host', host, 'An IP address or a CIDR range.')],

@@ -28,6 +28,8 @@ export function usersPage(view) {
         { title: 'User', cell: (user) => h('span', { class: 'inline' }, h('strong', {}, name(user.name)),
           user.super_user && tag('super user', 'info'), user.name === caller.info?.user && tag('you')) },
         { title: 'Mechanisms', class: 'minor', cell: (user) => muted(user.mechanisms.join(', ')) },
+        { title: 'Groups', class: 'minor wrap', cell: (user) => h('span', { class: 'inline' },
+          user.groups.map((group) => h('a', { href: withQuery('#/acls', { principal: `Group:${group}` }) }, name(group)))) },
         { title: 'ACLs', class: 'number', cell: (user) => h('a', { href: withQuery('#/acls', { principal: `User:${user.name}` }) }, count(user.acls)) },
         { title: '', class: 'buttons', cell: (user) => [
           actionButton(view, 'Set password', missing(), () => setPassword(user.name)),
@@ -48,13 +50,14 @@ export function aclsPage(view) {
   const only = principal && [muted('Only ', name(principal)), h('a', { href: '#/acls' }, 'Show all')]
   return {
     title: 'ACLs',
-    command: () => [['acl', 'list'], [], option('--user', principal)],
+    command: () => [['acl', 'list'], [], principal?.startsWith('Group:') ? option('--user-group', principal) : option('--user', principal)],
     actions: async () => actionButton(view, 'Add ACLs', missing(), () => addAcls(principal)),
     body: [warning, card(null, [searchBox(view, 'Search users and resources'), only], list)],
     async load() {
-      /** @type {{ acls: Paged<Acl>, enforced: boolean }} */
-      const { acls, enforced } = await view.get('acls', passed(view, 'search', 'principal', 'skip'))
-      update(warning, !enforced && notice('warn', h('strong', {}, 'This cluster has no authorizer. '), 'Every client may do everything; a secure cluster has one.'))
+      /** @type {{ acls: Paged<Acl>, enforced: boolean, ignores_groups: boolean }} */
+      const { acls, enforced, ignores_groups: ignoresGroups } = await view.get('acls', passed(view, 'search', 'principal', 'skip'))
+      update(warning, !enforced && notice('warn', h('strong', {}, 'This cluster has no authorizer. '), 'Every client may do everything; a secure cluster has one.'),
+        ignoresGroups && notice('warn', h('strong', {}, 'ACLs for groups match nobody. '), 'To apply them, run ', h('code', {}, 'purlin cluster config set purlin.acl.groups.enable=true')))
       update(list, pagedTable(view, acls, [
         { title: 'Principal', cell: (acl) => [h('strong', {}, name(acl.principal)), acl.host !== '*' && h('small', {}, 'from ', name(acl.host))] },
         { title: 'Operation', cell: (acl) => h('span', { class: 'inline' }, tag(acl.permission, acl.permission === 'Deny' ? 'bad' : 'good'), acl.operation) },

@@ -96,6 +96,10 @@ impl Instance {
         caller: &Caller,
         command: Command,
     ) -> Result<Response, Error> {
+        // An instance outlives the token that created it, and must not keep that one's rights.
+        if self.session.groups != caller.identity().groups {
+            self.session = caller.session().await?;
+        }
         match command {
             Command::Poll(poll) => return self.poll(caller, &poll).boxed().await,
             Command::Commit(commits) => return self.commit(caller, commits).await,

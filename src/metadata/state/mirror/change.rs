@@ -94,13 +94,17 @@ pub enum Step {
 impl Change {
     /// The feature that must be enabled before this is proposed.
     pub(crate) fn feature(&self) -> Feature {
-        match self.step {
+        match &self.step {
             Step::FailBack(..)
             | Step::OrderFences(..)
             | Step::AdvanceFences(_)
             | Step::Fenced(..)
             | Step::Identify(_) => Feature::MirrorSites,
+            Step::Note(Sheet::AddedMemberships, _) => Feature::GroupPrincipals,
             Step::Note(..) => Feature::MirrorNotes,
+            Step::Access(changes) => {
+                access::Change::feature_of(changes).unwrap_or(Feature::Mirrors)
+            }
             _ => Feature::Mirrors,
         }
     }
@@ -151,7 +155,7 @@ impl Edit<'_> {
                 self.forget_old_links();
                 origins.into_iter().for_each(|origin| self.link(origin, now));
             }
-            Step::Access(changes) => changes.into_iter().try_for_each(|it| self.access(it))?,
+            Step::Access(changes) => self.copy_access(changes)?,
             Step::HoldRegistry(holds) => self.mirror()?.holds_registry = holds,
             Step::Checkpoint(rows) => {
                 for (place, epoch, checkpoint) in rows {
@@ -482,6 +486,20 @@ impl Edit<'_> {
         }
         self.state.mirrors.forget_notes(self.name);
         self.state.mirrors.by_name.remove_mut(self.name).then_some(())
+    }
+
+    fn copy_access(&mut self, changes: Vec<access::Change>) -> Option<()> {
+        let note = |change: &access::Change| match change {
+            access::Change::AddMembership(added) => Some((added.key(), Some(String::new()))),
+            access::Change::RemoveMembership(removed) => Some((removed.key(), None)),
+            _ => None,
+        };
+        let notes = Vec::from_iter(changes.iter().filter_map(note));
+        changes.into_iter().try_for_each(|change| self.access(change))?;
+        if !notes.is_empty() {
+            self.state.mirrors.note(self.name, Sheet::AddedMemberships, notes);
+        }
+        Some(())
     }
 
     fn access(&mut self, change: access::Change) -> Option<()> {

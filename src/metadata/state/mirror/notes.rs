@@ -23,6 +23,9 @@ pub enum Sheet {
     SharedRights,
     /// The subjects whose versions all came from the source. Only those may be replaced.
     CopiedSubjects,
+    /// The keys of the memberships that the mirror has added, and may therefore remove. It needs
+    /// `Feature::GroupPrincipals`.
+    AddedMemberships,
 }
 
 impl Mirrors {
@@ -62,7 +65,8 @@ impl Mirrors {
     }
 
     pub(super) fn forget_notes(&mut self, mirror: &str) {
-        for sheet in [Sheet::Waivers, Sheet::Gaps, Sheet::FailoverGaps, Sheet::CopiedSubjects] {
+        use Sheet::{AddedMemberships, CopiedSubjects, FailoverGaps, Gaps, Waivers};
+        for sheet in [Waivers, Gaps, FailoverGaps, CopiedSubjects, AddedMemberships] {
             self.notes.remove_mut(&(sheet, mirror.to_owned()));
         }
     }

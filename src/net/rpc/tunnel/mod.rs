@@ -1,7 +1,7 @@
 //! Connections that a node opens for a caller of its HTTP port or console.
 //!
-//! Each states the caller's principal and address. All those to one node share one connection to its
-//! rpc port, the tunnel, so they need neither descriptors nor TLS handshakes of their own.
+//! Each states the caller's principal, address and token's groups. All those to one node share one
+//! connection to its rpc port, the tunnel, so they need neither descriptors nor TLS handshakes of their own.
 //!
 //! Invariant: only a peer that passes the handshake as a member can state a principal.
 
@@ -16,7 +16,7 @@ use super::transport::End;
 use super::{Payload, Pool};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
-use crate::security::access::{Principal, Session};
+use crate::security::access::{Principal, Session, TokenGroups};
 use crate::security::tls::Pipe;
 use crate::types::NodeId;
 use bytes::Bytes;
@@ -59,18 +59,28 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
     class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
 }
 
+/// The content, the user, the address and the listener.
+type Opening = (u8, String, IpAddr, String);
+
+/// A caller has groups only from `Feature::GroupPrincipals` on. An older node would refuse the stream.
 fn encode(carries: Carries, caller: &Session) -> Bytes {
-    let Session { principal, address, listener } = caller;
-    Payload::encode(&(carries as u8, principal.name(), address, &**listener)).into_parts().0
+    let Session { principal, address, listener, groups } = caller;
+    let opening = (carries as u8, principal.name(), address, &**listener);
+    let payload = match groups.is_none() {
+        true => Payload::encode(&opening),
+        false => Payload::encode(&(opening, groups)),
+    };
+    payload.into_parts().0
 }
 
 fn decode(opening: Bytes) -> Option<(Carries, Session)> {
-    let (carries, user, address, listener): (u8, String, IpAddr, String) =
-        Payload::from_parts(opening, Vec::new()).decode().ok()?;
+    let payload = Payload::from_parts(opening, Vec::new());
+    let plain = payload.decode::<Opening>().map(|opening| (opening, TokenGroups::default()));
+    let ((carries, user, address, listener), groups) = plain.or_else(|_| payload.decode()).ok()?;
     let carries = [Carries::Kafka, Carries::Http].into_iter().find(|it| *it as u8 == carries)?;
     Some((
         carries,
-        Session { principal: Principal::user(&user), address, listener: listener.into() },
+        Session { principal: Principal::user(&user), address, listener: listener.into(), groups },
     ))
 }
 
@@ -144,4 +154,25 @@ async fn dial(pool: &Pool, node: NodeId, address: &str, end: &End) -> Result<Arc
         drop(place);
     });
     Ok(tunnel)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_opening_keeps_its_old_form_without_groups_and_fits_a_frame_with_the_most() {
+        let user = "u".repeat(4096);
+        let plain = Session::new(Principal::user(&user), [10, 0, 0, 1].into(), "http".into());
+        let old = Payload::encode(&(1_u8, &user, plain.address, "http")).into_parts().0;
+        assert_eq!(encode(Carries::Kafka, &plain), old);
+        let names = Vec::from_iter((0..2000).map(|number| format!("{number:040}")));
+        let most = TokenGroups::new(names.iter().map(String::as_str), false);
+        for groups in [TokenGroups::default(), TokenGroups::new([], true), most] {
+            let caller = Session { groups, ..plain.clone() };
+            let opening = encode(Carries::Http, &caller);
+            assert!(opening.len() <= Pipe::CHUNK_BYTES_MAX);
+            assert_eq!(decode(opening), Some((Carries::Http, caller)));
+        }
+    }
 }

@@ -91,22 +91,21 @@ impl Logins {
         // Until a restarted node has replayed its log, it may know a deleted user.
         let services = self.probes.services.get().filter(|it| !it.metadata.has_outdated_access());
         let services = services.ok_or(Rejection::Unavailable("the node is starting\n"))?;
-        let rules = services.metadata.image().state().access().clone();
-        let login = self.passwords.check(ip, &rules, value).await.map_err(|why| match why {
-            BasicRefusal::Wrong => Rejection::Unauthenticated,
-            BasicRefusal::Throttled => Rejection::Throttled,
-            BasicRefusal::Busy => {
-                Rejection::Unavailable("too many logins are waiting; try again\n")
-            }
-        })?;
+        let image = services.metadata.image();
+        let login = self.passwords.check(ip, image.state().access(), value).await.map_err(
+            |why| match why {
+                BasicRefusal::Wrong => Rejection::Unauthenticated,
+                BasicRefusal::Throttled => Rejection::Throttled,
+                BasicRefusal::Busy => {
+                    Rejection::Unavailable("too many logins are waiting; try again\n")
+                }
+            },
+        )?;
         if NEED_DESCRIBE.contains(&path) {
-            let session = Session {
-                principal: Principal::user(&login.user),
-                address: ip,
-                listener: LISTENER.into(),
-            };
+            let session = Session::new(Principal::user(&login.user), ip, LISTENER.into());
             let policy = services.reconciler.config.access_policy();
-            if !policy.authorize(&rules, &session, Operation::Describe, Resource::CLUSTER, path) {
+            let enforced = services.reconciler.enforced(&image);
+            if !policy.authorize(enforced, &session, Operation::Describe, Resource::CLUSTER, path) {
                 return Err(Rejection::Forbidden);
             }
         }

@@ -15,7 +15,7 @@ use crate::types::NodeId;
 use crate::types::tier::TopicFacts;
 use std::collections::BTreeMap;
 
-/// Topics, configs, users, ACLs and quotas.
+/// Topics, configs, users, memberships, ACLs and quotas.
 pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> Catalog {
     let mut catalog = Catalog::default();
     for kind in INVENTORY {
@@ -24,7 +24,7 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
             Kind::Settings => add_settings(&mut catalog, image, node, statics),
             Kind::Topics => catalog.topics = topics(image, node, statics),
             // With the rights.
-            Kind::Quotas => {}
+            Kind::Memberships | Kind::Quotas => {}
             // The writer asks their coordinators.
             Kind::Schemas | Kind::Groups | Kind::Queues => {}
         }

@@ -51,8 +51,9 @@ async fn check(
     }
     let author = Author::of(&broker.policy, &call.session);
     let denied = |message| Refused { code: ErrorCode::TopicAuthorizationFailed, message };
-    author.check(&broker.policy, &image, letters, &sources).map_err(denied)?;
-    let is_stored =
-        broker.policy.is_enabled() && image.state().metadata_version().supports(Feature::Isolation);
-    Ok(is_stored.then(|| author.encode()))
+    let enforced = image.enforced(broker.context.node_id, &broker.context.config);
+    author.check(&broker.policy, &image, enforced, letters, &sources).map_err(denied)?;
+    let version = image.state().metadata_version();
+    let is_stored = broker.policy.is_enabled() && version.supports(Feature::Isolation);
+    Ok(is_stored.then(|| author.encode(version)))
 }

@@ -1,0 +1,160 @@
+//! `purlin user group …`: the stored memberships of the groups that ACLs name.
+
+use crate::cli::connect::{ClusterArgs, block_on};
+use crate::cli::failure::{Failure, did_you_mean, warn};
+use crate::cli::output::printable;
+use crate::cli::text::counted;
+use crate::client::Admin;
+use crate::security::access::{
+    GROUP_PREFIX, Membership, MembershipList, check_group_name, check_member_name,
+};
+use crate::settings::broker::ACL_GROUPS_ENABLE;
+use std::collections::BTreeSet;
+
+const LOOK: &str = "purlin user group list";
+const COLUMNS: [&str; 2] = ["group", "user"];
+
+/// Commands about groups of users.
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum GroupCommand {
+    /// Add users to a group; the group exists as long as it has members
+    #[command(after_help = "Examples:\n  \
+        purlin user group add devs alice bob")]
+    Add(MemberArgs),
+    /// Remove users from a group; open connections follow at once
+    #[command(after_help = "Examples:\n  \
+        purlin user group remove devs bob")]
+    Remove(MemberArgs),
+    /// List the stored memberships; those in tokens are not among them
+    #[command(after_help = "Examples:\n  \
+        purlin user group list devs\n  \
+        purlin user group list --user alice")]
+    List(ListArgs),
+}
+
+/// Flags of `user group add` and `user group remove`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct MemberArgs {
+    /// The group's name; ACLs call it Group:NAME
+    #[arg(value_name = "NAME", value_parser = group_name)]
+    name: String,
+    /// The names of users, who may also log in with tokens or certificates
+    #[arg(value_name = "USER", required = true, value_parser = member_name)]
+    users: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Flags of `user group list`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ListArgs {
+    /// Only this group
+    #[arg(value_name = "NAME", value_parser = group_name)]
+    name: Option<String>,
+    /// Only the groups of this user
+    #[arg(short = 'u', long, value_name = "NAME", value_parser = member_name)]
+    user: Option<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Accepts `devs` and `Group:devs`.
+pub(in crate::cli) fn group_name(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix(GROUP_PREFIX).unwrap_or(text);
+    check_group_name(name).map(|()| name.to_owned())
+}
+
+/// Accepts `alice` and `User:alice`.
+fn member_name(text: &str) -> Result<String, String> {
+    let name = text.strip_prefix("User:").unwrap_or(text);
+    check_member_name(name).map(|()| name.to_owned())
+}
+
+/// For a command that concerns groups. `stored` is from [`Admin::memberships`].
+pub(in crate::cli) fn warn_unless_enforced(stored: Option<&MembershipList>) {
+    match stored {
+        Some(list) if list.is_enforced => {}
+        Some(_) => warn(&format!(
+            "ACLs for groups match nobody until you run purlin cluster config set {ACL_GROUPS_ENABLE}=true"
+        )),
+        None => {
+            warn("ACLs for groups match nobody here; they need Purlin with a finalized upgrade")
+        }
+    }
+}
+
+pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
+    match command {
+        GroupCommand::Add(args) => block_on(add(args)),
+        GroupCommand::Remove(args) => block_on(remove(args)),
+        GroupCommand::List(args) => block_on(list(args)),
+    }
+}
+
+async fn stored(admin: &Admin) -> Result<MembershipList, Failure> {
+    admin.memberships().await?.ok_or_else(|| {
+        let next = "upgrade every node, then run purlin cluster upgrade finalize";
+        Failure::new("this cluster cannot store the memberships of groups", next)
+    })
+}
+
+impl MemberArgs {
+    fn memberships(&self) -> Vec<Membership> {
+        let mut users = BTreeSet::new();
+        users.extend(&self.users);
+        let of = |user: &String| Membership { user: user.clone(), group: self.name.clone() };
+        users.into_iter().map(of).collect()
+    }
+
+    fn print(&self, verb: &str, memberships: &[Membership]) -> Result<(), Failure> {
+        self.cluster.output.step(&format!("{verb} {}:", counted(memberships.len(), "membership")));
+        self.cluster.output.rows(&COLUMNS, memberships)
+    }
+}
+
+async fn add(args: MemberArgs) -> Result<(), Failure> {
+    let admin = args.cluster.admin_to_change().await?;
+    let before = stored(&admin).await?;
+    let wanted = args.memberships();
+    admin.add_memberships(&wanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    warn_unless_enforced(Some(&before));
+    let verb =
+        match wanted.iter().filter(|one| before.memberships.binary_search(one).is_ok()).count() {
+            0 => "added".to_owned(),
+            old => format!("{old} existed already; added {} of", wanted.len() - old),
+        };
+    args.print(&verb, &wanted)
+}
+
+async fn remove(args: MemberArgs) -> Result<(), Failure> {
+    let admin = args.cluster.admin_to_change().await?;
+    let before = stored(&admin).await?.memberships;
+    let unwanted = args.memberships();
+    // A misspelt name must not pass for a revocation.
+    if let Some(Membership { user, group }) =
+        unwanted.iter().find(|one| before.binary_search(one).is_err())
+    {
+        let members = before.iter().filter(|one| one.group == *group).map(|one| &*one.user);
+        let hint = did_you_mean(user, members);
+        let (user, group) = (printable(user), printable(group));
+        let cause = format!(
+            "user '{user}' is not a stored member of '{group}', so nothing was removed{hint}"
+        );
+        return Err(Failure::new(cause, LOOK));
+    }
+    admin.remove_memberships(&unwanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
+    args.print("removed", &unwanted)
+}
+
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let mut list = stored(&args.cluster.admin().await?).await?;
+    if !list.memberships.is_empty() {
+        warn_unless_enforced(Some(&list));
+    }
+    list.memberships.retain(|Membership { user, group }| {
+        args.name.as_ref().is_none_or(|wanted| wanted == group)
+            && args.user.as_ref().is_none_or(|wanted| wanted == user)
+    });
+    list.memberships.sort_unstable_by(|a, b| (&a.group, &a.user).cmp(&(&b.group, &b.user)));
+    args.cluster.output.rows(&COLUMNS, &list.memberships)
+}

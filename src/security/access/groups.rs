@@ -1,0 +1,190 @@
+//! Groups of users, which ACLs name as `Group:NAME`.
+//!
+//! A caller is in the groups that are stored for its user name, and in those that its token lists.
+//! Names are compared whole, and groups do not nest.
+
+use super::index::{hash, update};
+use super::{WILDCARD, check_name};
+use crate::limits::access::{NAME_BYTES_MAX, TOKEN_GROUP_BYTES_MAX, TOKEN_GROUPS_MAX};
+use rpds::RedBlackTreeMapSync as Map;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+/// The start of a group's principal.
+pub const GROUP_PREFIX: &str = "Group:";
+
+/// Checks the name of a group, without its prefix.
+pub fn check_group_name(name: &str) -> Result<(), String> {
+    check_name("group's principal", &format!("{GROUP_PREFIX}{name}"))?;
+    check_part("group name", name)
+}
+
+/// Checks the name of a member. It need not have a password: tokens and certificates name users too.
+pub fn check_member_name(name: &str) -> Result<(), String> {
+    if name.starts_with(GROUP_PREFIX) {
+        return Err("a member is a user, because groups do not nest".to_owned());
+    }
+    check_part("user name", name)
+}
+
+fn check_part(what: &str, name: &str) -> Result<(), String> {
+    check_name(what, name)?;
+    if name == WILDCARD {
+        return Err(format!("* is no {what}; an ACL for everyone names User:*"));
+    }
+    if name.contains(char::is_control) {
+        return Err(format!("the {what} must not contain control characters"));
+    }
+    Ok(())
+}
+
+/// That a user belongs to a group. The order of the fields is the stored format.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Membership {
+    pub user: String,
+    pub group: String,
+}
+
+impl Membership {
+    pub fn check(&self) -> Result<(), String> {
+        check_member_name(&self.user).and_then(|()| check_group_name(&self.group))
+    }
+
+    /// A text that names it. No name has a line end, so [`Self::from_key`] can split it again.
+    pub fn key(&self) -> String {
+        format!("{}\n{}", self.user, self.group)
+    }
+
+    pub fn from_key(key: &str) -> Option<Self> {
+        let (user, group) = key.split_once('\n')?;
+        Some(Self { user: user.to_owned(), group: group.to_owned() })
+    }
+}
+
+/// Safe for logs and terminals: names are quoted and escaped.
+impl fmt::Display for Membership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "user {:?} in group {:?}", self.user, self.group)
+    }
+}
+
+/// The stored memberships, as a node reports them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembershipList {
+    /// Whether that node applies the ACLs of groups.
+    pub is_enforced: bool,
+    /// Sorted.
+    pub memberships: Vec<Membership>,
+}
+
+impl MembershipList {
+    pub fn groups_of<'a>(&'a self, user: &'a str) -> impl Iterator<Item = &'a str> {
+        let first = self.memberships.partition_point(|membership| *membership.user < *user);
+        let own = self.memberships[first..].iter().take_while(move |own| own.user == user);
+        own.map(|membership| &*membership.group)
+    }
+}
+
+/// A persistent set of memberships, by user and group. No inner map is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Memberships {
+    by_user: Map<Arc<str>, Map<Arc<str>, Arc<Membership>>>,
+    count: usize,
+    /// The sum of the memberships' hashes.
+    revision: u64,
+}
+
+impl Memberships {
+    #[expect(clippy::len_without_is_empty, reason = "callers only count")]
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// In the order of [`Membership`].
+    pub fn iter(&self) -> impl Iterator<Item = &Membership> {
+        self.by_user.values().flat_map(Map::values).map(|membership| &**membership)
+    }
+
+    pub fn contains(&self, membership: &Membership) -> bool {
+        self.has(&membership.user, &membership.group)
+    }
+
+    pub(super) fn has(&self, user: &str, group: &str) -> bool {
+        self.by_user.get(user).is_some_and(|groups| groups.contains_key(group))
+    }
+
+    pub(super) fn insert(&mut self, membership: Membership) {
+        if !self.contains(&membership) {
+            self.count += 1;
+            self.revision = self.revision.wrapping_add(hash(&membership));
+            update(&mut self.by_user, membership.user.as_str().into(), |groups| {
+                groups.insert_mut(membership.group.as_str().into(), Arc::new(membership));
+            });
+        }
+    }
+
+    pub(super) fn remove(&mut self, membership: &Membership) {
+        let user = membership.user.as_str().into();
+        if update(&mut self.by_user, user, |groups| groups.remove_mut(&*membership.group)) {
+            self.count -= 1;
+            self.revision = self.revision.wrapping_sub(hash(membership));
+        }
+    }
+}
+
+/// The groups that a login's token lists. The default has none, and a clone is cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TokenGroups {
+    /// `None` in place of an empty set, so that most logins allocate nothing.
+    names: Option<Arc<BTreeSet<String>>>,
+    is_incomplete: bool,
+}
+
+impl TokenGroups {
+    /// `is_incomplete` says that the user may be in further groups. Exceeding a limit does so too.
+    pub fn new<'a>(listed: impl IntoIterator<Item = &'a str>, mut is_incomplete: bool) -> Self {
+        // No ACL can name the others.
+        let can_match = |name: &&str| {
+            (1..=NAME_BYTES_MAX - GROUP_PREFIX.len()).contains(&name.len()) && *name != WILDCARD
+        };
+        let mut names = BTreeSet::new();
+        let mut bytes = 0;
+        for name in listed.into_iter().filter(can_match) {
+            if names.contains(name) {
+                continue;
+            }
+            bytes += name.len();
+            if names.len() == TOKEN_GROUPS_MAX || bytes > TOKEN_GROUP_BYTES_MAX {
+                is_incomplete = true;
+                break;
+            }
+            names.insert(name.to_owned());
+        }
+        Self { names: (!names.is_empty()).then(|| Arc::new(names)), is_incomplete }
+    }
+
+    /// Whether the login says nothing about groups, as one with a password does.
+    pub fn is_none(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether the user may be in groups that are not listed. The Deny of every group then applies.
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    pub fn contains(&self, group: &str) -> bool {
+        self.names.as_ref().is_some_and(|names| names.contains(group))
+    }
+
+    /// Differs between different groups.
+    pub fn revision(&self) -> u64 {
+        hash(self)
+    }
+}

@@ -1,0 +1,144 @@
+//! Copies the memberships of groups from a Purlin source. As with ACLs, it removes only those that it
+//! has added, and names any other that the source has revoked.
+
+use super::Result;
+use super::api::Command;
+use super::items::Item;
+use super::source::{Source, is_denied};
+use crate::client;
+use crate::metadata::state::mirror::Notes;
+use crate::security::access::{Change, Membership, Memberships};
+use crate::types::text::shell_word;
+use std::collections::BTreeSet;
+
+pub(super) fn name_of(Membership { user, group }: &Membership) -> String {
+    format!("membership:{group}:{user}")
+}
+
+/// `None` if the source stores none, or hides them. It then hides its ACLs too, which is a gap already.
+pub(super) async fn read(
+    source: &Source,
+) -> std::result::Result<Option<BTreeSet<Membership>>, client::Error> {
+    if !source.admin.is_purlin().await? {
+        return Ok(None);
+    }
+    match source.admin.memberships().await {
+        Err(error) if is_denied(&error) => Ok(None),
+        list => Ok(list?.map(|list| list.memberships.into_iter().collect())),
+    }
+}
+
+/// For a failback: those that the source's mirror of this name has added, which came from here.
+pub(super) async fn added_by(source: &Source, mirror: &str) -> Result<Notes> {
+    // An older release does not know the command.
+    if read(source).await?.is_none() {
+        return Ok(Notes::new());
+    }
+    Ok(source.ask(mirror, Command::AddedMemberships).await?.unwrap_or_default())
+}
+
+/// This cluster's side of the comparison. Pure.
+pub(super) struct Target<'a> {
+    pub(super) own: &'a Memberships,
+    /// The keys of those that the mirror has added.
+    pub(super) added: &'a Notes,
+    /// The names of the items that both clusters have had.
+    pub(super) shared: &'a Notes,
+    /// The groups that administer this cluster, whose members the source must not choose.
+    pub(super) administrators: BTreeSet<&'a str>,
+    pub(super) can_store: bool,
+}
+
+impl Target<'_> {
+    /// The changes, and each item's state after them.
+    pub(super) fn follow(&self, theirs: &BTreeSet<Membership>) -> (Vec<Change>, Vec<Item>) {
+        let mut changes = Vec::new();
+        let mut items = Vec::new();
+        for membership in theirs {
+            let is_missing = !self.own.contains(membership);
+            match is_missing.then(|| self.obstacle(membership)).flatten() {
+                Some(cause) => items.push(Item::left_out(name_of(membership), cause)),
+                None => {
+                    changes.extend(is_missing.then(|| Change::AddMembership(membership.clone())));
+                    items.push(Item::equal(name_of(membership)));
+                }
+            }
+        }
+        let added = self.added.keys().filter_map(|key| Membership::from_key(key));
+        changes.extend(added.filter(|added| !theirs.contains(added)).map(Change::RemoveMembership));
+        for kept in self.own.iter().filter(|own| !theirs.contains(own)) {
+            if !self.added.contains_key(&kept.key()) && self.shared.contains_key(&name_of(kept)) {
+                let cause = format!(
+                    "the source has removed it, but this mirror did not add it; run {}",
+                    command("remove", kept)
+                );
+                items.push(Item::left_out(name_of(kept), cause));
+            }
+        }
+        (changes, items)
+    }
+
+    /// Why a membership of the source is not added.
+    fn obstacle(&self, membership: &Membership) -> Option<String> {
+        if membership.check().is_err() {
+            return Some("it is not valid here".to_owned());
+        }
+        if !self.can_store {
+            let cause = "this cluster cannot store it yet; run purlin cluster upgrade finalize";
+            return Some(cause.to_owned());
+        }
+        self.administrators.contains(&*membership.group).then(|| {
+            format!(
+                "its group administers this cluster, so it is not copied; run {}",
+                command("add", membership)
+            )
+        })
+    }
+}
+
+fn command(verb: &str, Membership { user, group }: &Membership) -> String {
+    format!("purlin user group {verb} {} {}", shell_word(group), shell_word(user))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::access::Rules;
+
+    /// The changes and the number of gaps, for one membership that is in the places that are named.
+    fn follow(places: &str) -> (Vec<bool>, usize) {
+        let one = Membership { user: "u:1".to_owned(), group: "g:2".to_owned() };
+        let is_in = |place| places.split(' ').any(|word| word == place);
+        let notes = |place, key| Notes::from_iter(is_in(place).then(|| (key, String::new())));
+        let mut rules = Rules::default();
+        if is_in("own") {
+            rules.apply(Change::AddMembership(one.clone()));
+        }
+        let target = Target {
+            own: rules.memberships(),
+            added: &notes("added", one.key()),
+            shared: &notes("shared", name_of(&one)),
+            administrators: is_in("administrators").then_some("g:2").into_iter().collect(),
+            can_store: !is_in("old"),
+        };
+        let (changes, items) =
+            target.follow(&is_in("theirs").then(|| one.clone()).into_iter().collect());
+        let adds = |change: &Change| *change == Change::AddMembership(one.clone());
+        assert!(
+            changes.iter().all(|change| change.removal() == Change::RemoveMembership(one.clone()))
+        );
+        (changes.iter().map(adds).collect(), items.iter().filter(|item| item.is_gap()).count())
+    }
+
+    #[test]
+    fn a_membership_follows_or_is_named() {
+        assert_eq!(follow("theirs"), (vec![true], 0));
+        assert_eq!(follow("theirs own"), (vec![], 0));
+        assert_eq!(follow("own added shared"), (vec![false], 0));
+        assert_eq!(follow("own"), (vec![], 0), "this cluster's own");
+        assert_eq!(follow("own shared"), (vec![], 1), "an earlier mirror's");
+        assert_eq!(follow("theirs old"), (vec![], 1));
+        assert_eq!(follow("theirs administrators"), (vec![], 1));
+        assert_eq!(follow("theirs own administrators"), (vec![], 0));
+    }
+}

@@ -1,0 +1,176 @@
+//! How many bytes a mirror would copy, including those that only the source's object store has.
+//!
+//! Purlin reports the size of its remote tier. Kafka tells only where its local log starts, so the
+//! offsets before that count with the topic's mean size.
+
+use super::api::TopicSize;
+use super::source::{Source, Topics};
+use crate::client::bulk::{Bound, Offsets};
+use crate::client::cluster::TopicInfo;
+use crate::limits::mirror::STALL_TIMEOUT;
+use crate::partition::Isolation;
+use crate::protocol::messages::list_offsets::ListOffsetsRequest;
+use crate::protocol::records::BatchIter;
+use crate::types::Offset;
+use crate::types::tier_usage::TierUsage;
+use futures::StreamExt as _;
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use tokio::time::{Instant, timeout_at};
+
+/// The most that is read of a topic whose local records are too few to give a mean.
+const SAMPLE_BYTES: usize = 256 * 1024;
+const TOPICS_AT_ONCE: usize = 8;
+
+/// The first version of ListOffsets that knows the local start (KIP-405).
+const LOCAL_START_VERSION: i16 = 8;
+
+/// One partition of the source.
+#[derive(Debug, Clone, Copy)]
+struct Extent {
+    start: Offset,
+    local_start: Offset,
+    end: Offset,
+    /// Of its largest replica.
+    local_bytes: u64,
+}
+
+impl Extent {
+    fn evicted(&self) -> u64 {
+        self.local_start.since(self.start).unsigned_abs()
+    }
+}
+
+/// Some of a topic's records.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sample {
+    offsets: u64,
+    bytes: u64,
+}
+
+/// Fills in the sizes. One that cannot be found stays unknown.
+pub(super) async fn measure(
+    source: &Source,
+    topics: &Topics,
+    [starts, ends]: [&Offsets; 2],
+    rows: &mut [TopicSize],
+) {
+    let nodes = source.cluster.snapshot().brokers.into_keys();
+    let usages = join_all(nodes.map(|node| source.admin.usage(node))).await;
+    let Ok(local_starts) = local_starts(source, topics).await else { return };
+    let extent = |place: (String, i32)| {
+        let start = *starts.get(&place)?;
+        let end = start.max(*ends.get(&place)?);
+        let replicas = usages.iter().flatten().filter_map(|usage| usage.get(&place));
+        Some(Extent {
+            start,
+            local_start: local_starts.get(&place).map_or(start, |local| (*local).clamp(start, end)),
+            end,
+            local_bytes: replicas.map(|replica| replica.bytes.unsigned_abs()).max()?,
+        })
+    };
+    let deadline = Instant::now() + STALL_TIMEOUT;
+    let measure = async |row: &mut TopicSize| {
+        let extents = (0..).take(row.partitions).map(|index| extent((row.topic.clone(), index)));
+        let extents: Vec<Extent> = extents.collect::<Option<_>>()?;
+        if extents.iter().all(|extent| extent.evicted() == 0) {
+            row.bytes = Some(local(&extents).bytes);
+            return Some(());
+        }
+        let topic = topics.get(&row.topic)?;
+        row.bytes = timeout_at(deadline, reported(source, topic, &extents)).await.ok()?;
+        if row.bytes.is_none() {
+            let sample = timeout_at(deadline, sample(source, topic, &extents)).await;
+            row.bytes = estimate(&extents, sample.ok().flatten().unwrap_or_default());
+            row.is_estimate = row.bytes.is_some();
+        }
+        Some(())
+    };
+    futures::stream::iter(rows).map(measure).buffer_unordered(TOPICS_AT_ONCE).count().await;
+}
+
+/// Empty for a Kafka without tiered storage, which would take the question for one about a time.
+async fn local_starts(source: &Source, topics: &Topics) -> super::Result<Offsets> {
+    let connection = source.cluster.any_connection().await?;
+    if connection.version_of::<ListOffsetsRequest>(i16::MAX) < Some(LOCAL_START_VERSION) {
+        return Ok(Offsets::new());
+    }
+    source.offsets(topics, Bound::LocalStart).await
+}
+
+fn local(extents: &[Extent]) -> Sample {
+    Sample {
+        offsets: extents.iter().map(|one| one.end.since(one.local_start).unsigned_abs()).sum(),
+        bytes: extents.iter().map(|one| one.local_bytes).sum(),
+    }
+}
+
+/// The size by Purlin's own figures, if the source has them.
+async fn reported(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Option<u64> {
+    let nodes = source.cluster.snapshot().brokers.into_keys();
+    let reports = join_all(nodes.map(|node| source.admin.topic_usage(node, topic))).await;
+    let mut tiers = BTreeMap::<i32, TierUsage>::new();
+    for (index, _, usage) in reports.into_iter().flatten().flatten() {
+        if let Some(usage) = usage {
+            tiers.entry(index).or_default().merge(usage);
+        }
+    }
+    let bytes = |(index, extent): (i32, &Extent)| {
+        if extent.evicted() == 0 {
+            return Some(extent.local_bytes);
+        }
+        // The tiers overlap, so the local log counts only with what is not uploaded.
+        let tier = tiers.get(&index)?;
+        Some(tier.remote_bytes? + tier.pending_bytes?)
+    };
+    (0..).zip(extents).map(bytes).sum()
+}
+
+/// The first evicted records, unless the local ones are enough.
+async fn sample(source: &Source, topic: &TopicInfo, extents: &[Extent]) -> Option<Sample> {
+    if local(extents).bytes >= SAMPLE_BYTES as u64 {
+        return None;
+    }
+    let (index, extent) = (0..).zip(extents).max_by_key(|(_, extent)| extent.evicted())?;
+    let read = source.read(topic, index, extent.start, SAMPLE_BYTES, Isolation::ReadUncommitted);
+    let records = Box::pin(read).await.ok()?.records?;
+    let mut sample = Sample::default();
+    for (header, batch) in BatchIter::new(&records).map_while(Result::ok) {
+        sample.offsets += u64::from(header.last_offset_delta.unsigned_abs()) + 1;
+        sample.bytes += batch.len() as u64;
+    }
+    Some(sample)
+}
+
+/// `None` if no record shows how large the evicted ones are.
+fn estimate(extents: &[Extent], sample: Sample) -> Option<u64> {
+    let local = local(extents);
+    let evicted: u128 = extents.iter().map(|extent| u128::from(extent.evicted())).sum();
+    let bytes = evicted.checked_mul(u128::from(local.bytes + sample.bytes))?;
+    let remote = bytes.checked_div(u128::from(local.offsets + sample.offsets))?;
+    local.bytes.checked_add(remote.try_into().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn extent(local_start: i64, local_bytes: u64) -> Extent {
+        Extent {
+            start: Offset(100),
+            local_start: Offset(local_start),
+            end: Offset(20_100),
+            local_bytes,
+        }
+    }
+
+    #[test]
+    fn evicted_records_count_with_the_mean_size_of_the_known_ones() {
+        let none = Sample::default();
+        assert_eq!(estimate(&[extent(18_100, 2_000_000)], none), Some(20_000_000));
+        let idle = extent(20_100, 0);
+        assert_eq!(estimate(&[idle, extent(100, 20_000_000)], none), Some(40_000_000));
+        assert_eq!(estimate(&[idle], Sample { offsets: 250, bytes: 250_000 }), Some(20_000_000));
+        assert_eq!(estimate(&[idle], none), None);
+    }
+}
