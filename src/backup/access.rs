@@ -241,7 +241,11 @@ impl Session<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<(), Error> {
         let has_acls = saved.acls.iter().any(|acl| acl.group().is_some());
-        if !has_acls && saved.memberships.is_empty() {
+        let mut values = configs.iter().flat_map(|change| &change.values);
+        let setting = values.find(|(key, _)| key == ACL_GROUPS_ENABLE.name);
+        let setting = setting
+            .and_then(|(_, value)| Some(value.as_ref()?.trim().eq_ignore_ascii_case("true")));
+        if !has_acls && saved.memberships.is_empty() && setting != Some(true) {
             return Ok(());
         }
         let read = async || self.admin.memberships().await;
@@ -252,11 +256,23 @@ impl Session<'_> {
                 "a target whose upgrade is finalized, or --without-access",
             ));
         }
-        let mut values = configs.iter().flat_map(|change| &change.values);
-        let is_enforced = match values.find(|(key, _)| key == ACL_GROUPS_ENABLE.name) {
-            Some((_, Some(value))) => value.trim().eq_ignore_ascii_case("true"),
-            _ => target.is_some_and(|target| target.is_enforced),
-        };
+        let was_enforced = target.is_some_and(|target| target.is_enforced);
+        let is_enforced = setting.unwrap_or(was_enforced);
+        if is_enforced {
+            // A target without an authorizer has none.
+            let own = self.admin.acls(&Default::default()).await.unwrap_or_default();
+            let gains = |group: &str| {
+                !was_enforced || saved.memberships.iter().any(|one| one.group == group)
+            };
+            let affected = own
+                .iter()
+                .filter(|acl| acl.group().is_some_and(gains) && !saved.acls.contains(acl));
+            if let count @ 1.. = affected.count() {
+                warnings.push(format!(
+                    "ACLs that only the target has, and that then apply to more members of groups: {count}; see purlin acl list"
+                ));
+            }
+        }
         if has_acls && !is_enforced {
             warnings.push(format!(
                 "ACLs for groups match nobody on the target; if the source applied them, run \

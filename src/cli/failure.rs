@@ -209,7 +209,7 @@ fn next_step_for(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::TopicAlreadyExists => "purlin topic describe, to see it; or add --if-not-exists",
         ErrorCode::UnknownTopicOrPartition => "purlin topic list",
         ErrorCode::InvalidReplicationFactor => {
-            "purlin node list, to see how many brokers there are; or leave --replication-factor out"
+            "purlin node list, to see how many brokers there are; then a --replication-factor that they allow"
         }
         ErrorCode::InvalidPartitions => "purlin topic describe, to see how many it has",
         ErrorCode::InvalidConfig => "purlin topic describe TOPIC --all, which lists every setting",

@@ -195,7 +195,9 @@ fn commands_manage_memberships_and_a_backup_keeps_them() {
 
     exits(&target, 0, &format!("cluster restore {dir} --without-access"));
     assert!(exits(&target, 0, "user group add own dee").contains("match nobody until"));
-    assert!(!exits(&target, 0, &format!("cluster restore {dir}")).contains("match nobody"));
+    exits(&target, 0, "acl add --user-group ops --operation read -t own");
+    let said = exits(&target, 0, &format!("cluster restore {dir}"));
+    assert!(!said.contains("match nobody") && said.contains("more members of groups: 1"), "{said}");
     target.kill_nine();
     target.restart();
     assert_eq!(column(&json(&target, "user group list"), "user"), ["alice", "bob", "alice", "dee"]);

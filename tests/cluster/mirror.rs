@@ -387,6 +387,7 @@ fn s21_tiers_backups_and_sinks() {
         b cluster backup saved -t t; b cluster restore saved -t t --as restored; T=restored is '1 2 3 4' values b
         m promote; put b 5; {sink}; T=sunk is '1 2 3 4 5' values b; a mirror delete t; put a uploaded"#));
     evicted(0, 7);
+    pair.run("a topic alter t -c purlin.deletion.protection=true; fails 'protection' m failback; a topic alter t -c purlin.deletion.protection=false");
     pair.run("says 'saved 1 record' m failback; a mirror verify t; is '1 2 3 4 5' values a");
 }
 

@@ -114,6 +114,7 @@ fn a_cordoned_node_gets_no_new_replica_until_the_advice_is_followed() {
         let refusal = cluster.command(&Vec::from_iter(line.split(' '))).expect_err(line);
         assert!(refusal.contains(cure), "{refusal}");
     }
+    cluster.wait_for_code("node_cordoned");
     cluster.output(cure);
     cluster.output("topic create wide -r 2");
 }

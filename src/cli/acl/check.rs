@@ -98,7 +98,13 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
                 "{} is denied {} on {} '{}'",
                 args.user, denied.operation, denied.resource_type, denied.name
             ),
-            if denied.acl.is_some() { "purlin acl remove --deny" } else { "purlin acl add" },
+            match (denied.acl.is_some(), applies_groups) {
+                (true, true) => {
+                    "purlin acl remove --deny; or if the Deny is a group's, purlin user group remove GROUP USER"
+                }
+                (true, false) => "purlin acl remove --deny",
+                (false, _) => "purlin acl add",
+            },
         )),
     }
 }

@@ -8,7 +8,7 @@ use crate::cli::text::counted;
 use crate::client::admin::health::{Advice, Cause, Health, Reason, sentence};
 use crate::client::{Admin, Cluster};
 use crate::types::NodeId;
-use crate::types::findings::SEED_CONFLICT;
+use crate::types::findings::{RECOVERY_THROTTLED, SEED_CONFLICT};
 use crate::types::health::Impact;
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,7 +76,11 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, String), F
 /// The cures of the reasons, one on each line, and each once.
 fn next_steps(health: &Health) -> String {
     let mut steps = Vec::new();
-    for Advice { next, command, .. } in health.reasons.iter().map(|reason| reason.cause.advice()) {
+    // It is only a warning, but it explains the replicas that are out of sync.
+    let throttle = health.findings.iter().find(|one| one.finding.code == RECOVERY_THROTTLED.name);
+    let throttle = throttle.map(|one| Cause::Finding(one.node, one.finding.clone()).advice());
+    let cures = health.reasons.iter().map(|reason| reason.cause.advice());
+    for Advice { next, command, .. } in throttle.into_iter().chain(cures) {
         for step in next.into_iter().chain(command.map(|command| format!("  {command}"))) {
             if !steps.contains(&step) {
                 steps.push(step);

@@ -100,7 +100,14 @@ impl Wanted {
         let connects = |one: &Arg| connect.get_arguments().any(|own| own.get_id() == one.get_id());
         let (mut command, mut path, mut connection) = (&root, Vec::new(), Vec::new());
         let (mut operands, mut has_options, mut pending) = (0, true, None);
-        // Variables may be set before the program's name.
+        // Variables may be set before the program's name. Ours may choose another cluster.
+        if words
+            .iter()
+            .take_while(|text| text.contains('='))
+            .any(|text| text.starts_with("PURLIN_"))
+        {
+            return None;
+        }
         for text in words.iter().skip_while(|text| text.contains('=')).skip(1) {
             let named = option(command, text).filter(|_| has_options);
             if let Some(argument) = pending.take() {
@@ -118,8 +125,10 @@ impl Wanted {
                 operands += 1;
             }
         }
-        // A topic that is to be created has a new name.
-        if !command.get_arguments().any(connects) || path == ["topic", "create"] {
+        // Their names are new, or are those of another cluster or of a backup.
+        let is_foreign =
+            matches!(path[..], ["topic" | "mirror", "create"] | ["cluster", "restore"]);
+        if !command.get_arguments().any(connects) || is_foreign {
             return None;
         }
         let (argument, start) = match pending {
@@ -180,6 +189,7 @@ mod tests {
             ("topic delete-records --before -3 o", Some((Kind::Topic, "o"))),
             ("topic alter a ", None),
             ("topic create ", None),
+            ("mirror create m --from b --topic ", None),
             ("topic del", None),
             ("topic delete --y", None),
             ("topic delete -b ", None),

@@ -149,7 +149,12 @@ struct DeletedRow<'a> {
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let topics = Selection::parse_all(&args.topics)?;
     let admin = args.cluster.admin_to_change().await?;
-    args.confirm.ask_despite(risks::DELETE_GROUP, "Continue?")?;
+    let is_named = |listed: &GroupListing| args.groups.contains(&listed.group);
+    if super::confirm::is_watched()
+        && admin.list_groups().await.ok().is_none_or(|all| all.iter().any(is_named))
+    {
+        args.confirm.ask_despite(risks::DELETE_GROUP, "Continue?")?;
+    }
     let (mut rows, mut failed) = (Vec::new(), None);
     for group in &args.groups {
         let deleted = delete_one(&admin, group, &topics, &args).await;

@@ -120,9 +120,13 @@ pub(super) async fn run(
         return Err(Failure::new(cause, format!("{verify}, to see what they lack")));
     }
     args.confirm.ask(&match is_planned {
-true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
-false => format!("Fail over {topics} of mirror {name}? What the source got in the last {} s may be missing.", before.lag.lag_seconds),
-})?;
+        true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
+        false => format!(
+            "Fail over {topics} of mirror {name}? It is {} s behind. {}",
+            before.lag.lag_seconds,
+            crate::types::risks::FAIL_OVER.text
+        ),
+    })?;
     mirror.waive(waive, Vec::new()).await?;
     let mut after = finish(&mirror, &args.topics, failover).await?;
     let topics = counted(after.topics.len(), "topic");

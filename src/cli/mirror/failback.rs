@@ -9,6 +9,7 @@ use crate::cli::failure::{Failure, warn};
 use crate::cli::output::printable;
 use crate::cli::text::counted;
 use crate::client::admin::SHARE;
+use crate::client::admin::assessment::Assessor;
 use crate::client::bulk::{Bound, Bulk};
 use crate::client::{Address, Admin, Cluster, ClusterOptions, Security};
 use crate::mirror::api::{self, Command, Description, Settings, State, TopicRow};
@@ -111,14 +112,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     if !is_done {
         check_unused(&old, &mirror).await?;
+        check_unprotected(&old, &mirror).await?;
         outcome.plan = turn.preview().await?;
     }
     if args.dry_run {
         return args.mirror.common.output.done(&outcome, "neither cluster was changed");
     }
     args.confirm.ask(&format!(
-        "Make {} of {from} read-only, and move the records that only it has into a backup?",
-        counted(mirror.topics.len(), "topic")
+        "Make {} of {from} read-only? {}",
+        counted(mirror.topics.len(), "topic"),
+        crate::types::risks::FAIL_BACK.text
     ))?;
     let work = async |meter: &Meter<'_>| {
         if !is_done {
@@ -150,6 +153,18 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Ok(text)
     })
     .await
+}
+
+/// A failback truncates the old source's topics, which then follow every deletion at the new one.
+async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
+    let admin = Admin::new(old.cluster.clone());
+    for one in &mirror.topics {
+        if let Some(refusal) = Assessor::new(&admin).refusal(&one.topic).await {
+            let next = "protect the topic on this cluster instead, and run this again";
+            return Err(Failure::new(format!("at the old source, {refusal}"), next));
+        }
+    }
+    Ok(())
 }
 
 /// A client that ignores leader epochs would skip the records that replace those it has read.

@@ -313,9 +313,7 @@ async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), 
     let (mirror, name) = (args.open_to_change().await?, &args.name);
     let found = mirror.find().await?;
     confirm.ask(&match found {
-        Some(_) => format!(
-            "Delete mirror {name}? Its topics stay and accept writes, and their retention applies."
-        ),
+        Some(_) => format!("Delete mirror {name}? {}", crate::types::risks::DELETE_MIRROR.text),
         None => format!("Let the topics that mirror {name} moved away accept writes here again?"),
     })?;
     if found.as_ref().is_some_and(|it| !it.state.is_open()) {

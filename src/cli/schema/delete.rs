@@ -66,7 +66,7 @@ pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
         }
     }
     args.confirm.ask(&match args.permanent {
-        true => format!("Delete {what} for good? Records that use it may become unreadable."),
+        true => format!("Delete {what} for good? {}", crate::types::risks::DELETE_SCHEMA.text),
         false => format!("Delete {what}? Records that use it stay readable."),
     })?;
     match registry.delete(subject, number, false).await {

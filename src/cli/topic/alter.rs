@@ -97,13 +97,18 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         altered.reassigned = replicate(&admin, None, &args).await?;
         return args.cluster.output.one(&altered, |_| Ok(String::new()));
     };
-    let present = cluster.require_topic(topic).await?.partitions.len();
+    let known = cluster.require_topic(topic).await?;
+    let present = known.partitions.len();
     refuse_unknown(&admin, &args.delete_configs).await?;
     let look = format!("purlin topic describe {topic}");
     let resource = Resource::Topic(topic.clone());
     let mut assessment = assess_configs(&admin, &resource, &changes).await?;
     if args.partitions.is_some_and(|count| count as usize > present) {
         assessment.effects.insert(0, risks::ADD_PARTITIONS.text.to_owned());
+    }
+    let replicas = known.partitions.iter().map(|partition| partition.replicas.len()).max();
+    if args.replication_factor.is_some_and(|wanted| Some(wanted as usize) < replicas) {
+        assessment.effects.push(risks::LOWER_REPLICATION.text.to_owned());
     }
     args.confirm.review(&[assessment])?;
     if !changes.is_empty()

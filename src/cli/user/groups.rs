@@ -1,5 +1,6 @@
 //! `purlin user group …`: the stored memberships of the groups that ACLs name.
 
+use crate::cli::confirm;
 use crate::cli::connect::{ClusterArgs, block_on};
 use crate::cli::failure::{Failure, did_you_mean, warn};
 use crate::cli::output::printable;
@@ -9,6 +10,7 @@ use crate::security::access::{
     GROUP_PREFIX, Membership, MembershipList, check_group_name, check_member_name,
 };
 use crate::settings::broker::ACL_GROUPS_ENABLE;
+use crate::types::risks;
 use std::collections::BTreeSet;
 
 const LOOK: &str = "purlin user group list";
@@ -116,6 +118,11 @@ async fn add(args: MemberArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     let before = stored(&admin).await?;
     let wanted = args.memberships();
+    // A certificate's name has commas too.
+    if let Some(list) = args.users.iter().find(|user| user.contains(',') && !user.contains('=')) {
+        warn(&format!("'{}' is taken as one user; separate several by spaces", printable(list)));
+    }
+    confirm::state(risks::ADD_MEMBER);
     admin.add_memberships(&wanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
     warn_unless_enforced(Some(&before));
     let verb =
@@ -142,6 +149,7 @@ async fn remove(args: MemberArgs) -> Result<(), Failure> {
         );
         return Err(Failure::new(cause, LOOK));
     }
+    confirm::state(risks::REMOVE_MEMBER);
     admin.remove_memberships(&unwanted).await.map_err(|error| Failure::of_change(error, LOOK))?;
     args.print("removed", &unwanted)
 }

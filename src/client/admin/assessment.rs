@@ -23,6 +23,7 @@ use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
+const ACL_GROUPS_CONFIG: &str = "purlin.acl.groups.enable";
 const GRACE_CONFIG: &str = "purlin.remote.delete.grace.ms";
 const URL_CONFIG: &str = "purlin.remote.url";
 const COPY_DISABLE_CONFIG: &str = "remote.log.copy.disable";
@@ -97,6 +98,14 @@ impl<'a> Assessor<'a> {
         if offsets.values().all(Range::is_empty) {
             return Assessment::default();
         }
+        // The broker refuses this, and says why.
+        if self
+            .configs(&[topic])
+            .await
+            .is_ok_and(|all| all.iter().any(TopicConfigs::is_only_compacted))
+        {
+            return Assessment::default();
+        }
         let records = self.count(topic, offsets).await;
         self.deletion(risks::DELETE_RECORDS, topic, &records.to_string()).await
     }
@@ -145,6 +154,9 @@ impl<'a> Assessor<'a> {
             if self.shortens_grace(changes).await {
                 assessment.effects.push(risks::SHORTEN_GRACE.text.to_owned());
             }
+            assessment
+                .effects
+                .extend(changes.iter().filter_map(risk_to_groups).map(|risk| risk.text.to_owned()));
             Ok(assessment)
         })
     }
@@ -212,6 +224,16 @@ impl<'a> Assessor<'a> {
         let url = value(URL_CONFIG).map(|url| format!("{}/{prefix}", url.trim_end_matches('/')));
         Some(Bucket { url, grace_ms: value(GRACE_CONFIG).and_then(|ms| ms.parse().ok()) })
     }
+}
+
+fn risk_to_groups(change: &ConfigChange) -> Option<Risk> {
+    let is_on =
+        matches!(change, ConfigChange::Set(_, value) if value.trim().eq_ignore_ascii_case("true"));
+    (change.name() == ACL_GROUPS_CONFIG).then_some(if is_on {
+        risks::GROUPS_ON
+    } else {
+        risks::GROUPS_OFF
+    })
 }
 
 fn refusal(topics: &[TopicConfigs]) -> Option<String> {

@@ -14,6 +14,9 @@ use std::time::Duration;
 /// whose leader is away.
 const LEADERS_WAIT_MAX: Duration = Duration::from_secs(3);
 
+/// The start and end of each partition of a topic.
+type Ranges = BTreeMap<i32, (Offset, Offset)>;
+
 /// A group in one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct PartitionPosition {
@@ -27,7 +30,7 @@ pub struct PartitionPosition {
 #[derive(Debug)]
 pub struct PositionReader<'a> {
     admin: &'a Admin,
-    topics: Mutex<BTreeMap<String, BTreeMap<i32, (Offset, Offset)>>>,
+    topics: Mutex<BTreeMap<String, Ranges>>,
 }
 
 impl<'a> PositionReader<'a> {

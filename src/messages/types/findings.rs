@@ -306,6 +306,11 @@ table! {
         cure: "[Start a majority of the voters](../operating/MONITORING.md#purlinquorumlost).",
         command: "purlin node list",
     }
+    NODE_CORDONED = "node_cordoned", Notice {
+        meaning: "The node is [cordoned](NODES.md#cordoned-nodes), so a topic that needs a replica \
+            there cannot be created.",
+        cure: "Unset `cordoned.log.dirs` for the node when that is no longer wanted.",
+    }
     NODE_REPLACING = "node_replacing", Degraded, of_cluster {
         meaning: "A [dead node's](../operating/OPERATIONS.md#dead-nodes) replicas are being \
             rebuilt.",

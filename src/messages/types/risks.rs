@@ -31,6 +31,7 @@ macro_rules! table {
 
 table! {
     ADD_DENY = "add-deny": "A Deny overrides every Allow, also for connected clients.";
+    ADD_MEMBER = "add-member": "Members get the group's rights, and its Denies, at once.";
     ADD_PARTITIONS = "add-partitions":
         "Partitions cannot be removed, and new records of a key may go to another partition than \
          its earlier ones.";
@@ -47,19 +48,30 @@ table! {
     DELETE_GROUP = "delete-group":
         "A group that loses its offsets forgets which records it has finished. This cannot be \
          undone.";
+    DELETE_MIRROR = "delete-mirror": "Its topics stay and accept writes, and their retention applies.";
     DELETE_RECORDS = "delete-records": "This deletes {records} of {topics}.";
+    DELETE_SCHEMA = "delete-schema": "Records that use it may become unreadable.";
     DELETE_TOPIC = "delete-topic": "This deletes {topics} with {records}.";
     DELETE_USER = "delete-user":
         "The user can no longer log in. Open connections stay logged in.";
     ELECT_UNCLEAN = "elect-unclean": "An unclean election can lose acknowledged records.";
+    FAIL_BACK = "fail-back":
+        "The records that only the old source has are moved from its topics into a backup.";
+    FAIL_OVER = "fail-over": "What the source got in that time may be missing.";
+    GROUPS_OFF = "groups-off":
+        "ACLs for groups then match nobody: members lose their rights, and their Denies are lifted.";
+    GROUPS_ON = "groups-on": "Every stored ACL for a group then applies to its members.";
     LIMIT_AGE = "limit-age": "Retention then deletes records sooner: at present {records} of {topics}.";
     LIMIT_SIZE = "limit-size":
         "Retention then keeps fewer bytes: at present it deletes {records} of {topics}.";
+    LOWER_REPLICATION = "lower-replication":
+        "The other replicas are deleted, so the topic survives the loss of fewer nodes.";
     REDRIVE = "redrive":
         "Each record is appended to its source partition again, where every other consumer sees it \
          too.";
     REMOVE_ALLOW = "remove-allow": "Clients that depend on an Allow lose access at once.";
     REMOVE_DENY = "remove-deny": "Any Allow that a removed Deny overrides takes effect.";
+    REMOVE_MEMBER = "remove-member": "Members lose the group's rights, and its Denies, at once.";
     RESET_OFFSETS = "reset-offsets":
         "A reset makes the group skip records, or read them again. Only another reset undoes it.";
     SET_PASSWORD = "set-password":

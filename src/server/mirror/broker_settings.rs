@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 const BROKER: i8 = 4;
 const DEFAULT: i8 = 5;
 
+const ACL_GROUPS: &str = settings::broker::ACL_GROUPS_ENABLE.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const RETENTION: &str = "log.retention.ms";
@@ -79,7 +80,7 @@ const RULES: &[(&str, Need, &str)] = &[
     ("offset.metadata.max.bytes", Need::AtLeast, "commits with much metadata are refused"),
     ("offsets.retention.minutes", Need::AtLeast, "idle groups lose their offsets sooner"),
     ("producer.id.expiration.ms", Need::AtLeast, "idle producers are forgotten sooner"),
-    ("purlin.acl.groups.enable", Need::Same, "the members of groups get other rights"),
+    (ACL_GROUPS, Need::Same, "the members of groups get other rights"),
     ("purlin.http.allowed.origins", Need::Includes, "web pages are refused"),
     ("purlin.http.idempotency.ms", Need::AtLeast, "late retries are stored twice"),
     ("purlin.oauthbearer.groups.claim.name", Need::Same, "tokens give other groups"),
@@ -187,6 +188,13 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
         items.push(Item::new(state, AUTHORIZER_ITEM, cause));
     }
     for (key, need, effect) in RULES {
+        let is_on = |values: &Values| values.get(*key).is_some_and(|value| value.text == "true");
+        // Turning groups off here would take the rights of this cluster's own members.
+        if *key == ACL_GROUPS && is_on(&own) && !is_on(&theirs) {
+            let cause = "only this cluster applies ACLs for groups, and so also any that it copies; see purlin acl list";
+            items.push(Item::new(Standing::Noted, format!("setting:{key}"), cause.to_owned()));
+            continue;
+        }
         let Some((own, theirs)) = own.get(*key).zip(theirs.get(*key)) else { continue };
         let name = format!("setting:{key}");
         let is_met = need.is_met(&own.text, &theirs.text);
@@ -256,6 +264,7 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         let is_set = settings::broker(key)?.fixed_default().as_deref() != Some(&text);
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
+    let own = own.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
     let (own, theirs): (Values, Values) = (own.collect(), theirs.collect());
     let opens_data = !source.settings.without_access
         && has_authorizer(&theirs)

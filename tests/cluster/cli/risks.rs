@@ -51,6 +51,9 @@ fn a_terminal_is_told_how_many_records_a_change_destroys_and_is_asked() {
         let is_told = shown.contains(expected) && shown.contains("cannot be undone");
         assert!(!succeeded && is_told && shown.contains("nothing was changed"), "{line}: {shown}");
     }
+    let groups_off = command(&cluster, "cluster config set purlin.acl.groups.enable=false");
+    let (succeeded, shown) = on_terminal(groups_off, "n\n");
+    assert!(!succeeded && shown.contains("their Denies are lifted"), "{shown}");
     assert_eq!(records(&cluster), 5);
     let effect = "This deletes topic 't' with its 5 records.";
     assert_eq!(risk_in_console(&cluster, "")["effects"], json!([effect]));
@@ -61,6 +64,7 @@ fn a_terminal_is_told_how_many_records_a_change_destroys_and_is_asked() {
         "topic delete-records t --before 0",
         "topic delete-records t --before 1 --dry-run",
         "topic delete absent --if-exists",
+        "group delete absent --if-exists",
         "cluster config set log.retention.ms=1h",
         "topic delete-records t --before 1 --yes",
     ] {

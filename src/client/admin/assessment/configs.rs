@@ -84,6 +84,10 @@ impl TopicConfigs {
         self.value(config).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
+    pub(super) fn is_only_compacted(&self) -> bool {
+        self.value("cleanup.policy").is_some_and(|policy| policy.trim() == "compact")
+    }
+
     /// The protection of a restored topic begins when its restore ends.
     pub(super) fn is_protected(&self) -> bool {
         self.is_on(PROTECTION_CONFIG) && self.value(RESTORE_CONFIG).is_none_or(|id| id.is_empty())

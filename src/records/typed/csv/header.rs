@@ -349,11 +349,11 @@ fn doubt(sample: &Sample, options: &Options) -> Option<String> {
             syntax.bare("header_line", header.line)
         ));
     }
-    let is_wordy = below.is_some_and(|row| !row.has_value());
-    if sample.omits_row_names && sample.delimiter != b' ' && is_wordy && is_assumed {
+    if sample.omits_row_names && sample.delimiter != b' ' && is_assumed {
         return Some(format!(
-            "it has one cell less than the next row, whose first cell is read as its name; if it is a title, use {}",
-            syntax.bare("header_line", below?.line)
+            "it has one cell less than the next row, whose first cell is read as its name; if it is a title, use {}; if it lacks a name, give all with {}",
+            syntax.bare("header_line", below?.line),
+            syntax.name("columns")
         ));
     }
     if options.columns.is_empty() && header.cells.iter().any(|name| name.trim() != name) {

@@ -261,7 +261,8 @@ impl Table {
     /// Many files with tabs do not quote, so two stray quotes may have joined the rows between them.
     pub(super) fn doubt_quotes(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         let has_rows = |cell: &[u8]| {
-            memchr::memchr2(b'\r', b'\n', cell).is_some_and(|at| cell[at..].contains(&b'\t'))
+            memchr::memchr2(b'\r', b'\n', cell)
+                .is_some_and(|at| cells.len() == 1 || cell[at..].contains(&b'\t'))
         };
         let is_quoted = self.header.delimiter == b'\t' && !options.has_no_quoting;
         (is_quoted && has_rows(cells.as_slice()) && cells.iter().any(has_rows)).then(|| {

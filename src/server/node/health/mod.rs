@@ -244,6 +244,13 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
             &services.clock,
         ));
         all.extend(audit::findings(services));
+        let node = services.node;
+        all.extend(services.metadata.image().state().is_cordoned(node).then(|| {
+            codes::NODE_CORDONED.finding(format!(
+                "it is cordoned, so a topic that needs a replica here cannot be created; to end that, \
+                 run `purlin cluster config unset cordoned.log.dirs --node {node}`"
+            ))
+        }));
         all.extend(groups::findings(services));
         all.extend(queues::findings(services));
         all.extend(mirrors::findings(services));

@@ -334,6 +334,8 @@ def groups(session: Session) -> None:
         cluster.run("produce", "read", "-i", "jsonl", input="\n".join(lines) + "\n")
         session.rest(2)
     site.wait_quiet()
+    # Restore points follow this interval, and each lists every committed offset.
+    cluster.run("cluster", "config", "set", f"purlin.remote.upload.interval.ms={UPLOAD_INTERVAL_S * 1000}")
 
     def idle_cost() -> Outcome:
         before, meter = site.counts(), Meter(cluster.pids)
@@ -348,6 +350,7 @@ def groups(session: Session) -> None:
         return sum(http(f"{node.admin_url}/metrics").count("\npurlin_group_lag_seconds{") for node in cluster.nodes)
 
     cluster.insist("group", "seek", "reader-0", "-t", "read", "--to", 0)
+    machine.until("the age of the first group", known_ages, 1)
     one = idle_cost()
     for group in range(1, count):
         cluster.run("group", "seek", f"reader-{group}", "-t", "read", "--to", group)
