@@ -43,16 +43,17 @@ pub fn has_writer(file: &File) -> bool {
         return open_modes(file)
             .is_some_and(|text| text.lines().any(|it| it == "aw" || it == "au"));
     }
-    let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
-        return false;
-    };
+    let own_path = || fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok();
+    let Some(path) = own_path() else { return false };
     let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let mut links = entries(Path::new("/proc")).flat_map(|it| entries(&it.path().join("fd")));
     // Following a link could hang on a network's file system. Its own mode is that of the descriptor.
-    links.any(|link| {
+    let is_found = links.any(|link| {
         fs::read_link(link.path()).is_ok_and(|target| target == path)
             && link.metadata().is_ok_and(|own| !own.permissions().readonly())
-    })
+    });
+    // A rename during the search changes the writer's link too, so nothing is known then.
+    is_found || own_path() != Some(path)
 }
 
 /// What `lsof` prints: for each descriptor of the file, a line of `a` and its mode.
@@ -125,5 +126,22 @@ mod tests {
     fn the_limit_is_raised_to_what_is_allowed() {
         let raised = raise_limit();
         assert_eq!(getrlimit(Resource::Nofile).current, raised);
+    }
+
+    #[test]
+    fn a_rename_during_the_search_hides_no_writer() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let name = |number: usize| dir.path().join(number.to_string());
+        let writer = File::create(name(0)).expect("created");
+        let reader = File::open(name(0)).expect("opened");
+        std::thread::scope(|scope| {
+            let searches = scope.spawn(|| (0..5).all(|_| has_writer(&reader)));
+            for number in (0..).take_while(|_| !searches.is_finished()) {
+                fs::rename(name(number), name(number + 1)).expect("renamed");
+            }
+            assert!(searches.join().expect("no panic"));
+        });
+        drop(writer);
+        assert!(!has_writer(&reader));
     }
 }
