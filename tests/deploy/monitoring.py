@@ -12,6 +12,7 @@ import pathlib
 import re
 import socket
 import subprocess
+import time
 import urllib.parse
 
 from common import DEPLOY, Node, eventually, get, purlin, scratch, until_healthy
@@ -150,8 +151,13 @@ def main(work):
     for query in queries:
         eventually(f"data for {query}", lambda: prometheus.query(query))
     print(f"monitoring: all {len(queries)} dashboard queries return data")
-    check_names(prometheus)
     filler.unlink()
+    run("topic create late -p 1 -r 3 -c retention.ms=1h")
+    run(f"produce late --timestamp {int(time.time() - 50 * 60) * 1000}", given="unread\n")
+    run("group seek billing -t late --to earliest")
+    eventually("the group's alert", lambda: any(name == "PurlinGroupNearRetention" for name, _ in prometheus.firing()))
+    check_names(prometheus)
+    run("topic delete late")
     prometheus.expect_silence()
 
     nodes[2].process.kill()
