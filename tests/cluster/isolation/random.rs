@@ -102,8 +102,15 @@ fn others(site: &Site) -> Vec<String> {
         "quota list",
         "schema list -o jsonl",
     ];
+    // The age of a group's next record grows by itself.
+    let without_age = |line: &str| match line.split_once("\"age_ms\":") {
+        Some((before, age)) => {
+            format!("{before}{}", age.trim_start().trim_start_matches(char::is_numeric))
+        }
+        None => line.to_owned(),
+    };
     let mut facts =
-        Vec::from_iter(commands.map(|line| site.run(line)).concat().lines().map(str::to_owned));
+        Vec::from_iter(commands.map(|line| site.run(line)).concat().lines().map(without_age));
     facts.extend(topics(&mut root).iter().map(|it| format!("{it:?}")));
     facts.retain(|it| !it.contains("\"eve-"));
     for (kind, name) in [

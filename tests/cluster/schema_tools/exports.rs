@@ -201,7 +201,12 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
         ),
         ("\"\",\"x\"\n\"a\",\"b\"\n", "", "", r#"{"index":"a","x":"b"}"#),
         ("\"name\" \"age\"\n\"1\" \"Ann\" 31\n", "", "", r#"{"name":"Ann","age":"31"}"#),
-        ("\"name\",\"age\"\n\"1\",\"Ann\",31\n", "", "", r#"{"name":"Ann","age":"31"}"#),
+        (
+            "\"name\",\"age\"\n\"1\",\"Ann\",31\n",
+            "",
+            "if it lacks a name",
+            r#"{"name":"Ann","age":"31"}"#,
+        ),
         (
             "\"x\",\"y\"\n\"a\",\"b\",\"c\"\n",
             "",
