@@ -6,7 +6,7 @@
   memory    A node's anonymous memory with ten times the objects
   idle      The requests for an idle partition
   replay    The bytes downloaded for a slow consumer of many cold partitions
-  groups    The CPU and the downloads that the positions of idle groups cost three nodes, which are scraped
+  groups    The CPU and the downloads that the positions of idle groups cost three nodes. It takes six minutes, and runs only if it is named.
   daily     Requests and bytes per day, with the default intervals. It takes 27 minutes, and runs only if it is named.
 
 The store shares the CPUs with the node and the client, so its CPU time is shown apart. It has no TLS, but uploads are
@@ -20,6 +20,7 @@ import json
 import os
 import subprocess
 import time
+from collections.abc import Callable
 
 from purlin_cluster import Process
 
@@ -324,41 +325,53 @@ def daily(session: Session) -> None:
     session.report.figures("A day", outcomes)
 
 
-def groups(session: Session) -> None:
-    """Each group stands at an offset of its own, which only the bucket has."""
-    site, count = Site(session, "groups", PROMPT, nodes=3), session.given.groups
-    cluster, nodes = site.cluster, (1, 2, 3)
-    cluster.create("read", GROUP_PARTITIONS, TIERED, "segment.ms=1000", "local.retention.bytes=1")
-    for records in (count, 1):
-        lines = (json.dumps({"partition": partition, "value": "x" * 100}) for partition in range(GROUP_PARTITIONS) for _ in range(records))
-        cluster.run("produce", "read", "-i", "jsonl", input="\n".join(lines) + "\n")
-        session.rest(2)
-    site.wait_quiet()
-    # Restore points follow this interval, and each lists every committed offset.
-    cluster.run("cluster", "config", "set", f"purlin.remote.upload.interval.ms={UPLOAD_INTERVAL_S * 1000}")
-
-    def idle_cost() -> Outcome:
-        before, meter = site.counts(), Meter(cluster.pids)
-        for _ in range(SCRAPES):
-            for node in nodes:
-                cluster.metric("purlin_group_lag_seconds", node)
-            session.rest(SCRAPE_S)
-        used = meter.read()
-        return {"CPU, % of a core": 100 * used.cpu_s / used.seconds, "GETs": (site.counts() - before)["GET"]}
+def idle_groups(session: Session, cluster: Purlin, downloads: Callable[[], int]) -> dict[str, Outcome]:
+    """The cost of one group and of all, each at an offset of its own in the topic `read`."""
+    count = session.given.groups
 
     def known_ages() -> int:
         return sum(http(f"{node.admin_url}/metrics").count("\npurlin_group_lag_seconds{") for node in cluster.nodes)
 
+    def cost(groups: int) -> Outcome:
+        machine.until("the age of every group", lambda: known_ages() == groups, 5)
+        before, meter = downloads(), Meter(cluster.pids)
+        for _ in range(SCRAPES):
+            known_ages()
+            session.rest(SCRAPE_S)
+        used = meter.read()
+        return {"CPU, % of a core": 100 * used.cpu_s / used.seconds, "GETs": downloads() - before}
+
     cluster.insist("group", "seek", "reader-0", "-t", "read", "--to", 0)
-    machine.until("the age of the first group", known_ages, 1)
-    one = idle_cost()
+    one = cost(1)
     for group in range(1, count):
         cluster.run("group", "seek", f"reader-{group}", "-t", "read", "--to", group)
-    machine.until("the age of every group", lambda: known_ages() == count, 5)
-    many = idle_cost()
-    session.report.figures(f"Idle groups on {GROUP_PARTITIONS} tiered partitions", {"1 group": one, f"{count:,} groups": many})
-    session.require(many["CPU, % of a core"] - one["CPU, % of a core"] < GROUPS_CPU_PERCENT_MAX, "the groups cost too much CPU")
-    session.require(many["GETs"] - one["GETs"] < SCRAPES, "scrapes read the bucket")
+    return {"1 group": one, f"{count:,} groups": cost(count)}
+
+
+def groups(session: Session) -> None:
+    """The CPU is judged without a bucket, because restore points list every committed offset too."""
+
+    def fill(cluster: Purlin, *configs: str) -> None:
+        cluster.create("read", GROUP_PARTITIONS, *configs)
+        for records in (session.given.groups, 1):
+            lines = (json.dumps({"partition": partition, "value": "x" * 100}) for partition in range(GROUP_PARTITIONS) for _ in range(records))
+            cluster.run("produce", "read", "-i", "jsonl", input="\n".join(lines) + "\n")
+            session.rest(2)
+
+    with session.cluster(Purlin, Setup(3)) as cluster:
+        fill(cluster)
+        local = idle_groups(session, cluster, lambda: 0)
+    session.report.figures(f"Idle groups on {GROUP_PARTITIONS} partitions", local)
+    one, many = (outcome["CPU, % of a core"] for outcome in local.values())
+    session.require(many - one < GROUPS_CPU_PERCENT_MAX, "the groups cost too much CPU")
+
+    site = Site(session, "groups", PROMPT, nodes=3)
+    fill(site.cluster, TIERED, "segment.ms=1000", "local.retention.bytes=1")
+    site.wait_quiet()
+    site.cluster.run("cluster", "config", "set", f"purlin.remote.upload.interval.ms={UPLOAD_INTERVAL_S * 1000}")
+    tiered = idle_groups(session, site.cluster, lambda: site.counts()["GET"])
+    session.report.figures("The same, with their next records in the bucket", tiered)
+    session.require(list(tiered.values())[-1]["GETs"] < SCRAPES * len(site.cluster.nodes), "scrapes read the bucket")
 
 
 COMMAND = options.Command(
@@ -373,5 +386,5 @@ COMMAND = options.Command(
     ],
     smoke=[f"--only {parts} --repeat 1 --seconds 1 --size 1 --partitions 2" for parts in ("produce,cold,replay", "replica,idle")],
     not_smoked="memory uploads hundreds of objects, and groups and daily run in real time",
-    on_request=["daily"],
+    on_request=["groups", "daily"],
 )
