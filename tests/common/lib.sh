@@ -95,6 +95,30 @@ node_packages() {
     cached node "$(<"$1")" install_node_modules "$1"
 }
 
+unpack_debian() {
+    local libraries program
+    as_root apt-get -qq -o DPkg::Lock::Timeout=240 update >/dev/null || true
+    # All that they need, whatever this machine has, except the C library.
+    mapfile -t libraries < <(apt-get -s -o Dir::State::status=/dev/null install --no-install-recommends "$@" |
+        awk '$1 == "Inst" && $2 ~ /^z?lib/ && $2 !~ /^libc6|perl/ { print $2 }')
+    mkdir -p "$prefix"/{bin,debs,root}
+    (cd "$prefix/debs" && apt-get -qq -o APT::Sandbox::User=root download "$@" "${libraries[@]}") ||
+        fail "cannot download these Debian packages: $*"
+    find "$prefix/debs" -name '*.deb' -exec dpkg-deb --extract {} "$prefix/root" ';' -delete
+    for program in "$@"; do
+        printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' \
+            "$(printf '%s:' "$prefix"/root/{,usr/}lib/*-linux-*/)$prefix/root/lib" "$prefix/root/usr/sbin/$program" >"$prefix/bin/$program"
+        chmod +x "$prefix/bin/$program"
+    done
+}
+
+# debian_servers PACKAGE... puts the program of each on the PATH. Installing them would start their services, so they are only unpacked.
+debian_servers() {
+    local prefix
+    cached servers "$* $(</etc/os-release)" unpack_debian "$@"
+    PATH=$prefix/bin:$PATH
+}
+
 install_conda() {
     command -v micromamba >/dev/null || fail "install micromamba, to fetch $*"
     micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@"
