@@ -96,13 +96,13 @@ node_packages() {
 }
 
 unpack_debian() {
-    local libraries program
+    local needed program
     as_root apt-get -qq -o DPkg::Lock::Timeout=240 update >/dev/null || true
     # All that they need, whatever this machine has, except the C library.
-    mapfile -t libraries < <(apt-get -s -o Dir::State::status=/dev/null install --no-install-recommends "$@" |
+    mapfile -t needed < <(apt-get -s -o Dir::State::status=/dev/null install --no-install-recommends "$@" |
         awk '$1 == "Inst" && $2 ~ /^z?lib/ && $2 !~ /^libc6|perl/ { print $2 }')
     mkdir -p "$prefix"/{bin,debs,root}
-    (cd "$prefix/debs" && apt-get -qq -o APT::Sandbox::User=root download "$@" "${libraries[@]}") ||
+    (cd "$prefix/debs" && apt-get -qq -o APT::Sandbox::User=root download "$@" "${needed[@]}") ||
         fail "cannot download these Debian packages: $*"
     find "$prefix/debs" -name '*.deb' -exec dpkg-deb --extract {} "$prefix/root" ';' -delete
     for program in "$@"; do
