@@ -1,5 +1,6 @@
 //! Records which topic a restored one continues. Topic ids change with a restore, and connectors
-//! store their offsets by id. The retries of HTTP writes need its earlier partition counts.
+//! store their offsets by id. The retries of HTTP writes need its earlier partition counts, and
+//! keyed sinks where its partitions ended then.
 
 use super::format::Topic;
 use super::{Error, Session};
@@ -7,6 +8,7 @@ use crate::client;
 use crate::client::bulk::{Change, Resource};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::protocol::ErrorCode;
+use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
 use crate::types::idempotency::GROWTH_CONFIG;
 use crate::types::restore::{Ancestor, HIDDEN_CONFIGS, LINEAGE_CONFIG};
 
@@ -18,6 +20,32 @@ impl Session<'_> {
         let mut found = self.describe(Resource::Topic, &names, keys, |it| it.own).await?;
         for topic in topics {
             topic.configs.extend(found.remove(&topic.name).unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    /// Gives the loaded topics their former ends, if the target `keeps_ends`.
+    pub(super) async fn restore_former_ends(
+        &self,
+        topics: &[&Topic],
+        keeps_ends: bool,
+    ) -> Result<(), Error> {
+        let change = |topic: &&Topic| {
+            let mut ends =
+                FormerEnds::parse(topic.configs.get(ENDS_CONFIG)?, topic.partitions.len());
+            ends.truncate(&Vec::from_iter(topic.partitions.iter().map(|partition| partition.end)));
+            let values = vec![(ENDS_CONFIG.to_owned(), Some(ends.value(CONFIG_VALUE_BYTES_MAX)))];
+            Some(Change { resource: Resource::Topic, name: topic.name.clone(), values })
+        };
+        let changes: Vec<Change> = topics.iter().filter_map(change).collect();
+        if keeps_ends {
+            self.alter(&changes, false).await?;
+        } else if !changes.is_empty() {
+            self.meter.warn(
+                "the target's metadata version is below 11, so it does not record where partitions \
+                 ended when topics grew; keyed sinks may stop on those topics"
+                    .to_owned(),
+            );
         }
         Ok(())
     }

@@ -288,6 +288,7 @@ impl<'a> Job<'a> {
         }))
         .await?;
 
+        session.restore_former_ends(&topics, version.supports(Feature::KeyOrder)).await?;
         // A copy under another name continues no topic: the original may live on.
         if self.options.rename.is_none() {
             session.restore_lineage(&topics, keeps_keys).await?;

@@ -18,6 +18,7 @@ use crate::remote::heads;
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store, Unfinished};
 use crate::settings::Only;
 use crate::settings::topic;
+use crate::types::former_ends::ENDS_CONFIG;
 use crate::types::idempotency::GROWTH_CONFIG;
 use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::RESTORE_CONFIG;
@@ -67,8 +68,11 @@ fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
 fn grown(mut facts: TopicFacts, other: &TopicFacts) -> TopicFacts {
     if other.partitions > facts.partitions {
         facts.partitions = other.partitions;
-        let growths = other.configs.get(GROWTH_CONFIG);
-        facts.configs.extend(growths.map(|it| (GROWTH_CONFIG.to_owned(), it.clone())));
+        for key in [GROWTH_CONFIG, ENDS_CONFIG] {
+            facts
+                .configs
+                .extend(other.configs.get(key).map(|value| (key.to_owned(), value.clone())));
+        }
     }
     facts
 }

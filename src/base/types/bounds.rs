@@ -20,6 +20,9 @@ pub struct LogBounds {
     /// Stored in a record of its own.
     #[serde(skip)]
     pub rewind: Option<Rewind>,
+    /// See [`Self::tombstone_horizon`]. Stored in a record of its own.
+    #[serde(skip)]
+    pub tombstones: Option<Offset>,
 }
 
 /// A mirror's decision that the records of earlier leader epochs end at `end` (decision 090).
@@ -62,7 +65,13 @@ impl LogBounds {
             tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
             commit: (self.rewind, self.commit).max((other.rewind, other.commit)).1,
             rewind: self.rewind.max(other.rewind),
+            tombstones: (self.rewind, self.tombstones).max((other.rewind, other.tombstones)).1,
         }
+    }
+
+    /// As the horizon, but without markers: a replica may have dropped tombstones below this.
+    pub fn tombstone_horizon(&self) -> Offset {
+        self.tombstones.map_or(self.horizon, |offset| offset.min(self.horizon))
     }
 
     pub fn pointer(&self) -> Option<Pointer> {
@@ -102,5 +111,26 @@ impl Horizon {
         let (offset, rest) = bytes.split_first_chunk()?;
         let expiries = i64::from_be_bytes(*rest.first_chunk()?);
         Some(Self { offset: Offset(i64::from_be_bytes(*offset)), expiries })
+    }
+}
+
+/// Tells a reader that keeps a copy which deletions it can no longer learn of.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Tombstones {
+    /// The leader's log has every tombstone from here on, unless a later record has replaced it.
+    pub removed_below: Offset,
+    /// The records that the tombstones below this delete are gone from the leader's log.
+    pub applied_below: Offset,
+}
+
+impl Tombstones {
+    pub fn encode(self) -> Vec<u8> {
+        [self.removed_below.0.to_be_bytes(), self.applied_below.0.to_be_bytes()].concat()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (removed, rest) = bytes.split_first_chunk()?;
+        let applied_below = Offset(i64::from_be_bytes(*rest.first_chunk()?));
+        Some(Self { removed_below: Offset(i64::from_be_bytes(*removed)), applied_below })
     }
 }

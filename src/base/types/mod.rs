@@ -10,6 +10,7 @@
 pub mod bounds;
 pub mod direct_writes;
 mod epochs;
+pub mod former_ends;
 mod generation;
 pub mod hash;
 pub mod idempotency;

@@ -15,7 +15,8 @@ pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy. DescribeConfigs
 /// returns them only by name, and AlterConfigs leaves them as they are.
-pub const HIDDEN_CONFIGS: [&str; 2] = [LINEAGE_CONFIG, super::idempotency::GROWTH_CONFIG];
+pub const HIDDEN_CONFIGS: [&str; 3] =
+    [LINEAGE_CONFIG, super::idempotency::GROWTH_CONFIG, super::former_ends::ENDS_CONFIG];
 
 /// Takes the place of a topic's id where Kafka has none, as with an inter-broker protocol before 2.8.
 /// It is stored, so the hash (128-bit FNV-1a) is a format.

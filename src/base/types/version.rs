@@ -136,6 +136,8 @@ pub enum Feature {
     KafkaReassignments,
     /// Coordinators store how much was deleted before a group had read it.
     GroupPositions,
+    /// Topics record where their partitions ended before they grew, and how far tombstones may be gone.
+    KeyOrder,
 }
 
 impl Feature {
@@ -189,7 +191,7 @@ impl Feature {
             Self::HandoverRefusals | Self::CopyDetection | Self::SharedLogin => 11,
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
             Self::GroupPrincipals | Self::DeletionProtection => 11,
-            Self::KafkaReassignments | Self::GroupPositions => 11,
+            Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
         })
     }
 }

@@ -380,6 +380,12 @@ impl GroupConsumer {
         self.consumer.seek(topic, partition, offset);
     }
 
+    /// As [`Consumer::stop_at`], for as long as this member has the partition.
+    #[doc(hidden)]
+    pub fn stop_at(&mut self, topic: &str, partition: i32, end: Offset) {
+        self.consumer.stop_at(topic, partition, end);
+    }
+
     /// Commits all that is done with, and waits until the coordinator has it.
     ///
     /// # Errors

@@ -19,6 +19,8 @@ pub const KEY_RECORDS_TAG: u32 = 10_006;
 /// A topic of a Produce request with idempotency keys: the partition count that its sender knows.
 /// A partition with records in the response to [`COPIER_TAG`]: the same.
 pub const KNOWN_PARTITIONS_TAG: u32 = 10_007;
+/// A partition of the response to [`HORIZON_TAG`]: which tombstones its leader has removed.
+pub const TOMBSTONES_TAG: u32 = 10_008;
 /// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
 pub const REBALANCE_TAG: u32 = 10_100;
 /// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.

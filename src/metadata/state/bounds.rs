@@ -39,6 +39,8 @@ pub enum Bound {
     Commit(Offset, LeaderEpoch),
     /// An operator accepts the risk of the elections so far. From the same version on.
     LossAcknowledged,
+    /// As `Horizon`, with the offset after the last tombstone that it passes. From `Feature::KeyOrder` on.
+    Horizons(Offset, PartitionEpoch, Offset),
 }
 
 impl Advance {
@@ -95,6 +97,9 @@ impl AdvanceBounds {
     pub(super) fn feature(&self) -> Feature {
         let is_newer =
             |one: &Advance| matches!(one.bound, Bound::Commit(..) | Bound::LossAcknowledged);
+        if self.0.iter().any(|one| matches!(one.bound, Bound::Horizons(..))) {
+            return Feature::KeyOrder;
+        }
         if self.0.iter().any(is_newer) { Feature::Witnesses } else { Feature::SharedHistory }
     }
 
@@ -174,10 +179,14 @@ fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()>
             let tier = Some(Tier { generation, start, evicted_max_timestamp, pointer });
             LogBounds { log_start: start, tier, ..before }
         }
-        Bound::Horizon(horizon, partition_epoch) => {
+        Bound::Horizon(horizon, partition_epoch) | Bound::Horizons(horizon, partition_epoch, _) => {
             let is_whole = decided.isr.len() == decided.replicas.len();
             (is_whole && decided.partition_epoch == partition_epoch).then_some(())?;
-            LogBounds { horizon, ..before }
+            let tombstones = match one.bound {
+                Bound::Horizons(.., passed) => Some(passed.max(before.tombstone_horizon())),
+                _ => before.tombstones.and(Some(horizon)),
+            };
+            LogBounds { horizon, tombstones, ..before }
         }
         Bound::Commit(end, last_epoch) => {
             let commit = Some(Commit { leader_epoch: one.leader_epoch, end, last_epoch });

@@ -3,6 +3,7 @@
 //! ```text
 //! key                                value
 //! 'G' topic id 16                    when partitions were added, and to how many
+//! 'T' topic id 16, partition u32     tombstone horizon
 //! 'Y' topic id 16                    fence after a mirror's failover
 //! 'a' topic id 16                    partitions with a hard pin, if there are any
 //! 'a' topic id 16, 0                 partitions with a soft pin, if there are any
@@ -203,6 +204,10 @@ fn commit_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"k"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+fn tombstones_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+    [&b"T"[..], &topic.0, &index.0.to_be_bytes()].concat()
+}
+
 fn rewind_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"q"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
@@ -289,6 +294,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
             each(bounds_key(topic.id, *index), codec::encode(VERSION, bounds));
             if let Some(commit) = &bounds.commit {
                 each(commit_key(topic.id, *index), codec::encode(VERSION, commit));
+            }
+            if let Some(offset) = &bounds.tombstones {
+                each(tombstones_key(topic.id, *index), codec::encode(VERSION, offset));
             }
             if let Some(rewind) = &bounds.rewind {
                 each(rewind_key(topic.id, *index), codec::encode(VERSION, rewind));
@@ -419,6 +427,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(commit_key(*id, index), of(old), of(new));
             let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.rewind.as_ref());
             push(rewind_key(*id, index), of(old), of(new));
+            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.tombstones.as_ref());
+            push(tombstones_key(*id, index), of(old), of(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -535,11 +545,12 @@ impl Loader {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 self.first_epochs.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
             }
-            b'k' | b'l' | b'o' | b'q' => {
+            b'T' | b'k' | b'l' | b'o' | b'q' => {
                 let (id, index) = place(rest).ok_or_else(unknown)?;
                 let all = self.bounds.entry(id).or_default();
                 let mut bounds = all.get(&index).copied().unwrap_or_default();
                 match kind {
+                    b'T' => bounds.tombstones = Some(codec::decode(VERSION, value).map_err(wrong)?),
                     b'k' => bounds.commit = Some(codec::decode(VERSION, value).map_err(wrong)?),
                     b'l' => {
                         LogBounds { log_start: bounds.log_start, horizon: bounds.horizon, .. } =

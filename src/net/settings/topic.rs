@@ -4,6 +4,7 @@ use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
 use super::Valid::{Any, AtLeast, OneOf, ThrottledReplicas};
 use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
 use super::{Synonym, broker};
+use crate::types::former_ends::ENDS_CONFIG;
 use crate::types::idempotency::GROWTH_CONFIG;
 use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::version::Feature;
@@ -125,6 +126,9 @@ super::key::table! {
     DELETION_PROTECTION: Topic<bool> = define("purlin.deletion.protection", Boolean, Some("false"), Any,
         "Refuses to delete the topic or its records, and any change of configs by which it would keep fewer records.")
         .listed(Listed::WhereSet).local().since(Feature::DeletionProtection);
+    FORMER_ENDS: Topic<String> = define(ENDS_CONFIG, Text, Some(""), Any,
+        "Where the topic's partitions ended before partitions were added.")
+        .listed(Listed::Internal).local().since(Feature::KeyOrder);
     FORMER_PARTITIONS: Topic<String> = define(GROWTH_CONFIG, Text, Some(""), Any,
         "The topic's earlier partition counts, under which an HTTP write may have been stored.")
         .listed(Listed::Internal).local().since(Feature::IdempotencyKeys);

@@ -12,7 +12,7 @@ use super::{Aftermath, Error, Inner, Partition};
 use crate::log::{Log, Removed};
 use crate::replica::Input;
 use crate::types::bounds::Writers;
-use crate::types::bounds::{Horizon, LogBounds};
+use crate::types::bounds::{Horizon, LogBounds, Tombstones};
 use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, Offset, PartitionEpoch};
 
@@ -23,6 +23,9 @@ pub(super) struct History {
     /// The leader epoch in which all of the log was copied, if there is one.
     copied_in: Option<LeaderEpoch>,
     writers: Writers,
+    /// The tombstone horizon when the leader epoch began. An earlier run, or the leader that this
+    /// log was copied from, may have dropped any tombstone below it.
+    inherited: Offset,
 }
 
 impl History {
@@ -200,6 +203,21 @@ impl Partition {
         Some(Horizon { offset: inner.history.horizon(), expiries: inner.log.as_ref()?.expiries() })
     }
 
+    /// The offset after the last tombstone that a horizon at `horizon` lets expire.
+    #[doc(hidden)]
+    pub fn tombstones_below(&self, horizon: Offset) -> Offset {
+        self.lock().log.as_ref().map_or(horizon, |log| log.tombstones_below(horizon))
+    }
+
+    /// What compaction has done to a leader's tombstones; `None` once the partition is closed.
+    #[doc(hidden)]
+    pub fn tombstones(&self) -> Option<Tombstones> {
+        let inner = self.lock();
+        let log = inner.log.as_ref()?;
+        let removed_below = inner.history.inherited.max(log.tombstones_removed_below());
+        Some(Tombstones { removed_below, applied_below: log.compacted_offset().max(removed_below) })
+    }
+
     /// Gives up this replica's contents, because they differ from those of the others. A leader
     /// yields. A follower leaves the ISR, quarantines its log, and copies the leader's.
     #[doc(hidden)]
@@ -230,6 +248,7 @@ impl Inner {
 
     /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
     pub(super) fn enter_epoch(&mut self, leads: bool) {
+        self.history.inherited = self.history.bounds.tombstone_horizon();
         if !Planted::LogStartForgotten.is_active() {
             self.adopt_log_start(leads);
         }

@@ -12,10 +12,11 @@ use crate::env::spawn;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::log::Removed;
 use crate::log::compact::Expiry;
-use crate::metadata::state::bounds::{Advance, AdvanceBounds};
+use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
 use crate::metadata::{self, Image};
 use crate::partition::{self, Partition, Table};
 use crate::types::bounds::LogBounds;
+use crate::types::version::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -141,7 +142,11 @@ pub(super) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
         matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;
         let (horizon, epochs) = partition.wanted_horizon()?;
         let index = partition.topic_partition().partition;
-        Some(Advance::horizon(partition.topic_id(), index, epochs, horizon))
+        if !image.state().metadata_version().supports(Feature::KeyOrder) {
+            return Some(Advance::horizon(partition.topic_id(), index, epochs, horizon));
+        }
+        let bound = Bound::Horizons(horizon, epochs.1, partition.tombstones_below(horizon));
+        Some(Advance::new(partition.topic_id(), index, epochs.0, bound))
     };
     AdvanceBounds::batches(table.all().into_iter().filter_map(wanted).collect())
 }

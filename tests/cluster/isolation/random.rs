@@ -374,7 +374,7 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
     let config_names = listed
         .chain(words(
             "purlin.restore purlin.restored.from purlin.former.partitions purlin.drain \
-             purlin.share.dead.letters.author",
+             purlin.former.ends purlin.share.dead.letters.author",
         ))
         .collect();
     let mut eve = Tenant {

@@ -1,5 +1,7 @@
 //! CreatePartitions: more partitions for topics that exist (KIP-195).
 
+mod ends;
+
 use std::collections::HashMap;
 
 use super::{common, mutations};
@@ -53,6 +55,9 @@ pub(in crate::kafka) async fn handle(
     }
     if !wanted.is_empty() {
         let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
+        if !request.validate_only {
+            ends::record(&broker.context, &wanted).await;
+        }
         rows.extend(create(broker, wanted, request.validate_only).await);
         if !request.validate_only {
             common::until_served(&broker.context, &names, deadline).await;

@@ -19,7 +19,7 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use crate::types::tags::HORIZON_TAG;
+use crate::types::tags::{HORIZON_TAG, TOMBSTONES_TAG};
 use crate::types::{NodeId, PartitionIndex};
 
 /// The replica id of tools that compare replicas. Any replica responds, from its whole log.
@@ -85,11 +85,13 @@ fn is_tiered(image: &Image, name: &str, asked: &ListOffsetsPartition) -> bool {
     image.topic_by_name(name).is_some_and(|it| it.bounds(asked.partition_index).pointer().is_some())
 }
 
-/// For backups, which must know whether compaction has overtaken them.
+/// For backups and keyed sinks, which must know whether compaction has overtaken them.
 fn add_horizon(broker: &Broker, image: &Image, name: &str, row: &mut ListOffsetsPartitionResponse) {
     let hosted = common::hosted_by_name(&broker.context, image, name, row.partition_index).ok();
-    if let Some(horizon) = hosted.filter(|it| it.is_leader()).and_then(|it| it.horizon()) {
+    let Some(partition) = hosted.filter(|partition| partition.is_leader()) else { return };
+    if let Some((horizon, tombstones)) = partition.horizon().zip(partition.tombstones()) {
         row.unknown_tagged_fields.push(HORIZON_TAG, horizon.encode().into());
+        row.unknown_tagged_fields.push(TOMBSTONES_TAG, tombstones.encode().into());
     }
 }
 

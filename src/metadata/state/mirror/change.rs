@@ -316,6 +316,7 @@ impl Edit<'_> {
         (bounds.horizon, bounds.rewind) =
             (bounds.horizon.min(end), Some(Rewind { leader_epoch, end }));
         bounds.commit.take_if(|it| it.end > end);
+        bounds.tombstones = bounds.tombstones.map(|offset| offset.min(end));
         topic.bounds.insert_mut(place.1, bounds);
         Some(())
     }

@@ -3,23 +3,43 @@
 use crate::limits::storage::EXPIRY_TIMES_MAX;
 use crate::types::{Offset, TimestampMs};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// For each delete horizon (KIP-534), the offset after the last batch that carries it.
 #[derive(Debug, Default)]
-pub(in crate::log) struct Expiring(BTreeMap<TimestampMs, Offset>);
+pub(in crate::log) struct Expiring {
+    /// For each delete horizon (KIP-534), the offset after the last batch that carries it.
+    times: BTreeMap<TimestampMs, Offset>,
+    /// Ascending ranges that cover the kept tombstones: one for each run with the same delete horizon.
+    tombstones: Vec<(TimestampMs, Range<Offset>)>,
+}
 
 impl Expiring {
     pub(super) fn note(&mut self, at: TimestampMs, upto: Offset) {
-        let known = self.0.entry(at).or_insert(upto);
+        let known = self.times.entry(at).or_insert(upto);
         *known = upto.max(*known);
-        if self.0.len() > EXPIRY_TIMES_MAX {
+        if self.times.len() > EXPIRY_TIMES_MAX {
             // Each round finds the later ones again.
-            self.0.pop_last();
+            self.times.pop_last();
         }
+    }
+
+    /// Notes a kept tombstone, whose batch had the delete horizon `at` before this round.
+    pub(super) fn note_tombstone(&mut self, at: TimestampMs, offset: Offset) {
+        let is_full = self.tombstones.len() >= EXPIRY_TIMES_MAX;
+        match self.tombstones.last_mut() {
+            Some((time, range)) if is_full || *time == at => range.end = offset.next(),
+            _ => self.tombstones.push((at, offset..offset.next())),
+        }
+    }
+
+    /// An offset up to `horizon` above all kept tombstones that are below `horizon`.
+    pub(super) fn tombstones_below(&self, horizon: Offset) -> Offset {
+        let last = self.tombstones.iter().rfind(|(_, range)| range.start < horizon);
+        last.map_or(Offset::ZERO, |(_, range)| range.end.min(horizon))
     }
 
     /// The offset after the last batch whose delete horizon has passed.
     pub(super) fn due(&self, now: TimestampMs) -> Option<Offset> {
-        self.0.range(..=now).map(|(_, upto)| *upto).max()
+        self.times.range(..=now).map(|(_, upto)| *upto).max()
     }
 }

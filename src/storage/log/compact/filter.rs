@@ -96,6 +96,8 @@ pub(super) struct Filter {
     pub(super) records_removed: u64,
     /// Whether an expired tombstone or marker was among them.
     pub(super) has_expired_any: bool,
+    /// The offset after the last expired tombstone among them.
+    pub(super) tombstones_removed_below: Offset,
     pub(super) expiring: Expiring,
     /// Earlier segments are left out. They may hold what a tombstone or marker ends, so its time must not begin.
     pub(super) is_partial: bool,
@@ -131,6 +133,7 @@ impl Filter {
             still_aborted: Vec::new(),
             records_removed: 0,
             has_expired_any: false,
+            tombstones_removed_below: Offset::ZERO,
             expiring: Expiring::default(),
             is_partial: false,
         }
@@ -234,8 +237,14 @@ impl Filter {
             });
             let is_due = self.has_expired(header);
             if !is_newest || (!record.has_value && is_due) {
-                self.has_expired_any |= is_newest;
+                if is_newest {
+                    (self.has_expired_any, self.tombstones_removed_below) = (true, offset.next());
+                }
                 continue;
+            }
+            if !record.has_value {
+                let at = header.has_delete_horizon().then_some(header.base_timestamp);
+                self.expiring.note_tombstone(at.unwrap_or(TimestampMs::NONE), offset);
             }
             kept_count += 1;
             has_tombstone |= !record.has_value;

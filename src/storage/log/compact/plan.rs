@@ -90,6 +90,18 @@ impl Log {
         self.compacted.expiries()
     }
 
+    /// The offset after the last tombstone that a compaction horizon at `horizon` lets expire.
+    #[doc(hidden)]
+    pub fn tombstones_below(&self, horizon: Offset) -> Offset {
+        self.compacted.tombstones_below(horizon)
+    }
+
+    /// The offset after the last expired tombstone that compaction has dropped since the log was opened.
+    #[doc(hidden)]
+    pub fn tombstones_removed_below(&self) -> Offset {
+        self.compacted.tombstones_removed_below()
+    }
+
     /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
     /// right makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {

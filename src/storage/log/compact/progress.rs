@@ -14,6 +14,8 @@ pub(in crate::log) struct Progress {
     expiring: Expiring,
     /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
     expiries: i64,
+    /// The offset after the last expired tombstone that was removed since the log was opened.
+    tombstones_removed_below: Offset,
 }
 
 impl Progress {
@@ -41,16 +43,26 @@ impl Progress {
         (self.upto, self.is_hint, self.expiring) = (upto, false, expiring);
     }
 
-    pub(super) fn note_expiry(&mut self) {
+    pub(super) fn note_expiry(&mut self, tombstones_below: Offset) {
         self.expiries += 1;
+        self.tombstones_removed_below = self.tombstones_removed_below.max(tombstones_below);
+    }
+
+    pub(super) fn tombstones_removed_below(&self) -> Offset {
+        self.tombstones_removed_below
+    }
+
+    pub(super) fn tombstones_below(&self, horizon: Offset) -> Offset {
+        self.expiring.tombstones_below(horizon)
     }
 
     pub(in crate::log) fn truncate(&mut self, end: Offset) {
         self.upto = self.upto.min(end);
+        self.tombstones_removed_below = self.tombstones_removed_below.min(end);
     }
 
     /// The log is empty, and starts there.
     pub(in crate::log) fn restart(&mut self, offset: Offset) {
-        self.upto = offset;
+        (self.upto, self.tombstones_removed_below) = (offset, Offset::ZERO);
     }
 }

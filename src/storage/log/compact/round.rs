@@ -137,7 +137,8 @@ fn run(
         at += taken;
         if let Some(finished) = finished {
             let base = finished.base;
-            let expires = std::mem::take(&mut filter.has_expired_any);
+            let expires = std::mem::take(&mut filter.has_expired_any)
+                .then_some(filter.tombstones_removed_below);
             put_in_place(target, plan, finished, expires).inspect_err(|_| discard(plan, base))?;
         }
     }
@@ -318,12 +319,12 @@ fn put_in_place(
     target: &impl CompactTarget,
     plan: &mut Plan,
     finished: Finished,
-    expires: bool,
+    expires: Option<Offset>,
 ) -> Result<(), Error> {
     let mark = mark_path(&plan.dir, finished.base);
     let replaced = target.with_log(|log| {
-        if expires {
-            log.compacted.note_expiry();
+        if let Some(tombstones_below) = expires {
+            log.compacted.note_expiry(tombstones_below);
         }
         log.editor().replace_segments(finished, &plan.moves)
     });

@@ -1,0 +1,87 @@
+//! Records where a topic's partitions end, before it gets more (`types::former_ends`).
+//!
+//! The ends are stored first, so whoever sees the new partitions can read them. If the addition then
+//! fails, readers ignore the entry, and the next one replaces it.
+
+use crate::kafka::context::Context;
+use crate::metadata::state::configs::ConfigResource;
+use crate::metadata::state::{
+    AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind, MorePartitions,
+    Response, State, Topic,
+};
+use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
+use crate::types::version::Feature;
+use crate::types::{NodeId, Offset, TopicPartition};
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use purlin_base::limits::CONFIG_VALUE_BYTES_MAX;
+use std::collections::BTreeMap;
+
+/// Topics whose ends are recorded at a time.
+const TOPICS_AT_ONCE: usize = 16;
+
+/// A failure does not keep a topic from growing: its sinks then order keys without the ends.
+pub(super) async fn record(context: &Context, wanted: &[MorePartitions]) {
+    let image = context.metadata.image();
+    if !image.state().metadata_version().supports(Feature::KeyOrder) {
+        return;
+    }
+    let mut jobs = Vec::new();
+    for more in wanted {
+        let grows = |count: usize| usize::try_from(more.count).is_ok_and(|wanted| wanted > count);
+        let topic = image.topic_by_name(&more.name).filter(|topic| grows(topic.partition_count()));
+        jobs.extend(topic.map(|topic| record_one(context, image.state(), topic)));
+    }
+    stream::iter(jobs).buffer_unordered(TOPICS_AT_ONCE).count().await;
+}
+
+async fn record_one(context: &Context, state: &State, topic: &Topic) {
+    let resource = ConfigResource::Topic(topic.name.clone());
+    let stored = state.configs(&resource).and_then(|configs| configs.get(ENDS_CONFIG));
+    let mut ends = FormerEnds::parse(stored.map_or("", String::as_str), topic.partition_count());
+    ends.push(&high_watermarks(context, topic).await);
+    let value = Some(ends.value(CONFIG_VALUE_BYTES_MAX));
+    let set = ConfigOp { name: ENDS_CONFIG.to_owned(), kind: ConfigOpKind::Set, value };
+    let resources =
+        vec![ConfigAlteration { resource, change: ConfigChange::Incremental(vec![set]) }];
+    let command = Command::AlterConfigs(AlterConfigs { resources, validate_only: false });
+    let cause = match context.metadata.propose(command).await {
+        Ok(Response::AlterConfigs(results)) => {
+            results.into_iter().find_map(Result::err).map(|refusal| refusal.message)
+        }
+        Ok(other) => unreachable!("AlterConfigs returned an unexpected result: {other:?}"),
+        Err(error) => Some(error.to_string()),
+    };
+    if let Some(cause) = cause {
+        purlin_base::warn!(topic = %topic.name, cause, "cannot record where the partitions end");
+    }
+}
+
+/// `None` for a partition whose leader does not respond.
+async fn high_watermarks(context: &Context, topic: &Topic) -> Vec<Option<Offset>> {
+    let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
+    for (index, partition) in topic.partitions() {
+        if let Some(leader) = partition.leader {
+            by_leader
+                .entry(leader)
+                .or_default()
+                .push(TopicPartition::new(topic.name.clone(), index));
+        }
+    }
+    let asked = by_leader.iter().map(|(leader, names)| ask(context, *leader, names));
+    let mut ends = vec![None; topic.partition_count()];
+    for (names, found) in by_leader.values().zip(join_all(asked).await) {
+        for (name, end) in names.iter().zip(found) {
+            ends[name.partition.0 as usize] = end;
+        }
+    }
+    ends
+}
+
+async fn ask(context: &Context, leader: NodeId, names: &[TopicPartition]) -> Vec<Option<Offset>> {
+    if leader != context.node_id {
+        return context.metadata.high_watermarks_on(leader, names.to_vec()).await;
+    }
+    let end = |name| Some(context.partitions.get(name)?.offsets().ok()?.high_watermark);
+    names.iter().map(end).collect()
+}
