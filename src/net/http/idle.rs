@@ -34,7 +34,7 @@ impl Activity {
         *self.last.lock()
     }
 
-    fn note(&self) {
+    pub(super) fn note(&self) {
         *self.last.lock() = Instant::now();
     }
 

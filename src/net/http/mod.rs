@@ -3,14 +3,19 @@
 //! Invariant: a port's connections, their handshakes and their request heads are bounded. A new
 //! connection replaces the one that has been idle longest, so idle ones cannot lock a probe out.
 
+mod delivery;
 mod idle;
 mod login;
 mod open;
+mod stray;
+mod tap;
 #[cfg(test)]
 mod tests;
 mod unread;
 
+pub use delivery::Delivery;
 pub use login::{CurrentRules, Guard, Login, LoginError};
+pub use stray::NoLength;
 
 use crate::env::shutdown::{self, Shutdown};
 use crate::env::spawn;
@@ -33,6 +38,7 @@ use rustls::ServerConfig;
 use std::any::Any;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,6 +209,7 @@ impl Port {
         activity: &Arc<Activity>,
     ) -> Option<()> {
         socket.set_nodelay(true).ok()?;
+        let descriptor = socket.as_raw_fd();
         let mut stop = self.stop.clone();
         // Boxed, because a handshake's state is larger than that of an open connection.
         let shaking = timeout(self.limits.handshake, Box::pin(self.shake(socket, address)));
@@ -220,7 +227,7 @@ impl Port {
             is_surplus,
         };
         let mut stream = Watched::new(stream, activity, &*self.handler);
-        self.exchange(&mut stream, &peer, activity).await;
+        self.exchange(&mut stream, descriptor, &peer, activity).await;
         tokio::select! {
             closed = timeout(self.limits.handshake, close(stream.into_inner())) => closed.ok()?,
             () = stop.wait().then(|()| tokio::time::sleep(LAST_LINGER)) => None,
@@ -228,13 +235,22 @@ impl Port {
     }
 
     /// Serves the requests of one connection.
-    async fn exchange(&self, stream: &mut Watched<'_>, peer: &Peer, activity: &Arc<Activity>) {
+    async fn exchange(
+        &self,
+        stream: &mut Watched<'_>,
+        socket: RawFd,
+        peer: &Peer,
+        activity: &Arc<Activity>,
+    ) {
+        let (tail, buffered) = (&stray::Tail::default(), &delivery::Buffered::default());
+        let stream = tap::Tap::new(stream, socket, activity, tail, buffered);
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
-            let (request, unread) = Unread::watch(request);
+            let (mut request, unread) = Unread::watch(request);
+            tail.mark(&mut request);
             let response = Arc::clone(&self.handler).call(request, peer);
             async move {
-                let mut response = response.await;
+                let mut response = buffered.track(response.await);
                 unread.settle(&mut response).await;
                 Ok::<_, Infallible>(response.map(|body| idle::Outgoing::new(body, busy)))
             }

@@ -1,0 +1,197 @@
+//! Tells a handler when the last byte of its response has left this machine.
+//!
+//! ```text
+//! the handler's response → hyper has the whole body → hyper and TLS have flushed → the kernel has sent it
+//! ```
+//!
+//! The last step matters because a socket's buffer can take a whole response that its client never reads.
+//! The peer's acknowledgement is not awaited: proxies reset a connection after a complete response,
+//! and such a response would never count.
+
+use crate::env::sync::Mutex;
+use axum::body::{Body, HttpBody};
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use std::os::fd::RawFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Sleep, sleep};
+
+/// The kernel does not announce that it has sent everything, so it is asked at growing intervals.
+const CHECK_FIRST: Duration = Duration::from_millis(2);
+const CHECK_MAX: Duration = Duration::from_millis(100);
+
+type Action = Box<dyn FnOnce() + Send>;
+
+/// What to do once a response is delivered. If the response is cut, the action is dropped instead.
+#[derive(Clone)]
+pub struct Delivery(Arc<Mutex<Option<Action>>>);
+
+impl Delivery {
+    pub fn attach(response: &mut Response, action: impl FnOnce() + Send + 'static) {
+        response.extensions_mut().insert(Self(Arc::new(Mutex::new(Some(Box::new(action))))));
+    }
+
+    /// For whoever sends the response on, and then calls [`Self::confirm`].
+    pub fn detach(response: &mut Response) -> Option<Self> {
+        response.extensions_mut().remove()
+    }
+
+    pub fn confirm(self) {
+        let action = self.0.lock().take();
+        if let Some(action) = action {
+            action();
+        }
+    }
+}
+
+/// The deliveries of one connection whose bodies hyper has taken, and has yet to flush.
+#[derive(Clone, Default)]
+pub(super) struct Buffered(Arc<Mutex<Vec<Delivery>>>);
+
+impl Buffered {
+    pub(super) fn track(&self, mut response: Response) -> Response {
+        let Some(delivery) = Delivery::detach(&mut response) else { return response };
+        let buffered = self.clone();
+        response.map(|body| Body::new(Tracked { body, delivery: Some(delivery), buffered }))
+    }
+}
+
+struct Tracked {
+    body: Body,
+    delivery: Option<Delivery>,
+    buffered: Buffered,
+}
+
+impl HttpBody for Tracked {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        if frame.as_ref().is_none_or(|frame| frame.is_ok() && self.body.is_end_stream()) {
+            let delivery = self.delivery.take();
+            self.buffered.0.lock().extend(delivery);
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// The deliveries of one connection whose bytes are in its socket. The socket must outlive it.
+pub(super) struct Flushed {
+    socket: RawFd,
+    buffered: Buffered,
+    waiting: Vec<Delivery>,
+    unsent_bytes: usize,
+    /// The next check, and the pause before it.
+    timer: Option<(Pin<Box<Sleep>>, Duration)>,
+}
+
+impl Flushed {
+    pub(super) fn new(socket: RawFd, buffered: Buffered) -> Self {
+        Self { socket, buffered, waiting: Vec::new(), unsent_bytes: 0, timer: None }
+    }
+
+    /// Call when hyper and TLS hold no more bytes.
+    pub(super) fn note_flush(&mut self) {
+        self.waiting.append(&mut self.buffered.0.lock());
+    }
+
+    /// Settles the deliveries whose fate is known. Returns whether the kernel has sent more.
+    pub(super) fn check(&mut self) -> bool {
+        if self.waiting.is_empty() {
+            return false;
+        }
+        // In this order, so that bytes which leave just before a reset still count.
+        let is_broken = kernel::is_broken(self.socket);
+        let unsent_bytes = kernel::unsent_bytes(self.socket);
+        if unsent_bytes == 0 {
+            self.waiting.drain(..).for_each(Delivery::confirm);
+        } else if is_broken {
+            self.waiting.clear();
+        }
+        if self.waiting.is_empty() {
+            self.timer = None;
+        }
+        unsent_bytes < std::mem::replace(&mut self.unsent_bytes, unsent_bytes)
+    }
+
+    /// Ready once no delivery waits. Calls `progress` whenever the client has taken more.
+    pub(super) fn poll_settled(
+        &mut self,
+        context: &mut Context<'_>,
+        progress: impl Fn(),
+    ) -> Poll<()> {
+        loop {
+            if self.check() {
+                progress();
+            }
+            if self.waiting.is_empty() {
+                return Poll::Ready(());
+            }
+            let (timer, pause) =
+                self.timer.get_or_insert_with(|| (Box::pin(sleep(CHECK_FIRST)), CHECK_FIRST));
+            ready!(timer.as_mut().poll(context));
+            *pause = CHECK_MAX.min(*pause * 2);
+            timer.set(sleep(*pause));
+        }
+    }
+}
+
+impl Drop for Flushed {
+    /// A client may read the rest and close between two checks.
+    fn drop(&mut self) {
+        self.check();
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[expect(unsafe_code, reason = "neither std nor rustix has `SIOCOUTQNSD`")]
+mod kernel {
+    use std::os::fd::RawFd;
+
+    const SIOCOUTQNSD: libc::Ioctl = 0x894B;
+
+    /// The bytes that were written and not yet sent. A reset leaves the number as it was.
+    pub(super) fn unsent_bytes(socket: RawFd) -> usize {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: this request writes one `int`, and nothing if it fails.
+        unsafe { libc::ioctl(socket, SIOCOUTQNSD, &raw mut bytes) };
+        usize::try_from(bytes).unwrap_or(0)
+    }
+
+    pub(super) fn is_broken(socket: RawFd) -> bool {
+        let mut entry = libc::pollfd { fd: socket, events: 0, revents: 0 };
+        // SAFETY: the list has one entry, and the call does not wait.
+        unsafe { libc::poll(&raw mut entry, 1, 0) };
+        entry.revents & libc::POLLHUP != 0
+    }
+}
+
+/// Elsewhere, a response counts as delivered once the kernel has it.
+#[cfg(not(target_os = "linux"))]
+mod kernel {
+    use std::os::fd::RawFd;
+
+    pub(super) fn unsent_bytes(_: RawFd) -> usize {
+        0
+    }
+
+    pub(super) fn is_broken(_: RawFd) -> bool {
+        false
+    }
+}
