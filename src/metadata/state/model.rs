@@ -46,7 +46,7 @@ pub struct State {
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
     /// The cluster was created with `Feature::KafkaReassignments`, not upgraded to it.
-    pub(super) has_soft_pins_by_default: bool,
+    pub(super) has_defaults_of_version_11: bool,
     pub(super) healing: Arc<Healing>,
     pub(super) bucket: Arc<BucketState>,
     pub(super) deletions: super::deletions::Deletions,
@@ -77,7 +77,7 @@ impl Default for State {
             features: RedBlackTreeMapSync::new_sync(),
             producer_id_next: ProducerId(0),
             rebalancing: Arc::default(),
-            has_soft_pins_by_default: false,
+            has_defaults_of_version_11: false,
             healing: Arc::default(),
             bucket: Arc::default(),
             deletions: Default::default(),
@@ -410,6 +410,14 @@ impl State {
     #[must_use]
     pub fn metadata_version(&self) -> MetadataVersion {
         self.features.get(FEATURE_NAME).copied().map_or(MetadataVersion::INITIAL, MetadataVersion)
+    }
+
+    /// `purlin.http.confluent.bytes.enable`, whose default depends on the cluster's age.
+    #[must_use]
+    pub fn has_confluent_bytes(&self) -> bool {
+        let cluster = crate::settings::Only(self.configs(&ConfigResource::BrokerDefault));
+        let given = crate::settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.get(&cluster);
+        given.unwrap_or(self.has_defaults_of_version_11)
     }
 
     /// The first producer id that has not been handed out.

@@ -19,7 +19,7 @@
 //! 'k' topic id 16, partition u32     latest commit of records from an older epoch
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
-//! 'm' 0                              present if manual assignments get soft pins by default
+//! 'm' 0                              present if the cluster was created with the defaults of version 11
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'o' topic id 16, partition u32     remote tier
 //! 'p' topic id 16, partition u32     partition
@@ -109,7 +109,7 @@ fn soft_pins_key(topic: TopicId) -> Vec<u8> {
     [&b"a"[..], &topic.0, &[0]].concat()
 }
 
-fn pin_default_key() -> Vec<u8> {
+fn new_defaults_key() -> Vec<u8> {
     b"m\0".to_vec()
 }
 
@@ -118,8 +118,8 @@ fn stored_soft_pins(topic: &Topic) -> Option<&PinMap> {
     Some(&topic.pins.soft).filter(|pins| !pins.is_empty())
 }
 
-fn stored_pin_default(state: &State) -> Option<&bool> {
-    Some(&state.has_soft_pins_by_default).filter(|is_soft| **is_soft)
+fn stored_new_defaults(state: &State) -> Option<&bool> {
+    Some(&state.has_defaults_of_version_11).filter(|is_new| **is_new)
 }
 
 fn rebalancing_key() -> Vec<u8> {
@@ -261,8 +261,8 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     if let Some(rebalancing) = stored_rebalancing(state) {
         each(rebalancing_key(), codec::encode(VERSION, rebalancing));
     }
-    if let Some(is_soft) = stored_pin_default(state) {
-        each(pin_default_key(), codec::encode(VERSION, is_soft));
+    if let Some(is_new) = stored_new_defaults(state) {
+        each(new_defaults_key(), codec::encode(VERSION, is_new));
     }
     for node in state.nodes() {
         each(node_key(node.id), codec::encode(VERSION, &**node));
@@ -386,7 +386,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             value(stored_rebalancing(after)),
         );
     }
-    push(pin_default_key(), value(stored_pin_default(before)), value(stored_pin_default(after)));
+    push(new_defaults_key(), value(stored_new_defaults(before)), value(stored_new_defaults(after)));
     if !Arc::ptr_eq(&before.healing, &after.healing) {
         push(healing_key(), value(stored_healing(before)), value(stored_healing(after)));
     }
@@ -565,7 +565,7 @@ impl Loader {
                 self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'm' if rest == [0] => {
-                self.state.has_soft_pins_by_default =
+                self.state.has_defaults_of_version_11 =
                     codec::decode(VERSION, value).map_err(wrong)?;
             }
             b'n' => {

@@ -442,9 +442,15 @@ super::key::table! {
     ELECTION_WAIT_MS: ClusterWide<i64> = define("purlin.election.wait.ms", Long, Some("300000"), AtLeast(-1),
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever.")
         .owner(Owner::Cluster).since(Feature::Witnesses);
+    HTTP_ADVERTISED_URL: ClusterWide<Option<String>> = define("purlin.http.advertised.url", Text, None, Any,
+        "URL at which clients reach the HTTP port, such as https://api.example/kafka, for links such as base_uri. If not set, they follow the request's Host.")
+        .reloadable().since(Feature::KafkaReassignments);
     HTTP_ALLOWED_ORIGINS: ClusterWide<Vec<String>> = define("purlin.http.allowed.origins", List, Some(""), Any,
         "Web pages that may use the HTTP port, such as https://shop.example. * allows all pages, but without the browser's stored logins.")
         .reloadable().since(Feature::Tunnels);
+    HTTP_CONFLUENT_BYTES_ENABLE: ClusterWide<Option<bool>> = define("purlin.http.confluent.bytes.enable", Boolean, None, Any,
+        "Whether Confluent's routes store and return the bytes and field names of Confluent's proxy. A change can move keys to other partitions. If not set: true in new clusters, false in those upgraded from before metadata version 11.")
+        .owner(Owner::Cluster).since(Feature::KafkaReassignments);
     HTTP_IDEMPOTENCY_MS: ClusterWide<i64> = define("purlin.http.idempotency.ms", Long, Some("600000"), AtLeast(1000),
         "Milliseconds for which a repeated request with the same Idempotency-Key is stored only once.")
         .since(Feature::Tunnels);

@@ -9,10 +9,24 @@ pub(super) fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
     {
         return refuse("write each origin as a browser sends it, such as https://shop.example, without a path or a default port".to_owned());
     }
+    if definition.name == super::broker::HTTP_ADVERTISED_URL.name && !is_base_url(value.trim()) {
+        return refuse(
+            "write a URL such as https://api.example/kafka, without a login or a query".to_owned(),
+        );
+    }
     match check_kind(definition.kind, value).and_then(|()| check_valid(definition.valid, value)) {
         Ok(()) => Ok(()),
         Err(why) => refuse(why),
     }
+}
+
+/// Whether a path can be appended to it. An empty one counts as not set.
+fn is_base_url(text: &str) -> bool {
+    let rest = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"));
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#@".contains(&byte);
+    rest.map_or(text.is_empty(), |rest| {
+        !rest.is_empty() && !rest.starts_with(['/', ':']) && rest.bytes().all(is_plain)
+    })
 }
 
 /// Anything else would never equal an `Origin` header, or be `null`, which any page can send.

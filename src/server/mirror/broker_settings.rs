@@ -15,6 +15,7 @@ const BROKER: i8 = 4;
 const DEFAULT: i8 = 5;
 
 const ACL_GROUPS: &str = settings::broker::ACL_GROUPS_ENABLE.name;
+const CONFLUENT_BYTES: &str = settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const RETENTION: &str = "log.retention.ms";
@@ -82,6 +83,7 @@ const RULES: &[(&str, Need, &str)] = &[
     ("producer.id.expiration.ms", Need::AtLeast, "idle producers are forgotten sooner"),
     (ACL_GROUPS, Need::Same, "the members of groups get other rights"),
     ("purlin.http.allowed.origins", Need::Includes, "web pages are refused"),
+    (CONFLUENT_BYTES, Need::Same, "keys that are written through Confluent's routes can move"),
     ("purlin.http.idempotency.ms", Need::AtLeast, "late retries are stored twice"),
     ("purlin.oauthbearer.groups.claim.name", Need::Same, "tokens give other groups"),
     ("socket.request.max.bytes", Need::AtLeast, "large requests are refused"),
@@ -139,6 +141,11 @@ fn modernised(mut values: Values) -> Values {
                 values.insert(key.to_owned(), old.clone());
             }
         }
+    }
+    // Release 0.1.3 has Confluent's routes, but not this setting.
+    if values.contains_key(settings::broker::HTTP_IDEMPOTENCY_MS.name) {
+        let unset = Value { text: "false".to_owned(), is_set: false, is_guessed: false };
+        values.entry(CONFLUENT_BYTES.to_owned()).or_insert(unset);
     }
     values
 }
@@ -260,7 +267,11 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let (image, host) = (task.node.image(), &task.node.host);
     let layers = image.config_layers(None, host.node, &host.statics);
     let own = keys.iter().filter_map(|key| {
-        let text = layers.broker_value(key)?;
+        let Some(text) = layers.broker_value(key) else {
+            let text = image.state().has_confluent_bytes().to_string();
+            let unset = Value { text, is_set: false, is_guessed: false };
+            return (*key == CONFLUENT_BYTES).then(|| (key.to_string(), unset));
+        };
         let is_set = settings::broker(key)?.fixed_default().as_deref() != Some(&text);
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
@@ -318,6 +329,9 @@ mod tests {
         ] {
             assert_eq!(judged(&[(key, own)], &[(key, theirs)]).state, state, "{key}");
         }
+        // An older release lists only its other settings of the HTTP port.
+        let older = [("purlin.http.idempotency.ms", "(9)")];
+        assert_eq!(judged(&[(CONFLUENT_BYTES, "(true)")], &older).state, Standing::Noted);
         let secure = |allows| [(AUTHORIZER, "standard"), (ALLOW_EVERYONE, allows)];
         assert!(judged(&secure("(false)"), &secure("true")).is_gap());
     }

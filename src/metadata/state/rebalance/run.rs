@@ -213,7 +213,7 @@ pub(in super::super) fn note_finalized(state: &mut State) {
         Arc::make_mut(&mut state.healing).on_by_default = true;
     }
     if state.nodes.is_empty() && state.metadata_version().supports(Feature::KafkaReassignments) {
-        state.has_soft_pins_by_default = true;
+        state.has_defaults_of_version_11 = true;
     }
 }
 

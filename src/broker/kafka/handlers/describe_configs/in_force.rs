@@ -47,6 +47,7 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
         names::REMOTE_DELETE_GRACE_MS if entry.value.is_none() => {
             image.tier_settings(context.node_id, &statics).grace_ms.to_string()
         }
+        names::HTTP_CONFLUENT_BYTES_ENABLE => image.state().has_confluent_bytes().to_string(),
         names::OFFSETS_TOPIC_NUM_PARTITIONS
         | names::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS
         | names::TRANSACTION_STATE_LOG_NUM_PARTITIONS => internal()?.partition_count().to_string(),
