@@ -51,6 +51,10 @@ impl Call {
         &self.head.uri
     }
 
+    pub(crate) fn head(&self) -> &Parts {
+        &self.head
+    }
+
     pub fn params(&self, known: &[&'static str]) -> Result<Params, Error> {
         Params::parse(self.head.uri.query().unwrap_or_default(), known)
     }
@@ -65,8 +69,15 @@ impl Call {
         Some(str::from_utf8(value.as_bytes()).unwrap_or_default())
     }
 
-    /// The scheme and host that the client used, as in `https://example.com:8082`.
+    /// Where the client reaches the port, as in `https://example.com:8082`.
     pub fn base_url(&self) -> String {
+        let advertised = match self.is_forwarded() {
+            true => self.header(forward::ADVERTISED_URL).map(str::to_owned),
+            false => self.host().advertised_url(),
+        };
+        if let Some(url) = advertised {
+            return url.trim_end_matches('/').to_owned();
+        }
         let is_tls = self.arrival.is_tls || self.header("x-forwarded-proto") == Some("https");
         let scheme = if is_tls { "https" } else { "http" };
         format!("{scheme}://{}", self.header("host").unwrap_or("localhost"))

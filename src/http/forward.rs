@@ -1,20 +1,21 @@
 //! One request and its response between two nodes.
 //!
 //! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`. A last
-//! byte confirms that the forwarding node has the response, and that its client still waits.
+//! byte confirms that the forwarding node has delivered the response to its client.
 
 use crate::call::Arrival;
 use crate::{BODY_BYTES_MAX, Call, Caller, Error, Response, routes};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
+use purlin_base::env::spawn;
 use purlin_base::types::NodeId;
+use purlin_net::http::Delivery;
 use purlin_security::security::tls::{Pipe, PipeReader, PipeWriter};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 const HEAD_BYTES_MAX: usize = 256 * 1024;
@@ -26,9 +27,11 @@ const EXCHANGE_MAX: Duration = Duration::from_secs(90);
 /// A request's method, target and scheme, or a response's status; then the headers.
 type Head = (Vec<String>, Vec<(String, String)>);
 
-/// In the extensions of a response, it gets the forwarding node's confirmation.
-#[derive(Clone)]
-pub(crate) struct Confirmation(pub(crate) mpsc::Sender<()>);
+/// How long the forwarding node's client may take to read a response. After it, that counts as cut.
+const DELIVERY_MAX: Duration = Duration::from_secs(600);
+
+/// The header with the forwarding node's `purlin.http.advertised.url`, which may be its own.
+pub(crate) const ADVERTISED_URL: &str = "purlin-advertised-url";
 
 async fn write(
     to: &mut PipeWriter,
@@ -84,8 +87,14 @@ pub(crate) async fn send(
             call.host().forward(node, call.caller().identity()).await?;
         let (target, scheme) = (call.uri().to_string(), if is_tls { "https" } else { "http" });
         let start = [call.method().as_str(), &target, scheme];
+        let mut headers = call.headers().clone();
+        headers.remove(ADVERTISED_URL);
+        if let Some(url) = call.host().advertised_url() {
+            let url = url.parse().map_err(io::Error::other)?;
+            headers.try_insert(ADVERTISED_URL, url).map_err(io::Error::other)?;
+        }
         // The other node may respond without reading the body.
-        let _ = write(&mut writer, &start, call.headers(), &body).await;
+        let _ = write(&mut writer, &start, &headers, &body).await;
         drop(body);
         let (status, headers) = read_head(&mut reader).await?;
         let length = read_length(&mut reader, RESPONSE_BYTES_MAX).await?;
@@ -94,7 +103,16 @@ pub(crate) async fn send(
             Response::new(lease.attach(read_bytes(&mut reader, length).await?).into());
         *response.status_mut() = status.concat().parse().map_err(io::Error::other)?;
         *response.headers_mut() = headers;
-        let _ = writer.write_u8(1).await;
+        // Only these responses can have records.
+        if response.status() == StatusCode::OK {
+            let stop = call.port().delay_stop();
+            Delivery::attach(&mut response, move || {
+                drop(spawn::spawn("http confirmation", async move {
+                    let _held = (reader, stop);
+                    let _ = timeout(EXCHANGE_MAX, writer.write_u8(1)).await;
+                }));
+            });
+        }
         io::Result::Ok(response)
     };
     let response = timeout(EXCHANGE_MAX, exchange).await.unwrap_or_else(|late| Err(late.into()));
@@ -103,16 +121,27 @@ pub(crate) async fn send(
 
 /// Serves one request. A failure closes the connection, which the sender reports.
 pub(crate) async fn serve(caller: Caller, pipe: Pipe) {
-    let _ = timeout(EXCHANGE_MAX, respond(caller, pipe)).await;
+    let Pipe { mut reader, mut writer } = pipe;
+    let responded = timeout(EXCHANGE_MAX, respond(caller, &mut reader, &mut writer)).await;
+    if let Ok(Some(delivery)) = responded
+        && let Ok(Ok(_)) = timeout(DELIVERY_MAX, reader.read_u8()).await
+    {
+        delivery.confirm();
+    }
 }
 
-async fn respond(caller: Caller, Pipe { mut reader, mut writer }: Pipe) -> Option<()> {
-    let (start, headers) = read_head(&mut reader).await.ok()?;
+/// Returns the delivery of a response that was sent, if it has one.
+async fn respond(
+    caller: Caller,
+    reader: &mut PipeReader,
+    writer: &mut PipeWriter,
+) -> Option<Delivery> {
+    let (start, headers) = read_head(reader).await.ok()?;
     let [method, target, scheme] = &start[..] else { return None };
-    let length = read_length(&mut reader, BODY_BYTES_MAX).await.ok()?;
+    let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
     // The handler pays for the body again when it takes it.
     let lease = caller.port().memory().for_body(length).await.ok()?;
-    let body = Body::from(read_bytes(&mut reader, length).await.ok()?);
+    let body = Body::from(read_bytes(reader, length).await.ok()?);
     drop(lease);
     let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
     *request.headers_mut() = headers;
@@ -126,11 +155,10 @@ async fn respond(caller: Caller, Pipe { mut reader, mut writer }: Pipe) -> Optio
         // The client has left.
         _ = reader.receive() => return None,
     };
-    let (head, body) = result.unwrap_or_else(|error| form.render(error)).into_parts();
+    let mut response = result.unwrap_or_else(|error| form.render(error));
+    let delivery = Delivery::detach(&mut response);
+    let (head, body) = response.into_parts();
     let body = to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
-    write(&mut writer, &[head.status.as_str()], &head.headers, &body).await.ok()?;
-    drop(body);
-    let Confirmation(confirm) = head.extensions.get()?;
-    reader.read_u8().await.ok()?;
-    confirm.try_send(()).ok()
+    write(writer, &[head.status.as_str()], &head.headers, &body).await.ok()?;
+    delivery
 }

@@ -51,6 +51,12 @@ pub trait Host: Send + Sync {
     /// Whether `purlin.http.allowed.origins` lists this origin.
     fn allows_origin(&self, origin: &str) -> bool;
 
+    /// `purlin.http.advertised.url`.
+    fn advertised_url(&self) -> Option<String>;
+
+    /// `purlin.http.confluent.bytes.enable`, as it is in force.
+    fn has_confluent_bytes(&self) -> bool;
+
     /// How many connections the port may have now: in all, and from one address. An `address`
     /// may have a limit of its own.
     fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize);

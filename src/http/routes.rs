@@ -122,14 +122,20 @@ impl Route {
 }
 
 pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
-    ROUTES.iter().find(|route| route.method == method.as_str() && route.matches(path))
+    ROUTES.iter().find(|route| route.method == routed(method) && route.matches(path))
+}
+
+/// `HEAD` is served as `GET`, and the server leaves out the body.
+fn routed(method: &Method) -> &str {
+    if method == Method::HEAD { "GET" } else { method.as_str() }
 }
 
 /// The response to a request that has no route.
 pub(crate) fn unknown(request: &Request) -> Response {
     let (form, next) = (ErrorForm::of(request), "/v1/openapi.json lists the routes.");
     let others = ROUTES.iter().filter(|route| route.matches(request.uri().path()));
-    let methods = others.map(|route| route.method).collect::<Vec<_>>().join(", ");
+    let methods =
+        others.map(|route| route.method).collect::<Vec<_>>().join(", ").replace("GET", "GET, HEAD");
     if methods.is_empty() {
         return form.render(Error::not_found("there is no such route").next(next));
     }
@@ -159,7 +165,9 @@ impl ErrorForm {
                 Self::Confluent { media_type: "application/vnd.kafka.v2+json" }
             }
             Some("v3" | "kafka") => Self::Confluent { media_type: "application/json" },
-            _ if request.method() == Method::GET && wants_events(request.headers()) => Self::Events,
+            _ if routed(request.method()) == "GET" && wants_events(request.headers()) => {
+                Self::Events
+            }
             _ => Self::Native,
         }
     }

@@ -15,7 +15,7 @@ use crate::protocol::records::{Header, TimestampKind};
 use crate::schema::SchemaId;
 use crate::spelling::{did_you_mean, nearest};
 use crate::time::absolute_time;
-use crate::typed::{NumberFormat, Typed, Written};
+use crate::typed::{NumberFormat, Part, Typed, Written};
 use crate::types::text::printable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -162,6 +162,8 @@ pub struct Read {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
+    /// A part that names the schema which decoded it, and that has no encoder now. It stays JSON text.
+    pub unencoded: Option<Part>,
 }
 
 /// Fields that a record may have. Topic and offset are given anew, and read over.
@@ -221,7 +223,12 @@ pub fn read_within(line: &[u8], typed: Typed, headers_bytes_max: usize) -> Resul
         }
         _ => integer(&fields, "timestamp")?.filter(|ms| *ms >= 0),
     };
+    let unencoded = [Part::Value, Part::Key].into_iter().find(|part| {
+        !part.pick(typed.key, typed.value)
+            && fields.contains_key(part.pick("key_schema_id", "value_schema_id"))
+    });
     Ok(Read {
+        unencoded,
         partition,
         timestamp_ms,
         key: part(&fields, ["key", "key_encoding", "key_schema_id", "key_format"], typed.key)?,
@@ -278,7 +285,7 @@ fn fields(line: &[u8]) -> Result<Fields<'_>, String> {
 
 /// The next name or value inside a valid JSON object, and the text after it.
 fn next_value(text: &str) -> Option<(&str, &str)> {
-    let text = text.trim_start_matches([':', ',', ' ', '\t', '\r']);
+    let text = text.trim_start_matches([':', ',', ' ', '\t', '\r', '\n']);
     let mut values = serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
     values.next()?.ok()?;
     text.split_at_checked(values.byte_offset())

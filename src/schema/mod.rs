@@ -15,6 +15,7 @@ mod document;
 mod error;
 mod json;
 mod protobuf;
+mod rest;
 mod shape;
 mod source;
 #[cfg(test)]
@@ -34,6 +35,7 @@ pub use diff::diff;
 pub use diff::pretty;
 pub use diff::unified;
 pub use error::{Error, shortened};
+pub use rest::Dialect;
 pub use shape::Shape;
 pub use source::Format;
 pub use source::Guid;
@@ -200,7 +202,7 @@ impl Schema {
         let allowance = Allowance::new(bytes_max, &|| false);
         match &self.0.model {
             Model::Avro(avro) => avro.decode(body.payload),
-            Model::Protobuf(protobuf) => protobuf.decode(body, &allowance),
+            Model::Protobuf(protobuf) => protobuf.decode(body, Dialect::Native, &allowance),
             Model::Json(_) => {
                 json::reserve_tree(body.payload, &allowance)?;
                 Ok(document::parse_payload(body.payload)?.compact().into())
@@ -268,7 +270,7 @@ impl Schema {
         let mut encoded = match &self.0.model {
             Model::Avro(avro) => avro.encode(node, size)?,
             Model::Protobuf(protobuf) => {
-                Encoded { bytes: protobuf.encode(node, path)?, warning: None }
+                Encoded { bytes: protobuf.encode(node, path, Dialect::Native)?, warning: None }
             }
             Model::Json(schema) => {
                 let bytes = node.compact().into_bytes();

@@ -8,6 +8,7 @@ import json
 import signal
 import socket
 import ssl
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
@@ -230,23 +231,17 @@ def test_records_come_again_if_the_forwarding_node_hangs(three: Cluster, name: s
     assert [it["value"] for it in eventually(lambda: HTTP.get(f"{other.url}{consumer.path}/records").json())] == [0]
     with socket.create_connection(tuple(other.http.split(":")), 90) as link:
         link.sendall(f"GET {consumer.path}/records?timeout=30000 HTTP/1.1\r\nHost: {other.http}\r\n\r\n".encode())
-        # An instance serves one request at a time, so this hangs once the poll has arrived.
-        eventually(lambda: is_busy(f"{home.url}{consumer.path}/assignments"))
+        # The poll has arrived once it has committed the record before.
+        eventually(lambda: three.json("group", "describe", name)[0]["lag"] == 0)
         other.process.send_signal(signal.SIGSTOP)
         try:
             assert HTTP.post(url, content="1").is_success
+            # The waiting poll is to take the record, before the next one ends it.
+            time.sleep(0.5)
             assert [it["value"] for it in consumer.call("GET", "records?timeout=10000")] == [1]
         finally:
             other.kill()
     consumer.call("DELETE", "")
-
-
-def is_busy(url: str) -> bool:
-    try:
-        HTTP.get(url, timeout=0.5)
-    except httpx.TimeoutException:
-        return True
-    return False
 
 
 def test_a_failed_poll_keeps_the_latest_offset_of_a_partition_that_returned(three: Cluster, name: str) -> None:

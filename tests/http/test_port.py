@@ -100,7 +100,7 @@ def test_unknown_routes_are_explained_and_share_one_label(small: Cluster) -> Non
     assert web.get(f"{small.url}/v1/no-such-route").json()["error"]["code"] == "not_found"
     assert web.get(f"{small.url}/v3/no-such-route").json()["error_code"] == 404
     wrong = web.put(f"{small.url}/v1/topics/t/records")
-    assert (wrong.status_code, wrong.headers["Allow"]) == (405, "POST, GET")
+    assert (wrong.status_code, wrong.headers["Allow"]) == (405, "POST, GET, HEAD")
     assert web.get(f"{small.url}/v1/topics/%ff/records").status_code == 400
     assert web.get(f"{small.url}/v1/openapi.json", headers={"Long": "x" * 60_000}).status_code == 431
     assert metric(small.node(1), 'purlin_http_requests_total{route="other",status="404"}') == 2

@@ -1,15 +1,21 @@
 //! Confluent's embedded formats: how a key or value stands in a JSON body.
+//!
+//! This is the one codec of v2 and v3. tests/http/test_confluent_bytes.py has its table of bytes.
 
 use super::error::{INVALID_SCHEMA, WRONG_FORMAT, coded, of_schema};
-use crate::Error;
+use crate::{Error, Host};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
 use purlin_client::consumer::ConsumerRecord;
 use purlin_records::schema_client::{self, Registry};
 use purlin_records::typed::{Decoder, Part};
-use purlin_schema::schema::{self, Allowance, Schema, SchemaId, Source};
+use purlin_schema::schema::{self, Allowance, Dialect, Schema, SchemaId, Source};
 use serde_json::value::RawValue;
+
+pub(super) fn dialect(host: &dyn Host) -> Dialect {
+    if host.has_confluent_bytes() { Dialect::Confluent } else { Dialect::Native }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -57,7 +63,7 @@ impl Format {
         }
     }
 
-    /// Appends the record's key or value. `decoder` must print Avro's standard encoding.
+    /// Appends the record's key or value. `decoder` must be a [`Decoder::standard`] one.
     pub(super) async fn write(
         self,
         decoder: &Decoder,
@@ -74,6 +80,7 @@ impl Format {
             );
             coded(WRONG_FORMAT, message)
         };
+        let dialect = decoder.dialect();
         match (self, part.pick(&record.key, &record.value)) {
             (_, None) => out.extend_from_slice(b"null"),
             (Self::Binary, Some(bytes)) => {
@@ -82,13 +89,13 @@ impl Format {
                 out.push(b'"');
             }
             (Self::Json, Some(bytes)) => match serde_json::from_slice::<&RawValue>(bytes) {
-                Ok(json) => out.extend_from_slice(json.get().as_bytes()),
+                Ok(json) => write_json(json.get().as_bytes(), dialect, out),
                 Err(error) => {
                     plain_key(part, bytes, out).ok_or_else(|| unfit(&error.to_string()))?
                 }
             },
             (_, Some(bytes)) => match decoder.decode(record, part).await {
-                Ok(Some(decoded)) => out.extend_from_slice(&decoded.json),
+                Ok(Some(decoded)) => write_json(&decoded.json, dialect, out),
                 Ok(None) => {
                     plain_key(part, bytes, out).ok_or_else(|| unfit("it names no schema"))?
                 }
@@ -98,6 +105,17 @@ impl Format {
         }
         Ok(())
     }
+}
+
+/// Confluent's proxy parses a value and prints it again. One that a double cannot hold stays as it is.
+fn write_json(json: &[u8], dialect: Dialect, out: &mut Vec<u8>) {
+    let printed = match dialect {
+        Dialect::Confluent => str::from_utf8(json)
+            .ok()
+            .and_then(|text| dialect.json(text, &Allowance::unlimited()).ok()),
+        Dialect::Native => None,
+    };
+    out.extend_from_slice(printed.as_deref().unwrap_or(json));
 }
 
 /// Most Kafka producers write keys as plain text, whatever the format of their values.
@@ -110,8 +128,13 @@ fn plain_key(part: Part, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
 #[derive(Debug, Clone)]
 pub(crate) enum Encoder {
     Binary,
+    /// The type `STRING` of v3.
+    Text,
     Json,
-    Schema { id: i32, schema: Schema },
+    Schema {
+        id: i32,
+        schema: Schema,
+    },
 }
 
 impl Encoder {
@@ -152,31 +175,25 @@ impl Encoder {
     pub(crate) fn encode(
         &self,
         json: &str,
+        dialect: Dialect,
         allowance: &Allowance<'_>,
     ) -> Result<Option<Bytes>, String> {
         let bytes = match self {
             _ if json == "null" => return Ok(None),
-            Self::Binary => serde_json::from_str::<String>(json)
-                .ok()
-                .and_then(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok())
-                .ok_or("expected a string in base64")?,
-            Self::Json => compact(json),
+            Self::Binary => binary(json)?,
+            Self::Text => serde_json::from_str::<String>(json).or(Err("expected a string"))?.into(),
+            Self::Json => dialect.json(json, allowance).map_err(|error| error.to_string())?,
             Self::Schema { id, schema } => schema
-                .encode_standard(*id, json.as_bytes(), allowance)
+                .encode_standard(*id, json, dialect, allowance)
                 .map_err(|error| error.to_string())?,
         };
         Ok(Some(bytes.into()))
     }
 }
 
-/// Drops white space outside strings, so that the layout of a key does not choose its partition.
-fn compact(json: &str) -> Vec<u8> {
-    let (mut in_string, mut is_escaped) = (false, false);
-    let mut bytes = json.as_bytes().to_vec();
-    bytes.retain(|&byte| {
-        in_string ^= byte == b'"' && !is_escaped;
-        is_escaped = byte == b'\\' && !is_escaped;
-        in_string || !byte.is_ascii_whitespace()
-    });
-    bytes
+/// Reads a JSON string in base64.
+pub(super) fn binary(json: &str) -> Result<Vec<u8>, &'static str> {
+    let text = serde_json::from_str::<String>(json).ok();
+    text.and_then(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok())
+        .ok_or("expected a string in base64")
 }

@@ -1,5 +1,6 @@
 //! How a body and its parameters become records.
 
+use super::headers::Carried;
 use super::{Fault, Records, Target, TopicRules};
 use crate::{Error, Params};
 use bytes::Bytes;
@@ -11,12 +12,14 @@ use purlin_records::typed::Encoders;
 use purlin_records::typed::text::without_bom;
 use purlin_records::{json_record, time};
 use purlin_schema::schema::Allowance;
+use serde::de::IgnoredAny;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Input {
     Value,
     Lines,
     JsonLines,
+    JsonArray,
 }
 
 /// The parameters of one request.
@@ -50,14 +53,46 @@ fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
     Ok(Header { key: DELIVER_AT.into(), value: Some(due_ms.to_string().into()) })
 }
 
+fn check_array(body: &[u8]) -> Result<(), Error> {
+    let body = without_bom(body).trim_ascii_start();
+    if !body.starts_with(b"[") {
+        let message =
+            "input=json takes a JSON array of records; for one on each line, use input=jsonl";
+        return Err(Error::bad_request(message));
+    }
+    serde_json::from_slice::<IgnoredAny>(body)
+        .map(drop)
+        .map_err(|error| Error::bad_request(format!("the body is not JSON: {error}")))
+}
+
+/// The items of an array that has passed [`check_array`].
+fn items(body: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = without_bom(body);
+    std::iter::from_fn(move || {
+        // After the bracket or a comma. The closing bracket is followed by no value.
+        let next = rest.trim_ascii_start().get(1..)?.trim_ascii_start();
+        let mut values = serde_json::Deserializer::from_slice(next).into_iter::<IgnoredAny>();
+        values.next()?.ok()?;
+        let item;
+        (item, rest) = next.split_at(values.byte_offset());
+        Some(item)
+    })
+}
+
 impl Shape {
-    pub(super) fn of(params: &Params, topic: &TopicRules) -> Result<Self, Error> {
-        let input = match params.choice("input", &["jsonl", "lines"])? {
+    pub(super) fn of(
+        params: &Params,
+        carried: &Carried,
+        topic: &TopicRules,
+    ) -> Result<Self, Error> {
+        let input = match params.choice("input", &["json", "jsonl", "lines"])? {
             None => Input::Value,
             Some("lines") => Input::Lines,
+            Some("json") => Input::JsonArray,
             Some(_) => Input::JsonLines,
         };
         let mut headers = params.all("header").map(header).collect::<Result<Vec<_>, _>>()?;
+        headers.extend(carried.headers());
         if let Some(text) = params.text("delay")? {
             headers.retain(|header| header.key != DELIVER_AT);
             headers.push(delay_header(text, topic).map_err(|error| error.at("delay"))?);
@@ -88,6 +123,9 @@ impl Shape {
         body: &Bytes,
         records: &mut Records,
     ) -> Result<(), Error> {
+        if self.input == Input::JsonArray {
+            check_array(body)?;
+        }
         let count = self.pieces(body).take(Records::COUNT_MAX + 1).count();
         let copied_bytes = if self.is_json() { body.len() } else { 0 };
         let bytes = copied_bytes + count * Records::weight(&self.template);
@@ -103,11 +141,19 @@ impl Shape {
     }
 
     fn is_json(&self) -> bool {
-        self.input == Input::JsonLines || self.encoders.has_value()
+        matches!(self.input, Input::JsonLines | Input::JsonArray) || self.encoders.has_value()
     }
 
-    /// The text of each record, with its line number. Blank lines between JSON are no records.
-    fn pieces<'a>(&self, body: &'a [u8]) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
+    /// The text of each record, with the number of its line, or its place in the array.
+    fn pieces<'a>(&self, body: &'a [u8]) -> Box<dyn Iterator<Item = (usize, &'a [u8])> + 'a> {
+        match self.input {
+            Input::JsonArray => Box::new((1..).zip(items(body))),
+            _ => Box::new(self.lines(body)),
+        }
+    }
+
+    /// Blank lines between JSON are no records.
+    fn lines<'a>(&self, body: &'a [u8]) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
         let (is_whole, is_json) = (self.input == Input::Value, self.is_json());
         let breaks = memchr::memchr_iter(b'\n', if is_whole { &[] } else { body });
         let has_tail = is_whole || body.last().is_some_and(|last| *last != b'\n');
@@ -121,7 +167,7 @@ impl Shape {
 
     fn parse(&self, piece: Bytes, allowance: &Allowance<'_>) -> Result<ProducerRecord, String> {
         let mut record = match self.input {
-            Input::JsonLines => self.parse_json(&piece)?,
+            Input::JsonLines | Input::JsonArray => self.parse_json(&piece)?,
             Input::Value | Input::Lines => self.record(piece),
         };
         self.encoders.apply(&mut record, None, allowance)?;
@@ -131,8 +177,19 @@ impl Shape {
     fn parse_json(&self, line: &[u8]) -> Result<ProducerRecord, String> {
         let read =
             json_record::read_within(line, self.encoders.typed(), Records::HEADERS_BYTES_MAX);
-        let mut read =
-            read.map_err(|cause| cause.replace("leave out -i jsonl", "use input=lines"))?;
+        let mut read = read.map_err(|cause| match line {
+            [b'[', ..] if self.input == Input::JsonLines => {
+                "a list, not a JSON object; for a JSON array of records, use input=json".to_owned()
+            }
+            _ => cause.replace("leave out -i jsonl", "use input=lines"),
+        })?;
+        if let Some(part) = read.unencoded {
+            let (name, parameter) = (part.name(), part.pick("key_schema", "schema"));
+            return Err(format!(
+                "the {name} was decoded with a schema; add {parameter}=SUBJECT to encode it again, \
+                 or remove '{name}_schema_id' to store it as text"
+            ));
+        }
         read.headers.retain(|header| !self.is_delayed || header.key != DELIVER_AT);
         read.headers.extend_from_slice(&self.template.headers);
         Ok(ProducerRecord {
@@ -154,6 +211,10 @@ impl Shape {
     }
 
     fn at(&self, line: usize, error: Error) -> Error {
-        if self.input == Input::Value { error } else { error.at(&format!("line {line}")) }
+        match self.input {
+            Input::Value => error,
+            Input::JsonArray => error.at(&format!("record {line}")),
+            Input::Lines | Input::JsonLines => error.at(&format!("line {line}")),
+        }
     }
 }

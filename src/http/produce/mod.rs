@@ -11,6 +11,7 @@
 
 mod encoders;
 mod exchange;
+mod headers;
 mod input;
 mod key;
 mod lanes;
@@ -26,17 +27,20 @@ pub(crate) use target::{Outcome, Target};
 pub use topics::{Fault, TopicRules, Topics};
 
 use crate::{Call, Error, Response, json};
+use headers::Carried;
 use input::Shape;
 use std::fmt::Write as _;
 
-const PARAMETERS: [&str; 7] =
-    ["key", "partition", "header", "schema", "key_schema", "delay", "input"];
+const PARAMETERS: [&str; 8] =
+    ["key", "partition", "header", "schema", "key_schema", "delay", "input", headers::COPY];
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let params = call.params(&PARAMETERS)?;
     let mut key = Key::of(&call, call.name(0))?;
     let target = Target::open(call.caller(), call.name(0)).await?;
-    let mut shape = Shape::of(&params, target.rules())?;
+    crate::length::require(&call).await?;
+    let carried = Carried::of(call.headers(), &params)?;
+    let mut shape = Shape::of(&params, &carried, target.rules())?;
     if params.has("schema") || params.has("key_schema") {
         shape.encoders = Box::pin(encoders::load(&call, &params)).await?;
     }
@@ -45,6 +49,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         for name in PARAMETERS {
             params.all(name).for_each(|value| key.cover(name, value));
         }
+        carried.cover(key);
         key.cover("body", &body);
     }
     let mut records = Records::new(body.clone());

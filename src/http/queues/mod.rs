@@ -5,12 +5,13 @@
 //!
 //! Invariants:
 //! - Waiting acquires nothing. A request takes from one leader at a time, so never beyond its limit.
-//! - Jobs that reach no response are revoked, which uses up no delivery.
+//! - Jobs whose response is not delivered are revoked, which uses up no delivery.
 //! - An empty response means that every partition was asked.
 
 mod ack;
 mod line;
 mod membership;
+mod named;
 mod receipt;
 mod receive;
 mod settler;

@@ -1,16 +1,20 @@
 //! `POST /v1/queues/GROUP/receive`.
 
 use super::line::{Line, Target};
-use super::take::{Take, Wish};
+use super::named::{self, Newest};
+use super::take::{Locks, Take, Wish};
 use super::{describe, group_of, refusal};
+use crate::coordinator::{COORDINATOR_WAIT, coordinator};
 use crate::leaders::by_leader;
 use crate::read::{Renderer, Reservation};
 use crate::{Call, Error, Response, Session, json};
 use axum::http::StatusCode;
+use bytes::Bytes;
 use purlin_base::env::rng;
 use purlin_client::Error as ClientError;
 use purlin_client::internal::receipts::Source;
 use purlin_messages::types::receipts::RECEIPTS_MAX;
+use purlin_net::http::Delivery;
 use purlin_security::security::access::{Operation, Resource};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,12 +52,14 @@ struct Found {
 }
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
-    let params = call.params(&["topic", "decode", "limit", "wait"])?;
+    let params = call.params(&["topic", "decode", "limit", "wait", "consumer"])?;
     let topic = params.text("topic")?.filter(|name| !name.is_empty());
     let topic =
         topic.ok_or_else(|| Error::bad_request("topic is missing; name the jobs' topic"))?;
     let limit = params.number("limit", 1..=RECEIPTS_MAX)?.unwrap_or(1);
     let (group, wait, decodes) = (group_of(&call)?, params.wait()?, params.flag("decode")?);
+    let consumer = params.text("consumer")?;
+    consumer.map_or(Ok(()), named::check)?;
     let rights =
         [(Operation::Read, Resource::group(group)), (Operation::Read, Resource::topic(topic))];
     call.caller().check(&rights)?;
@@ -66,17 +72,30 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     }
     let session = call.session().await?;
     let receiver = Receiver { call: &call, session: &session, group, topic, limit, rights };
-    let found = timeout(wait + OVERTIME_MAX, receiver.find(wait)).await;
-    match found.map_err(|_| Error::unavailable("the queue did not respond in time"))?? {
-        Some(found) => {
-            let renderer = Renderer::new(decodes.then(|| session.registry.clone()));
-            Box::pin(respond(&call, &renderer, found)).await
-        }
-        None => Ok(json(r#"{"records":[]}"#)),
+    let Some(name) = consumer else { return receiver.serve(wait, decodes).await };
+    let node = coordinator(&session, group, COORDINATOR_WAIT).await?;
+    if node != call.host().node_id() {
+        return call.forward(node, Bytes::new()).await;
+    }
+    tokio::select! {
+        biased;
+        error = Newest::claim(&call, group, topic, name).superseded() => Err(error),
+        result = receiver.serve(wait, decodes) => result,
     }
 }
 
 impl Receiver<'_> {
+    async fn serve(&self, wait: Duration, decodes: bool) -> Result<Response, Error> {
+        let found = timeout(wait + OVERTIME_MAX, self.find(wait)).await;
+        match found.map_err(|_| Error::unavailable("the queue did not respond in time"))?? {
+            Some(found) => {
+                let renderer = Renderer::new(decodes.then(|| self.session.registry.clone()));
+                Box::pin(respond(self.call, &renderer, found)).await
+            }
+            None => Ok(json(r#"{"records":[]}"#)),
+        }
+    }
+
     async fn find(&self, wait: Duration) -> Result<Option<Found>, Error> {
         let began = Instant::now();
         let (mut backoff, mut target) = (self.session.cluster.backoff(), None);
@@ -215,8 +234,8 @@ async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Respo
         None => call.port().memory().for_response(body.len()).await?,
     };
     lease.shrink_to(body.len());
-    for Take { jobs, locks, .. } in &mut takes {
-        jobs.iter().for_each(|job| locks.hand_out(&job.record));
-    }
-    Ok(json(lease.attach(body.into())))
+    let locks: Vec<_> = takes.into_iter().map(|take| take.locks.retain(&take.jobs)).collect();
+    let mut response = json(lease.attach(body.into()));
+    Delivery::attach(&mut response, move || locks.into_iter().for_each(Locks::hand_out));
+    Ok(response)
 }

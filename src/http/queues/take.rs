@@ -57,7 +57,7 @@ pub(super) struct Take {
     rows: Vec<ShareFetchedPartition>,
 }
 
-/// Dropping it ends the locks that no response has.
+/// Dropping it ends the locks that no client has got.
 pub(super) struct Locks {
     port: Arc<Port>,
     line: Arc<Line>,
@@ -230,9 +230,19 @@ impl Locks {
         Receipt { source, partition: record.partition, offset: record.offset, holder }
     }
 
-    /// Leaves the record's lock to its receipt.
-    pub(super) fn hand_out(&mut self, record: &ConsumerRecord) {
-        self.unsent.remove(&(record.partition, record.offset));
+    /// Returns the locks of these jobs, and ends the others.
+    pub(super) fn retain(mut self, jobs: &[Job]) -> Self {
+        let mut unsent = BTreeMap::new();
+        for Job { record, .. } in jobs {
+            unsent.extend(self.unsent.remove_entry(&(record.partition, record.offset)));
+        }
+        let (port, line) = (Arc::clone(&self.port), Arc::clone(&self.line));
+        Self { port, line, holder: self.holder, doubtful: Vec::new(), unsent }
+    }
+
+    /// Leaves the locks to their receipts.
+    pub(super) fn hand_out(mut self) {
+        self.unsent.clear();
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{NumberFormat, NumberFormats};
 use crate::client::consumer::ConsumerRecord;
 use crate::protocol::records::Header;
-use crate::schema::{Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
+use crate::schema::{Dialect, Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
 use crate::schema_client::{Error, Registry};
 use bytes::Bytes;
 
@@ -90,12 +90,12 @@ pub struct Decoder {
     registry: Option<Registry>,
     formats: NumberFormats,
     bytes_max: usize,
-    is_standard: bool,
+    standard: Option<Dialect>,
 }
 
 impl Decoder {
     pub fn new(registry: Option<Registry>, formats: NumberFormats) -> Self {
-        Self { registry, formats, bytes_max: usize::MAX, is_standard: false }
+        Self { registry, formats, bytes_max: usize::MAX, standard: None }
     }
 
     /// Refuses a part that takes more memory than `bytes_max` to decode.
@@ -103,9 +103,13 @@ impl Decoder {
         Self { bytes_max, ..self }
     }
 
-    /// Prints Avro in its specification's JSON encoding.
-    pub fn standard(self) -> Self {
-        Self { is_standard: true, ..self }
+    /// Prints values for Confluent's REST API.
+    pub fn standard(self, dialect: Dialect) -> Self {
+        Self { standard: Some(dialect), ..self }
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        self.standard.unwrap_or(Dialect::Native)
     }
 
     /// Whether the part has a format, or seems to name a schema.
@@ -157,9 +161,9 @@ impl Decoder {
             }
             Err(error) => return Err(error),
         };
-        let json = framed.body(schema.format()).and_then(|body| match self.is_standard {
-            true => schema.decode_standard(&body, self.bytes_max),
-            false => schema.decode_within(&body, self.bytes_max),
+        let json = framed.body(schema.format()).and_then(|body| match self.standard {
+            Some(dialect) => schema.decode_standard(&body, dialect, self.bytes_max),
+            None => schema.decode_within(&body, self.bytes_max),
         });
         let json = json.map_err(|error| {
             if let crate::schema::Error::TooLarge(cause) = error {

@@ -7,12 +7,12 @@ use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
 use crate::limits::schema::{
     DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_FREE, VALUES_PER_BYTE,
 };
-use crate::schema::Allowance;
 use crate::schema::document::{self, write_string};
 use crate::schema::error::Mismatch;
 use crate::schema::source::Guid;
 use crate::schema::value::Json;
 use crate::schema::wire::read_zigzag;
+use crate::schema::{Allowance, Dialect};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fmt::Write;
@@ -24,20 +24,19 @@ pub(super) fn decode(
     json: Option<&mut Json>,
     allowance: &Allowance<'_>,
 ) -> Result<(), Mismatch> {
-    decode_as(avro, payload, json, Notation::Natural, allowance)
+    decode_as(avro, payload, json, None, allowance)
 }
 
-/// As [`decode`], in the natural or the standard notation.
+/// As [`decode`], but in the standard notation if that has a dialect.
 pub(super) fn decode_as(
     avro: &Avro,
     payload: &[u8],
     json: Option<&mut Json>,
-    notation: Notation,
+    standard: Option<Dialect>,
     allowance: &Allowance<'_>,
 ) -> Result<(), Mismatch> {
     let values_left = VALUES_FREE + payload.len() * VALUES_PER_BYTE;
-    let is_standard = notation == Notation::Standard;
-    let mut decoder = Decoder { avro, rest: payload, json, is_standard, values_left, allowance };
+    let mut decoder = Decoder { avro, rest: payload, json, standard, values_left, allowance };
     decoder.value(avro.root, 0)?;
     match decoder.rest.len() {
         0 => Ok(()),
@@ -49,7 +48,7 @@ struct Decoder<'a> {
     avro: &'a Avro,
     rest: &'a [u8],
     json: Option<&'a mut Json>,
-    is_standard: bool,
+    standard: Option<Dialect>,
     values_left: usize,
     allowance: &'a Allowance<'a>,
 }
@@ -161,7 +160,7 @@ impl<'a> Decoder<'a> {
         // Printing looks at the other branches.
         let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
         self.values_left = self.values_left.saturating_sub(cost);
-        let (avro, is_standard) = (self.avro, self.is_standard);
+        let (avro, is_standard) = (self.avro, self.standard.is_some());
         self.print(|json| {
             let branch = &avro.types[branches[position]];
             let needs_name = match is_standard {
@@ -187,12 +186,18 @@ impl<'a> Decoder<'a> {
                 if matches!(kind, Type::Int(_)) && i32::try_from(value).is_err() {
                     return Err(Mismatch::new(format!("{value} is too large for an int")));
                 }
-                let temporal = temporal.filter(|_| !self.is_standard);
+                let temporal = temporal.filter(|_| self.standard.is_none());
                 self.print(|json| write_integer(json, value, temporal));
             }
             Type::Float => {
                 let value = f32::from_le_bytes(self.array()?);
-                self.print(|json| json.push_float(value));
+                match self.standard {
+                    // Avro for Java prints a float as the double that equals it.
+                    Some(Dialect::Confluent) => {
+                        self.print(|json| json.push_float(f64::from(value)))
+                    }
+                    _ => self.print(|json| json.push_float(value)),
+                }
             }
             Type::Double => {
                 let value = f64::from_le_bytes(self.array()?);
@@ -220,7 +225,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn binary(&mut self, bytes: &[u8], meaning: Binary) -> Result<(), Mismatch> {
-        if self.is_standard {
+        if self.standard.is_some() {
             let text: String = bytes.iter().copied().map(char::from).collect();
             self.print(|json| write_string(json, &text));
             return Ok(());

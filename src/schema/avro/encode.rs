@@ -7,7 +7,7 @@ use crate::schema::document::{Node, Value};
 use crate::schema::error::{Error, Mismatch, quoted};
 use crate::schema::source::Guid;
 use crate::schema::value::{Encoded, parse_float, parse_integer, survives_as};
-use crate::schema::wire::write_zigzag;
+use crate::schema::wire::{read_zigzag, write_zigzag};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use num_bigint::BigInt;
@@ -379,12 +379,41 @@ fn integer(
 ) -> Result<i64, &'static str> {
     match (node.as_i64(), &node.value, temporal) {
         (Some(value), ..) => Ok(value),
+        (_, Value::Number(text), _) if notation == Notation::Standard => {
+            parse_integer(text).and_then(|number| number.try_into().ok()).ok_or(expected)
+        }
         _ if notation != Notation::Natural => Err(expected),
         (_, Value::String(text), Some(temporal)) => temporal.parse(text),
         (_, Value::Number(text) | Value::String(text), _) => {
             parse_integer(text).and_then(|number| number.try_into().ok()).ok_or(expected)
         }
         _ => Err(temporal.map_or(expected, Temporal::example)),
+    }
+}
+
+/// Refuses bytes that are no decimal of their type, as when a client has sent them in base64.
+fn check_decimal(bytes: &[u8], meaning: Binary) -> Result<(), String> {
+    let notation = "with one character for each byte, not in base64";
+    match meaning {
+        Binary::Decimal { precision, .. } => {
+            let digits = Decimal::from_bytes(bytes, 0)
+                .map(|decimal| decimal.unscaled.magnitude().to_string().len());
+            match digits.filter(|digits| *digits <= precision) {
+                Some(_) => Ok(()),
+                None => {
+                    Err(format!("a decimal within its precision of {precision} digits, {notation}"))
+                }
+            }
+        }
+        Binary::BigDecimal => {
+            let read = |mut rest: &[u8]| {
+                let length = usize::try_from(read_zigzag(&mut rest)?).ok()?;
+                let (unscaled, mut scale) = rest.split_at_checked(length)?;
+                Decimal::from_bytes(unscaled, i32::try_from(read_zigzag(&mut scale)?).ok()?.into())
+            };
+            read(bytes).map(drop).ok_or_else(|| format!("a big-decimal, {notation}"))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -397,7 +426,11 @@ fn binary(
 ) -> Result<Vec<u8>, String> {
     if notation != Notation::Natural {
         let bytes = node.as_str().and_then(|s| s.chars().map(|c| u8::try_from(c).ok()).collect());
-        return bytes.ok_or_else(|| "a string with one character for each byte".to_owned());
+        let bytes: Vec<u8> = bytes.ok_or("a string with one character for each byte")?;
+        if notation == Notation::Standard {
+            check_decimal(&bytes, meaning)?;
+        }
+        return Ok(bytes);
     }
     let decimal = || match &node.value {
         Value::Number(text) | Value::String(text) => Decimal::parse(text),

@@ -3,35 +3,29 @@
 
 use super::decode::decode_as;
 use super::encode::{Encoder, Notation};
-use crate::schema::{Allowance, Body, Error, Format, Input, Json, Model, Schema, document, wire};
+use super::model::Avro;
+use crate::schema::document::Node;
+use crate::schema::{Allowance, Dialect, Error, Json};
 
-impl Schema {
-    /// As [`Self::encode_within`], but Avro is read in its specification's JSON encoding.
-    pub fn encode_standard(
+impl Avro {
+    /// `size` is that of the node's JSON.
+    pub(in crate::schema) fn encode_standard(
         &self,
-        id: i32,
-        json: &[u8],
-        allowance: &Allowance<'_>,
+        node: &Node,
+        size: usize,
     ) -> Result<Vec<u8>, Error> {
-        let Model::Avro(avro) = &self.0.model else {
-            return Ok(self.encode_within(id, Input::Json(json), &[], allowance)?.bytes);
-        };
-        let mut encoder = Encoder::new(avro, json.len());
-        encoder.value(avro.root, &document::parse_payload(json)?, Notation::Standard)?;
-        Ok([wire::prefix(id, Format::Avro, &[]), encoder.finish().bytes].concat())
+        let mut encoder = Encoder::new(self, size);
+        encoder.value(self.root, node, Notation::Standard)?;
+        Ok(encoder.finish().bytes)
     }
 
-    /// As [`Self::decode_within`], but Avro is printed in its specification's JSON encoding.
-    pub fn decode_standard(&self, body: &Body<'_>, bytes_max: usize) -> Result<Json, Error> {
-        let Model::Avro(avro) = &self.0.model else { return self.decode_within(body, bytes_max) };
+    pub(in crate::schema) fn decode_standard(
+        &self,
+        payload: &[u8],
+        dialect: Dialect,
+    ) -> Result<Json, Error> {
         let mut json = Json::default();
-        decode_as(
-            avro,
-            body.payload,
-            Some(&mut json),
-            Notation::Standard,
-            &Allowance::unlimited(),
-        )?;
+        decode_as(self, payload, Some(&mut json), Some(dialect), &Allowance::unlimited())?;
         Ok(json)
     }
 }

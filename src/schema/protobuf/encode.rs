@@ -5,6 +5,7 @@
 
 use super::payload::{Required, Special, special};
 use crate::limits::schema::DEPTH_MAX;
+use crate::schema::Dialect;
 use crate::schema::cells::{self, Column, Empty};
 use crate::schema::document::{self, Node, Value};
 use crate::schema::error::{Mismatch, cause};
@@ -103,8 +104,9 @@ pub(super) fn encode(
     message: &MessageDescriptor,
     node: &Node,
     required: &Required,
+    dialect: Dialect,
 ) -> Result<Vec<u8>, Mismatch> {
-    Encoder { required, depth: 0 }.message(message, node)
+    Encoder { required, dialect, depth: 0 }.message(message, node)
 }
 
 fn expected(what: &str, node: &Node) -> Mismatch {
@@ -134,6 +136,7 @@ fn delimited_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 #[derive(Clone, Copy)]
 struct Encoder<'a> {
     required: &'a Required,
+    dialect: Dialect,
     depth: usize,
 }
 
@@ -281,6 +284,11 @@ impl Encoder<'_> {
                     Mismatch::new(format!("it is also given as {}", cause(other))).in_field(name)
                 );
             }
+        }
+        let mut entries = Vec::from_iter(entries);
+        if self.dialect == Dialect::Confluent {
+            // Java keeps the order of the JSON.
+            entries.sort_unstable_by_key(|(_, (_, value))| value.at);
         }
         for (mut bytes, (name, value)) in entries {
             self.single(&mut bytes, &values, value).map_err(|mismatch| mismatch.in_field(name))?;

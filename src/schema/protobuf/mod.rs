@@ -11,6 +11,7 @@ mod rules;
 mod shape;
 mod walk;
 
+use super::Dialect;
 use super::compatibility::Findings;
 use super::document::Node;
 use super::error::{Error, cause, quoted};
@@ -106,10 +107,17 @@ impl Protobuf {
     }
 
     /// The message at `path` for a JSON value.
-    pub(super) fn encode(&self, value: &Node, path: &[u32]) -> Result<Vec<u8>, Error> {
+    pub(super) fn encode(
+        &self,
+        value: &Node,
+        path: &[u32],
+        dialect: Dialect,
+    ) -> Result<Vec<u8>, Error> {
         let message = self.message(path)?;
         let is_assumed = || path.is_empty() && self.file.messages().nth(1).is_some();
-        match guarded(Error::Payload, || Ok(encode::encode(&message, value, &self.required)?)) {
+        match guarded(Error::Payload, || {
+            Ok(encode::encode(&message, value, &self.required, dialect)?)
+        }) {
             Err(Error::Payload(cause))
                 if cause.starts_with(encode::UNKNOWN_FIELD) && is_assumed() =>
             {

@@ -1,13 +1,13 @@
-//! Protobuf messages as JSON, in the standard mapping with the file's own field names.
+//! Protobuf messages as JSON, in the standard mapping. Only Confluent's dialect has its field names.
 
 use super::walk::{TREE_BYTES_PER_BYTE_MAX, Walked, walk};
 use super::{Protobuf, guarded};
 use crate::limits::schema::{DEPTH_MAX, OUTPUT_BYTES_MAX};
-use crate::schema::Allowance;
 use crate::schema::document::write_string;
 use crate::schema::error::{Error, Mismatch, cause};
 use crate::schema::value::Json;
 use crate::schema::wire::Body;
+use crate::schema::{Allowance, Dialect};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -70,6 +70,7 @@ impl Protobuf {
     pub(in crate::schema) fn decode(
         &self,
         body: &Body<'_>,
+        dialect: Dialect,
         allowance: &Allowance<'_>,
     ) -> Result<Json, Error> {
         let descriptor = self.message_of(body, allowance)?;
@@ -78,7 +79,7 @@ impl Protobuf {
         }
         guarded(Error::Payload, || {
             let mut json = Json::default();
-            write_message(&mut json, &read(&descriptor, body)?, 0)?;
+            write_message(&mut json, &read(&descriptor, body)?, 0, dialect)?;
             Ok(json)
         })
     }
@@ -150,15 +151,20 @@ pub(super) fn special(message: &MessageDescriptor) -> Option<Special> {
 
 // The library's own serializer recurses without bound through `Any`, fails on an `Any` of an
 // unknown type, and prints maps in random order. It serves only for the special messages.
-fn write_message(json: &mut Json, message: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+fn write_message(
+    json: &mut Json,
+    message: &DynamicMessage,
+    depth: usize,
+    dialect: Dialect,
+) -> Result<(), Mismatch> {
     if depth >= DEPTH_MAX {
         return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
     }
     match special(&message.descriptor()) {
         Some(Special::Wrapper(field)) if field.kind().as_message().is_none() => {
-            write_value(json, &message.get_field(&field), &field.kind(), depth)
+            write_value(json, &message.get_field(&field), &field.kind(), depth, dialect)
         }
-        Some(Special::Any) => write_any(json, message, depth),
+        Some(Special::Any) => write_any(json, message, depth, dialect),
         Some(_) => {
             let value = serde_json::to_value(message).map_err(|e| Mismatch::new(cause(&e)))?;
             _ = write!(json, "{value}");
@@ -166,20 +172,34 @@ fn write_message(json: &mut Json, message: &DynamicMessage, depth: usize) -> Res
         }
         None => {
             json.push('{');
-            write_fields(json, message, depth)
+            write_fields(json, message, depth, dialect)
         }
     }
 }
 
 /// Writes the members of an object that has been opened, and closes it.
-fn write_fields(json: &mut Json, message: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+fn write_fields(
+    json: &mut Json,
+    message: &DynamicMessage,
+    depth: usize,
+    dialect: Dialect,
+) -> Result<(), Mismatch> {
     let mut member = |name: &str, value: &Value, kind: Kind| {
         write_key(json, name);
-        write_value(json, value, &kind, depth + 1).map_err(|mismatch| mismatch.in_field(name))
+        write_value(json, value, &kind, depth + 1, dialect)
+            .map_err(|mismatch| mismatch.in_field(name))
     };
     for field in message.descriptor().fields() {
-        if !field.supports_presence() || message.has_field(&field) {
-            member(field.name(), &message.get_field(&field), field.kind())?;
+        let (name, shows_default) = match dialect {
+            Dialect::Native => (field.name(), false),
+            // Java also prints the defaults of proto2's optional scalars.
+            Dialect::Confluent => {
+                let is_scalar = field.kind().as_message().is_none();
+                (field.json_name(), is_scalar && field.containing_oneof().is_none())
+            }
+        };
+        if shows_default || !field.supports_presence() || message.has_field(&field) {
+            member(name, &message.get_field(&field), field.kind())?;
         }
     }
     for (extension, value) in message.extensions() {
@@ -189,7 +209,12 @@ fn write_fields(json: &mut Json, message: &DynamicMessage, depth: usize) -> Resu
     Ok(())
 }
 
-fn write_any(json: &mut Json, any: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+fn write_any(
+    json: &mut Json,
+    any: &DynamicMessage,
+    depth: usize,
+    dialect: Dialect,
+) -> Result<(), Mismatch> {
     let (url, bytes) = (any.get_field_by_number(1), any.get_field_by_number(2));
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
     let bytes = bytes.as_deref().and_then(Value::as_bytes).cloned().unwrap_or_default();
@@ -200,11 +225,11 @@ fn write_any(json: &mut Json, any: &DynamicMessage, depth: usize) -> Result<(), 
     let known = any.descriptor().parent_pool().get_message_by_name(name);
     match known.and_then(|descriptor| DynamicMessage::decode(descriptor, bytes.clone()).ok()) {
         Some(inner) if special(&inner.descriptor()).is_none() => {
-            return write_fields(json, &inner, depth);
+            return write_fields(json, &inner, depth, dialect);
         }
         Some(inner) => {
             write_key(json, "value");
-            write_message(json, &inner, depth + 1)?;
+            write_message(json, &inner, depth + 1, dialect)?;
         }
         None => {
             write_key(json, "value");
@@ -223,17 +248,23 @@ fn write_key(json: &mut Json, key: &str) {
     json.push(':');
 }
 
-fn write_value(json: &mut Json, value: &Value, kind: &Kind, depth: usize) -> Result<(), Mismatch> {
+fn write_value(
+    json: &mut Json,
+    value: &Value,
+    kind: &Kind,
+    depth: usize,
+    dialect: Dialect,
+) -> Result<(), Mismatch> {
     if json.len() > OUTPUT_BYTES_MAX {
         return Err(Mismatch::limit(format!("the JSON exceeds {OUTPUT_BYTES_MAX} bytes")));
     }
     match value {
-        Value::Message(message) => write_message(json, message, depth)?,
+        Value::Message(message) => write_message(json, message, depth, dialect)?,
         Value::List(items) => {
             json.push('[');
             for (index, item) in items.iter().enumerate() {
                 json.push_str(if index > 0 { "," } else { "" });
-                write_value(json, item, kind, depth + 1).map_err(|m| m.in_item(index))?;
+                write_value(json, item, kind, depth + 1, dialect).map_err(|m| m.in_item(index))?;
             }
             json.push(']');
         }
@@ -243,7 +274,8 @@ fn write_value(json: &mut Json, value: &Value, kind: &Kind, depth: usize) -> Res
             for (key, value) in entries.iter().collect::<BTreeMap<_, _>>() {
                 let key = key_text(key);
                 write_key(json, &key);
-                write_value(json, value, &kind, depth + 1).map_err(|m| m.in_field(&key))?;
+                write_value(json, value, &kind, depth + 1, dialect)
+                    .map_err(|m| m.in_field(&key))?;
             }
             json.push('}');
         }

@@ -226,6 +226,16 @@ impl Host for Node {
             .has(&image.config_layers(None, self.handles.node, &statics), origin)
     }
 
+    fn advertised_url(&self) -> Option<String> {
+        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let layers = image.config_layers(None, self.handles.node, &statics);
+        broker::HTTP_ADVERTISED_URL.get(&layers).filter(|url| !url.is_empty())
+    }
+
+    fn has_confluent_bytes(&self) -> bool {
+        self.handles.metadata.image().state().has_confluent_bytes()
+    }
+
     fn connection_caps(&self, address: Option<IpAddr>) -> (usize, usize) {
         let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
         let layers = image.config_layers(None, self.handles.node, &statics);

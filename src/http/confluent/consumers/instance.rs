@@ -8,6 +8,7 @@ use super::positions::{Positions, readable};
 use super::records::{self, RESPONSE_BYTES};
 use super::requests::{Command, Commit, Partition, Poll, Settings, Subscription};
 use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, WRONG_FORMAT, coded};
+use crate::confluent::formats::{Format, dialect};
 use crate::confluent::json;
 use crate::read::{Place, Position, Reader, Wait, decoder};
 use crate::{Caller, Error, Port, Response, Session, no_content};
@@ -87,8 +88,12 @@ impl Instance {
         }
     }
 
+    pub(super) fn format(&self) -> Format {
+        self.settings.format
+    }
+
     pub(super) async fn coordinator(&mut self) -> Result<NodeId, Error> {
-        super::coordinator(&self.session, &self.group, Duration::ZERO).await
+        crate::coordinator::coordinator(&self.session, &self.group, Duration::ZERO).await
     }
 
     pub(super) async fn serve(
@@ -102,6 +107,9 @@ impl Instance {
         }
         match command {
             Command::Poll(poll) => return self.poll(caller, &poll).boxed().await,
+            Command::Probe(poll) => {
+                return self.check_accepted(&poll).map(|()| records::head(self.format()));
+            }
             Command::Commit(commits) => return self.commit(caller, commits).await,
             Command::Committed(partitions) => {
                 let found =
@@ -280,14 +288,20 @@ impl Instance {
         }
     }
 
-    async fn poll(&mut self, caller: &Caller, poll: &Poll) -> Result<Response, Error> {
-        let Settings { format, reset, .. } = self.settings;
+    fn check_accepted(&self, poll: &Poll) -> Result<(), Error> {
+        let format = self.format();
         if !poll.accepted.is_empty() && !poll.accepted.contains(&format) {
             return Err(coded(
                 WRONG_FORMAT,
                 format!("this instance serves {}", format.media_type()),
             ));
         }
+        Ok(())
+    }
+
+    async fn poll(&mut self, caller: &Caller, poll: &Poll) -> Result<Response, Error> {
+        self.check_accepted(poll)?;
+        let Settings { format, reset, .. } = self.settings;
         let until = Instant::now() + poll.timeout.unwrap_or(self.settings.timeout);
         let (session, group) = (caller.session().await?, self.group.clone());
         let rights = [(Operation::Read, Resource::group(&group))];
@@ -318,7 +332,7 @@ impl Instance {
                 self.forget(caller, lost);
                 continue;
             }
-            let decoder = decoder(session.registry.clone()).standard();
+            let decoder = decoder(session.registry.clone()).standard(dialect(self.port.host()));
             let response =
                 records::list(&mut reader, first?, format, &decoder, poll.bytes_max).await?;
             let before = self.positions.commits();

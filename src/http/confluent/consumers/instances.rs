@@ -1,15 +1,22 @@
 //! The instances on this node, and the task of each.
+//!
+//! Invariant: an instance has at most one poll, which waits or whose response is in flight. No other
+//! request moves or commits a position until that response is delivered, or the poll is undone.
 
 use super::instance::Instance;
+use super::records;
 use super::requests::{Command, Settings};
 use crate::confluent::error::{INSTANCE_EXISTS, INSTANCE_NOT_FOUND, coded};
-use crate::forward::Confirmation;
-use crate::{Call, Caller, Error, Port, Response, Session, no_content};
+use crate::confluent::formats::Format;
+use crate::read::Place;
+use crate::{Call, Caller, Error, Port, Response, Session};
 use futures::FutureExt as _;
 use purlin_base::env::spawn;
 use purlin_base::env::sync::Mutex;
+use purlin_net::http::Delivery;
 use purlin_security::security::access::Principal;
 use std::collections::HashMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
@@ -24,8 +31,12 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Once the coordinator has moved, no request reaches an instance, and its successor needs its partitions.
 const COORDINATOR_CHECK: Duration = Duration::from_secs(3);
 
-/// How long a forwarding node may take to confirm a poll's response. After it, the records come again.
-const CONFIRMATION_WAIT: Duration = Duration::from_secs(5);
+/// How long a request waits for the response to the last poll to be delivered. After it, the records come again.
+const DELIVERY_WAIT: Duration = Duration::from_secs(5);
+
+/// Delays the response to a poll that another has ended. Two threads that poll one instance would
+/// otherwise end each other's polls before either has fetched anything.
+const SUPERSEDED_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Key {
@@ -34,12 +45,20 @@ pub(super) struct Key {
     pub(super) name: String,
 }
 
-type Reply = oneshot::Sender<Result<Response, Error>>;
+enum Outcome {
+    Served(Result<Response, Error>),
+    /// A newer request has ended this poll.
+    Superseded {
+        format: Format,
+        by_poll: bool,
+    },
+}
+
+type Reply = oneshot::Sender<Outcome>;
 
 struct Request {
     caller: Caller,
     command: Command,
-    is_forwarded: bool,
     reply: Reply,
 }
 
@@ -76,7 +95,9 @@ impl Instances {
         let (sender, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let instance = Instance::new(Arc::clone(port), session, key.group.clone(), settings);
         all.insert(key, sender);
-        drop(spawn::spawn("http-consumer", run(Arc::clone(port), instance, requests).boxed()));
+        let task =
+            Task { port: Arc::clone(port), instance, requests, newer: None, in_flight: None };
+        drop(spawn::spawn("http-consumer", task.run().boxed()));
         Ok(())
     }
 
@@ -89,71 +110,137 @@ impl Instances {
     ) -> Result<Response, Error> {
         let (reply, response) = oneshot::channel();
         let requests = self.0.lock().get(key).cloned().ok_or_else(not_found)?;
-        let (caller, is_forwarded) = (call.caller().clone(), call.is_forwarded());
-        match requests.try_send(Box::new(Request { caller, command, is_forwarded, reply })) {
+        let caller = call.caller().clone();
+        match requests.try_send(Box::new(Request { caller, command, reply })) {
             Ok(()) => {}
             Err(TrySendError::Closed(_)) => return Err(not_found()),
             Err(TrySendError::Full(_)) => {
                 return Err(Error::busy("too many requests wait for this instance"));
             }
         }
-        response.await.map_err(|_| not_found())?
+        match response.await.map_err(|_| not_found())? {
+            Outcome::Served(result) => result,
+            Outcome::Superseded { format, by_poll } => {
+                if by_poll {
+                    sleep(SUPERSEDED_PAUSE).await;
+                }
+                Ok(records::none(format))
+            }
+        }
     }
 }
 
-/// Returns whether the result has reached the node to which its client is connected.
-async fn deliver(reply: Reply, mut result: Result<Response, Error>, is_forwarded: bool) -> bool {
-    let (Ok(response), true) = (&mut result, is_forwarded) else {
-        return reply.send(result).is_ok();
-    };
-    let (confirm, mut confirmation) = mpsc::channel(1);
-    response.extensions_mut().insert(Confirmation(confirm));
-    _ = reply.send(result);
-    timeout(CONFIRMATION_WAIT, confirmation.recv()).await == Ok(Some(()))
+/// The response to a poll, on its way to the client.
+struct InFlight {
+    /// Where its records begin.
+    starts: Vec<Place>,
+    delivered: oneshot::Receiver<()>,
 }
 
-async fn run(port: Arc<Port>, mut instance: Instance, mut requests: mpsc::Receiver<Box<Request>>) {
-    let _leaves_first = port.delay_stop();
-    let mut used = Instant::now();
-    let mut last_reply = None;
-    while last_reply.is_none() {
-        let request = tokio::select! {
-            () = port.stopping() => break,
-            Some(request) = requests.recv() => request,
-            () = instance.rebalanced() => {
-                instance.commit_quietly().await;
-                continue;
+impl InFlight {
+    fn of(response: &mut Response, starts: Vec<Place>) -> Self {
+        let (confirm, delivered) = oneshot::channel();
+        Delivery::attach(response, move || _ = confirm.send(()));
+        Self { starts, delivered }
+    }
+}
+
+/// Resolves when the response in flight is delivered, with `true`, or cut.
+async fn arrival(in_flight: &mut Option<InFlight>) -> bool {
+    match in_flight {
+        Some(response) => (&mut response.delivered).await.is_ok(),
+        None => pending().await,
+    }
+}
+
+/// The task of one instance.
+struct Task {
+    port: Arc<Port>,
+    instance: Instance,
+    requests: mpsc::Receiver<Box<Request>>,
+    /// The request that has ended a poll.
+    newer: Option<Box<Request>>,
+    in_flight: Option<InFlight>,
+}
+
+impl Task {
+    async fn run(mut self) {
+        let _leaves_first = self.port.delay_stop();
+        let mut last = None;
+        while let Some(request) = self.next_request().await {
+            if self.in_flight.is_some() && !request.command.only_looks() {
+                let arrived = timeout(DELIVERY_WAIT, arrival(&mut self.in_flight)).await;
+                self.settle(arrived == Ok(true));
             }
-            () = sleep(COORDINATOR_CHECK) => {
-                let has_moved = instance.coordinator().await.is_ok_and(|it| it != port.host().node_id());
-                if has_moved || used.elapsed() >= IDLE_MAX {
+            let Request { caller, command, reply } = *request;
+            match command {
+                Command::Poll(_) => self.poll(&caller, command, reply).await,
+                Command::Delete => {
+                    last = Some((reply, self.instance.serve(&caller, command).boxed().await));
                     break;
                 }
-                continue;
+                _ => {
+                    let result = self.instance.serve(&caller, command).boxed().await;
+                    _ = reply.send(Outcome::Served(result));
+                }
             }
-        };
-        let Request { caller, command, is_forwarded, mut reply } = *request;
-        let is_last = matches!(command, Command::Delete);
-        let is_poll = matches!(command, Command::Poll(_));
-        let result = tokio::select! {
+        }
+        drop(self.requests);
+        self.instance.leave().await;
+        if let Some((reply, result)) = last {
+            _ = reply.send(Outcome::Served(result));
+        }
+    }
+
+    /// `None` when the instance is to end.
+    async fn next_request(&mut self) -> Option<Box<Request>> {
+        if let Some(request) = self.newer.take() {
+            return Some(request);
+        }
+        let idle_since = Instant::now();
+        loop {
+            tokio::select! {
+                () = self.port.stopping() => return None,
+                Some(request) = self.requests.recv() => return Some(request),
+                is_delivered = arrival(&mut self.in_flight) => self.settle(is_delivered),
+                () = self.instance.rebalanced() => self.instance.commit_quietly().await,
+                () = sleep(COORDINATOR_CHECK) => {
+                    let coordinator = self.instance.coordinator().await;
+                    let has_moved = coordinator.is_ok_and(|node| node != self.port.host().node_id());
+                    if has_moved || idle_since.elapsed() >= IDLE_MAX {
+                        return None;
+                    }
+                }
+            }
+        }
+    }
+
+    fn settle(&mut self, is_delivered: bool) {
+        if let Some(response) = self.in_flight.take().filter(|_| !is_delivered) {
+            self.instance.undo_poll(response.starts);
+        }
+    }
+
+    async fn poll(&mut self, caller: &Caller, command: Command, mut reply: Reply) {
+        let mut result = tokio::select! {
             biased;
             // Records for a client that has left would be skipped.
-            () = reply.closed(), if is_poll => Ok(no_content()),
-            result = instance.serve(&caller, command).boxed() => result,
+            () = reply.closed() => return,
+            // A proxy may hide that the client has left, so a newer request counts as evidence.
+            Some(newer) = self.requests.recv() => {
+                let by_poll = matches!(newer.command, Command::Poll(_));
+                self.newer = Some(newer);
+                _ = reply.send(Outcome::Superseded { format: self.instance.format(), by_poll });
+                return;
+            }
+            result = self.instance.serve(caller, command).boxed() => result,
         };
-        let starts = instance.take_poll_starts();
-        if is_last {
-            last_reply = Some((reply, result));
-        } else if starts.is_empty() {
-            _ = reply.send(result);
-        } else if !deliver(reply, result, is_forwarded).await {
-            instance.undo_poll(starts);
+        let starts = self.instance.take_poll_starts();
+        if let Ok(response) = &mut result
+            && !starts.is_empty()
+        {
+            self.in_flight = Some(InFlight::of(response, starts));
         }
-        used = Instant::now();
-    }
-    drop(requests);
-    instance.leave().await;
-    if let Some((reply, result)) = last_reply {
-        _ = reply.send(result);
+        _ = reply.send(Outcome::Served(result));
     }
 }

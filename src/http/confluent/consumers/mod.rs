@@ -11,21 +11,13 @@ mod records;
 mod requests;
 
 use super::json;
-use crate::{Call, Error, Response, Session};
-use futures::FutureExt as _;
+use crate::coordinator::{COORDINATOR_WAIT, coordinator};
+use crate::{Call, Error, Response};
 use instances::{Instances, Key};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use purlin_base::types::NodeId;
-use purlin_client::internal::cluster::{Backoff, Retry};
-use purlin_client::internal::group::coordinator::Coordinator;
 use purlin_security::security::access::{Operation, Resource};
 use requests::{Command, Settings};
 use serde_json::json;
-use std::sync::Arc;
-use std::time::Duration;
-
-/// The first group of a cluster waits for the offsets topic to be created.
-const COORDINATOR_WAIT: Duration = Duration::from_secs(10);
 
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -55,9 +47,4 @@ pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
     let [group, instance] = [group, &name].map(|text| utf8_percent_encode(text, SEGMENT));
     let uri = format!("{}/consumers/{group}/instances/{instance}", call.base_url());
     Ok(json(&json!({ "instance_id": name, "base_uri": uri })))
-}
-
-async fn coordinator(session: &Session, group: &str, wait: Duration) -> Result<NodeId, Error> {
-    let coordinator = Coordinator::new(Arc::clone(&session.cluster), group);
-    Ok(Retry::new(Backoff::new(20), wait).run(|| coordinator.node().boxed()).await?)
 }

@@ -15,6 +15,15 @@ use std::io::Write as _;
 /// A response ends with the record that takes it beyond this.
 pub(super) const RESPONSE_BYTES: usize = 1024 * 1024;
 
+pub(super) fn none(format: Format) -> Response {
+    respond(StatusCode::OK, format.media_type(), "[]")
+}
+
+/// The response to `HEAD`. It states no length, because that depends on records that it does not take.
+pub(super) fn head(format: Format) -> Response {
+    respond(StatusCode::OK, format.media_type(), "")
+}
+
 /// Lists the reader's `next` record, whatever its size, and those that follow at once. An error
 /// after the first record is left for the next request.
 pub(super) async fn list(

@@ -23,6 +23,8 @@ type Object = Map<String, Value>;
 pub(super) type Partition = (Arc<str>, i32);
 
 pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
+    // Without its body, `POST offsets` would commit everything.
+    crate::length::refuse_stray_bytes(call)?;
     Some(call.body().await?).filter(|body| body.len() <= BODY_BYTES_MAX).ok_or_else(|| {
         Error::too_large(format!("a consumer's request may have {BODY_BYTES_MAX} bytes"))
     })
@@ -147,6 +149,8 @@ pub(super) enum Command {
     Assign(Vec<Partition>),
     Assignment,
     Poll(Poll),
+    /// `HEAD records`, which must take none.
+    Probe(Poll),
     /// `None` for the positions after all records that were returned.
     Commit(Option<Vec<Commit>>),
     Committed(Vec<Partition>),
@@ -154,6 +158,11 @@ pub(super) enum Command {
 }
 
 impl Command {
+    /// Whether it neither moves nor commits a position.
+    pub(super) fn only_looks(&self) -> bool {
+        matches!(self, Self::Subscription | Self::Assignment | Self::Committed(_) | Self::Probe(_))
+    }
+
     pub(super) fn parse(call: &Call, body: &Object) -> Result<Self, Error> {
         // What follows /consumers/G/instances/I/.
         let resource = call.uri().path().splitn(6, '/').nth(5).unwrap_or_default();
@@ -165,16 +174,17 @@ impl Command {
         Ok(match (call.method().as_str(), resource.trim_end_matches('/')) {
             ("DELETE", "") => Self::Delete,
             ("POST", "subscription") => subscribe(body)?,
-            ("GET", "subscription") => Self::Subscription,
+            ("GET" | "HEAD", "subscription") => Self::Subscription,
             ("DELETE", "subscription") => Self::Unsubscribe,
             ("POST", "assignments") => Self::Assign(partitions()?),
-            ("GET", "assignments") => Self::Assignment,
+            ("GET" | "HEAD", "assignments") => Self::Assignment,
             ("GET", "records") => Self::Poll(poll(call)?),
+            ("HEAD", "records") => Self::Probe(poll(call)?),
             ("POST", "offsets") if body.is_empty() => Self::Commit(None),
             ("POST", "offsets") => Self::Commit(Some(
                 list(body, "offsets")?.iter().map(commit).collect::<Result<_, _>>()?,
             )),
-            ("GET", "offsets") => Self::Committed(partitions()?),
+            ("GET" | "HEAD", "offsets") => Self::Committed(partitions()?),
             ("POST", "positions") => {
                 Self::Seek(list(body, "offsets")?.iter().map(position).collect::<Result<_, _>>()?)
             }

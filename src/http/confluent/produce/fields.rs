@@ -5,7 +5,7 @@ use crate::Error;
 use bytes::Bytes;
 use purlin_records::schema_client::{Registry, Selector, Version};
 use purlin_records::typed::Part;
-use purlin_schema::schema::{self, Allowance, SchemaId, Source};
+use purlin_schema::schema::{self, Allowance, Dialect, SchemaId, Source};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -26,28 +26,23 @@ pub(super) struct Field<'a> {
 
 /// How the fields with one type and schema become bytes.
 pub(super) struct Codec {
-    /// `None` for text.
-    encoder: Option<Encoder>,
+    encoder: Encoder,
     /// Their part of a report, without the size.
     description: Value,
 }
 
 impl Codec {
     pub(super) fn has_schema(&self) -> bool {
-        self.encoder.as_ref().is_some_and(|encoder| encoder.schema_id().is_some())
+        self.encoder.schema_id().is_some()
     }
 
     pub(super) fn encode(
         &self,
         json: &str,
+        dialect: Dialect,
         allowance: &Allowance<'_>,
     ) -> Result<Option<Bytes>, String> {
-        match &self.encoder {
-            Some(encoder) => encoder.encode(json, allowance),
-            None => serde_json::from_str::<Option<String>>(json)
-                .map(|text| text.map(Bytes::from))
-                .map_err(|_| "expected a string".to_owned()),
-        }
+        self.encoder.encode(json, dialect, allowance)
     }
 
     pub(super) fn describe(&self, size: usize) -> Value {
@@ -100,10 +95,10 @@ impl<'a> Field<'a> {
             Some(kind @ ("BINARY" | "JSON" | "STRING")) if names_schema => {
                 return Err(Error::bad_request(format!("the type {kind} has no schema")));
             }
-            Some("BINARY") => Some(Encoder::Binary),
-            Some("JSON") => Some(Encoder::Json),
-            Some("STRING") => None,
-            None if self.data.is_none() && !names_schema => None,
+            Some("BINARY") => Encoder::Binary,
+            Some("JSON") => Encoder::Json,
+            Some("STRING") => Encoder::Text,
+            None if self.data.is_none() && !names_schema => Encoder::Text,
             None | Some("AVRO" | "PROTOBUF" | "JSONSCHEMA") => {
                 return Box::pin(self.schema_codec(registry, topic, part)).await;
             }
@@ -144,7 +139,7 @@ impl<'a> Field<'a> {
             schema::Format::Json => "JSONSCHEMA",
         };
         Ok(Codec {
-            encoder: Some(Encoder::by_id(registry, format, id).await?),
+            encoder: Encoder::by_id(registry, format, id).await?,
             description: json!({ "type": kind, "subject": subject, "schema_id": id, "schema_version": version.version }),
         })
     }

@@ -1,5 +1,6 @@
 //! Writes a group of v3 records, and reports on each of them in order.
 
+use super::super::formats::dialect;
 use super::fields::{Codec, Field};
 use super::{headers, object, timestamp};
 use crate::produce::{Key, Outcome, Records, Target};
@@ -9,7 +10,7 @@ use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_client::ProducerRecord;
 use purlin_records::schema_client::Registry;
 use purlin_records::typed::Part;
-use purlin_schema::schema::Allowance;
+use purlin_schema::schema::{Allowance, Dialect};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -49,6 +50,7 @@ struct Accepted {
 struct Reader<'a> {
     target: &'a Target,
     registry: &'a Registry,
+    dialect: Dialect,
     /// Failures too, so that an outage of the registry is waited for once.
     codecs: Vec<(Part, Field<'a>, Result<Codec, Error>)>,
 }
@@ -95,7 +97,7 @@ impl<'a> Reader<'a> {
         let (.., codec) = &self.codecs[known.unwrap_or(self.codecs.len() - 1)];
         let (codec, mut bytes) = (codec.as_ref().map_err(Error::clone)?, None);
         let mut encode = |allowance: &Allowance<'_>| {
-            bytes = codec.encode(data, allowance).map_err(Error::bad_request)?;
+            bytes = codec.encode(data, self.dialect, allowance).map_err(Error::bad_request)?;
             Ok(())
         };
         self.target.compute(codec.has_schema(), json_bytes, &mut encode).await?;
@@ -123,7 +125,12 @@ pub(super) async fn write(
     let mut records = Records::new(objects.first().cloned().unwrap_or_default());
     let bytes = objects.iter().map(|json| json.len() + REPORT_BYTES).sum();
     records.reserve(target.memory(), objects.len(), bytes).await?;
-    let mut reader = Reader { target: &target, registry: &session.registry, codecs: Vec::new() };
+    let mut reader = Reader {
+        target: &target,
+        registry: &session.registry,
+        dialect: dialect(call.host()),
+        codecs: Vec::new(),
+    };
     let mut verdicts = Vec::with_capacity(objects.len());
     for json in objects {
         tokio::task::consume_budget().await;

@@ -7,10 +7,9 @@ mod group;
 pub(crate) mod v2;
 pub(crate) mod v3;
 
-use super::formats::Encoder;
+use super::formats::binary;
 use crate::produce::Records;
 use purlin_base::protocol::records::Header;
-use purlin_schema::schema::Allowance;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -33,8 +32,7 @@ fn headers(list: Option<&RawValue>) -> Result<Vec<Header>, String> {
     let list: Vec<PostedHeader<'_>> =
         serde_json::from_str(text).map_err(|error| format!("headers: {error}"))?;
     let header = |PostedHeader { name, value }| {
-        let value =
-            Encoder::Binary.encode(value.map_or("null", RawValue::get), &Allowance::unlimited());
+        let value = value.map(|json| binary(json.get()).map(Into::into)).transpose();
         let value = value.map_err(|cause| format!("header '{name:.40}': {cause}"))?;
         Ok(Header { key: name.into(), value })
     };

@@ -2,7 +2,7 @@
 //!
 //! Unlike Confluent's proxy, this never responds with 200 if a record failed.
 
-use super::super::formats::{Encoder, Format};
+use super::super::formats::{Encoder, Format, dialect};
 use super::super::{MEDIA_TYPE, error};
 use super::{headers, object, timestamp};
 use crate::produce::{Fault, Key, Outcome, Records, Target};
@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use purlin_client::ProducerRecord;
 use purlin_records::typed::Part;
 use purlin_records::typed::text::without_bom;
-use purlin_schema::schema::Allowance;
+use purlin_schema::schema::{Allowance, Dialect};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -92,6 +92,7 @@ async fn encoder(
 /// What the records of one request share.
 struct Shape<'a> {
     target: &'a Target,
+    dialect: Dialect,
     partition: Option<i32>,
     key: Option<Encoder>,
     value: Option<Encoder>,
@@ -108,7 +109,7 @@ impl Shape<'_> {
                 error::coded(code, format!("a {name} needs {name}_schema or {name}_schema_id"))
             })?;
             let unfit = |cause| error::coded(error::CONVERSION_FAILED, format!("{name}: {cause}"));
-            encoder.encode(json.get(), allowance).map_err(unfit)
+            encoder.encode(json.get(), self.dialect, allowance).map_err(unfit)
         };
         Ok(ProducerRecord {
             topic: self.target.rules().name.clone(),
@@ -165,6 +166,7 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     records.reserve(target.memory(), count, list.len()).await?;
     let shape = Shape {
         target: &target,
+        dialect: dialect(call.host()),
         partition,
         key: encoder(&call, format, &body, Part::Key).await?,
         value: encoder(&call, format, &body, Part::Value).await?,

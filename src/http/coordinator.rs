@@ -1,0 +1,21 @@
+//! Finds a group's coordinator, the one node at which all requests of a named consumer meet.
+
+use crate::{Error, Session};
+use futures::FutureExt as _;
+use purlin_base::types::NodeId;
+use purlin_client::internal::cluster::{Backoff, Retry};
+use purlin_client::internal::group::coordinator::Coordinator;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The first group of a cluster waits for the offsets topic to be created.
+pub(crate) const COORDINATOR_WAIT: Duration = Duration::from_secs(10);
+
+pub(crate) async fn coordinator(
+    session: &Session,
+    group: &str,
+    wait: Duration,
+) -> Result<NodeId, Error> {
+    let coordinator = Coordinator::new(Arc::clone(&session.cluster), group);
+    Ok(Retry::new(Backoff::new(20), wait).run(|| coordinator.node().boxed()).await?)
+}

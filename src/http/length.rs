@@ -1,0 +1,42 @@
+//! Requests with neither `Content-Length` nor chunks.
+//!
+//! HTTP gives them no body, which is what `curl -X POST` means. A client that sends one anyway must
+//! not get 200 for a request that was served without it.
+
+use crate::{Call, Error};
+use axum::http::{StatusCode, Version, header};
+use purlin_net::http::NoLength;
+use std::time::Duration;
+
+/// How long a write waits for a body that its client sends apart from the head.
+const STRAY_WAIT: Duration = Duration::from_millis(200);
+
+fn length_required() -> Error {
+    let next = "Send Content-Length, which may be 0, or a chunked body.";
+    Error::new(StatusCode::LENGTH_REQUIRED, "length_required", "the body has no length", next)
+}
+
+/// Fails if a body without a length has arrived by now.
+pub(crate) fn refuse_stray_bytes(call: &Call) -> Result<(), Error> {
+    match call.head().extensions.get().is_some_and(NoLength::has_stray_bytes) {
+        true => Err(length_required()),
+        false => Ok(()),
+    }
+}
+
+/// For a request whose body is stored: also fails if one without a length may be on its way.
+pub(crate) async fn require(call: &Call) -> Result<(), Error> {
+    let head = call.head();
+    if head.extensions.get::<NoLength>().is_none() {
+        return Ok(());
+    }
+    let describes_body = [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::EXPECT]
+        .iter()
+        .any(|name| head.headers.contains_key(name));
+    // HTTP/1.0 requires the length of every POST.
+    if describes_body || head.version == Version::HTTP_10 {
+        return Err(length_required());
+    }
+    Box::pin(tokio::time::sleep(STRAY_WAIT)).await;
+    refuse_stray_bytes(call)
+}

@@ -1,0 +1,127 @@
+//! The HTTP headers that become record headers: a CloudEvent's attributes, and those that a request names.
+
+use super::Key;
+use crate::{Error, Params};
+use axum::http::{HeaderMap, HeaderName, header};
+use bytes::Bytes;
+use percent_encoding::percent_decode;
+use purlin_base::protocol::records::Header;
+
+/// The parameter that names headers.
+pub(super) const COPY: &str = "copy_header";
+
+/// A header with one of these in its name carries a login, of the client or from a proxy.
+const CREDENTIALS: [&str; 13] = [
+    "apikey",
+    "assertion",
+    "authentication",
+    "authorization",
+    "cookie",
+    "credential",
+    "jwt",
+    "oidc",
+    "passw",
+    "secret",
+    "session",
+    "subscriptionkey",
+    "token",
+];
+
+/// What every record of a request gets from its HTTP headers.
+pub(super) struct Carried {
+    event: Vec<Header>,
+    copied: Vec<Header>,
+}
+
+impl Carried {
+    pub(super) fn of(headers: &HeaderMap, params: &Params) -> Result<Self, Error> {
+        let mut event = cloud_event(headers)?;
+        let mut copied = Vec::new();
+        let mut seen: Vec<HeaderName> = Vec::new();
+        for name in params.texts(COPY)?.into_iter().flat_map(|list| list.split(',')).map(str::trim)
+        {
+            let parsed = copyable(name)?;
+            // A name that is repeated must not multiply its value.
+            if headers.contains_key(&parsed) && !seen.contains(&parsed) {
+                let values = headers.get_all(&parsed).iter();
+                copied.extend(values.map(|value| record_header(name, value.as_bytes())));
+                seen.push(parsed);
+            }
+        }
+        // Senders that have mapped the attributes themselves must not get them twice.
+        event.retain(|attribute| {
+            let gives = |text: &[u8]| {
+                text.strip_prefix(&*attribute.key).is_some_and(|rest| rest.starts_with(b":"))
+            };
+            !params.all("header").any(gives) && copied.iter().all(|copy| copy.key != attribute.key)
+        });
+        Ok(Self { event, copied })
+    }
+
+    /// A retry may have another trace id, so only the size of a copied header counts. That decides
+    /// which records share a batch.
+    pub(super) fn cover(&self, key: &mut Key) {
+        for Header { key: name, value } in &self.event {
+            key.cover("event", &[name, &b":"[..], value.as_deref().unwrap_or_default()].concat());
+        }
+        for Header { value, .. } in &self.copied {
+            key.cover("copied", &(value.as_ref().map_or(0, Bytes::len) as u64).to_be_bytes());
+        }
+    }
+
+    pub(super) fn headers(&self) -> impl Iterator<Item = Header> {
+        self.event.iter().chain(&self.copied).cloned()
+    }
+}
+
+fn record_header(name: &str, value: &[u8]) -> Header {
+    Header { key: name.to_owned().into(), value: Some(Bytes::copy_from_slice(value)) }
+}
+
+fn copyable(name: &str) -> Result<HeaderName, Error> {
+    let parsed: HeaderName = name
+        .parse()
+        .map_err(|_| Error::bad_request(format!("{COPY}: '{name:.40}' is not a header's name")))?;
+    let letters = parsed.as_str().replace(['-', '_'], "");
+    if CREDENTIALS.iter().any(|word| letters.contains(word)) || letters.ends_with("auth") {
+        let message = format!("{COPY}: {name:.40} may hold a credential, which readers would see");
+        return Err(Error::bad_request(message)
+            .next("Leave it out. If it is no secret, pass it as header=NAME:VALUE."));
+    }
+    Ok(parsed)
+}
+
+/// Translates from the HTTP binding of CloudEvents to its Kafka binding.
+fn cloud_event(headers: &HeaderMap) -> Result<Vec<Header>, Error> {
+    let mut all = Vec::new();
+    for (name, value) in headers {
+        let Some(attribute) = name.as_str().strip_prefix("ce-") else { continue };
+        let unquoted = unquote(value.as_bytes());
+        let text = percent_decode(&unquoted).decode_utf8().map_err(|_| {
+            Error::bad_request(format!("the header ce-{attribute:.40} is not UTF-8"))
+                .next("Percent-encode the attribute's UTF-8, and write % as %25.")
+        })?;
+        all.push(record_header(&format!("ce_{attribute}"), text.as_bytes()));
+    }
+    // It is an attribute of a binary event, and tells readers that a structured one is an event.
+    if let Some(media_type) = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes()) {
+        let structured = b"application/cloudevents";
+        let start = media_type.get(..structured.len());
+        if !all.is_empty() || start.is_some_and(|start| start.eq_ignore_ascii_case(structured)) {
+            all.push(record_header("content-type", media_type));
+        }
+    }
+    Ok(all)
+}
+
+/// Older senders write an attribute as HTTP's quoted string.
+fn unquote(value: &[u8]) -> Vec<u8> {
+    let [b'"', inner @ .., b'"'] = value else { return value.to_vec() };
+    let mut is_escaped = false;
+    let mut bytes = inner.to_vec();
+    bytes.retain(|&byte| {
+        is_escaped = byte == b'\\' && !is_escaped;
+        !is_escaped
+    });
+    bytes
+}

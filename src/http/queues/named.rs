@@ -1,0 +1,69 @@
+//! The waiting receives of workers that have given their name.
+//!
+//! A proxy may hide that a worker has died, and its request would then take a job for nobody. The
+//! newer request of its successor is the evidence, so it ends the older one.
+
+use crate::{Call, Error};
+use purlin_base::env::sync::Mutex;
+use purlin_security::security::access::Principal;
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+const NAME_BYTES_MAX: usize = 255;
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    user: Principal,
+    group: String,
+    topic: String,
+    name: String,
+}
+
+/// One entry for each request in progress. Dropping its sender ends the request.
+#[derive(Default)]
+struct Waiting(Mutex<HashMap<Key, oneshot::Sender<Infallible>>>);
+
+pub(super) fn check(name: &str) -> Result<(), Error> {
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(Error::bad_request(format!("consumer must have 1 to {NAME_BYTES_MAX} bytes")))
+}
+
+/// The newest request of one consumer.
+pub(super) struct Newest {
+    all: Arc<Waiting>,
+    key: Key,
+    ended: oneshot::Receiver<Infallible>,
+}
+
+impl Newest {
+    /// Ends the consumer's older request.
+    pub(super) fn claim(call: &Call, group: &str, topic: &str, name: &str) -> Self {
+        let user = call.caller().principal().clone();
+        let key = Key { user, group: group.into(), topic: topic.into(), name: name.into() };
+        let all = call.port().state::<Waiting>();
+        let (sender, ended) = oneshot::channel();
+        all.0.lock().insert(key.clone(), sender);
+        Self { all, key, ended }
+    }
+
+    pub(super) async fn superseded(mut self) -> Error {
+        let _ = (&mut self.ended).await;
+        Error::conflict("a newer receive of this consumer has ended this one")
+            .next("Give each worker its own name, and send one receive at a time.")
+    }
+}
+
+impl Drop for Newest {
+    fn drop(&mut self) {
+        self.ended.close();
+        let mut all = self.all.0.lock();
+        // An open entry belongs to a newer request.
+        if all.get(&self.key).is_some_and(oneshot::Sender::is_closed) {
+            all.remove(&self.key);
+        }
+    }
+}
