@@ -38,6 +38,8 @@ pub struct Context {
     pub record_bytes_max: usize,
     /// Whether the sink's topic is named after each record's table.
     pub(crate) has_topic_per_table: bool,
+    /// The sink's topic, as the file names it.
+    pub(crate) sink_topic: Option<String>,
     /// Without a dead-letter topic, a bad record stops the pipeline.
     pub has_dead_letters: bool,
     /// Whether an encoder gets the cells of a source's rows as they were read.
@@ -52,7 +54,7 @@ pub struct Context {
     pub decodes: bool,
     /// Whether jq replaces the values, which then have no schema.
     pub transforms: bool,
-    /// The pipeline's schema registry, when a sink is checked or opened. If the cluster has none,
+    /// The pipeline's schema registry, when a sink is checked, or either end is opened. If the cluster has none,
     /// its requests fail.
     pub registry: Option<Registry>,
     /// During the check of a typed sink: the first records, as [`Sink::write`] would get them.
@@ -78,6 +80,11 @@ pub(crate) trait SourceConnector: Send + Sync {
     /// How it reads CSV, if its values are rows of text.
     fn csv(&self) -> Option<&crate::typed::csv::Options> {
         None
+    }
+
+    /// Whether it registers the schemas of its values, and frames the values with their ids.
+    fn registers_schemas(&self) -> bool {
+        false
     }
 
     /// Work that lasts as long as the instance, also while no source is open.
@@ -173,6 +180,16 @@ pub trait SinkConnector: Send + Sync {
 
     /// Whether it gives values types, and so uses [`Context::registry`] and [`Context::sample`].
     fn is_typed(&self) -> bool {
+        false
+    }
+
+    /// Whether a truncate event removes what earlier events have written, so that those may be skipped.
+    fn applies_truncations(&self) -> bool {
+        false
+    }
+
+    /// Whether it lacks the setting `key`, and so relies on the records' schemas for it.
+    fn needs_described_key(&self) -> bool {
         false
     }
 

@@ -85,6 +85,7 @@ pub async fn list(cluster: &Arc<Cluster>) -> Result<Vec<Summary>, Error> {
 pub async fn describe(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Description>, Error> {
     let mut stored = store::load(cluster, name, View::Statuses).await?;
     stored.positions = store::load(cluster, name, View::Stable).await?.positions;
+    stored.positions.retain(|key, _| !key.starts_with(super::postgres::DEFINITION_PREFIX));
     if stored.is_empty() {
         return Ok(None);
     }

@@ -4,9 +4,11 @@
 //! or sink. Apart from the cluster's own schema registry, only standard Kafka APIs are used, so any
 //! compatible cluster works.
 
+pub mod columns;
 mod connector;
 mod error;
 pub mod events;
+mod fanout;
 mod file;
 pub mod http_client;
 mod inspect;

@@ -2,6 +2,7 @@
 
 use super::connector::{CommitInterval, SinkConnector, SourceConnector};
 use super::error::Error;
+use super::fanout::Fanout;
 use super::jq;
 use super::registry::{self, Parse, Sinks};
 use super::schemas::Schemas;
@@ -109,11 +110,23 @@ impl Pipeline {
             return Err(top.invalid("decode", "needs a topic as the source"));
         }
         let is_typed = connector.is_some_and(SinkConnector::is_typed);
-        let mut schemas = Schemas::parse(decode, encode, schema_registry, is_typed)?;
+        let registers = matches!(&route, Route::Import(source, _) if source.registers_schemas());
+        if registers && (transform.is_some() || encode.is_some()) {
+            let cause = "describes the events as they are, so it cannot be used with [transform] or \
+                         [encode]; transform them in the pipeline that reads the topic";
+            return Err(source.invalid("schemas", cause));
+        }
+        let mut schemas = Schemas::parse(decode, encode, schema_registry, is_typed, registers)?;
         let csv = if let Route::Import(source, _) = &route { source.csv() } else { None };
         let transform = transform
             .map(|table| jq::Program::parse(table, schemas.encodes_key(), csv.is_some()))
             .transpose()?;
+        let sets_value = transform.as_ref().is_some_and(jq::Program::sets_value);
+        if connector.is_some_and(SinkConnector::needs_described_key)
+            && (sets_value || !schemas.decodes_values())
+        {
+            return Err(sink.missing("key", "key = [\"id\"]"));
+        }
         if let Some(csv) = csv {
             schemas.read_rows(csv, transform.as_ref());
         }
@@ -190,7 +203,15 @@ fn parse_route(
     sinks: Sinks,
 ) -> Result<Route, Error> {
     let from = parse_end(source, registry::SOURCES, OWN_SOURCES)?;
-    let to = parse_end(sink, &[registry::SINKS, sinks].concat(), OWN_SINKS)?;
+    let table_sink = sinks.iter().find(|(name, _)| sink.peek("type") == Some(name));
+    let fanout = match (&from, table_sink) {
+        (End::Topic(from), Some((_, parse))) => Fanout::parse(sink, &from.topics, *parse)?,
+        _ => None,
+    };
+    let to = match fanout {
+        Some(fanout) => End::Other(Box::new(fanout) as _),
+        None => parse_end(sink, &[registry::SINKS, sinks].concat(), OWN_SINKS)?,
+    };
     if let End::Topic(to) = &to
         && to.topic.contains(TABLE_PLACEHOLDER)
         && source.string("type")?.is_some_and(|kind| kind == "file" || kind == "topic")

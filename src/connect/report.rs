@@ -189,6 +189,22 @@ impl Report {
         self.update(|status| *status.gauges.entry(name.to_owned()).or_default() += by);
     }
 
+    /// Sets each gauge to its sum over `parts`, and takes over their new warnings.
+    pub(super) fn sum_up<'a>(&self, parts: impl Iterator<Item = &'a Self>) {
+        let mut sums = BTreeMap::<String, u64>::new();
+        for part in parts {
+            self.help.lock().extend(part.help.lock().iter());
+            let mut status = part.status.lock();
+            for (name, value) in &status.gauges {
+                *sums.entry(name.clone()).or_default() += value;
+            }
+            if let Some(warning) = status.last_error.take() {
+                self.set_last_error(&warning);
+            }
+        }
+        self.update(|status| status.gauges.extend(sums));
+    }
+
     /// Warnings about input that a source holds back, for when the instance ends.
     pub(crate) fn set_unfinished(&self, warnings: Vec<String>) {
         *self.unfinished.lock() = warnings;

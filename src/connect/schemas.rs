@@ -27,6 +27,8 @@ pub(super) struct Schemas {
     decoded_formats: NumberFormats,
     encoded_formats: NumberFormats,
     rows: Option<Rows>,
+    /// Whether the source registers schemas itself.
+    registers: bool,
 }
 
 /// How the encoders read values that are rows of text.
@@ -60,8 +62,9 @@ impl Schemas {
         encode: Option<Settings<'_>>,
         registry: Option<Settings<'_>>,
         has_typed_sink: bool,
+        registers: bool,
     ) -> Result<Self, Error> {
-        let mut schemas = Self::default();
+        let mut schemas = Self { registers, ..Self::default() };
         if let Some(mut settings) = decode {
             let (key, value) = (settings.boolean("key")?, settings.boolean("value")?);
             let formats = parse_formats(&mut settings)?;
@@ -90,7 +93,7 @@ impl Schemas {
         }
         if let Some(mut settings) = registry {
             schemas.outside = Some(parse_outside(&mut settings)?);
-            if !schemas.decodes() && !schemas.encodes() && !has_typed_sink {
+            if !schemas.decodes() && !schemas.encodes() && !has_typed_sink && !registers {
                 return Err(settings.invalid("url", "has no effect without [decode] or [encode]"));
             }
         }
@@ -136,7 +139,8 @@ impl Schemas {
     }
 
     fn uses_registry(&self) -> bool {
-        !self.encoded.is_empty()
+        self.registers
+            || !self.encoded.is_empty()
             || self.decoded.iter().any(|part| self.decoded_formats.of(*part).is_none())
     }
 

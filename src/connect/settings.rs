@@ -51,6 +51,24 @@ impl<'a> Settings<'a> {
         Ok(Some(Self { section: format!("[{key}]"), start, table, known: Vec::new(), ..*self }))
     }
 
+    /// The string at `key`, which is not marked as known.
+    pub(super) fn peek(&self, key: &str) -> Option<&str> {
+        self.table.iter().find(|(name, _)| **name.get_ref() == *key)?.1.get_ref().as_str()
+    }
+
+    /// An unread copy, in which the strings at `keys` have gone through `rewrite`.
+    pub(super) fn rewritten(&self, keys: &[&str], rewrite: impl Fn(&str) -> String) -> Self {
+        let mut table = self.table.clone();
+        for (name, value) in table.iter_mut() {
+            if let DeValue::String(text) = value.get_mut()
+                && keys.contains(&&**name.get_ref())
+            {
+                *text = rewrite(text).into();
+            }
+        }
+        Self { section: self.section.clone(), table, known: Vec::new(), ..*self }
+    }
+
     /// A string that is not empty.
     pub fn string(&mut self, key: &'static str) -> Result<Option<String>, Error> {
         self.typed(key, "a string in quotes, and not empty", text_of)

@@ -1,5 +1,6 @@
 """A PostgreSQL server on loopback, with logical replication."""
 
+import copy
 import os
 import signal
 import subprocess
@@ -19,6 +20,13 @@ class Postgres:
         self.programs = max(Path("/usr/lib/postgresql").glob("*/bin/postgres")).parent
         self.port = free_port()
         self.url = f"postgres://postgres@127.0.0.1:{self.port}/postgres"
+
+    def database(self, name: str) -> "Postgres":
+        """Creates another database in this server."""
+        self.sql(f'CREATE DATABASE "{name}"')
+        other = copy.copy(self)
+        other.url = f"{self.url.rpartition('/')[0]}/{name}"
+        return other
 
     def sql(self, script: str) -> str:
         command = [self.programs / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", self.url]

@@ -4,6 +4,7 @@
 //! event can have been. The other copies and all earlier events are dropped. Within a generation,
 //! sequences tell what is earlier. Otherwise it is what precedes the copy in its partition. A partition
 //! that was added later never gets a copy, so such an event must not be newer than the truncation either.
+//! The same goes for tombstones: after a change of the key's type, an old one names a new row elsewhere.
 //!
 //! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time, or
 //! by the connector's clock if they have no LSN. If a later one has been applied already, the truncation
@@ -93,13 +94,16 @@ impl<'a> Arrival<'a> {
         Self { record, order, clock, is_truncation: truncation.is_some() }
     }
 
-    /// If not, [`Truncations::admit`] admits it whatever the state. A tombstone follows its key's rows.
+    /// If not, [`Truncations::admit`] admits it whatever the state. A foreign tombstone follows its
+    /// key's rows.
     pub fn needs_order(&self) -> bool {
         let is_captured = || Name::in_header(self.record).is_some();
-        self.record.value.is_some()
-            && (self.own().is_some()
-                || (self.record.has_siblings
-                    && (self.order.is_some() || self.is_truncation || is_captured())))
+        if self.record.value.is_none() {
+            return self.record.has_siblings && is_captured();
+        }
+        self.own().is_some()
+            || (self.record.has_siblings
+                && (self.order.is_some() || self.is_truncation || is_captured()))
     }
 
     fn own(&self) -> Option<&Place<'a>> {
@@ -149,6 +153,9 @@ fn would_delete(rows: &str) -> String {
 pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
     let value = record.value.as_deref().filter(|_| Name::in_header(record).is_some());
     let value = value.filter(|value| memchr::memmem::find(value, br#""op":"t""#).is_some());
+    // The source may have put a schema's id before the JSON.
+    let value =
+        value.map(|value| if let [0, _, _, _, _, json @ ..] = value { json } else { value });
     let event = value.and_then(|value| Event::of(&Object::parse(value).ok()?).ok()?);
     event.is_some_and(|event| event.action == Action::Truncate)
 }
@@ -218,7 +225,7 @@ impl Truncations {
             if Some(time) <= self.get(&format!("{topic}/time")) {
                 return Ok(false);
             }
-            self.0.insert(key("newer"), last);
+            self.0.extend(record.value.is_some().then(|| (key("newer"), last)));
         }
         match own.filter(|_| is_truncation) {
             Some(place) if self.get(&key("newer")) == Some(place.sequence) => {
@@ -322,7 +329,7 @@ mod tests {
     use crate::connect::events::TABLE_HEADER;
 
     /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium, `@` has the connector's time
-    /// in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a flattened insert, and `r` one
+    /// in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a flattened insert, `x` a tombstone, and `r` an insert
     /// that release 0.1.2 has flattened.
     fn record(text: &str) -> Record {
         let [partition, op, generation, lsn, time] = text.split(' ').collect::<Vec<_>>()[..] else {
@@ -343,16 +350,16 @@ mod tests {
         (record.timestamp_ms, record.has_siblings) = (time.parse().ok(), true);
         match op {
             "f" => keep_place(&mut record),
-            "r" => {
+            "r" | "x" => {
                 record.headers.push(Header { key: TABLE_HEADER.into(), value: Some("s.t".into()) })
             }
             _ => return record,
         }
-        Record { value: Some("{}".into()), ..record }
+        Record { value: (op != "x").then(|| "{}".into()), ..record }
     }
 
     fn arrival(record: &Record) -> Arrival<'_> {
-        let value = Object::parse(record.value.as_deref().expect("a value")).expect("an object");
+        let value = Object::parse(record.value.as_deref().unwrap_or(b"{}")).expect("an object");
         Arrival::new(record, Event::of(&value).expect("valid").as_ref())
     }
 
@@ -367,6 +374,8 @@ mod tests {
             // Partition 2 was added after the truncation.
             ("0 t a 5 5, 2 c a 6 1, 2 c b 1 6, 2 r b 2 6, 2 t b 3 7, 0 c b 2 6", "+++++-"),
             ("0 t b 5 5, 1 c a 1 6, 1 t b 5 5", "++!"),
+            // Tombstones before and after the copy, and in a partition that was added.
+            ("1 x a 0 4, 0 t a 5 5, 1 x a 0 5, 1 t a 5 5, 1 x a 0 5, 2 x a 0 6", "++--++"),
             // Debezium repeats events after a crash, and then follows another database.
             (
                 "0 t - 5 5, 1 c - 4 5, 1 f - 4 4, 1 c - 6 5, 0 t - 5 5, 1 c - 1 9, 0 t - 2 9",

@@ -126,6 +126,15 @@ pub(crate) const JQ_RESULTS_MAX: usize = 100_000;
 /// Bytes of those results, besides one record of the largest size.
 pub(crate) const JQ_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Tables of one pipeline that are opened at once.
+pub(crate) const FANOUT_REQUESTS_MAX: usize = 8;
+
+/// Tables of one pipeline that commit at once. Each encodes its files meanwhile.
+pub(crate) const FANOUT_COMMITS_MAX: usize = 4;
+
+/// Bytes of records for all tables of a pipeline that force a commit.
+pub(crate) const FANOUT_PENDING_BYTES_MAX: usize = 128 << 20;
+
 const _: () = assert!(2 * RECORD_BYTES_MAX <= super::CLIENT_RECORD_BYTES_MAX);
 const _: () = assert!(COMMIT_INTERVAL_MS_MAX + CLIENT_RETRY_MS < TRANSACTION_MS);
 const _: () = assert!(STATUS_MS + 2 * BEST_EFFORT_MS < STATUS_STALE_MS as u64);

@@ -11,6 +11,13 @@ pub(crate) const TABLES_MAX: usize = 1_000;
 /// Names of tables, past and present, above which a source forgets those that it no longer captures.
 pub(crate) const KNOWN_TABLES_MAX: usize = 2 * TABLES_MAX;
 
+/// Earlier names and types of a table's columns that a source tells its sinks about.
+pub(crate) const FORMER_COLUMNS_MAX: usize = 64;
+
+/// A commit is in the WAL before the catalog shows it. The source looks so often, with this pause.
+pub(crate) const CATALOG_ATTEMPTS: usize = 5;
+pub(crate) const CATALOG_PAUSE: Duration = Duration::from_millis(50);
+
 /// Bytes of an identifier in PostgreSQL.
 pub(crate) const IDENTIFIER_BYTES_MAX: usize = 63;
 

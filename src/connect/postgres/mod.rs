@@ -11,6 +11,8 @@ mod tls;
 mod transport;
 mod values;
 
+pub(super) use source::DEFINITION_PREFIX;
+
 use super::connector::{SinkConnector, SourceConnector};
 use super::error::Error;
 use super::settings::Settings;

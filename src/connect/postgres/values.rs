@@ -14,6 +14,8 @@ use tokio_postgres::types::Type;
 pub(super) struct Format {
     pub(super) kind: Kind,
     is_array: bool,
+    /// The OID of the base type, or of the elements' base type.
+    scalar: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -59,7 +61,31 @@ impl Format {
             Type::JSON | Type::JSONB => Kind::Json,
             _ => Kind::Text,
         };
-        Self { kind, is_array }
+        Self { kind, is_array, scalar: type_oid }
+    }
+
+    /// The Iceberg type that holds the values, as the setting `columns` names it. `modifier` is the
+    /// column's. Tables depend on this mapping, so it can never change.
+    pub(super) fn iceberg(self, modifier: Option<i32>) -> String {
+        let name = match Type::from_oid(self.scalar).unwrap_or(Type::TEXT) {
+            Type::BOOL => "boolean".to_owned(),
+            Type::INT2 | Type::INT4 => "int".to_owned(),
+            Type::INT8 | Type::OID => "long".to_owned(),
+            Type::FLOAT4 => "float".to_owned(),
+            Type::FLOAT8 => "double".to_owned(),
+            Type::BYTEA => "binary".to_owned(),
+            kind @ (Type::DATE | Type::TIME | Type::TIMESTAMP | Type::TIMESTAMPTZ) => {
+                kind.name().to_owned()
+            }
+            Type::NUMERIC => match modifier.map(numeric_size) {
+                Some((precision @ 1..=38, scale)) if (0..=precision).contains(&scale) => {
+                    format!("decimal({precision},{scale})")
+                }
+                _ => "string".to_owned(),
+            },
+            _ => "string".to_owned(),
+        };
+        if self.is_array { format!("list<{name}>") } else { name }
     }
 
     /// Appends the JSON for `text`. Text of an unexpected form becomes a string.
@@ -165,7 +191,7 @@ impl Kind {
                             byte => element.push(*byte),
                         }
                     }
-                    Format { kind: self, is_array: false }.write_json(&element, out);
+                    Format { kind: self, ..Format::default() }.write_json(&element, out);
                     bytes.as_slice()
                 }
                 _ => {
@@ -173,7 +199,7 @@ impl Kind {
                     let (element, after) = rest.split_at(end);
                     match element {
                         b"NULL" => out.extend_from_slice(b"null"),
-                        _ => Format { kind: self, is_array: false }.write_json(element, out),
+                        _ => Format { kind: self, ..Format::default() }.write_json(element, out),
                     }
                     after
                 }
@@ -242,6 +268,11 @@ impl Kind {
         out.push('}');
         Ok(())
     }
+}
+
+/// The precision and scale in the modifier of a `numeric`. The scale is in the low 11 bits, with a sign.
+pub(super) fn numeric_size(modifier: i32) -> (i32, i32) {
+    ((modifier - 4) >> 16, (modifier - 4) << 21 >> 21)
 }
 
 /// Appends a JSON string. The server has checked that `text` is UTF-8.

@@ -8,6 +8,7 @@ use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
 use super::reader::{self, Mode, Offsets, Reader};
 use super::status::Rivals;
+use super::superseded::Superseded;
 use super::{Attempt, stop_at, stop_at_fault};
 use crate::client::Cluster;
 use crate::connect::connector::{
@@ -89,6 +90,7 @@ pub(super) async fn run(
         sink,
         lineage,
         dead_letters,
+        superseded: Superseded::new(connector.applies_truncations()),
         claims: BTreeMap::new(),
         epoch: None,
         pending: None,
@@ -151,6 +153,7 @@ struct Export<'a> {
     sink: Box<dyn Sink>,
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
+    superseded: Superseded,
     claims: BTreeMap<(String, i32), Claim>,
     /// The group's epoch when the claims were made.
     epoch: Option<i32>,
@@ -402,6 +405,7 @@ impl Export<'_> {
         let mut work = self.pending.as_ref().map_or_else(Work::default, |pending| pending.work);
         let mut stop = None;
         let advances = loop {
+            self.superseded.remove_from(&mut output);
             if let Some(dead_letters) = &mut self.dead_letters {
                 let bad: Vec<Record> = output.extract_if(.., |one| one.fault.is_some()).collect();
                 work.counts.dead_letters += bad.len() as u64;
@@ -415,6 +419,7 @@ impl Export<'_> {
             }
             match self.sink.write(&output, &advances).await {
                 Ok(()) => break advances,
+                Err(error) if self.superseded.excuses(&self.attempt, &output, &error).await? => {}
                 Err(WriteError::Failed(error)) => {
                     // The sink may hold a part of this write, so it must not commit.
                     self.pending = None;

@@ -2,7 +2,9 @@
 
 use super::writer::{Identity, Targets, Writer};
 use super::{Attempt, Task};
-use crate::connect::connector::{Batch, PositionChanges, Positions, Rest, Source, SourceConnector};
+use crate::connect::connector::{
+    Batch, Context, PositionChanges, Positions, Rest, Source, SourceConnector,
+};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSink;
 use crate::connect::store::{self, Entry, View};
@@ -88,7 +90,8 @@ async fn run_as_owner(
     let stored = store::load(cluster, name, View::Complete).await?;
     ownership.is_stored = true;
     let (committed, positions) = watch::channel(stored.positions);
-    let source = connector.open(context, positions).await?;
+    let context = Context { registry: Some(attempt.steps.registry()), ..context.clone() };
+    let source = connector.open(&context, positions).await?;
     let (sender, batches) = mpsc::channel(limits::READ_AHEAD_BATCHES);
     let _reader = Task::start("connect-source", read_ahead(source, sender));
     let (token, changes) = (ownership.token.as_str(), PositionChanges::new());

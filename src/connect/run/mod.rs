@@ -17,6 +17,7 @@ mod post;
 mod reader;
 pub(super) mod sample;
 mod status;
+mod superseded;
 pub(super) mod writer;
 
 use super::connector::Context;
@@ -77,6 +78,7 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
             .route
             .topic_sink()
             .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
+        sink_topic: pipeline.route.topic_sink().map(|sink| sink.topic.clone()),
         has_dead_letters: pipeline.dead_letter.is_some(),
         types_cells: pipeline.schemas.types_cells(),
         preview: None,

@@ -176,6 +176,10 @@ impl Metadata {
         self.properties[key].as_str()
     }
 
+    pub(super) fn property_names(&self) -> impl Iterator<Item = &String> {
+        self.properties.as_object().into_iter().flat_map(|properties| properties.keys())
+    }
+
     /// As in Iceberg for Java, any value but `true` means false.
     pub(super) fn flag(&self, key: &str) -> Option<bool> {
         self.property(key).map(|value| value.eq_ignore_ascii_case("true"))

@@ -87,6 +87,17 @@ impl Table {
         &self.columns.schema
     }
 
+    /// Whether another pipeline has offsets in this table.
+    pub(crate) fn has_other_pipelines(&self) -> bool {
+        let (metadata, own) = (self.view.metadata(), self.view.access.property());
+        let names = metadata.property_names();
+        names.filter(|name| name.starts_with("purlin.pipeline.") && **name != own).any(|name| {
+            let json = metadata.property(name).and_then(|text| serde_json::from_str(text).ok());
+            let position = json.as_ref().and_then(Position::from_json);
+            position.is_none_or(|position| !position.topics().is_empty())
+        })
+    }
+
     /// New fields take ids above this one.
     pub(crate) fn last_column_id(&self) -> i32 {
         self.columns.version.last_column_id as i32

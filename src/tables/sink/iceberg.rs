@@ -1,5 +1,6 @@
 //! The `iceberg` sink.
 
+use super::alterations::Standing;
 use super::check;
 use super::mapper::{Mapper, has_own_schemas};
 use super::merge::Merger;
@@ -59,6 +60,14 @@ impl SinkConnector for Connector {
 
     fn is_typed(&self) -> bool {
         true
+    }
+
+    fn applies_truncations(&self) -> bool {
+        self.options.is_upsert()
+    }
+
+    fn needs_described_key(&self) -> bool {
+        self.options.follows_key() && self.options.subject.is_none()
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
@@ -188,7 +197,10 @@ impl Writer {
         if self.table.is_none() {
             self.create_for(records).await?;
         }
-        self.mapper.prepare(records).await?;
+        let upserts = self.upserts.as_ref();
+        let is_obsolete = |record: &Record| upserts.is_some_and(|own| own.is_obsolete(record));
+        let is_shared = self.table.as_ref().is_some_and(Table::has_other_pipelines);
+        self.mapper.prepare_for(records, Standing { is_obsolete: &is_obsolete, is_shared }).await?;
         let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
             return Ok(());
         };

@@ -3,6 +3,7 @@
 //! A batch is converted against a draft of the schema. The draft counts only once the batch is
 //! accepted, so a bad record never adds a column.
 
+use super::alterations::{self, Reload, Standing};
 use super::conversion::{Converters, convert, envelope_of};
 use super::fatal;
 use super::options::Options;
@@ -10,9 +11,10 @@ use crate::files::{Key, Layout};
 use crate::rows::{Batch, Converter, Row};
 use crate::types::{Field, Incompatible, PartitionSpec, Schema, Wanted};
 use aws_lc_rs::digest::{SHA256, digest};
+use purlin_connect::connect::columns::{Alteration, Description};
 use purlin_connect::connect::{Context, Error, Record, WriteError, WriterSchema};
 use purlin_records::schema_client::{Registry, Selector};
-use purlin_schema::schema::{SchemaId, Shape};
+use purlin_schema::schema::{self, SchemaId, Shape};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -60,6 +62,8 @@ pub(super) struct Mapper {
     options: Options,
     registry: Option<Registry>,
     subject: Source,
+    /// Whether jq replaces the values, which then need not have their source's columns.
+    transforms: bool,
     /// `None` until the table exists, or a batch was accepted.
     accepted: Option<Arc<Format>>,
     draft: Option<Arc<Format>>,
@@ -77,6 +81,7 @@ impl Mapper {
             options: options.clone(),
             registry: context.registry.clone(),
             subject: None,
+            transforms: context.transforms,
             accepted: None,
             draft: None,
             last_column_id: 0,
@@ -138,7 +143,17 @@ impl Mapper {
             Some(spec) => spec.clone(),
             None => PartitionSpec::new(&self.options.partitions(), schema)?,
         };
-        Format::new(schema, spec, &self.options.key)
+        if !self.options.follows_key() {
+            return Format::new(schema, spec, &self.options.key);
+        }
+        match &schema.key()[..] {
+            [] => Err(Incompatible(
+                "neither the table nor the record's schema names a key; set `key` to columns that \
+                 are unique, or use mode = \"append\""
+                    .to_owned(),
+            )),
+            key => Format::new(schema, spec, key),
+        }
     }
 
     fn set_draft(&mut self, draft: Option<Arc<Format>>) {
@@ -153,32 +168,138 @@ impl Mapper {
 
     /// Drafts a format that holds `records`.
     pub(super) async fn prepare(&mut self, records: &[Record]) -> Result<(), WriteError> {
-        self.draft_for(&sources_of(records)).await
+        self.prepare_for(records, Standing::NEW).await
+    }
+
+    /// The same for a table that has had truncations. Events that those cover shape no column.
+    pub(super) async fn prepare_for(
+        &mut self,
+        records: &[Record],
+        standing: Standing<'_>,
+    ) -> Result<(), WriteError> {
+        self.discard();
+        let mut sources = sources_of(records);
+        if !self.options.is_upsert() {
+            return self.draft_for(&sources, None).await;
+        }
+        let truncations = self.check_alterations(records).await?;
+        let reload = Reload::latest(records, truncations, standing).filter(|_| !standing.is_shared);
+        if reload.is_some() {
+            self.set_draft(None);
+        }
+        let counts = |index: usize| {
+            !(standing.is_obsolete)(&records[index])
+                && !reload.as_ref().is_some_and(|reload| reload.covers(index, &records[index]))
+        };
+        sources.retain_mut(|(first, source)| {
+            if source.is_none() || self.converters.contains_key(source) {
+                return true;
+            }
+            let mut own =
+                (*first..records.len()).filter(|at| records[*at].value_schema == **source);
+            own.find(|at| counts(*at)).inspect(|at| *first = *at).is_some()
+        });
+        let reload = reload.as_ref().map(|reload| (reload, &records[reload.index].value_schema));
+        self.draft_for(&sources, reload).await
+    }
+
+    /// Stops where the settings contradict an altered source table. Returns its truncations.
+    async fn check_alterations(
+        &mut self,
+        records: &[Record],
+    ) -> Result<Vec<(usize, Alteration)>, WriteError> {
+        let mut truncations = Vec::new();
+        for (index, alteration, row) in Alteration::among(records) {
+            if row.is_none() && (self.transforms || alteration.table.is_none()) {
+                continue;
+            }
+            let source = &records[index].value_schema;
+            self.learn(index, source).await?;
+            let table = self.format().map(|format| format.schema());
+            let is_described = self.wanted[source].is_described();
+            alterations::check(&self.options, table, is_described, &alteration, row.as_ref())
+                .map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
+            truncations.extend(row.is_none().then_some((index, alteration)));
+        }
+        Ok(truncations)
+    }
+
+    /// Fetches the columns of the source whose first record is at `index`.
+    async fn learn(&mut self, index: usize, source: &Source) -> Result<(), WriteError> {
+        if !self.wanted.contains_key(source) {
+            let wanted = self.columns_of(source).await?;
+            let wanted = wanted.map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
+            self.wanted.insert(source.clone(), wanted);
+        }
+        Ok(())
+    }
+
+    /// The schema for the rows that follow a truncation, which has the columns of `wanted`.
+    fn reloaded(&self, wanted: &Wanted, alteration: &Alteration) -> Result<Schema, Incompatible> {
+        let Some(format) = self.format() else { return Ok(self.new_schema(wanted)) };
+        let old = format.schema();
+        let gone = alteration.gone_from(&alterations::filled(&old.fields));
+        let cleared = old.cleared_for(wanted, &Vec::from_iter(gone.keys().map(String::as_str)));
+        let mut partitions = format.spec.fields.iter().map(|field| field.source_id);
+        if let Some(lost) =
+            partitions.find(|id| cleared.field(*id).is_none()).and_then(|id| old.field(id))
+        {
+            return Err(Incompatible(format!(
+                "the source has altered column {:?}, by which the table is partitioned; correct \
+                 `partition_by`, and write to a new table",
+                lost.name
+            )));
+        }
+        let last_id = self.last_column_id.max(old.highest_field_id());
+        let mut schema = cleared.evolved(wanted, last_id)?.unwrap_or(cleared);
+        if wanted.is_described() {
+            schema.sort_like(wanted);
+        }
+        if self.options.follows_key() && wanted.is_described() {
+            schema.set_key(wanted.key());
+        }
+        Ok(schema)
+    }
+
+    fn new_schema(&self, wanted: &Wanted) -> Schema {
+        let mut schema = Schema::for_new_table(wanted);
+        if self.options.follows_key() {
+            schema.set_key(wanted.key());
+        }
+        schema
     }
 
     /// Drafts a format for a source before any of its records is read.
     pub(super) async fn foresee(&mut self, source: &Source) -> Result<(), Error> {
-        self.draft_for(&[(0, source)]).await.map_err(failure_of)
+        self.draft_for(&[(0, source)], None).await.map_err(failure_of)
     }
 
-    /// Each source comes with the index of its first record.
-    async fn draft_for(&mut self, sources: &[(usize, &Source)]) -> Result<(), WriteError> {
+    /// Each source comes with the index of its first record. The schema begins anew at `reload`.
+    async fn draft_for(
+        &mut self,
+        sources: &[(usize, &Source)],
+        reload: Option<(&Reload<'_>, &Source)>,
+    ) -> Result<(), WriteError> {
         let stop = |index| move |cause: Incompatible| WriteError::Stopped(index, fatal(cause));
         self.discard();
         let mut changed: Option<(usize, Schema)> = None;
+        if let Some((Reload { index, alteration, .. }, source)) = reload {
+            let schema = self.reloaded(&self.wanted[source], alteration).map_err(stop(*index))?;
+            changed = Some((*index, schema));
+        }
+        // A dropped column's id is not used again.
+        let highest_id = self.format().map_or(0, |format| format.schema().highest_field_id());
+        let last_id = self.last_column_id.max(highest_id);
         for &(index, source) in sources {
             if self.converters.contains_key(source) {
                 continue;
             }
-            if !self.wanted.contains_key(source) {
-                let wanted = self.columns_of(source).await?.map_err(stop(index))?;
-                self.wanted.insert(source.clone(), wanted);
-            }
+            self.learn(index, source).await?;
             let wanted = &self.wanted[source];
             let base = changed.as_ref().map(|(_, schema)| schema);
             let next = match base.or(self.format().map(|format| format.schema())) {
-                Some(base) => base.evolved(wanted, self.last_column_id).map_err(stop(index))?,
-                None => Some(Schema::for_new_table(wanted)),
+                Some(base) => base.evolved(wanted, last_id).map_err(stop(index))?,
+                None => Some(self.new_schema(wanted)),
             };
             let newest = next.as_ref().or(base).or(self.format().map(|format| format.schema()));
             let next = newest.and_then(|schema| self.options.renamed(schema)).or(next);
@@ -198,7 +319,14 @@ impl Mapper {
         let Some(source) = source.as_ref().or(self.subject.as_ref()) else {
             return Ok(Wanted::new(&self.options.columns, None));
         };
-        let shape = self.registry()?.schema(source.id).await?.shape(&source.message);
+        let parsed = self.registry()?.schema(source.id).await?;
+        if self.options.is_upsert()
+            && parsed.format() == schema::Format::Json
+            && let Some(table) = Description::in_schema(&parsed.stored(false).text)
+        {
+            return Ok(Wanted::described(&self.options.columns, &table));
+        }
+        let shape = parsed.shape(&source.message);
         Ok(shape.map_err(|error| Incompatible(error.to_string())).and_then(|shape| {
             let is_event = shape.field("op").is_some() && shape.field("source").is_some();
             let row = shape.field("after").filter(|_| is_event && self.options.is_upsert());
@@ -239,7 +367,13 @@ impl Mapper {
 
     fn converter(&mut self, source: &Source) -> Result<&mut Converter, Incompatible> {
         if !self.converters.contains_key(source) {
-            self.converters.insert(source.clone(), self.new_converter(&self.wanted[source])?);
+            // Only a source whose events a truncation covers was left out of the draft.
+            let wanted = self.wanted.get(source).ok_or_else(|| {
+                Incompatible(
+                    "it has the columns that its table had before it was altered".to_owned(),
+                )
+            })?;
+            self.converters.insert(source.clone(), self.new_converter(wanted)?);
         }
         Ok(self.converters.get_mut(source).expect("invariant: it was inserted"))
     }

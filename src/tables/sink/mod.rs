@@ -3,6 +3,7 @@
 //! The runner's own task decides the order of rows, and does all I/O. Other threads help it to
 //! convert each write, and encode the row groups.
 
+mod alterations;
 mod check;
 mod conversion;
 mod encoding;

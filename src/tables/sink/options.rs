@@ -12,8 +12,9 @@ pub(super) struct Options {
     /// Its latest schema describes the values that have none of their own.
     pub(super) subject: Option<String>,
     pub(super) partition_by: Option<Vec<PartitionBy>>,
-    /// Empty unless the mode is `upsert`.
+    /// Empty unless the mode is `upsert`. If it is empty then too, the source's key applies.
     pub(super) key: Vec<String>,
+    is_upsert: bool,
     is_for_spark: bool,
 }
 
@@ -38,12 +39,18 @@ impl Options {
             columns: parse_columns(settings)?,
             subject: settings.string("subject")?,
             key,
+            is_upsert: is_upsert == Some(true),
             is_for_spark: is_iceberg && settings.boolean("spark_compatible")? == Some(true),
         })
     }
 
     pub(super) fn is_upsert(&self) -> bool {
-        !self.key.is_empty()
+        self.is_upsert
+    }
+
+    /// Whether the key comes from the schemas of the records, and is kept in the table's schema.
+    pub(super) fn follows_key(&self) -> bool {
+        self.is_upsert && self.key.is_empty()
     }
 
     /// `schema` with names that Spark can read, or `None` if no column is to be renamed.
@@ -73,7 +80,6 @@ impl Options {
 
 fn parse_key(settings: &mut Settings<'_>, is_upsert: bool) -> Result<Vec<String>, Error> {
     let key = match (settings.strings("key")?, is_upsert) {
-        (None, true) => return Err(settings.missing("key", "key = [\"id\"]")),
         (Some(_), false) => return Err(settings.invalid("key", "needs mode = \"upsert\"")),
         (key, _) => key.unwrap_or_default(),
     };

@@ -139,6 +139,21 @@ fn unite(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
     Ok(())
 }
 
+/// Whether evolution can make `field` hold the values of `new`.
+pub(super) fn can_unite(field: &Field, new: &Field) -> bool {
+    unite(&mut field.clone(), new, "").is_ok()
+}
+
+impl Type {
+    /// Whether it holds all values of `other` as they are.
+    pub(crate) fn can_hold(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::List(own), Self::List(other)) => own.kind.can_hold(&other.kind),
+            _ => holds(self, other),
+        }
+    }
+}
+
 /// No schema maps to `uuid` or `fixed`, so a table has those because its owner chose them.
 fn holds(stored: &Type, new: &Type) -> bool {
     stored == new

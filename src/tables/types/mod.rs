@@ -4,6 +4,7 @@ mod evolution;
 mod json;
 mod names;
 mod partition;
+mod replacement;
 mod scalar;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! The columns that the records of one schema need.
 
 use super::{Field, Incompatible, PRECISION_MAX, Type, path_of};
+use purlin_connect::connect::columns::Description;
 use purlin_schema::schema::Shape;
 use std::collections::BTreeMap;
 
@@ -68,6 +69,8 @@ pub(crate) struct Wanted {
     fields: Vec<Field>,
     declared: Vec<String>,
     shape: Option<Shape>,
+    /// The key of the source table, if the schema describes one.
+    key: Option<Vec<String>>,
 }
 
 impl Wanted {
@@ -101,7 +104,38 @@ impl Wanted {
         check_names(&fields)?;
         fields.extend(has_rest.then(|| Reserved::Rest.field()));
         let declared = declared.iter().map(|field| field.name.clone()).collect();
-        Ok(Self { fields, declared, shape: shape.cloned() })
+        Ok(Self { fields, declared, shape: shape.cloned(), key: None })
+    }
+
+    /// For the events of a table that their source has described.
+    pub(crate) fn described(declared: &[Field], table: &Description) -> Result<Self, Incompatible> {
+        let mut fields = Vec::new();
+        for column in &table.columns {
+            let kind = column.kind.iceberg.parse().map_err(|cause| {
+                Incompatible(format!(
+                    "column {:?} has a bad type in its schema: {cause}",
+                    column.name
+                ))
+            })?;
+            let own = declared.iter().find(|field| field.name == column.name);
+            fields.push(own.cloned().unwrap_or_else(|| Field::new(&column.name, kind)));
+        }
+        fields.extend(declared.iter().filter(|field| table.column(&field.name).is_none()).cloned());
+        let mut wanted = Self::new(&fields, None)?;
+        // The events have no other members.
+        wanted.fields.truncate(fields.len());
+        wanted.declared = declared.iter().map(|field| field.name.clone()).collect();
+        wanted.key = Some(table.key.clone());
+        Ok(wanted)
+    }
+
+    pub(crate) fn is_described(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// Empty unless it is described, and has one.
+    pub(crate) fn key(&self) -> &[String] {
+        self.key.as_deref().unwrap_or_default()
     }
 
     pub(crate) fn shape(&self) -> Option<&Shape> {

@@ -91,7 +91,8 @@ fn tables_that_share_a_topic_stay_apart() {
 #[test]
 fn a_key_that_differs_from_the_sinks_is_a_bad_record() {
     let setup = Setup::new("1");
-    let (source, sink) = (setup.source("table = 'a'"), setup.sink("table = 'a'"));
+    let source = setup.source("table = 'a'\non_alter = 'ignore'");
+    let sink = setup.sink("table = 'a'");
     let widen = "ALTER TABLE a DROP CONSTRAINT a_pkey, ADD PRIMARY KEY (id, v);";
     source.catch_up();
     setup.server.sql("shop", &format!("{widen} INSERT INTO a VALUES (1, 'x')"));

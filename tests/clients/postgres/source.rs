@@ -47,7 +47,7 @@ impl Setup {
 #[test]
 fn events_have_debeziums_envelope_and_follow_key_and_column_changes() {
     let setup = Setup::new();
-    let source = setup.source("table = 'items'");
+    let source = setup.source("table = 'items'\non_alter = 'ignore'");
     source.catch_up();
     setup.sql(
         "INSERT INTO items VALUES (2, 'two'); UPDATE items SET name = 'deux' WHERE id = 2;

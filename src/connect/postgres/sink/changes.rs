@@ -283,6 +283,13 @@ impl Decoder {
         }
     }
 
+    /// The table that is, or is about to be, the copy of a record's source table.
+    pub(super) fn copy_for(&self, record: &Record, sources: &[Option<String>]) -> Option<&Table> {
+        let name = Name::in_header(record)?;
+        let target = self.route(record, Some(&name), false).ok()?;
+        sources[target].as_ref().is_none_or(|source| name.is(source)).then(|| &self.tables[target])
+    }
+
     /// The only table; or the one that the record names; or, unless it is an event, the one that the
     /// topic's name ends with.
     fn route(

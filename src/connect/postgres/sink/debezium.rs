@@ -5,7 +5,7 @@
 
 use crate::connect::events::string;
 use crate::connect::postgres::catalog::Column;
-use crate::connect::postgres::values::Kind;
+use crate::connect::postgres::values::{Kind, numeric_size};
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -147,8 +147,7 @@ impl Producer {
             return Ok(parsed.and_then(|it| Some(scaled(digits(&it.value)?, it.scale))));
         }
         let Some(text) = string(json).filter(|_| self != Self::Other) else { return Ok(None) };
-        // The scale is in the low 11 bits, with a sign.
-        match (digits(&text), column.modifier.map(|modifier| (modifier - 4) << 21 >> 21)) {
+        match (digits(&text), column.modifier.map(|modifier| numeric_size(modifier).1)) {
             (Some(digits), Some(scale)) if self == Self::Declared => {
                 Ok(Some(scaled(digits, scale)))
             }

@@ -1,5 +1,6 @@
 //! The PostgreSQL sink: one database transaction for each batch, with its rows and its offsets.
 
+mod alterations;
 mod changes;
 mod debezium;
 mod plan;
@@ -83,6 +84,10 @@ impl SinkConnector for Connector {
         true
     }
 
+    fn applies_truncations(&self) -> bool {
+        self.mode == Mode::Upsert && self.deletes
+    }
+
     fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {
         Box::pin(async move {
             let connection = self.database.connect().await?;
@@ -130,6 +135,7 @@ impl SinkConnector for Connector {
                 rules,
                 bypass: Bypass::probe(&connection, fires_triggers).await?,
                 partition: None,
+                transforms: context.transforms,
                 state: State::open(&connection, &context.pipeline).await?,
                 settings: self.clone(),
                 statements: HashMap::new(),
@@ -159,6 +165,8 @@ struct Writer {
     bypass: Bypass,
     /// The partition of the first replicated change on which foreign keys acted.
     partition: Option<(Arc<str>, i32)>,
+    /// Whether jq replaces the values, which then need not have their source's columns.
+    transforms: bool,
     state: State,
     statements: HashMap<String, Statement>,
 }
@@ -193,7 +201,7 @@ impl Sink for Writer {
         Box::pin(async move {
             let result = self.try_write(records, advances).await;
             // A record is not at fault if the table has changed to fit it.
-            if matches!(result, Err(WriteError::Rejected(_))) {
+            if matches!(result, Err(WriteError::Rejected(_) | WriteError::Stopped(..))) {
                 let decoder = self.settings.decoder(&self.connection).await?;
                 if decoder.tables != self.decoder.tables {
                     self.rules = Rules::load(&self.connection, &decoder.tables).await?;
@@ -228,6 +236,10 @@ impl Writer {
         let stored = self.state.sources(&self.connection, &self.decoder.tables).await?;
         let mut sources = stored.clone();
         self.decoder.prefer_namesake(records, &mut sources);
+        if self.settings.mode == Mode::Upsert {
+            let table_of = |index: usize| self.decoder.copy_for(&records[index], &sources);
+            alterations::check(&self.connection, records, table_of, self.transforms).await?;
+        }
         for (index, record) in records.iter().enumerate() {
             match self.decoder.decode(index, record, &mut sources) {
                 Ok(change) => changes.extend(change),
@@ -336,7 +348,13 @@ impl Writer {
     fn explain(&self, change: &Change<'_>, refusal: Option<&DbError>) -> String {
         let table = self.decoder.tables[change.table].label();
         let cause = match refusal {
-            Some(refusal) => refusal.message().to_owned(),
+            Some(refusal) => {
+                let target = &self.decoder.tables[change.table];
+                match alterations::too_narrow(target, change, refusal.code()) {
+                    Some(advice) => format!("{}; {advice}", refusal.message()),
+                    None => refusal.message().to_owned(),
+                }
+            }
             None if change.is_partial => format!(
                 "it lacks an unchanged value, and table {table} has no row to keep that from; {}",
                 events::REMEDY

@@ -1,6 +1,7 @@
-//! Change events in Debezium's JSON envelope, without schemas.
+//! Change events in Debezium's JSON envelope. A schema's id may precede it.
 
 use super::position::Sequence;
+use crate::connect::columns::{Alteration, Description, SUPERSEDED_HEADER};
 use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER};
 use crate::connect::postgres::values::{self, Format, Kind};
 use crate::connect::record::{Origin, Record};
@@ -26,6 +27,11 @@ pub(super) struct Layout {
     source: String,
     fields: Vec<Field>,
     has_key: bool,
+    /// The id of the events' schema, if it is registered.
+    schema_id: Option<i32>,
+    /// Further headers for rows, and for truncations.
+    row_note: Option<Header>,
+    truncation_note: Option<Header>,
 }
 
 /// A column of a [`Layout`].
@@ -61,7 +67,38 @@ impl Layout {
         }
         let label = format!("{schema}.{table}");
         let header = Header { key: TABLE_HEADER.into(), value: Some(label.clone().into()) };
-        Self { label: label.into(), header, source, fields, has_key }
+        Self {
+            label: label.into(),
+            header,
+            source,
+            fields,
+            has_key,
+            schema_id: None,
+            row_note: None,
+            truncation_note: None,
+        }
+    }
+
+    pub(super) fn set_schema(&mut self, id: i32) {
+        self.schema_id = Some(id);
+    }
+
+    /// Marks all events as those of a table that is going to be copied again.
+    pub(super) fn supersede(&mut self) {
+        self.row_note = Some(Header { key: SUPERSEDED_HEADER.into(), value: Some("true".into()) });
+        self.truncation_note.clone_from(&self.row_note);
+    }
+
+    /// Has truncations tell how the table was altered, and what it is now. With `is_copy`, the rows
+    /// tell the former too, for sinks whose transform hides the columns of a truncation.
+    pub(super) fn announce(
+        &mut self,
+        past: &Alteration,
+        table: Option<Description>,
+        is_copy: bool,
+    ) {
+        self.row_note = (is_copy && *past != Alteration::default()).then(|| past.to_header(None));
+        self.truncation_note = Some(past.to_header(table));
     }
 
     /// The number of columns.
@@ -163,6 +200,7 @@ struct Span {
     numbers: Vec<u32>,
     origin: Origin,
     header: Header,
+    note: Option<Header>,
     unchanged: Option<Bytes>,
     is_truncate: bool,
     is_withdrawn: bool,
@@ -202,6 +240,10 @@ impl Events {
             None => drop(write!(out, r#"{{"truncate":{}}}"#, json(&layout.label))),
         }
         let (value_start, mut numbers) = (out.len(), Vec::new());
+        if let Some(id) = layout.schema_id {
+            out.push(0);
+            out.extend_from_slice(&id.to_be_bytes());
+        }
         out.extend_from_slice(br#"{"before":"#);
         layout.write_row(
             before,
@@ -244,6 +286,7 @@ impl Events {
             numbers: numbers.into_iter().map(|at| (at - value_start) as u32).collect(),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
             header: layout.header.clone(),
+            note: if op == 't' { &layout.truncation_note } else { &layout.row_note }.clone(),
             is_truncate: op == 't',
             is_withdrawn: false,
         });
@@ -259,6 +302,7 @@ impl Events {
             numbers: Vec::new(),
             origin,
             header,
+            note: last.note.clone(),
             unchanged: None,
             ..*last
         });
@@ -279,6 +323,7 @@ impl Events {
             if span.unchanged.is_some() {
                 record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
             }
+            record.headers.extend(span.note);
             record.broadcast = span.is_truncate;
             record
         };

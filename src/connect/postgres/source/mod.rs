@@ -5,16 +5,23 @@
 //! LSN, and copies the remaining rows from it. Each row and each change is thus published once.
 //! A table that is added later takes the same path, and so does one that has to be copied again.
 //! A table without a key has no order to resume in, so its interrupted snapshot is replaced.
+//! After `ALTER TABLE`, a table's changes are streamed up to a new snapshot, which then replaces its rows.
 
+mod alterations;
+mod definition;
 mod events;
 mod partitions;
 mod position;
 mod replication;
+mod scope;
 mod seal;
 mod server;
 mod snapshot;
 mod stream;
+mod subjects;
 mod walsender;
+
+pub(in crate::connect) use alterations::DEFINITION_PREFIX;
 
 use super::catalog::{self, Table, quote};
 use super::database::{Connection, Database, OrCannot, Task};
@@ -25,17 +32,21 @@ use crate::connect::record::Record;
 use crate::connect::settings::Settings;
 use crate::env::clock::{Clock, SystemClock};
 use crate::limits::postgres as limits;
+use alterations::{Alterations, OnAlter};
+use definition::Definition;
 use events::{Events, Identity};
 use pg_walstream::ColumnData;
 use position::{Known, Lsn, Position};
 use replication::Feed;
+use scope::Scope;
 use seal::Seal;
 use server::{Publication, Slot};
 use snapshot::Snapshot;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use stream::{Scope, Stream};
+use stream::Stream;
+use subjects::Subjects;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -53,17 +64,24 @@ pub(super) struct Connector {
     snapshot: bool,
     tombstones: bool,
     heartbeat: Option<Duration>,
+    on_alter: Option<OnAlter>,
+    /// Whether to register the events' schemas.
+    schemas: bool,
 }
 
 impl Connector {
     /// Reads a `[source]` table.
     pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
+        let reactions =
+            [("copy", OnAlter::Copy), ("stop", OnAlter::Stop), ("ignore", OnAlter::Ignore)];
         Ok(Self {
             slot: object_name(settings, "slot")?,
             publication: object_name(settings, "publication")?,
             snapshot: settings.boolean("snapshot")?.unwrap_or(true),
             tombstones: settings.boolean("tombstones")?.unwrap_or(true),
             heartbeat: settings.duration("heartbeat")?,
+            on_alter: settings.choice("on_alter", &reactions)?,
+            schemas: settings.boolean("schemas")?.unwrap_or(false),
             tables: catalog::table_names(settings)?,
             database: Database::parse(settings)?,
         })
@@ -75,6 +93,15 @@ impl Connector {
 
     fn publication(&self, context: &Context) -> String {
         self.publication.clone().unwrap_or_else(|| self.slot(context))
+    }
+
+    /// A source without initial copies makes none unasked. An earlier release's has never stopped.
+    fn on_alter(&self, position: &Position) -> OnAlter {
+        self.on_alter.unwrap_or(match (self.snapshot, position.checks_columns) {
+            (true, _) => OnAlter::Copy,
+            (false, true) => OnAlter::Stop,
+            (false, false) => OnAlter::Ignore,
+        })
     }
 
     /// Checks everything but the slot, and changes nothing.
@@ -170,6 +197,7 @@ impl Connector {
         if let Some(lsn) = position.lsn {
             Slot::resumable(slot, &name, lsn)?;
         }
+        let stored_alterations = position.alterations.clone();
         let is_wanted = |oid: u32| tables.iter().any(|table| table.oid == oid);
         position.copied.retain(|oid| is_wanted(*oid));
         position.copying.take_if(|copying| !is_wanted(copying.table));
@@ -181,6 +209,7 @@ impl Connector {
         }
         if position.known.len() > limits::KNOWN_TABLES_MAX {
             position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
+            position.alterations.retain(|label| position.known.contains_key(label));
         }
         let members =
             Publication::members(&connection, &self.publication(context), &tables).await?;
@@ -209,11 +238,6 @@ impl Connector {
                 purlin_base::warn!(table = ?label, "a table {cause}, and starts anew");
                 position.reset(table.oid);
             }
-            if let Some(copying) = position.copying(table.oid)
-                && !table.key_columns().map(|column| &column.number).eq(&copying.columns)
-            {
-                return Err(key_changed(table));
-            }
         }
         let connection = Arc::new(connection);
         let identity = Identity {
@@ -221,18 +245,37 @@ impl Connector {
             database: self.database.name().to_owned(),
             generation: position.generation.clone(),
         };
-        let monitor =
-            monitor(connection.clone(), name, self.heartbeat, context.clone(), committed.clone());
+        let scope = Scope {
+            connection: connection.clone(),
+            identity,
+            subjects: Subjects::new(context, tables.len()).filter(|_| self.schemas),
+            tables,
+            tombstones: self.tombstones,
+            on_alter: self.on_alter(&position),
+            transforms: context.transforms,
+        };
+        for cause in scope.review(&mut position).await? {
+            purlin_base::warn!("{cause}");
+        }
+        // A copy cannot resume with other columns, or in the order of another key.
+        position.copying.take_if(|copying| {
+            let table = scope.table(copying.table);
+            position.alterations.is_stale(&table.label())
+                || !table.key_columns().map(|column| &column.number).eq(&copying.columns)
+        });
+        let monitor = monitor(connection, name, self.heartbeat, context.clone(), committed.clone());
         Ok(Reader {
             settings: self.clone(),
             publication: self.publication(context),
             published,
             members,
             verified_at: Instant::now(),
-            scope: Scope { connection, identity, tables, tombstones: self.tombstones },
+            scope,
             committed,
             position,
             seal,
+            stored_alterations,
+            restart: None,
             returned: None,
             returned_at: Instant::now(),
             is_prepared: false,
@@ -273,6 +316,10 @@ impl SourceConnector for Connector {
         format!("postgres {} {}", self.database, self.tables.join(", "))
     }
 
+    fn registers_schemas(&self) -> bool {
+        self.schemas
+    }
+
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
         Box::pin(self.findings(context))
     }
@@ -307,6 +354,10 @@ struct Reader {
     committed: watch::Receiver<Positions>,
     position: Position,
     seal: Seal,
+    /// As the runner has stored them, or is going to.
+    stored_alterations: Alterations,
+    /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale tables.
+    restart: Option<String>,
     /// The last position that was handed to the runner, and when.
     returned: Option<Position>,
     returned_at: Instant,
@@ -326,6 +377,9 @@ impl Source for Reader {
 
 impl Reader {
     async fn next_batch(&mut self) -> Result<Batch, Error> {
+        if let Some(cause) = self.restart.take() {
+            return Err(Error::Outage(cause));
+        }
         if !self.is_prepared {
             // The position names the slot and the tables before the server is changed to match.
             if self.returned.as_ref() != Some(&self.position) {
@@ -342,19 +396,25 @@ impl Reader {
                 && self.position.lsn >= Some(snapshot.lsn())
             {
                 self.stream = None;
-                snapshot.read(&self.scope.identity, &mut self.position, &mut events).await?;
+                snapshot.read(&self.scope, &mut self.position, &mut events).await?;
                 self.snapshot.take_if(|snapshot| snapshot.is_complete());
                 self.record_started();
                 return Ok(self.batch(events.into_records()));
             }
             if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
                 self.verify_tables().await?;
+                let causes = self.scope.review(&mut self.position).await?;
+                if !causes.is_empty() {
+                    self.restart = Some(causes.join("; "));
+                    return Ok(self.batch(Vec::new()));
+                }
             }
             if self.stream.is_none() {
                 self.stream = Some(self.start_stream().await?);
             }
             let stream = self.stream.as_mut().expect("invariant: started above");
             stream.read(&self.scope, &mut self.position, &mut events).await?;
+            self.restart = stream.take_alteration();
             let has_caught_up = stream.is_idle()
                 && self.snapshot.is_none()
                 && self.position.lsn >= Some(self.backlog_end);
@@ -362,7 +422,7 @@ impl Reader {
             // Storing a position without records lets the server remove the WAL of other tables.
             let is_due = self.returned_at.elapsed() >= limits::IDLE_COMMIT_INTERVAL
                 && self.returned.as_ref() != Some(&self.position);
-            if is_due || !records.is_empty() {
+            if is_due || !records.is_empty() || self.restart.is_some() {
                 return Ok(self.batch(records));
             }
             if has_caught_up {
@@ -396,7 +456,10 @@ impl Reader {
         }
         self.returned = Some(self.position.clone());
         self.returned_at = Instant::now();
-        Batch { records, positions: self.position.changes(), ..Batch::default() }
+        let mut positions = self.position.changes();
+        positions.extend(self.position.alterations.changes_since(&self.stored_alterations));
+        self.stored_alterations = self.position.alterations.clone();
+        Batch { records, positions, ..Batch::default() }
     }
 
     /// Sets up publication and slot, and takes a snapshot if a table needs one.
@@ -434,14 +497,29 @@ impl Reader {
             position.advance(slot.ok_or_else(|| foreign_slot(&position.slot))?.confirmed);
         }
         if !self.settings.snapshot {
-            position.copied.extend(tables.iter().map(|table| table.oid));
-            position.copying = None;
+            // A stale table's copy was asked for, and must be finished once it has begun.
+            let is_owed = |table: &Table| {
+                let label = table.label();
+                position.alterations.is_stale(&label)
+                    || position.alterations.history(&label).is_some()
+            };
+            let skipped = tables.iter().filter(|table| !is_owed(table));
+            let mut oids: Vec<u32> = skipped.map(|table| table.oid).collect();
+            oids.retain(|oid| !position.copied.contains(oid));
+            for (oid, definition) in Definition::load(connection, &oids).await? {
+                position.alterations.begin(&self.scope.table(oid).label(), &definition);
+            }
+            position.copying.take_if(|copying| oids.contains(&copying.table));
+            position.copied.extend(oids);
         }
-        let mut pending: Vec<&Table> =
-            tables.iter().filter(|table| !position.copied.contains(&table.oid)).collect();
+        let is_pending = |table: &&Table| {
+            !position.copied.contains(&table.oid) || position.alterations.is_stale(&table.label())
+        };
+        let mut pending: Vec<&Table> = tables.iter().filter(is_pending).collect();
         pending.sort_by_key(|table| position.copying(table.oid).is_none());
         if !pending.is_empty() {
-            let snapshot = Snapshot::take(database, &pending, SystemClock.now().0).await?;
+            let now_ms = SystemClock.now().0;
+            let snapshot = Snapshot::take(database, &self.scope, &pending, now_ms).await?;
             if !tables.iter().any(|table| position.has_started(table.oid)) {
                 position.advance(snapshot.lsn());
             }

@@ -3,6 +3,7 @@
 //! Invariant: the topic holds exactly the rows that `copied` and `copying` name, as they were at
 //! `lsn` and after the changes that `transaction` counts.
 
+use super::alterations::Alterations;
 use super::seal::Seal;
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
@@ -57,6 +58,12 @@ pub(super) struct Position {
     /// The tables that the topic has had rows of, by `schema.table`, even if no longer captured.
     #[serde(default)]
     pub(super) known: BTreeMap<String, Known>,
+    /// False if a release before 0.1.4 has created the pipeline.
+    #[serde(default)]
+    pub(super) checks_columns: bool,
+    /// They are stored under keys of their own, which [`Self::changes`] leaves out.
+    #[serde(skip)]
+    pub(super) alterations: Alterations,
 }
 
 /// What a table's name stood for when its rows were published.
@@ -105,8 +112,17 @@ impl Copying {
 impl Position {
     /// The position before anything is created or read.
     pub(super) fn new(slot: String, generation: String) -> Self {
-        let (copied, known) = (BTreeSet::new(), BTreeMap::new());
-        Self { slot, generation, lsn: None, transaction: None, copied, copying: None, known }
+        Self {
+            slot,
+            generation,
+            lsn: None,
+            transaction: None,
+            copied: BTreeSet::new(),
+            copying: None,
+            known: BTreeMap::new(),
+            checks_columns: true,
+            alterations: Alterations::default(),
+        }
     }
 
     /// `None` if nothing is stored.
@@ -119,7 +135,10 @@ impl Position {
             )
         };
         match positions.get(KEY) {
-            Some(value) => Self::deserialize(value).map(Some).map_err(|_| foreign()),
+            Some(value) => Ok(Some(Self {
+                alterations: Alterations::stored(positions).map_err(|_| foreign())?,
+                ..Self::deserialize(value).map_err(|_| foreign())?
+            })),
             None if positions.is_empty() => Ok(None),
             None => Err(foreign()),
         }

@@ -1,8 +1,10 @@
 //! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
 
+use super::definition::Definition;
 use super::events::{Change, Events, Field, Identity, Layout, Stamp};
 use super::position::{Copying, Lsn, Position, Sequence};
 use super::replication;
+use super::scope::Scope;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{Table, list, quote};
 use crate::connect::postgres::database::{Connection, Database, OrCannot};
@@ -10,7 +12,7 @@ use crate::limits::connect::BATCH_BYTES;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use pg_walstream::ColumnData;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use tokio_postgres::CopyOutStream;
 
@@ -19,6 +21,8 @@ pub(super) struct Snapshot {
     connection: Connection,
     stamp: Stamp,
     tables: VecDeque<Table>,
+    /// By OID. The locks keep them as they are.
+    definitions: BTreeMap<u32, Definition>,
     /// Reads the first of `tables`.
     scan: Option<Scan>,
 }
@@ -34,6 +38,7 @@ impl Snapshot {
     /// Takes a snapshot, to read `tables` in this order.
     pub(super) async fn take(
         database: &Database,
+        scope: &Scope,
         tables: &[&Table],
         now_ms: i64,
     ) -> Result<Self, Error> {
@@ -43,6 +48,8 @@ impl Snapshot {
                 JOIN pg_class c ON c.oid = coalesce(part.relid, given)
             WHERE c.relfilenode <> pg_relation_filenode(c.oid) LIMIT 1";
         let action = "start the snapshot";
+        let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
+        let definitions = Definition::load(&scope.connection, &oids).await?;
         let connection = database.connect().await?;
         let export = replication::export_snapshot(database).await?;
         // Without `row_security`, a policy that would hide rows is an error.
@@ -57,8 +64,9 @@ impl Snapshot {
         export.connection.close().await;
         // A table that was rewritten between snapshot and lock would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
-        let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-        if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some() {
+        if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some()
+            || Definition::load(&scope.connection, &oids).await? != definitions
+        {
             return Err(changed());
         }
         for table in tables {
@@ -71,6 +79,7 @@ impl Snapshot {
             connection,
             stamp: Stamp { sequence, lsn: lsn.0, xid: None, time_ms: now_ms },
             tables: tables.iter().map(|&table| table.clone()).collect(),
+            definitions,
             scan: None,
         })
     }
@@ -88,7 +97,7 @@ impl Snapshot {
     /// Reads up to a batch of rows from one table, and moves `position` past them.
     pub(super) async fn read(
         &mut self,
-        identity: &Identity,
+        scope: &Scope,
         position: &mut Position,
         events: &mut Events,
     ) -> Result<(), Error> {
@@ -98,11 +107,20 @@ impl Snapshot {
         let scan = match &mut self.scan {
             Some(scan) => scan,
             idle => {
+                let label = table.label();
+                let unseen = Definition::default();
+                let definition = self.definitions.get(&table.oid).unwrap_or(&unseen);
+                if position.copying(table.oid).is_none() {
+                    position.reset(table.oid);
+                    position.alterations.begin(&label, definition);
+                }
                 let after = position.copying(table.oid);
-                purlin_base::info!(table = ?table.label(), resumed = after.is_some(), "copying a table");
-                let scan = Scan::start(&self.connection, identity, table, after).await;
+                purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
+                let scan = Scan::start(&self.connection, &scope.identity, table, after).await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
-                if after.is_none() && position.known.contains_key(&table.label()) {
+                let description = definition.description();
+                scope.describe(&mut scan.layout, &label, description, position, true).await?;
+                if after.is_none() && position.known.contains_key(&label) {
                     // Removes the earlier copy. It sorts after that copy's events, and before ours.
                     let sequence = Sequence { commit: Lsn(self.stamp.lsn - 1), change: 0 };
                     events.push(&scan.layout, &Stamp { sequence, ..self.stamp }, Change::Truncate);

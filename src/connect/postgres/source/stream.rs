@@ -4,10 +4,13 @@
 //! the other rows in their newer state.
 
 use super::POSTGRES_EPOCH_MS;
-use super::events::{Change, Events, Field, Identity, Layout, Stamp};
+use super::definition::Definition;
+use super::events::{Change, Events, Field, Layout, Stamp};
 use super::partitions::{Identities, Partition};
 use super::position::{Lsn, Position, Sequence};
 use super::replication::Feed;
+use super::scope::Scope;
+use crate::connect::columns::{ColumnType, Description, SourceColumn};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{self, Table, list, quote};
 use crate::connect::postgres::database::{Connection, OrCannot};
@@ -19,14 +22,6 @@ use pg_walstream::{
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-
-/// What the stream needs of its source.
-pub(super) struct Scope {
-    pub(super) connection: Arc<Connection>,
-    pub(super) identity: Identity,
-    pub(super) tables: Vec<Table>,
-    pub(super) tombstones: bool,
-}
 
 /// A slot that is being read.
 pub(super) struct Stream {
@@ -40,6 +35,8 @@ pub(super) struct Stream {
     transaction: Option<Stamp>,
     /// The LSN at which the stream ends, if a snapshot continues from there.
     end: Option<Lsn>,
+    /// Why a table has become stale. The stream cannot go on then.
+    alteration: Option<String>,
 }
 
 /// A table as it was at this point of the WAL.
@@ -51,6 +48,8 @@ struct Relation {
     /// The places of that table's key columns in a row, if it has them all.
     key: Option<Vec<usize>>,
     has_full_identity: bool,
+    /// Whether it is going to be copied again, since `table` has other columns or values.
+    is_stale: bool,
     partitions: Identities,
 }
 
@@ -74,7 +73,13 @@ impl Stream {
             described: None,
             transaction: None,
             end,
+            alteration: None,
         }
+    }
+
+    /// Why a table has become stale in the last read. The stream must not be read again then.
+    pub(super) fn take_alteration(&mut self) -> Option<String> {
+        self.alteration.take()
     }
 
     /// Whether every received transaction has been decoded to its end.
@@ -103,7 +108,8 @@ impl Stream {
             input_bytes += message.len();
             self.receive(message, &mut output).await?;
             let is_full = input_bytes.max(output.events.bytes()) >= BATCH_BYTES;
-            if is_full || output.position.lsn == self.end || !self.has_input() {
+            let has_ended = output.position.lsn == self.end || self.alteration.is_some();
+            if is_full || has_ended || !self.has_input() {
                 return output.withdraw_uncopied().await;
             }
         }
@@ -151,9 +157,16 @@ impl Stream {
                 if output.position.has_started(relation_id) =>
             {
                 let is_full = replica_identity == b'f';
-                let relation = Relation::new(output.scope, relation_id, is_full, &columns);
-                let mut relation = relation.await?;
-                if let Some(former) = self.relations.remove(&relation_id) {
+                let Output { scope, position, .. } = output;
+                self.alteration =
+                    scope.review_sent(position, relation_id, &columns, is_full).await?;
+                if self.alteration.is_some() {
+                    return Ok(());
+                }
+                let former = self.relations.remove(&relation_id);
+                let relation = Relation::new(scope, position, relation_id, is_full, &columns);
+                let Some(mut relation) = relation.await? else { return Ok(()) };
+                if let Some(former) = former {
                     relation.partitions = former.partitions;
                 }
                 self.described = relation.table.is_partitioned.then_some((relation_id, None));
@@ -233,7 +246,11 @@ impl Stream {
     /// `None` if the table's changes are not wanted.
     fn relation(&self, oid: u32, output: &Output<'_>) -> Result<Option<&Relation>, Error> {
         match self.relations.get(&oid) {
-            None if output.position.has_started(oid) => Err(malformed("its table is undescribed")),
+            None if output.position.has_started(oid)
+                && !output.position.alterations.is_stale(&output.scope.table(oid).label()) =>
+            {
+                Err(malformed("its table is undescribed"))
+            }
             relation => Ok(relation),
         }
     }
@@ -244,18 +261,23 @@ fn malformed(why: &str) -> Error {
 }
 
 impl Relation {
+    /// `None` for changes that identify no row, if a new copy has their effect.
     async fn new(
         scope: &Scope,
+        position: &Position,
         oid: u32,
         has_full_identity: bool,
         columns: &[ColumnInfo],
-    ) -> Result<Self, Error> {
+    ) -> Result<Option<Self>, Error> {
         // Events keep the name that the rows were copied under, even if the table had another.
         let Table { schema, name, .. } = scope.table(oid);
         let table = match Table::load(&scope.connection, oid).await? {
             Some(table) => table,
             None => scope.table(oid).clone(),
         };
+        let label = scope.table(oid).label();
+        let definition = position.alterations.definition(&label);
+        let is_stale = position.alterations.is_stale(&label);
         // A renamed column is found by its place and type.
         let key: Option<Vec<usize>> = table
             .key_columns()
@@ -267,6 +289,12 @@ impl Relation {
                 })
             })
             .collect();
+        // Changes from before a new key column was added still have the stored key.
+        let key = key.or_else(|| {
+            let names = definition.filter(|_| is_stale)?.key_names();
+            let place = |name: &String| columns.iter().position(|column| *column.name == **name);
+            names.iter().map(place).collect()
+        });
         // With a full identity, the server flags every column.
         let is_key = |place: usize| match has_full_identity {
             true => key.as_ref().is_some_and(|key| key.contains(&place)),
@@ -275,24 +303,41 @@ impl Relation {
         // Without a key, whole rows stand for themselves. A key that the rows lack does not.
         let is_keyless = has_full_identity && table.key.is_empty();
         if !is_keyless && !(0..columns.len()).any(is_key) {
+            if is_stale {
+                return Ok(None);
+            }
             return Err(Error::Fatal(format!(
                 "table {schema}.{name} was changed while it had no primary key; remove it from \
                  the pipeline, and add it again once it has one"
             )));
         }
         let oids: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
-        let fields = std::iter::zip(columns, catalog::types(&scope.connection, &oids).await?)
-            .enumerate()
-            .map(|(place, (column, (format, _)))| Field::new(&column.name, format, is_key(place)))
-            .collect();
-        Ok(Self {
-            layout: Layout::new(&scope.identity, schema, name, fields),
+        let types = catalog::types(&scope.connection, &oids).await?;
+        let (mut fields, mut description) = (Vec::new(), Description::default());
+        for (place, (column, (format, postgres))) in std::iter::zip(columns, types).enumerate() {
+            fields.push(Field::new(&column.name, format, is_key(place)));
+            let known = definition.and_then(|definition| definition.column_like(column));
+            description.columns.push(known.cloned().unwrap_or_else(|| {
+                let iceberg = format.iceberg(Some(column.type_modifier).filter(|size| *size >= 0));
+                let kind = ColumnType { postgres, iceberg };
+                SourceColumn { number: 0, name: column.name.to_string(), kind }
+            }));
+            description.key.extend(is_key(place).then(|| column.name.to_string()));
+        }
+        // In the order of the index, as in the schema of the copy.
+        let order = definition.map(Definition::key_names).unwrap_or_default();
+        description.key.sort_by_key(|name| order.iter().position(|part| part == name));
+        let mut layout = Layout::new(&scope.identity, schema, name, fields);
+        scope.describe(&mut layout, &label, description, position, false).await?;
+        Ok(Some(Self {
+            layout,
             names: columns.iter().map(|column| column.name.clone()).collect(),
             table,
             key,
             has_full_identity,
+            is_stale,
             partitions: Identities::default(),
-        })
+        }))
     }
 
     fn describe_partition(&mut self, partition: &Partition) -> Result<(), Error> {
@@ -375,13 +420,6 @@ impl Relation {
     }
 }
 
-impl Scope {
-    fn table(&self, oid: u32) -> &Table {
-        let table = self.tables.iter().find(|table| table.oid == oid);
-        table.expect("invariant: the position names only the source's tables")
-    }
-}
-
 impl Output<'_> {
     fn push(
         &mut self,
@@ -441,7 +479,9 @@ impl Output<'_> {
             let before = (is_whole && !key_only).then_some(old);
             return self.push(relation, stamp, Change::Update { before, after: new });
         }
-        relation.read_unchanged(&self.scope.connection, old, new).await?;
+        if !relation.is_stale {
+            relation.read_unchanged(&self.scope.connection, old, new).await?;
+        }
         self.push(relation, stamp, Change::Delete { row: old, key_only, is_rekeyed: true })?;
         self.push(relation, stamp, Change::Create(new))
     }

@@ -24,6 +24,12 @@ pub(super) struct State {
     truncations: Truncations,
 }
 
+impl State {
+    pub(super) fn covers(&self, message: &Message<'_>) -> bool {
+        self.truncations.clone().admit(&message.arrival) == Ok(false)
+    }
+}
+
 /// A key's next row.
 pub(super) struct NewRow {
     /// Its place in the order of arrival.

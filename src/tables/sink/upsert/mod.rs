@@ -94,6 +94,11 @@ impl Upserts {
         self.pending.add(mapper, records, &|hash| self.index.find(hash).next().is_some())
     }
 
+    /// Whether a truncation that was written already covers the record.
+    pub(super) fn is_obsolete(&self, record: &Record) -> bool {
+        Message::parse(record).is_ok_and(|message| self.pending.state.covers(&message))
+    }
+
     pub(super) fn wants_commit(&self) -> bool {
         self.pending.bytes() >= PENDING_BYTES_MAX
     }

@@ -1,0 +1,151 @@
+//! How a source table has changed, so that a copy which still has the old columns can tell.
+
+use super::{ALTERATION_HEADER, ColumnType, Description, SourceColumn};
+use crate::connect::events::{Action, Event, Object};
+use crate::connect::record::Record;
+use crate::limits::postgres::FORMER_COLUMNS_MAX;
+use crate::protocol::records::Header;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// All changes since the table was first copied, because a sink may skip some of the copies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Alteration {
+    /// The names that no column has any more, each with the column's new name unless it was dropped.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub gone: BTreeMap<String, Option<String>>,
+    /// The names that were gone, and that a column has again.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub returned: BTreeSet<String>,
+    /// By the columns' present names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub retyped: BTreeMap<String, Retyping>,
+    /// The types that the names in `gone` have had. Only the source needs them, until a name returns.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    former_types: BTreeMap<String, Vec<ColumnType>>,
+    /// Whether names may be gone that the source has never stored, since an earlier release ran it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub incomplete: bool,
+    /// The table as it is now. Only a truncation has it, and only if no transform has changed the rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<Description>,
+}
+
+/// The types that a column or its name has had.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retyping {
+    pub from: Vec<ColumnType>,
+    pub to: ColumnType,
+}
+
+impl Alteration {
+    /// The records at which a sink must compare its columns, by index: each truncation that has an
+    /// alteration, and the first of a run of rows that share one. A row comes with its members.
+    pub fn among(records: &[Record]) -> Vec<(usize, Self, Option<Object<'_>>)> {
+        let (mut found, mut last) = (Vec::new(), None);
+        for (index, record) in records.iter().enumerate() {
+            let Some(json) = header(record) else { continue };
+            let table = record.headers.first().and_then(|header| header.value.as_deref());
+            if last == Some((table, json)) {
+                continue;
+            }
+            let Ok(alteration) = serde_json::from_slice::<Self>(json) else { continue };
+            let Some(Ok(value)) = record.value.as_deref().map(Object::parse) else { continue };
+            let row = match Event::of(&value) {
+                Ok(Some(event)) => (event.action != Action::Truncate).then_some(event.row),
+                Ok(None) => Some(value),
+                Err(_) => continue,
+            };
+            last = row.is_some().then_some((table, json));
+            found.push((index, alteration, row));
+        }
+        found
+    }
+
+    /// Whether a record has one.
+    pub(in crate::connect) fn is_in(record: &Record) -> bool {
+        header(record).is_some()
+    }
+
+    /// The header that tells sinks of this, and of the `table` as it is now.
+    pub(in crate::connect) fn to_header(&self, table: Option<Description>) -> Header {
+        let told = Self { table, former_types: BTreeMap::new(), ..self.clone() };
+        let json = serde_json::to_vec(&told).expect("invariant: it has only text keys");
+        Header { key: ALTERATION_HEADER.into(), value: Some(json.into()) }
+    }
+
+    /// [`Self::gone`], for a copy with the columns `names`. Where that list is incomplete, a copy that
+    /// both lacks a column and has one too many is taken to have missed a rename.
+    pub fn gone_from(&self, names: &[&str]) -> BTreeMap<String, Option<String>> {
+        let mut gone = self.gone.clone();
+        if let Some(table) = self.table.as_ref().filter(|_| self.incomplete)
+            && table.columns.iter().any(|column| !names.contains(&&*column.name))
+        {
+            for name in names.iter().filter(|name| table.column(name).is_none()) {
+                gone.entry((*name).to_owned()).or_default();
+            }
+        }
+        gone
+    }
+
+    /// Adds the changes from `old` to `new`. Numbers identify columns only if `is_same_table`.
+    pub(in crate::connect) fn extend(
+        &mut self,
+        old: &Description,
+        new: &Description,
+        is_same_table: bool,
+    ) {
+        let successor = |name: &str| {
+            let number = old.column(name).filter(|_| is_same_table)?.number;
+            new.columns.iter().find(|column| column.number == number)
+        };
+        // Earlier changes give way first, so that the header stays small.
+        while self.gone.len() > FORMER_COLUMNS_MAX && self.gone.pop_first().is_some() {}
+        while self.retyped.len() > FORMER_COLUMNS_MAX && self.retyped.pop_first().is_some() {}
+        while self.returned.len() > FORMER_COLUMNS_MAX && self.returned.pop_first().is_some() {}
+        self.returned.extend(self.gone.keys().cloned());
+        self.returned.retain(|name| new.column(name).is_some());
+        for target in self.gone.values_mut() {
+            *target = target.as_deref().and_then(successor).map(|column| column.name.clone());
+        }
+        // A copy may keep a column under its old name, or rename it. Each type comes with both names.
+        let mut types = Vec::new();
+        for (name, kinds) in std::mem::take(&mut self.former_types) {
+            let heir = self.gone.get(&name).cloned().flatten();
+            types.extend(kinds.into_iter().map(|kind| (name.clone(), heir.clone(), kind)));
+        }
+        let mut earlier = std::mem::take(&mut self.retyped);
+        for SourceColumn { name, kind, .. } in &old.columns {
+            let heir = successor(name).map(|next| next.name.clone());
+            let older = earlier.remove(name).into_iter().flat_map(|retyping| retyping.from);
+            types
+                .extend(older.chain([kind.clone()]).map(|kind| (name.clone(), heir.clone(), kind)));
+            self.gone.insert(name.clone(), heir);
+        }
+        self.gone.retain(|name, _| new.column(name).is_none());
+        for (name, heir, kind) in types {
+            let present = [Some(&name), heir.as_ref()].into_iter().flatten();
+            for now in present.filter_map(|name| new.column(name)).filter(|now| now.kind != kind) {
+                let retyping = (self.retyped.entry(now.name.clone()))
+                    .or_insert_with(|| Retyping { from: Vec::new(), to: now.kind.clone() });
+                remember(&mut retyping.from, &kind);
+            }
+            if self.gone.contains_key(&name) {
+                remember(self.former_types.entry(name).or_default(), &kind);
+            }
+        }
+    }
+}
+
+/// Adds a type to a list that has the oldest first.
+fn remember(kinds: &mut Vec<ColumnType>, kind: &ColumnType) {
+    if !kinds.contains(kind) {
+        kinds.push(kind.clone());
+        kinds.drain(..kinds.len().saturating_sub(FORMER_COLUMNS_MAX));
+    }
+}
+
+fn header(record: &Record) -> Option<&[u8]> {
+    record.headers.iter().find(|header| header.key == ALTERATION_HEADER)?.value.as_deref()
+}

@@ -1,0 +1,94 @@
+//! A source table's columns and key, and the JSON Schema of its events.
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// The keyword of a registered schema that holds the description. JSON Schema has too few types for it.
+const KEYWORD: &str = "purlin.table";
+
+/// A table of the source.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    /// In the table's order.
+    pub columns: Vec<SourceColumn>,
+    /// The names of the key's columns. Empty if the table has no key.
+    pub key: Vec<String>,
+}
+
+/// A column of a [`Description`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceColumn {
+    /// `attnum`, which survives a rename. It is 0 if the column was gone before the source saw it.
+    pub number: i16,
+    pub name: String,
+    #[serde(flatten)]
+    pub kind: ColumnType,
+}
+
+/// A column's type, in the terms of each kind of copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ColumnType {
+    /// As in SQL, such as `numeric(8,2)`.
+    pub postgres: String,
+    /// As in the setting `columns`, such as `decimal(8,2)`.
+    pub iceberg: String,
+}
+
+impl Description {
+    /// `None` unless `text` is a schema that the source has registered.
+    pub fn in_schema(text: &str) -> Option<Self> {
+        Self::deserialize(serde_json::from_str::<Value>(text).ok()?.get(KEYWORD)?).ok()
+    }
+
+    pub fn column(&self, name: &str) -> Option<&SourceColumn> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// The JSON Schema of the events of the table `label`.
+    pub(in crate::connect) fn event_schema(&self, label: &str) -> String {
+        let columns: Map<String, Value> = (self.columns.iter())
+            .map(|column| (column.name.clone(), value_schema(&column.kind.iceberg)))
+            .collect();
+        let row = json!({
+            "type": ["object", "null"], "properties": columns, "additionalProperties": false,
+        });
+        let (text, integer) = (json!({"type": "string"}), json!({"type": "integer"}));
+        let source = json!({
+            "version": text, "connector": text, "name": text, "generation": text, "db": text,
+            "schema": text, "table": text, "sequence": text, "snapshot": text,
+            "ts_ms": integer, "lsn": integer, "txId": {"type": ["integer", "null"]},
+            "keyless": {"type": "boolean"}, "rekeyed": {"type": "boolean"},
+            "unchanged": {"type": "array", "items": text},
+        });
+        let schema = json!({
+            "$schema": "http://json-schema.org/draft-07/schema#",
+            "title": label,
+            "type": "object",
+            "properties": {
+                "before": row,
+                "after": row,
+                "source": {"type": "object", "properties": source, "additionalProperties": false},
+                "transaction": {"type": "null"},
+                "op": text,
+                "ts_ms": integer,
+            },
+            "required": ["op", "source"],
+            "additionalProperties": false,
+            KEYWORD: self,
+        });
+        schema.to_string()
+    }
+}
+
+/// Any column is null in the old row of a deletion.
+fn value_schema(iceberg: &str) -> Value {
+    match iceberg {
+        "boolean" => json!({"type": ["boolean", "null"]}),
+        "int" | "long" => json!({"type": ["integer", "null"]}),
+        // NaN and the infinities are strings.
+        "float" | "double" => json!({"type": ["number", "string", "null"]}),
+        // An array may have several dimensions. An unchanged one is a string.
+        list if list.starts_with("list<") => json!({"type": ["array", "string", "null"]}),
+        _ => json!({"type": ["string", "null"]}),
+    }
+}

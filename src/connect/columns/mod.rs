@@ -1,0 +1,20 @@
+//! What the PostgreSQL source tells sinks about the columns of its tables.
+//!
+//! The WAL has no record of the values that `ALTER TABLE` changes, so the source copies an altered
+//! table again, after a truncation. A sink needs no history to follow that:
+//!
+//! - Events between the alteration and the copy have [`SUPERSEDED_HEADER`], and are left out.
+//! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
+//! - A registered schema holds the [`Description`] of the table that its events come from.
+
+mod alteration;
+mod description;
+
+pub use alteration::{Alteration, Retyping};
+pub use description::{ColumnType, Description, SourceColumn};
+
+/// The header with an [`Alteration`], as JSON.
+pub(super) const ALTERATION_HEADER: &str = "purlin.altered";
+
+/// The header of an event whose table is certain to be copied again.
+pub(super) const SUPERSEDED_HEADER: &str = "purlin.superseded";

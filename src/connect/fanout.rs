@@ -1,0 +1,339 @@
+//! One pipeline into many tables: each source topic has a sink of its own.
+//!
+//! Each table stores the offsets of its topic with its rows, so the tables need not commit together.
+
+use super::connector::{
+    Advance, Bookmark, CommitInterval, Context, Partition, Reply, Sink, SinkConnector,
+    StoredTopics, WriteError,
+};
+use super::error::Error;
+use super::pipeline::TABLE_PLACEHOLDER;
+use super::record::Record;
+use super::registry::Parse;
+use super::report::Report;
+use super::settings::Settings;
+use crate::limits::connect as limits;
+use futures::future::{BoxFuture, try_join_all};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Stands for a topic's whole name, where [`TABLE_PLACEHOLDER`] stands for its last part.
+const TOPIC_PLACEHOLDER: &str = "{topic}";
+
+/// The settings that may have a placeholder. The first that is set names the table.
+const PLACES: [&str; 3] = ["url", "table", "location"];
+
+/// The sinks' settings, by topic. There is at least one.
+pub(super) struct Fanout(BTreeMap<String, Branch>);
+
+struct Branch {
+    connector: Box<dyn SinkConnector>,
+    /// Its gauges, which the pipeline reports as sums.
+    report: Arc<Report>,
+}
+
+impl Fanout {
+    /// `None` unless the name of the table has a placeholder.
+    pub(super) fn parse(
+        settings: &Settings<'_>,
+        topics: &[String],
+        parse: Parse<dyn SinkConnector>,
+    ) -> Result<Option<Self>, Error> {
+        let named = PLACES.into_iter().find_map(|key| Some((key, settings.peek(key)?)));
+        let is_template = |text: &str| {
+            [TABLE_PLACEHOLDER, TOPIC_PLACEHOLDER].iter().any(|mark| text.contains(mark))
+        };
+        let Some((key, template)) = named.filter(|(_, text)| is_template(text)) else {
+            return Ok(None);
+        };
+        if topics.len() > limits::TOPICS_MAX {
+            let cause =
+                format!("names more than {} tables; split the pipeline", limits::TOPICS_MAX);
+            return Err(settings.invalid(key, cause));
+        }
+        let (mut branches, mut names) = (BTreeMap::new(), BTreeMap::new());
+        for topic in topics {
+            // Catalogs and file systems may ignore case.
+            if let Some(other) = names.insert(expand(template, topic).to_lowercase(), topic) {
+                let cause = format!(
+                    "gives topics {other} and {topic} the same table; write {TOPIC_PLACEHOLDER} for \
+                     a topic's whole name, or use two pipelines"
+                );
+                return Err(settings.invalid(key, cause));
+            }
+            let mut own = settings.rewritten(&PLACES, |text| expand(text, topic));
+            own.string("type")?;
+            let connector = parse(&mut own)?;
+            own.finish()?;
+            branches.insert(topic.clone(), Branch { connector, report: Arc::default() });
+        }
+        Ok(Some(Self(branches)))
+    }
+
+    /// All branches have the same settings, apart from their names.
+    fn first(&self) -> &dyn SinkConnector {
+        &*self.0.values().next().expect("invariant: a source has a topic").connector
+    }
+
+    fn and_others(&self, first: String) -> String {
+        match self.0.len() {
+            1 => first,
+            count => format!("{first} and {} more", count - 1),
+        }
+    }
+}
+
+/// A dot would begin another level of a catalog's namespace.
+fn expand(template: &str, topic: &str) -> String {
+    let table = topic.rsplit('.').find(|part| !part.is_empty()).unwrap_or("_");
+    template.replace(TABLE_PLACEHOLDER, table).replace(TOPIC_PLACEHOLDER, &topic.replace('.', "_"))
+}
+
+fn topic_of(record: &Record) -> &str {
+    record.origin.name()
+}
+
+impl Branch {
+    fn context(&self, topic: &str, whole: &Context) -> Context {
+        let mut context = whole.clone();
+        context.topics = vec![topic.to_owned()];
+        context.report = self.report.clone();
+        context.sample.retain(|record| topic_of(record) == topic);
+        context
+    }
+}
+
+/// Says which topic an error is about.
+fn about(topic: &str, error: Error) -> Error {
+    match error {
+        Error::Fatal(cause) => Error::Fatal(format!("topic {topic}: {cause}")),
+        Error::Outage(cause) => Error::Outage(format!("topic {topic}: {cause}")),
+        error => error,
+    }
+}
+
+impl SinkConnector for Fanout {
+    fn summary(&self) -> String {
+        self.and_others(self.first().summary())
+    }
+
+    fn is_shared(&self) -> bool {
+        self.first().is_shared()
+    }
+
+    fn commit_interval(&self) -> CommitInterval {
+        self.first().commit_interval()
+    }
+
+    fn is_typed(&self) -> bool {
+        self.first().is_typed()
+    }
+
+    fn applies_truncations(&self) -> bool {
+        self.first().applies_truncations()
+    }
+
+    fn needs_described_key(&self) -> bool {
+        self.first().needs_described_key()
+    }
+
+    fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut lines = Vec::new();
+            for (topic, branch) in &self.0 {
+                let found = branch.connector.check(&branch.context(topic, context)).await;
+                lines.extend(found.map_err(|error| about(topic, error))?);
+            }
+            Ok(lines)
+        })
+    }
+
+    fn open<'a>(&'a self, context: &'a Context) -> Reply<'a, Box<dyn Sink>> {
+        Box::pin(async move {
+            let mut outlets = Vec::new();
+            for branches in Vec::from_iter(&self.0).chunks(limits::FANOUT_REQUESTS_MAX) {
+                let opening =
+                    branches.iter().map(|(topic, branch)| Outlet::open(topic, branch, context));
+                outlets.extend(try_join_all(Vec::from_iter(opening)).await?);
+            }
+            let report = context.report.clone();
+            let sinks = Outlets { outlets, report, bytes: 0, upkeep: Upkeep::default() };
+            sinks.report();
+            Ok(Box::new(sinks) as _)
+        })
+    }
+
+    fn external_state(&self, context: &Context) -> Option<String> {
+        self.first().external_state(context).map(|state| self.and_others(state))
+    }
+
+    fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
+        Box::pin(async move {
+            for (topic, branch) in &self.0 {
+                let deleted = branch.connector.delete(&branch.context(topic, context)).await;
+                deleted.map_err(|error| about(topic, error))?;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// The open sink of one topic.
+struct Outlet {
+    topic: String,
+    sink: Box<dyn Sink>,
+    report: Arc<Report>,
+    /// The offsets after the records that it has accepted since its last commit.
+    advances: Vec<Advance>,
+    /// Whether it has accepted its part of a write that another sink refused. It cannot give those
+    /// records back, so it skips the runner's repetition, and commits its own offsets.
+    is_ahead: bool,
+}
+
+impl Outlet {
+    async fn open(topic: &str, branch: &Branch, context: &Context) -> Result<Self, Error> {
+        let sink = branch.connector.open(&branch.context(topic, context)).await;
+        Ok(Self {
+            topic: topic.to_owned(),
+            sink: sink.map_err(|error| about(topic, error))?,
+            report: branch.report.clone(),
+            advances: Vec::new(),
+            is_ahead: false,
+        })
+    }
+
+    /// Writes the records at `indexes`. An error has indexes into `records` too.
+    async fn write(
+        &mut self,
+        records: &[Record],
+        indexes: &[usize],
+        advances: Vec<Advance>,
+    ) -> Result<(), WriteError> {
+        if self.is_ahead || (indexes.is_empty() && advances == self.advances) {
+            return Ok(());
+        }
+        let own: Vec<Record> = indexes.iter().map(|index| records[*index].clone()).collect();
+        match self.sink.write(&own, &advances).await {
+            Ok(()) => {
+                self.advances = advances;
+                self.is_ahead = true;
+                Ok(())
+            }
+            Err(WriteError::Rejected(bad)) => Err(WriteError::Rejected(
+                bad.into_iter().map(|(index, cause)| (indexes[index], cause)).collect(),
+            )),
+            Err(WriteError::Stopped(index, error)) => Err(match indexes.get(index) {
+                Some(index) => WriteError::Stopped(*index, about(&self.topic, error)),
+                None => about(&self.topic, error).into(),
+            }),
+            Err(WriteError::Failed(error)) => Err(about(&self.topic, error).into()),
+        }
+    }
+
+    async fn commit(&mut self) -> Result<(), Error> {
+        let advances = std::mem::take(&mut self.advances);
+        self.sink.commit(&advances).await.map_err(|error| about(&self.topic, error))
+    }
+}
+
+struct Outlets {
+    /// Sorted by topic.
+    outlets: Vec<Outlet>,
+    report: Arc<Report>,
+    /// Of the records since the last commit. Each sink bounds only its own memory.
+    bytes: usize,
+    upkeep: Upkeep,
+}
+
+/// A round of upkeep, in which the sinks take turns.
+#[derive(Default)]
+struct Upkeep {
+    /// The sinks that have more to do.
+    waiting: std::collections::VecDeque<usize>,
+    is_last: bool,
+}
+
+impl Outlets {
+    fn place(&self, topic: &str) -> usize {
+        let place = self.outlets.binary_search_by(|outlet| outlet.topic.as_str().cmp(topic));
+        place.expect("invariant: each source topic has a sink")
+    }
+
+    fn report(&self) {
+        self.report.sum_up(self.outlets.iter().map(|outlet| &*outlet.report));
+    }
+}
+
+impl Sink for Outlets {
+    fn topics(&mut self) -> Reply<'_, StoredTopics> {
+        Box::pin(async move {
+            let mut topics = StoredTopics::new();
+            for outlet in &mut self.outlets {
+                topics.extend(outlet.sink.topics().await?);
+            }
+            Ok(topics)
+        })
+    }
+
+    fn bookmark<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Bookmark>> {
+        let place = self.place(&partition.topic);
+        self.outlets[place].sink.bookmark(partition)
+    }
+
+    fn write<'a>(
+        &'a mut self,
+        records: &'a [Record],
+        advances: &'a [Advance],
+    ) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            let mut shares = vec![(Vec::new(), Vec::new()); self.outlets.len()];
+            for (index, record) in records.iter().enumerate() {
+                shares[self.place(topic_of(record))].0.push(index);
+            }
+            for advance in advances {
+                shares[self.place(&advance.partition.topic)].1.push(advance.clone());
+            }
+            for (outlet, (indexes, advances)) in std::iter::zip(&mut self.outlets, shares) {
+                outlet.write(records, &indexes, advances).await?;
+            }
+            self.outlets.iter_mut().for_each(|outlet| outlet.is_ahead = false);
+            self.bytes += records.iter().map(Record::bytes).sum::<usize>();
+            Ok(())
+        })
+    }
+
+    fn wants_commit(&self) -> bool {
+        self.bytes >= limits::FANOUT_PENDING_BYTES_MAX
+            || self.outlets.iter().any(|outlet| outlet.sink.wants_commit())
+    }
+
+    fn commit<'a>(&'a mut self, _advances: &'a [Advance]) -> Reply<'a, ()> {
+        Box::pin(async move {
+            let mut written = Vec::from_iter(&mut self.outlets);
+            written.retain(|outlet| !outlet.advances.is_empty());
+            for outlets in written.chunks_mut(limits::FANOUT_COMMITS_MAX) {
+                try_join_all(Vec::from_iter(outlets.iter_mut().map(|outlet| outlet.commit())))
+                    .await?;
+            }
+            self.bytes = 0;
+            self.report();
+            Ok(())
+        })
+    }
+
+    fn upkeep(&mut self, is_last: bool) -> Reply<'_, bool> {
+        Box::pin(async move {
+            if self.upkeep.waiting.is_empty() || self.upkeep.is_last != is_last {
+                self.upkeep = Upkeep { waiting: (0..self.outlets.len()).collect(), is_last };
+            }
+            if let Some(place) = self.upkeep.waiting.pop_front() {
+                let Outlet { sink, topic, .. } = &mut self.outlets[place];
+                if sink.upkeep(is_last).await.map_err(|error| about(topic, error))? {
+                    self.upkeep.waiting.push_back(place);
+                }
+            }
+            self.report();
+            Ok(!self.upkeep.waiting.is_empty())
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! Stops where a table still has columns or a key that its source no longer has, and says how to alter it.
+
+use super::changes::{Cell, Change};
+use crate::connect::columns::Alteration;
+use crate::connect::connector::WriteError;
+use crate::connect::error::Error;
+use crate::connect::events::Object;
+use crate::connect::postgres::catalog::{Table, list, quote};
+use crate::connect::postgres::database::OrCannot;
+use crate::connect::postgres::values::{Kind, numeric_size};
+use crate::connect::record::Record;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+
+/// A column of the sink's table.
+struct Target {
+    name: String,
+    kind: String,
+    is_generated: bool,
+}
+
+/// How a table differs from its source, and the statements that make them equal.
+#[derive(Default)]
+struct Repair {
+    causes: Vec<String>,
+    clauses: Vec<String>,
+    /// Whether a clause could fail on the old rows, or erases their values.
+    needs_empty_table: bool,
+}
+
+/// Fails at the first record whose alteration its table lacks. `table_of` gives a record's table.
+/// With `transforms`, only rows tell which columns arrive.
+pub(super) async fn check<'a>(
+    client: &Client,
+    records: &[Record],
+    table_of: impl Fn(usize) -> Option<&'a Table>,
+    transforms: bool,
+) -> Result<(), WriteError> {
+    const QUERY: &str = "
+        SELECT attname::text, format_type(atttypid, atttypmod), attgenerated <> '',
+            (SELECT conname::text FROM pg_constraint WHERE conrelid = $1 AND contype = 'p')
+        FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+    for (index, alteration, row) in Alteration::among(records) {
+        let is_certain = row.is_some() || (alteration.table.is_some() && !transforms);
+        let Some(table) = table_of(index).filter(|_| is_certain) else { continue };
+        let rows = client.query(QUERY, &[&table.oid]).await.or_cannot("read the catalog")?;
+        let mut targets: Vec<Target> = (rows.iter())
+            .map(|row| Target { name: row.get(0), kind: row.get(1), is_generated: row.get(2) })
+            .collect();
+        let mut key: Vec<String> = table.key_columns().map(|column| column.name.clone()).collect();
+        let mut repair = Repair::default();
+        repair.follow_names(&alteration, row.as_ref(), &mut targets, &mut key);
+        repair.follow_types(&alteration, &targets);
+        repair.follow_key(&alteration, &key, rows.first().and_then(|row| row.get(3)));
+        if !repair.causes.is_empty() {
+            return Err(WriteError::Stopped(index, repair.into_error(table, row.is_none())));
+        }
+    }
+    Ok(())
+}
+
+impl Repair {
+    /// Leaves `targets` and `key` as the clauses will.
+    fn follow_names(
+        &mut self,
+        alteration: &Alteration,
+        row: Option<&Object<'_>>,
+        targets: &mut Vec<Target>,
+        key: &mut [String],
+    ) {
+        let written = targets.iter().filter(|target| !target.is_generated);
+        let gone = alteration.gone_from(&Vec::from_iter(written.map(|target| &*target.name)));
+        for (old, new) in gone {
+            let place = targets.iter().position(|own| own.name == old && !own.is_generated);
+            let Some(place) = place.filter(|_| row.is_none_or(|row| row.get(&old).is_none()))
+            else {
+                continue;
+            };
+            self.causes.push(match &new {
+                Some(new) => format!("column {old} was renamed to {new}"),
+                None => format!("column {old} is gone"),
+            });
+            match new.filter(|new| targets.iter().all(|target| target.name != *new)) {
+                Some(new) => {
+                    self.clauses.push(format!("RENAME {} TO {}", quote(&old), quote(&new)));
+                    key.iter_mut()
+                        .filter(|part| **part == old)
+                        .for_each(|part| part.clone_from(&new));
+                    targets[place].name = new;
+                }
+                None => {
+                    self.clauses.push(format!("DROP {}", quote(&old)));
+                    targets.remove(place);
+                }
+            }
+        }
+        for column in alteration.table.iter().flat_map(|table| &table.columns) {
+            if targets.iter().all(|target| target.name != column.name) {
+                self.causes.push(format!("there is a new column {}", column.name));
+                self.clauses.push(format!("ADD {} {}", quote(&column.name), column.kind.postgres));
+            }
+        }
+    }
+
+    /// A type that the source's column has never had is the user's choice. The old one might round.
+    fn follow_types(&mut self, alteration: &Alteration, targets: &[Target]) {
+        let is_unbounded = |kind: &str| kind == "text" || kind == "character varying";
+        let is_text = |kind: &str| kind == "text" || kind.starts_with("character varying");
+        for Target { name, kind, .. } in targets.iter().filter(|target| !target.is_generated) {
+            if let Some(retyping) = alteration.retyped.get(name)
+                && retyping.from.iter().any(|old| old.postgres == *kind)
+                && retyping.to.postgres != *kind
+                && !(is_unbounded(kind) && is_text(&retyping.to.postgres))
+            {
+                let (column, new) = (quote(name), &retyping.to.postgres);
+                self.causes.push(format!("column {name} is now {new}"));
+                self.clauses.push(format!("ALTER {column} TYPE {new} USING {column}::text::{new}"));
+                self.needs_empty_table = true;
+            }
+        }
+    }
+
+    fn follow_key(&mut self, alteration: &Alteration, key: &[String], constraint: Option<&str>) {
+        let Some(new) = alteration.table.as_ref().map(|table| &table.key) else { return };
+        // A copy of a table without a key may have one of its own.
+        if new.is_empty() || (new.len() == key.len() && new.iter().all(|part| key.contains(part))) {
+            return;
+        }
+        self.causes.push(format!("the key is now ({})", new.join(", ")));
+        // It has gone already if one of its columns is dropped.
+        self.clauses
+            .extend(constraint.map(|name| format!("DROP CONSTRAINT IF EXISTS {}", quote(name))));
+        self.clauses
+            .push(format!("ADD PRIMARY KEY ({})", list(new.iter().map(|part| quote(part)))));
+        self.needs_empty_table = true;
+    }
+
+    /// At a truncation, the old rows are about to go anyway.
+    fn into_error(self, table: &Table, is_truncation: bool) -> Error {
+        let sql = table.sql();
+        let delete =
+            (is_truncation && self.needs_empty_table).then(|| format!("DELETE FROM {sql}"));
+        let alter = self.clauses.iter().map(|clause| format!("ALTER TABLE {sql} {clause}"));
+        Error::Fatal(format!(
+            "the source of table {} was altered: {}; its rows follow again once you run: {};",
+            table.label(),
+            self.causes.join(", and "),
+            Vec::from_iter(delete.into_iter().chain(alter)).join("; ")
+        ))
+    }
+}
+
+/// Advice for a value that is too long or too large. The server's message does not name its column.
+pub(super) fn too_narrow(table: &Table, change: &Change<'_>, code: &SqlState) -> Option<String> {
+    if ![SqlState::STRING_DATA_RIGHT_TRUNCATION, SqlState::NUMERIC_VALUE_OUT_OF_RANGE]
+        .contains(code)
+    {
+        return None;
+    }
+    let (column, _) = std::iter::zip(&table.columns, &change.cells).find(|(column, cell)| {
+        let (Cell::Text(text), Some(modifier)) = (cell, column.modifier) else {
+            return false;
+        };
+        if column.format.kind == Kind::Decimal {
+            let (precision, scale) = numeric_size(modifier);
+            let whole = text.trim_start_matches(['-', '0']).bytes().take_while(u8::is_ascii_digit);
+            return whole.count() as i64 > i64::from(precision - scale);
+        }
+        [Type::VARCHAR.oid(), Type::BPCHAR.oid()].contains(&column.type_oid)
+            && text.chars().count() as i64 > i64::from(modifier - 4)
+    })?;
+    Some(format!("if the source has widened column {}, give it the same type here", column.name))
+}

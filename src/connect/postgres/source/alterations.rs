@@ -1,0 +1,191 @@
+//! The definitions under which the topic's rows were published, and what an alteration leads to. Pure.
+//!
+//! Invariant: unless a table is *stale*, its published rows are right under its stored definition.
+//! A stale table's changes are still published, until a new copy replaces its rows.
+
+use super::definition::Definition;
+use crate::connect::columns::Alteration;
+use crate::connect::connector::{PositionChanges, Positions};
+use crate::connect::error::Error;
+use pg_walstream::ColumnInfo;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// With `schema.table`, the key of a stored entry. Each has its own, since they seldom change.
+pub(in crate::connect) const DEFINITION_PREFIX: &str = "table:";
+
+/// The setting `on_alter`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnAlter {
+    Copy,
+    Stop,
+    Ignore,
+}
+
+/// By `schema.table`. Clones are cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Alterations(Arc<BTreeMap<String, Arc<Entry>>>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Entry {
+    definition: Definition,
+    history: Alteration,
+    /// Whether an alteration has ever made a new copy necessary.
+    was_altered: bool,
+    is_stale: bool,
+}
+
+impl Alterations {
+    pub(super) fn stored(positions: &Positions) -> Result<Self, serde_json::Error> {
+        let mut entries = BTreeMap::new();
+        for (key, json) in positions {
+            if let Some(label) = key.strip_prefix(DEFINITION_PREFIX) {
+                entries.insert(label.to_owned(), Arc::new(Entry::deserialize(json)?));
+            }
+        }
+        Ok(Self(Arc::new(entries)))
+    }
+
+    /// The changes that store these in place of `stored`.
+    pub(super) fn changes_since(&self, stored: &Self) -> PositionChanges {
+        let mut changes = PositionChanges::new();
+        if self != stored {
+            for label in self.0.keys().chain(stored.0.keys()) {
+                if self.0.get(label) != stored.0.get(label) {
+                    let json = self.0.get(label).and_then(|entry| serde_json::to_value(entry).ok());
+                    changes.insert(format!("{DEFINITION_PREFIX}{label}"), json);
+                }
+            }
+        }
+        changes
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        Arc::make_mut(&mut self.0).retain(|label, _| is_kept(label));
+    }
+
+    pub(super) fn definition(&self, label: &str) -> Option<&Definition> {
+        self.0.get(label).map(|entry| &entry.definition)
+    }
+
+    pub(super) fn is_stale(&self, label: &str) -> bool {
+        self.0.get(label).is_some_and(|entry| entry.is_stale)
+    }
+
+    /// What copies must know of the table. `None` if it was never copied because of an alteration.
+    pub(super) fn history(&self, label: &str) -> Option<&Alteration> {
+        self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)
+    }
+
+    fn entry(&mut self, label: &str) -> Option<&mut Entry> {
+        Arc::make_mut(&mut self.0).get_mut(label).map(Arc::make_mut)
+    }
+
+    /// Records that a copy of the table begins, or that its changes are published from now on.
+    pub(super) fn begin(&mut self, label: &str, now: &Definition) {
+        let is_altered = self.0.get(label).is_some_and(|entry| entry.alteration(now).is_some());
+        if let Some(entry) = self.entry(label) {
+            entry.was_altered |= is_altered || entry.is_stale;
+            entry.is_stale = false;
+            return entry.adopt(now);
+        }
+        let entry = Entry {
+            definition: now.clone(),
+            history: Alteration::default(),
+            was_altered: false,
+            is_stale: false,
+        };
+        Arc::make_mut(&mut self.0).insert(label.to_owned(), Arc::new(entry));
+    }
+
+    /// Compares a table with the catalog. Returns the cause if it has become stale.
+    pub(super) fn review(
+        &mut self,
+        label: &str,
+        now: &Definition,
+        policy: OnAlter,
+    ) -> Result<Option<String>, Error> {
+        let known = self.0.get(label).filter(|entry| !entry.is_stale && entry.definition != *now);
+        let Some(cause) = known.map(|entry| entry.alteration(now)) else { return Ok(None) };
+        let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
+        if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
+            entry.adopt(now);
+        }
+        Ok(cause)
+    }
+
+    /// Compares a table with its description in the stream. Returns the cause if it has become stale.
+    pub(super) fn review_sent(
+        &mut self,
+        label: &str,
+        sent: &[ColumnInfo],
+        has_full_identity: bool,
+        policy: OnAlter,
+    ) -> Result<Option<String>, Error> {
+        let known = self.0.get(label).filter(|entry| !entry.is_stale);
+        match known.and_then(|entry| entry.definition.misfit(sent, has_full_identity)) {
+            Some(cause) => self.judge(label, &cause, policy),
+            None => Ok(None),
+        }
+    }
+
+    /// Takes over a table from a release that stored no definitions. `altered` is a column that may
+    /// have changed since. Returns the cause if the table is stale.
+    pub(super) fn inherit(
+        &mut self,
+        label: &str,
+        now: &Definition,
+        altered: Option<&str>,
+        policy: OnAlter,
+    ) -> Result<Option<String>, Error> {
+        self.begin(label, now);
+        let Some(name) = altered else { return Ok(None) };
+        let cause = self.judge(label, &format!("column {name} was altered"), policy)?;
+        if let Some(entry) = self.entry(label) {
+            entry.history.incomplete = cause.is_some();
+        }
+        Ok(cause)
+    }
+
+    fn judge(
+        &mut self,
+        label: &str,
+        cause: &str,
+        policy: OnAlter,
+    ) -> Result<Option<String>, Error> {
+        match (policy, self.entry(label)) {
+            (OnAlter::Stop, _) => Err(Error::Fatal(format!(
+                "table {label}: {cause}, so its copies would differ from it; set on_alter = \"copy\" \
+                 to send all its rows again, or alter the copies in the same way and run once with \
+                 on_alter = \"ignore\""
+            ))),
+            (OnAlter::Copy, Some(entry)) => {
+                entry.is_stale = true;
+                Ok(Some(format!("table {label}: {cause}, so it is copied again")))
+            }
+            _ => {
+                purlin_base::warn!(
+                    "table {label}: {cause}; its copies may differ from it unless you alter them in \
+                     the same way, or on_alter is \"copy\""
+                );
+                Ok(None)
+            }
+        }
+    }
+}
+
+impl Entry {
+    fn alteration(&self, now: &Definition) -> Option<String> {
+        if now.table != self.definition.table {
+            return Some("another table has taken its name".to_owned());
+        }
+        now.alteration_since(&self.definition, |name| self.history.gone.contains_key(name))
+    }
+
+    fn adopt(&mut self, now: &Definition) {
+        let is_same_table = now.table == self.definition.table;
+        self.history.extend(&self.definition.description(), &now.description(), is_same_table);
+        self.definition.clone_from(now);
+    }
+}

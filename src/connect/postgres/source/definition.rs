@@ -1,0 +1,245 @@
+//! What decides the values of a table's rows besides its changes: its columns, their types and its key.
+//!
+//! The WAL has no record of `ALTER TABLE`. Two readings of the catalog tell whether one has made the
+//! published rows wrong. The stream's own descriptions reveal one that was undone between readings.
+
+use crate::connect::columns::{ColumnType, Description, SourceColumn};
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog;
+use crate::connect::postgres::database::OrCannot;
+use pg_walstream::ColumnInfo;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+/// One reading of the catalog.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Definition {
+    /// The table's OID.
+    pub(super) table: u32,
+    columns: Vec<Attribute>,
+    /// The names of generated columns, which some publications send.
+    generated: Vec<String>,
+    /// The highest number that a column has had.
+    last_number: i16,
+    /// The numbers of the key's columns.
+    key: Vec<i16>,
+    /// With a full identity, the stream does not show the key. A new OID then shows a gap in it.
+    key_constraint: u32,
+    /// A hash of the files of the table and its partitions. Any rewrite changes it.
+    storage: i32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Attribute {
+    #[serde(flatten)]
+    column: SourceColumn,
+    type_oid: u32,
+    /// Changes with each `ALTER COLUMN … TYPE`, also to the same type, but not with `VACUUM FULL`. It is
+    /// the OID of the default, or else the transaction that wrote the column's row in the catalog.
+    version: i64,
+    /// Whether older rows have a value that was never in the WAL.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_backfilled: bool,
+    /// The hashes of an enum's labels, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    labels: Vec<i32>,
+}
+
+/// One row for each column. It takes no locks on the tables, so it never waits for an `ALTER TABLE`.
+const QUERY: &str = "
+    WITH RECURSIVE tree (root, part) AS (
+        SELECT given, given FROM unnest($1::oid[]) given
+        UNION ALL
+        SELECT root, c.oid FROM tree JOIN pg_inherits i ON i.inhparent = part
+            JOIN pg_class c ON c.oid = i.inhrelid AND c.relispartition),
+    tables AS MATERIALIZED (
+        SELECT c.oid, c.relnatts, files.storage, files.parts,
+            (i.indkey::int2[])[0:i.indnkeyatts - 1] AS key,
+            coalesce((SELECT k.oid FROM pg_constraint k
+                WHERE k.conrelid = c.oid AND k.contype = 'p' AND c.relreplident = 'f'), 0::oid) AS pk
+        FROM (SELECT root, array_agg(part) AS parts,
+                    hashtext(string_agg(p.relfilenode::text, ',' ORDER BY part)) AS storage
+                FROM tree JOIN pg_class p ON p.oid = part GROUP BY root) files
+            JOIN pg_class c ON c.oid = files.root
+            LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
+                AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END)
+    SELECT c.oid, c.relnatts, c.storage, c.key, c.pk, a.attnum, a.attname::text, a.atttypid,
+        format_type(a.atttypid, a.atttypmod), nullif(greatest(a.atttypmod, t.typtypmod), -1),
+        a.attgenerated <> '',
+        coalesce((SELECT -d.oid::int8 FROM pg_attrdef d
+            WHERE (d.adrelid, d.adnum) = (a.attrelid, a.attnum)), a.xmin::text::int8),
+        a.atthasmissing OR (cardinality(c.parts) > 1 AND EXISTS (SELECT FROM pg_attribute p
+            WHERE p.attrelid = ANY(c.parts) AND p.attname = a.attname AND p.atthasmissing)),
+        ARRAY(SELECT hashtext(e.enumlabel::text) FROM pg_enum e
+            WHERE e.enumtypid IN (t.oid, t.typelem, t.typbasetype) ORDER BY e.oid)
+    FROM tables c
+        JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
+        JOIN pg_type t ON t.oid = a.atttypid
+    ORDER BY c.oid, a.attnum";
+
+impl Definition {
+    /// The definitions of those tables that exist, by OID.
+    pub(super) async fn load(client: &Client, oids: &[u32]) -> Result<BTreeMap<u32, Self>, Error> {
+        let rows = client.query(QUERY, &[&oids]).await.or_cannot("read the catalog")?;
+        let mut type_oids: Vec<u32> = rows.iter().map(|row| row.get(7)).collect();
+        type_oids.sort_unstable();
+        type_oids.dedup();
+        let formats = catalog::types(client, &type_oids).await?;
+        let mut definitions = BTreeMap::new();
+        for row in rows {
+            let definition = definitions.entry(row.get(0)).or_insert_with(|| Self {
+                table: row.get(0),
+                last_number: row.get(1),
+                storage: row.get(2),
+                key: row.get::<_, Option<_>>(3).unwrap_or_default(),
+                key_constraint: row.get(4),
+                ..Self::default()
+            });
+            if row.get(10) {
+                definition.generated.push(row.get(6));
+                continue;
+            }
+            let type_oid = row.get(7);
+            let (format, _) = formats[type_oids.partition_point(|oid| *oid < type_oid)];
+            let kind = ColumnType { postgres: row.get(8), iceberg: format.iceberg(row.get(9)) };
+            definition.columns.push(Attribute {
+                column: SourceColumn { number: row.get(5), name: row.get(6), kind },
+                type_oid,
+                version: row.get(11),
+                is_backfilled: row.get(12),
+                labels: row.get(13),
+            });
+        }
+        Ok(definitions)
+    }
+
+    /// The tables with a column that was altered since the slot last moved on, each with one such
+    /// column. That is all that can be known where an earlier release has stored no definition.
+    pub(super) async fn recently_altered(
+        client: &Client,
+        slot: &str,
+        oids: &[u32],
+    ) -> Result<BTreeMap<u32, String>, Error> {
+        // A column that is as old as the table's row type has not been altered.
+        const QUERY: &str = "
+            SELECT a.attrelid, CASE WHEN a.attisdropped THEN a.attnum::text ELSE a.attname::text END
+            FROM pg_attribute a JOIN pg_replication_slots s ON s.slot_name = $1
+                JOIN pg_type t ON t.typrelid = a.attrelid
+            WHERE a.attrelid = ANY($2) AND a.attnum > 0 AND NOT a.xmin = t.xmin
+                AND age(a.xmin) BETWEEN 0 AND age(s.catalog_xmin)";
+        let rows = client.query(QUERY, &[&slot, &oids]).await.or_cannot("read the catalog")?;
+        let mut altered = BTreeMap::new();
+        altered.extend(rows.iter().map(|row| (row.get::<_, u32>(0), row.get::<_, String>(1))));
+        Ok(altered)
+    }
+
+    pub(super) fn description(&self) -> Description {
+        let columns = self.columns.iter().map(|attribute| attribute.column.clone()).collect();
+        Description { columns, key: self.key_names() }
+    }
+
+    pub(super) fn key_names(&self) -> Vec<String> {
+        let name = |number: &i16| Some(self.numbered(*number)?.column.name.clone());
+        self.key.iter().filter_map(name).collect()
+    }
+
+    fn numbered(&self, number: i16) -> Option<&Attribute> {
+        self.columns.iter().find(|attribute| attribute.column.number == number)
+    }
+
+    /// The column that the stream describes in this way.
+    pub(super) fn column_like(&self, sent: &ColumnInfo) -> Option<&SourceColumn> {
+        self.columns.iter().find(|own| own.is_like(sent)).map(|own| &own.column)
+    }
+
+    /// Why rows that were published under `old` may now be wrong. A column's name is `is_former` if an
+    /// earlier column has had it, so that copies may have other values there.
+    pub(super) fn alteration_since(
+        &self,
+        old: &Self,
+        is_former: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        let is_rewritten = self.storage != old.storage;
+        for before in &old.columns {
+            let name = &before.column.name;
+            let Some(now) = self.numbered(before.column.number) else {
+                return Some(format!("column {name} was dropped"));
+            };
+            if now.column.name != *name {
+                return Some(format!("column {name} was renamed to {}", now.column.name));
+            }
+            if !now.holds_values_of(before) {
+                return Some(format!("column {name} is now {}", now.column.kind.postgres));
+            }
+            if is_rewritten && now.version != before.version {
+                return Some(format!("the values of column {name} were rewritten"));
+            }
+            if !now.labels.starts_with(&before.labels) {
+                return Some(format!("a value of column {name} was renamed"));
+            }
+        }
+        for added in self.columns.iter().filter(|now| old.numbered(now.column.number).is_none()) {
+            let SourceColumn { number, name, .. } = &added.column;
+            if is_former(name) {
+                return Some(format!("column {name} was added again"));
+            }
+            // A volatile default rewrites the table. An older number was a generated column's.
+            if added.is_backfilled || is_rewritten || *number <= old.last_number {
+                return Some(format!("column {name} was added, and older rows may have values"));
+            }
+        }
+        let is_new_key = self.key != old.key
+            || (self.key_constraint != old.key_constraint
+                && self.key_constraint.min(old.key_constraint) != 0);
+        is_new_key.then(|| format!("the key is now ({})", self.key_names().join(", ")))
+    }
+
+    /// How the columns that the stream describes differ from these. It may lack the newest ones.
+    pub(super) fn misfit(&self, sent: &[ColumnInfo], has_full_identity: bool) -> Option<String> {
+        let mut own = self.columns.iter();
+        for column in
+            sent.iter().filter(|sent| !self.generated.iter().any(|own| *own == *sent.name))
+        {
+            let name = &column.name;
+            let Some(own) = own.next().filter(|own| own.is_like(column)) else {
+                return Some(format!("some changes were made with another column {name}"));
+            };
+            if !has_full_identity && column.is_key() != self.key.contains(&own.column.number) {
+                return Some(format!("column {name} has joined or left the key for some changes"));
+            }
+        }
+        None
+    }
+}
+
+impl Attribute {
+    fn is_like(&self, sent: &ColumnInfo) -> bool {
+        self.column.name == *sent.name && as_text(self.type_oid) == as_text(sent.type_id)
+    }
+
+    /// Whether a value of the old type has the same text in this one, and a copy that still has the old
+    /// type would refuse a new value rather than round it.
+    fn holds_values_of(&self, old: &Self) -> bool {
+        fn scale(attribute: &Attribute) -> Option<&str> {
+            let sizes = attribute.column.kind.postgres.strip_prefix("numeric(")?;
+            Some(sizes.split_once(',')?.1)
+        }
+        let (kind, old_kind) = (&self.column.kind, &old.column.kind);
+        // The name of a type may change, or depend on the search path.
+        let sizes =
+            |kind: &ColumnType| kind.postgres.split_once('(').map(|(_, end)| end.to_owned());
+        as_text(self.type_oid) == as_text(old.type_oid)
+            && (sizes(kind) == sizes(old_kind)
+                || as_text(self.type_oid) == Type::TEXT.oid()
+                || (scale(self).is_some()
+                    && scale(self) == scale(old)
+                    && kind.iceberg.contains("decimal") == old_kind.iceberg.contains("decimal")))
+    }
+}
+
+/// `varchar` becomes `text` without any change to its values.
+fn as_text(type_oid: u32) -> u32 {
+    if type_oid == Type::VARCHAR.oid() { Type::TEXT.oid() } else { type_oid }
+}

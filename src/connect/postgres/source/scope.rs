@@ -1,0 +1,104 @@
+//! What the snapshot and the stream need of their source, and how both describe a table.
+
+use super::alterations::OnAlter;
+use super::definition::Definition;
+use super::events::{Identity, Layout};
+use super::position::Position;
+use super::subjects::Subjects;
+use crate::connect::columns::Description;
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog::Table;
+use crate::connect::postgres::database::Connection;
+use crate::limits::postgres as limits;
+use pg_walstream::ColumnInfo;
+use std::sync::Arc;
+
+pub(super) struct Scope {
+    pub(super) connection: Arc<Connection>,
+    pub(super) identity: Identity,
+    pub(super) tables: Vec<Table>,
+    pub(super) tombstones: bool,
+    pub(super) on_alter: OnAlter,
+    /// `None` unless the source registers schemas.
+    pub(super) subjects: Option<Subjects>,
+    /// Whether jq replaces the events, which then need not have the table's columns.
+    pub(super) transforms: bool,
+}
+
+impl Scope {
+    pub(super) fn table(&self, oid: u32) -> &Table {
+        let table = self.tables.iter().find(|table| table.oid == oid);
+        table.expect("invariant: the position names only the source's tables")
+    }
+
+    /// Compares the published tables with the catalog. Returns why some have become stale.
+    pub(super) async fn review(&self, position: &mut Position) -> Result<Vec<String>, Error> {
+        let mut oids: Vec<u32> = self.tables.iter().map(|table| table.oid).collect();
+        oids.retain(|oid| position.has_started(*oid));
+        let definitions = Definition::load(&self.connection, &oids).await?;
+        oids.retain(|oid| position.alterations.definition(&self.table(*oid).label()).is_none());
+        let mut altered = std::collections::BTreeMap::new();
+        if !oids.is_empty() {
+            altered = Definition::recently_altered(&self.connection, &position.slot, &oids).await?;
+        }
+        let mut causes = Vec::new();
+        for (oid, now) in &definitions {
+            let label = self.table(*oid).label();
+            causes.extend(if oids.contains(oid) {
+                let column = altered.get(oid).map(String::as_str);
+                position.alterations.inherit(&label, now, column, self.on_alter)?
+            } else {
+                position.alterations.review(&label, now, self.on_alter)?
+            });
+        }
+        Ok(causes)
+    }
+
+    /// Compares a table with the catalog, and with the columns that the stream has `sent` for its next
+    /// changes. Returns the cause if it has become stale.
+    pub(super) async fn review_sent(
+        &self,
+        position: &mut Position,
+        oid: u32,
+        sent: &[ColumnInfo],
+        has_full_identity: bool,
+    ) -> Result<Option<String>, Error> {
+        let (label, alterations) = (self.table(oid).label(), &mut position.alterations);
+        for attempt in 0..limits::CATALOG_ATTEMPTS {
+            if alterations.is_stale(&label) {
+                return Ok(None);
+            }
+            if attempt > 0 {
+                tokio::time::sleep(limits::CATALOG_PAUSE).await;
+            }
+            let Some(now) = Definition::load(&self.connection, &[oid]).await?.remove(&oid) else {
+                break;
+            };
+            let cause = alterations.review(&label, &now, self.on_alter)?;
+            if cause.is_some() || now.misfit(sent, has_full_identity).is_none() {
+                return Ok(cause);
+            }
+        }
+        alterations.review_sent(&label, sent, has_full_identity, self.on_alter)
+    }
+
+    /// Gives the events of the table `label` their schema, and what sinks must know of its alterations.
+    pub(super) async fn describe(
+        &self,
+        layout: &mut Layout,
+        label: &str,
+        table: Description,
+        position: &Position,
+        is_copy: bool,
+    ) -> Result<(), Error> {
+        if let Some(subjects) = &self.subjects {
+            layout.set_schema(subjects.register(label, &table).await?);
+        }
+        if position.alterations.is_stale(label) {
+            layout.supersede();
+        } else if let Some(past) = position.alterations.history(label) {
+            layout.announce(past, (!self.transforms).then_some(table), is_copy);
+        }
+        Ok(())
+    }
+}

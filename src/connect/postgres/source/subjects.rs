@@ -1,0 +1,59 @@
+//! Registers the schemas of a source's events.
+
+use crate::connect::columns::Description;
+use crate::connect::connector::Context;
+use crate::connect::error::Error;
+use crate::connect::pipeline::{TABLE_PLACEHOLDER, topic_part};
+use crate::schema::{Format, Source};
+use crate::schema_client::{Config, Registry, optional};
+
+/// The subjects of a pipeline's tables.
+pub(super) struct Subjects {
+    registry: Registry,
+    topic: String,
+    has_one_table: bool,
+}
+
+impl Subjects {
+    /// `None` outside a run.
+    pub(super) fn new(context: &Context, tables: usize) -> Option<Self> {
+        let registry = context.registry.clone()?;
+        Some(Self { registry, topic: context.sink_topic.clone()?, has_one_table: tables == 1 })
+    }
+
+    /// As with Confluent's `TopicNameStrategy`, or its `TopicRecordNameStrategy` if tables share a topic.
+    fn name(&self, label: &str) -> String {
+        let part = topic_part(label);
+        match self.topic.contains(TABLE_PLACEHOLDER) || self.has_one_table {
+            true => format!("{}-value", self.topic.replace(TABLE_PLACEHOLDER, &part)),
+            false => format!("{}-{part}", self.topic),
+        }
+    }
+
+    /// Returns the id of the schema for events of the table `label`.
+    pub(super) async fn register(&self, label: &str, table: &Description) -> Result<i32, Error> {
+        let (registry, subject) = (&self.registry, self.name(label));
+        let text = table.event_schema(label).into();
+        let source = Source { format: Format::Json, text, references: Vec::new() };
+        // The database has made its change already, so a new subject accepts every version.
+        if optional(registry.versions(&subject, true).await)?.is_none()
+            && !registry.config(Some(&subject)).await?.contains_key("compatibility")
+        {
+            let config = Config::from_iter([("compatibility".to_owned(), "NONE".into())]);
+            match registry.set_config(Some(&subject), &config).await {
+                Err(error) if error.is_forbidden() => purlin_base::warn!(
+                    "cannot set the compatibility of subject {subject:?} to NONE: {error}; the \
+                     pipeline will stop at a change of columns that the registry refuses"
+                ),
+                result => result?,
+            }
+        }
+        registry.register(&subject, &source, false).await.map_err(|error| match error.code() {
+            Some(409 | 40900..=40999) => Error::Fatal(format!(
+                "subject {subject:?} refuses the columns of table {label}: {error}; to accept \
+                 them, run: purlin schema compatibility {subject} --set none"
+            )),
+            _ => error.into(),
+        })
+    }
+}

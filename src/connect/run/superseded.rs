@@ -1,0 +1,145 @@
+//! Leaves out the events that a new copy of their table replaces.
+//!
+//! After `ALTER TABLE`, a topic has events with both the old and the new columns, and a copy can fit
+//! only one kind. The source then truncates the table in every partition, and sends it again. So a
+//! record that a sink refuses does not matter if such a truncation follows it in its partition.
+
+use super::{Attempt, best_effort, reader};
+use crate::client::{Consumer, ConsumerOptions, StartAt};
+use crate::connect::columns::{Alteration, SUPERSEDED_HEADER};
+use crate::connect::connector::WriteError;
+use crate::connect::error::Error;
+use crate::connect::events::{TABLE_HEADER, is_truncation_copy};
+use crate::connect::record::{Origin, Record};
+use crate::connect::steps::Steps;
+use crate::limits::connect as limits;
+use crate::types::Offset;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// What a sink knows of the copies that lie ahead of it.
+pub(super) struct Superseded {
+    /// False for a sink that keeps every event.
+    is_enabled: bool,
+    partitions: BTreeMap<(Arc<str>, i32), Lookahead>,
+}
+
+#[derive(Default)]
+struct Lookahead {
+    /// The partition has been searched up to this offset.
+    searched: i64,
+    /// For each source table, the offset before which its records are superseded.
+    tables: BTreeMap<Vec<u8>, i64>,
+}
+
+impl Superseded {
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, partitions: BTreeMap::new() }
+    }
+
+    /// Removes the records that are known to be superseded. A marked tombstone stays unless the sink
+    /// refuses it, because a transform may drop the truncation.
+    pub(super) fn remove_from(&self, records: &mut Vec<Record>) {
+        if self.is_enabled {
+            records.retain(|record| {
+                !(self.covers(record) || (record.value.is_some() && is_marked(record)))
+            });
+        }
+    }
+
+    /// Whether a record that `error` names is superseded, so that the write is to be repeated.
+    pub(super) async fn excuses(
+        &mut self,
+        attempt: &Attempt<'_>,
+        records: &[Record],
+        error: &WriteError,
+    ) -> Result<bool, Error> {
+        let refused = match error {
+            WriteError::Rejected(bad) if self.is_enabled => {
+                bad.iter().map(|(index, _)| *index).collect()
+            }
+            WriteError::Stopped(index, _) if self.is_enabled => vec![*index],
+            _ => Vec::new(),
+        };
+        for record in refused.into_iter().filter_map(|index| records.get(index)) {
+            let (Origin::Topic { topic, partition, offset }, Some(table)) =
+                (&record.origin, table_of(record))
+            else {
+                continue;
+            };
+            let ahead = self.partitions.entry((topic.clone(), *partition)).or_default();
+            if *offset >= ahead.searched {
+                Box::pin(ahead.search(attempt, topic, *partition, *offset + 1)).await?;
+            }
+            if is_marked(record) {
+                let end = ahead.tables.entry(table.to_vec()).or_default();
+                *end = (*offset + 1).max(*end);
+            }
+            if self.covers(record) {
+                purlin_base::info!(
+                    table = ?String::from_utf8_lossy(table),
+                    "{} does not fit; skipping to the table's new copy",
+                    record.origin
+                );
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn covers(&self, record: &Record) -> bool {
+        let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
+        !self.partitions.is_empty()
+            && (self.partitions.get(&(topic.clone(), *partition)))
+                .and_then(|ahead| ahead.tables.get(table_of(record)?))
+                .is_some_and(|end| offset < end)
+    }
+}
+
+impl Lookahead {
+    /// Reads the partition from `start` to its end. A truncation counts only if the sink would get it.
+    async fn search(
+        &mut self,
+        attempt: &Attempt<'_>,
+        topic: &str,
+        partition: i32,
+        start: i64,
+    ) -> Result<(), Error> {
+        let ends = reader::find_ends(attempt.cluster, topic, partition as usize + 1).await?;
+        let end = ends.get(&(topic.to_owned(), partition)).copied();
+        let Some(end) = end.filter(|end| end.0 > start) else { return Ok(()) };
+        let options =
+            ConsumerOptions { fetch_bytes_max: limits::FETCH_BYTES, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(attempt.cluster.clone(), options);
+        consumer.assign(topic, &[partition], StartAt::Offset(Offset(start))).await?;
+        consumer.stop_at(topic, partition, end);
+        let mut steps = Steps::open(&attempt.runner.pipeline, attempt.cluster).await?;
+        // An open transaction may hide the end.
+        while let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten() {
+            let mut input = VecDeque::new();
+            reader::append(&mut input, batch)?;
+            input.retain(|record| Alteration::is_in(record) && is_truncation_copy(record));
+            while !input.is_empty() {
+                for record in steps.process(&mut input).await? {
+                    if let (Origin::Topic { offset, .. }, Some(table)) =
+                        (&record.origin, table_of(&record))
+                        && record.fault.is_none()
+                        && is_truncation_copy(&record)
+                    {
+                        self.tables.insert(table.to_vec(), *offset);
+                    }
+                }
+            }
+        }
+        self.searched = end.0;
+        Ok(())
+    }
+}
+
+fn table_of(record: &Record) -> Option<&[u8]> {
+    record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
+}
+
+fn is_marked(record: &Record) -> bool {
+    record.headers.iter().any(|header| header.key == SUPERSEDED_HEADER)
+}

@@ -1,0 +1,144 @@
+//! Follows an `ALTER TABLE` in the source of an upsert table. Pure.
+//!
+//! The source then truncates the table, and sends it again. No row outlasts that, so any column can go.
+//! What the settings declare is the user's to change: the pipeline stops, and says how.
+
+use super::options::Options;
+use crate::types::{Field, Reserved, Schema, Type};
+use purlin_connect::connect::Record;
+use purlin_connect::connect::columns::Alteration;
+use purlin_connect::connect::events::{Event, Object, Place};
+
+/// What the table tells about the truncations in a write.
+#[derive(Clone, Copy)]
+pub(super) struct Standing<'a> {
+    /// Whether an applied truncation covers a record, which is then dropped.
+    pub(super) is_obsolete: &'a (dyn Fn(&Record) -> bool + Sync),
+    /// Whether rows of other writers outlast a truncation, and so need their columns.
+    pub(super) is_shared: bool,
+}
+
+impl Standing<'_> {
+    /// Of a table without a past.
+    pub(super) const NEW: Self = Self { is_obsolete: &|_| false, is_shared: false };
+}
+
+/// The truncation after which a table has new columns.
+pub(super) struct Reload<'a> {
+    pub(super) index: usize,
+    pub(super) alteration: Alteration,
+    place: Place<'a>,
+}
+
+impl<'a> Reload<'a> {
+    /// The latest of the `truncations` among `records` that is still to be applied.
+    pub(super) fn latest(
+        records: &'a [Record],
+        truncations: Vec<(usize, Alteration)>,
+        standing: Standing<'_>,
+    ) -> Option<Self> {
+        let reloads = truncations.into_iter().filter_map(|(index, alteration)| {
+            let place = place_of(&records[index])?;
+            (!(standing.is_obsolete)(&records[index])).then_some(Self { index, alteration, place })
+        });
+        reloads.reduce(|latest, next| {
+            let is_later = next.place.generation != latest.place.generation
+                || next.place.sequence > latest.place.sequence;
+            if is_later { next } else { latest }
+        })
+    }
+
+    /// Whether it removes what the record at `index` writes.
+    pub(super) fn covers(&self, index: usize, record: &Record) -> bool {
+        match place_of(record).filter(|place| place.generation == self.place.generation) {
+            Some(place) => place.sequence < self.place.sequence,
+            None => index < self.index,
+        }
+    }
+}
+
+fn place_of(record: &Record) -> Option<Place<'_>> {
+    Event::of(&Object::parse(record.value.as_deref()?).ok()?).ok()??.place
+}
+
+/// The names of the columns that values fill.
+pub(super) fn filled(fields: &[Field]) -> Vec<&str> {
+    let names = fields.iter().map(|field| field.name.as_str());
+    names.filter(|name| Reserved::named(name).is_none()).collect()
+}
+
+/// Fails if the settings keep the table from following. The columns of `table` follow by themselves
+/// if a schema describes the source. `row` is `None` for a truncation.
+pub(super) fn check(
+    options: &Options,
+    table: Option<&Schema>,
+    is_described: bool,
+    alteration: &Alteration,
+    row: Option<&Object<'_>>,
+) -> Result<(), String> {
+    let declared = |name: &str| options.columns.iter().find(|field| field.name == name);
+    let stored = table.filter(|_| !is_described).map_or(&[][..], |schema| &schema.fields);
+    let column = |name: &str| declared(name).or(stored.iter().find(|field| field.has_name(name)));
+    let declaration = |name: &str| match alteration.table.as_ref().and_then(|all| all.column(name))
+    {
+        Some(column) => format!("{name} = {:?}", column.kind.iceberg),
+        None => name.to_owned(),
+    };
+    let (mut steps, mut needs_new_table) = (Vec::new(), false);
+    for (old, new) in alteration.gone_from(&filled(&options.columns)) {
+        match new {
+            _ if row.is_some_and(|row| row.get(&old).is_some()) => {}
+            Some(new) if declared(&old).is_some() => steps.push(format!(
+                "column {old} was renamed to {new}, so replace it in `columns` with {}",
+                declaration(&new)
+            )),
+            Some(new) if column(&old).is_some() && column(&new).is_none() => steps.push(format!(
+                "column {old} was renamed to {new}, so add {} to `columns`",
+                declaration(&new)
+            )),
+            None if declared(&old).is_some() => {
+                steps.push(format!("column {old} is gone, so remove it from `columns`"));
+            }
+            _ => {}
+        }
+    }
+    for (name, retyping) in &alteration.retyped {
+        let (Some(Field { kind, .. }), Ok(new)) =
+            (column(name), retyping.to.iceberg.parse::<Type>())
+        else {
+            continue;
+        };
+        // A type that the source's column has never had is the user's choice.
+        let is_old = retyping.from.iter().any(|old| old.iceberg.parse().as_ref() == Ok(kind));
+        if is_old && !kind.can_hold(&new) {
+            needs_new_table |= !new.can_hold(kind);
+            steps.push(format!(
+                "column {name} is now {}, so declare {name} = \"{new}\" in `columns`",
+                retyping.to.postgres
+            ));
+        }
+    }
+    // For a table without a key, the user has chosen one.
+    if let Some(key) = alteration.table.as_ref().map(|table| &table.key)
+        && !key.is_empty()
+        && !options.key.is_empty()
+        && (key.len() != options.key.len() || key.iter().any(|part| !options.key.contains(part)))
+    {
+        let mut step = format!("the key is now ({}), so set key = {key:?}", key.join(", "));
+        for part in key.iter().filter(|part| !is_described && declared(part).is_none()) {
+            step.push_str(&format!(", with {} in `columns`", declaration(part)));
+        }
+        steps.push(step);
+        // A pipeline does not start on a table that lacks a column of its key.
+        needs_new_table |=
+            table.is_some_and(|table| key.iter().any(|part| table.named(part).is_none()));
+    }
+    if steps.is_empty() {
+        return Ok(());
+    }
+    let last = match needs_new_table {
+        true => "then write to a new table, which gets all rows",
+        false => "the next run then replaces the table's rows",
+    };
+    Err(format!("the source table was altered: {}; {last}", steps.join("; ")))
+}

@@ -1,0 +1,47 @@
+//! The changes of a schema that are safe only while all rows are being replaced.
+
+use super::evolution::can_unite;
+use super::{Field, Schema, Wanted};
+
+impl Schema {
+    /// This schema without the columns that are `gone`, and without those that `wanted` describes
+    /// with a type they cannot take. Evolution adds those again, under new ids.
+    pub(crate) fn cleared_for(&self, wanted: &Wanted, gone: &[&str]) -> Self {
+        let is_kept =
+            |field: &Field| match wanted.fields().iter().find(|new| new.name == field.name) {
+                Some(new) => !wanted.is_described() || can_unite(field, new),
+                None => !gone.contains(&field.name.as_str()),
+            };
+        let mut cleared = self.clone();
+        cleared.fields.retain(is_kept);
+        let fields = &cleared.fields;
+        cleared.identifier_field_ids.retain(|id| fields.iter().any(|field| field.id == *id));
+        cleared
+    }
+
+    /// Puts the columns of `wanted` first, in its order.
+    pub(crate) fn sort_like(&mut self, wanted: &Wanted) {
+        let place =
+            |field: &Field| wanted.fields().iter().position(|new| field.has_name(&new.name));
+        self.fields.sort_by_key(|field| place(field).unwrap_or(usize::MAX));
+    }
+
+    /// Makes these columns the identifier fields, which Iceberg wants to be required.
+    pub(crate) fn set_key(&mut self, names: &[String]) {
+        let former = std::mem::take(&mut self.identifier_field_ids);
+        for field in &mut self.fields {
+            if names.iter().any(|name| field.has_name(name)) {
+                field.required = true;
+                self.identifier_field_ids.push(field.id);
+            } else if former.contains(&field.id) {
+                field.required = false;
+            }
+        }
+    }
+
+    /// The names of the identifier fields.
+    pub(crate) fn key(&self) -> Vec<String> {
+        let fields = self.identifier_field_ids.iter().filter_map(|id| self.field(*id));
+        fields.map(|field| field.name.clone()).collect()
+    }
+}

@@ -1,0 +1,420 @@
+"""After ALTER TABLE in the source, a copy equals it, or stops with advice that works."""
+
+import contextlib
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+from lakes import places
+from postgres import Postgres
+from purlin_cluster import Cluster, eventually
+from sinks import follow_page
+
+STOCK = """CREATE TABLE {t} (id int PRIMARY KEY, item varchar(10), price numeric(8,2), note text);
+    INSERT INTO {t} SELECT n, 'item' || n, n * 1.25, 'note' || n FROM generate_series(1, 9) n;"""
+COLUMNS = 'columns = { id = "int", item = "string", price = "decimal(8,2)", note = "string" }'
+KEY = 'key = ["id"]'
+DECODE = "[decode]"
+
+# Each with what the stop of a copy with the old columns names.
+ALTERATIONS = {
+    "renamed": (
+        "ALTER TABLE {t} RENAME price TO unit_price; UPDATE {t} SET item = 'tea' WHERE id = 1; INSERT INTO {t} VALUES (10, 'urn', 250)",
+        "column price was renamed to unit_price",
+    ),
+    "widened": (
+        """DELETE FROM {t} WHERE id = 9; ALTER TABLE {t} DROP CONSTRAINT {t}_pkey, ADD PRIMARY KEY (id, item);
+        INSERT INTO {t} VALUES (1, 'other'); UPDATE {t} SET price = 0 WHERE id < 5; DELETE FROM {t} WHERE id = 2""",
+        "the key is now (id, item)",
+    ),
+    "narrowed": (
+        "ALTER TABLE {t} DROP id; INSERT INTO {t} VALUES ('keyless'); ALTER TABLE {t} ADD PRIMARY KEY (item); DELETE FROM {t} WHERE price > 9",
+        "column id is gone",
+    ),
+    "tenanted": (
+        """ALTER TABLE {t} ADD tenant text NOT NULL DEFAULT 'a', DROP CONSTRAINT {t}_pkey, ADD PRIMARY KEY (tenant, id);
+        INSERT INTO {t} (id, tenant) VALUES (1, 'b'), (2, 'b'); DELETE FROM {t} WHERE id = 2 AND tenant = 'a'""",
+        "the key is now (tenant, id)",
+    ),
+    "key_retyped": ("DELETE FROM {t} WHERE id > 5; ALTER TABLE {t} ALTER id TYPE text USING id + 4", "column id is now text"),
+    "key_renamed": ("ALTER TABLE {t} RENAME id TO no; DELETE FROM {t} WHERE no = 3", "column id was renamed to no"),
+    "dropped": ("ALTER TABLE {t} DROP note", "column note is gone"),
+    "readded": ("ALTER TABLE {t} DROP note, ADD note text; UPDATE {t} SET note = 'new' WHERE id = 1", ""),
+    "readded_finer": ("ALTER TABLE {t} DROP price, ADD price numeric(10,4) DEFAULT 0.1234", "column price is now numeric(10,4)"),
+    "swapped": ("ALTER TABLE {t} RENAME item TO x; ALTER TABLE {t} RENAME note TO item; ALTER TABLE {t} RENAME x TO note", ""),
+    "swapped_back": (
+        "ALTER TABLE {t} RENAME item TO x; ALTER TABLE {t} RENAME note TO item; ALTER TABLE {t} RENAME x TO note; UPDATE {t} SET price = 1;"
+        "ALTER TABLE {t} RENAME item TO x; ALTER TABLE {t} RENAME note TO item; ALTER TABLE {t} RENAME x TO note",
+        "",
+    ),
+    "defaulted": ("ALTER TABLE {t} ADD stock int DEFAULT 7; ALTER TABLE {t} ALTER stock DROP DEFAULT", "new column stock"),
+    "numbered": ("ALTER TABLE {t} ADD serial_no serial", "new column serial_no"),
+    "rescaled": ("ALTER TABLE {t} ALTER price TYPE numeric(10,4); UPDATE {t} SET price = 0.1234 WHERE id = 1", "column price is now numeric(10,4)"),
+    "retyped": ("ALTER TABLE {t} ALTER note TYPE int USING length(note) + id; INSERT INTO {t} VALUES (10, 'a', 1, 5)", "column note is now integer"),
+    "recomputed": ("ALTER TABLE {t} ALTER price TYPE numeric(8,2) USING price * 2", ""),
+    "replaced": (
+        "DROP TABLE {t}; CREATE TABLE {t} (id int PRIMARY KEY, item varchar(10), cost int); INSERT INTO {t} VALUES (1, 'a', 2)",
+        "column price is gone",
+    ),
+}
+
+
+class Shop:
+    """A source database and a copy, with a pipeline that captures each table in a topic of three partitions."""
+
+    def __init__(self, cluster: Cluster, readers, postgres: Postgres, name: str, folder: Path) -> None:
+        self.cluster, self.readers, self.name, self.folder = cluster, readers, name, folder
+        self.source, self.copy = (postgres.database(f"{name}_{role}") for role in ("source", "copy"))
+        self.tables: list[str] = []
+
+    def create(self, tables, settings: str = "", script: str = STOCK) -> None:
+        self.tables = list(tables)
+        for table in self.tables:
+            self.source.sql(script.format(t=table))
+            self.copy.sql(script.format(t=table) + f"DELETE FROM {table};")
+        self.configure(settings)
+        self.run("capture")
+
+    def configure(self, settings: str = "") -> None:
+        self.write("capture", f'type = "postgres"\nurl = "{self.source.url}"\ntables = {self.tables}\n{settings}',
+                   f'type = "topic"\ntopic = "{self.name}.{{table}}"\npartitions = 3')
+
+    def write(self, role: str, source: str, sink: str) -> None:
+        (self.folder / role).write_text(f'name = "{self.name}-{role}"\ncommit_interval = "100ms"\n[source]\n{source}\n[sink]\n{sink}\n')
+
+    def topic(self, table: str) -> str:
+        return f"{self.name}.public.{table}"
+
+    def add_sink(self, role: str, sink: str, tables=()) -> None:
+        self.write(role, f'type = "topic"\ntopics = {[self.topic(table) for table in tables or self.tables]}', sink)
+
+    def add_mirror(self, more: str = "") -> None:
+        self.add_sink("mirror", f'type = "postgres"\nurl = "{self.copy.url}"\ntables = {self.tables}\n{more}')
+
+    def add_lake(self, more: str = DECODE, tables=(), role: str = "lake") -> None:
+        self.add_sink(role, f'type = "iceberg"\nurl = "{self.folder.as_uri()}/tables/{{table}}"\nmode = "upsert"\n{more}', tables)
+
+    def run(self, role: str, status: int | None = 0):
+        return self.cluster.run("connect", "run", self.folder / role, "--exit-at-end", status=status)
+
+    def spawn(self, role: str):
+        return self.cluster.spawn("connect", "run", self.folder / role)
+
+    def alter(self, script: str) -> str:
+        self.source.sql("".join(f"{script.format(t=table)};" for table in self.tables))
+        return self.run("capture").stderr
+
+    def mirror_with_advice(self) -> str:
+        """Runs the statements that the PostgreSQL sink asks for until it ends well, and returns its errors."""
+        errors = ""
+        while (done := self.run("mirror", None)).returncode:
+            advice = re.search(r"once you run: (.*;)", done.stderr)
+            assert advice and advice[1] not in errors, done.stderr
+            errors += done.stderr
+            self.copy.sql(advice[1])
+        return errors
+
+    def lake_with_advice(self, table: str, columns: dict[str, str], key: list[str], role: str = "lake") -> str:
+        """Edits `columns` and `key` as the Iceberg sink asks until it ends well, and returns its errors."""
+        errors = ""
+        while True:
+            declared = ", ".join(f'{name} = "{kind}"' for name, kind in columns.items())
+            self.add_lake(f"key = {json.dumps(key)}\ncolumns = {{ {declared} }}", [table], role)
+            if not (done := self.run(role, None)).returncode:
+                return errors
+            advice = re.search(r"the source table was altered: (.*)", done.stderr)
+            assert advice and advice[1] not in errors, done.stderr
+            errors += done.stderr
+            for name in re.findall(r"column (\w+) (?:is gone|was renamed)", advice[1]):
+                columns.pop(name, None)
+            columns.update(re.findall(r'(\w+) = "(.*?)"', advice[1]))
+            if new_key := re.search(r"set key = (\[.*?\])", advice[1]):
+                key[:] = json.loads(new_key[1])
+            if "new table" in advice[1]:
+                shutil.rmtree(self.folder / "tables" / table)
+
+    def rows(self, database: Postgres, table: str):
+        return json.loads(database.sql(f"SELECT coalesce(json_agg({table}), '[]') FROM {table}"), parse_float=str)
+
+    def assert_mirrored(self) -> None:
+        for table in self.tables:
+            found, expected = (sorted(json.dumps(row, sort_keys=True) for row in self.rows(side, table)) for side in (self.copy, self.source))
+            assert found == expected, table
+
+    def assert_in_lake(self, *tables: str, reader: str = "duckdb", only=None) -> None:
+        """With `only`, just these columns are declared."""
+        for table in tables or self.tables:
+            path, rows = self.folder / "tables" / table, self.rows(self.source, table)
+            columns = [name for name in self.readers.load(path).schema().column_names if not name.startswith("_") and "." not in name]
+            assert not rows or (sorted(columns) == sorted(only or rows[0]) and set(columns) <= set(rows[0])), table
+            assert getattr(self.readers, reader)(path, columns=columns) == self.readers.normal(path, rows, columns), table
+
+    def truncations(self, table: str) -> int:
+        return sum("truncate" in str(record["key"]) for record in self.cluster.consume(self.topic(table))) // 3
+
+
+@pytest.fixture
+def shop(single, readers, postgres, name, tmp_path):
+    shop = Shop(single, readers, postgres, name, tmp_path)
+    yield shop
+    if (tmp_path / "capture").exists():
+        single.run("connect", "delete", tmp_path / "capture", "--force")
+
+
+def alter_each(shop: Shop) -> None:
+    shop.source.sql("".join(f"{script.format(t=table)};" for table, (script, _) in ALTERATIONS.items()))
+    shop.run("capture")
+
+
+def test_a_postgresql_copy_follows_every_alteration_with_its_own_advice(shop):
+    shop.create(ALTERATIONS)
+    shop.add_mirror()
+    shop.run("mirror")
+    alter_each(shop)
+    errors = shop.mirror_with_advice()
+    shop.assert_mirrored()
+    for table, (_, cause) in ALTERATIONS.items():
+        assert not cause or re.search(rf"table public\.{table} was altered: .*{re.escape(cause)}", errors), table
+
+    # A new copy has only the present columns, although the topics begin with the old ones.
+    shop.cluster.run("connect", "delete", shop.folder / "mirror")
+    shop.copy.sql(f"TRUNCATE {', '.join(shop.tables)}")
+    shop.run("mirror")
+    shop.assert_mirrored()
+
+
+def test_described_tables_follow_every_alteration_unaided(shop):
+    shop.create(ALTERATIONS, "schemas = true")
+    shop.add_lake()
+    assert "column price: decimal(8,2)" in shop.cluster.run("connect", "check", shop.folder / "lake").stdout
+    shop.run("lake")
+    shop.assert_in_lake("renamed")
+    alter_each(shop)
+    shop.run("lake")
+    shop.assert_in_lake()
+    shop.assert_in_lake("renamed", "widened", "retyped", reader="all")
+    schema = shop.readers.load(shop.folder / "tables/widened").schema()
+    assert schema.identifier_field_names() == {"id", "item"}
+    shop.cluster.run("connect", "check", shop.folder / "lake")
+
+    # A name that was gone returns, and later changes find their rows by the new keys.
+    shop.source.sql("ALTER TABLE dropped ADD note int; UPDATE dropped SET note = 1 WHERE id = 1; UPDATE widened SET note = 'x'; DELETE FROM narrowed WHERE price < 3")
+    shop.run("capture")
+    shop.run("lake")
+    shop.assert_in_lake("dropped", "widened", "narrowed")
+    shutil.rmtree(shop.folder / "tables")
+    shop.run("lake")
+    shop.assert_in_lake()
+
+
+def test_declared_columns_follow_every_alteration_with_their_own_advice(shop):
+    shop.create(ALTERATIONS)
+    shop.add_lake(f"{KEY}\n{COLUMNS}")
+    shop.run("lake")
+    alter_each(shop)
+    for table, (_, cause) in ALTERATIONS.items():
+        columns = dict(re.findall(r'(\w+) = "(.*?)"', COLUMNS))
+        errors = shop.lake_with_advice(table, columns, ["id"])
+        # An undeclared column goes to `_rest`.
+        assert cause in errors if cause and "new column" not in cause else not errors, table
+        assert ("new table" in errors) == (table in ("tenanted", "key_retyped", "key_renamed", "readded_finer", "rescaled", "retyped")), table
+        shop.assert_in_lake(table, only=columns)
+
+
+def test_a_renamed_column_stops_a_table_with_declared_columns(shop):
+    shop.create(["stock"])
+    shop.add_sink("lake", f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/stock"\nmode = "upsert"\n{KEY}\n{COLUMNS}')
+    shop.run("lake")
+    shop.alter(ALTERATIONS["renamed"][0])
+    assert 'column price was renamed to unit_price, so replace it in `columns` with unit_price = "decimal(8,2)"' in shop.run("lake", 1).stderr
+    assert shop.readers.sql(f"select count(price) as n from iceberg_scan('{shop.folder}/stock')") == [{"n": 9}]
+
+
+def test_a_name_that_returns_with_another_type_is_not_rounded(shop):
+    shop.create(["stock"])
+    shop.add_mirror()
+    shop.run("mirror")
+    shop.alter("ALTER TABLE {t} DROP price")
+    shop.alter("ALTER TABLE {t} ADD price numeric(10,4); UPDATE {t} SET price = 0.1234")
+    assert "column price is now numeric(10,4)" in shop.mirror_with_advice()
+    shop.assert_mirrored()
+
+
+def test_running_pipelines_follow_alterations(shop):
+    shop.create(["stock"], "schemas = true")
+    shop.add_lake()
+    shop.add_mirror(DECODE)
+    shop.run("lake")
+    with shop.spawn("capture") as capture, shop.spawn("lake") as lake:
+        capture.wait_for("ready")
+        for table in ("retyped", "recomputed", "renamed"):
+            shop.source.sql(ALTERATIONS[table][0].format(t="stock").replace("(10, 'a'", "(11, 'a'"))
+            eventually(lambda: shop.assert_in_lake() or True, seconds=30)
+        assert capture.end() == 0 and lake.end() == 0, capture.output + lake.output
+    assert shop.truncations("stock") == 3
+    shop.mirror_with_advice()
+    shop.assert_mirrored()
+
+
+def test_ordinary_maintenance_copies_nothing(shop):
+    shop.create(["stock"], "schemas = true", "CREATE TYPE size AS ENUM ('s');" + STOCK + "ALTER TABLE {t} ADD size size DEFAULT 's';")
+    shop.add_lake()
+    shop.add_mirror(DECODE)
+    for script in (
+        "ALTER TABLE {t} ADD extra text; UPDATE {t} SET extra = 'x' WHERE id = 1; ALTER TYPE size ADD VALUE 'xs' BEFORE 's'",
+        "VACUUM FULL {t}; REINDEX TABLE CONCURRENTLY {t}; CREATE INDEX ON {t} (item); ANALYZE {t}; UPDATE {t} SET note = 'y'",
+        "ALTER TABLE {t} ALTER item TYPE varchar(20), ALTER price TYPE numeric(12,2), ALTER note SET NOT NULL, ALTER extra SET DEFAULT 'e', REPLICA IDENTITY FULL;"
+        "UPDATE {t} SET item = repeat('i', 15), price = 123456789 WHERE id = 2",
+    ):
+        assert "WARN" not in shop.alter(script)
+    assert shop.truncations("stock") == 0
+    assert all(len(record["headers"]) == 1 for record in shop.cluster.consume(shop.topic("stock")))
+    shop.run("lake")
+    shop.assert_in_lake()
+    for cause, remedy in (("no column extra", "ADD extra text"), ("widened column item", "ALTER item TYPE text"), ("widened column price", "ALTER price TYPE numeric(12,2)")):
+        assert cause in shop.run("mirror", 1).stderr
+        shop.copy.sql(f"ALTER TABLE stock {remedy}")
+    shop.run("mirror")
+    shop.assert_mirrored()
+
+    assert "a value of column size was renamed" in shop.alter("ALTER TYPE size RENAME VALUE 's' TO 'small'")
+    shop.run("lake")
+    shop.assert_in_lake()
+
+
+def test_a_source_that_makes_no_copies_stops_until_it_is_told_what_to_do(shop):
+    shop.create(["stock"])
+    shop.add_mirror()
+    shop.configure("snapshot = false")
+    for table, remedy in (("recomputed", "ignore"), ("swapped", "copy")):
+        shop.run("mirror")
+        script = ALTERATIONS[table][0].format(t="stock")
+        shop.source.sql(script)
+        error = shop.run("capture", 1).stderr
+        assert re.search("column (price|item)", error) and f'on_alter = "{remedy}"' in error
+        if remedy == "ignore":
+            shop.copy.sql(script)
+        shop.configure(f'snapshot = false\non_alter = "{remedy}"')
+        shop.run("capture")
+        shop.configure("snapshot = false")
+        shop.run("capture")
+        shop.mirror_with_advice()
+        shop.assert_mirrored()
+    assert shop.truncations("stock") == 1
+
+
+def test_a_position_without_definitions_resumes_and_finds_an_alteration(shop):
+    shop.create(["calm", "stock"])
+    shop.add_lake(f"{KEY}\n{COLUMNS}")
+    shop.run("lake")
+    # What release c8bc0fc has stored.
+    stored = {record["key"]: record for record in shop.cluster.consume("_purlin_connect") if record["key"].startswith(f"{shop.name}-capture/position/")}
+    for key, record in stored.items():
+        position = json.loads(record["value"]) if key.endswith("/replication") else None
+        with contextlib.suppress(TypeError):
+            del position["checks_columns"]
+        shop.cluster.produce("_purlin_connect", [{"key": key, "partition": record["partition"], "value": position and json.dumps(position)}])
+    assert len(stored) == 3
+    shop.source.sql(ALTERATIONS["renamed"][0].format(t="stock") + "; UPDATE calm SET price = 1")
+    shop.run("capture")
+    assert [shop.truncations(table) for table in shop.tables] == [0, 1]
+    assert "column price is gone" in shop.run("lake", 1).stderr
+
+
+def test_a_transform_does_not_hide_a_renamed_column(shop):
+    shop.create(["stock"])
+    flatten = """[transform]\njq = 'if .op == "d" or .op == "t" then . else .after{} end'"""
+    shop.add_lake(f"{KEY}\n{COLUMNS}\n{flatten.format('')}")
+    shop.run("lake")
+    shop.alter(ALTERATIONS["renamed"][0])
+    assert "column price was renamed to unit_price" in shop.run("lake", 1).stderr
+    shop.add_lake(f"{KEY}\n{COLUMNS}\n{flatten.format(' | .price = .unit_price')}")
+    shop.run("lake")
+    assert shop.readers.sql(f"select count(price) as n from iceberg_scan('{shop.folder}/tables/stock')") == [{"n": 10}]
+
+
+def test_every_type_is_described(shop):
+    shop.create(["kinds"], "schemas = true", """CREATE DOMAIN money2 AS numeric(6,2);
+        CREATE TABLE {t} ("Order No" bigint, region text, a smallint, b real, c float8, d numeric, e money2, f bool, g date, h time, i timestamp,
+            j timestamptz, k uuid, l int[], m text, PRIMARY KEY (region, "Order No"));
+        ALTER TABLE {t} ALTER l SET STORAGE EXTERNAL, ALTER m SET STORAGE EXTERNAL;
+        INSERT INTO {t} VALUES (9007199254740993, 'eu', 1, 0.5, 'NaN', 1.000000000000000000001, 2.5, true, '2026-01-31', '13:45', '2026-01-31 13:45', now(),
+            gen_random_uuid(), array_fill(7, ARRAY[2000]), repeat('é', 3000)); INSERT INTO {t} VALUES (2, 'us');""")
+    shop.add_lake()
+    shop.run("lake")
+    shop.alter("UPDATE {t} SET a = 2; DELETE FROM {t} WHERE region = 'us'")
+    shop.run("lake")
+    shop.assert_in_lake(reader="all")
+    fields = shop.readers.load(shop.folder / "tables/kinds").schema().fields
+    assert "; ".join(str(field.field_type) for field in fields[:15]) == (
+        "long; string; int; float; double; string; decimal(6, 2); boolean; date; time; timestamp; timestamptz; string; list<int>; string"
+    )
+    # The events are valid under their schema, and the snapshot and the stream share it.
+    subject = f"{shop.topic('kinds')}-value"
+    assert len(shop.cluster.json("schema", "list", subject)) == 1
+    events = [record for record in shop.cluster.consume(shop.topic("kinds"), "--decode") if record["value"]]
+    shop.cluster.produce(shop.cluster.create_topic(f"{shop.name}-again"), [{"value": event["value"]} for event in events], "--schema", subject)
+
+
+def test_a_subject_that_refuses_the_columns_stops_the_source(shop):
+    shop.create(["stock"], "schemas = true")
+    shop.cluster.run("schema", "compatibility", f"{shop.topic('stock')}-value", "--set", "backward")
+    shop.alter("ALTER TABLE {t} ADD extra int; UPDATE {t} SET extra = 1")
+    shop.source.sql("ALTER TABLE stock DROP note")
+    shop.cluster.run(*re.search(r"run: purlin (.*)", shop.run("capture", 1).stderr)[1].split())
+    shop.run("capture")
+    shop.add_lake()
+    shop.run("lake")
+    shop.assert_in_lake()
+
+
+@pytest.mark.parametrize("kind", ["iceberg", "parquet"])
+def test_a_bad_record_for_one_table_repeats_no_row_in_another(shop, kind):
+    def rows(table: str):
+        path = shop.folder / f"{shop.name}_public_{table}"
+        scan = f"iceberg_scan('{path}')" if kind == "iceberg" else f"'{path}/**/*.parquet'"
+        return [row["id"] for row in shop.readers.sql(f"select id from {scan} order by id")]
+
+    shop.tables = ["a", "b", "c"]
+    for table in shop.tables:
+        topic = shop.cluster.create_topic(shop.topic(table))
+        shop.cluster.produce(topic, ({"value": json.dumps({"id": "bad" if (table, id) == ("b", 1) else id})} for id in range(3)))
+    sink = f'type = "{kind}"\nurl = "{shop.folder.as_uri()}/{{topic}}"\ncolumns = {{ id = "long" }}\n'
+    shop.add_sink("lake", sink)
+    assert f"{shop.topic('b')}-0 at offset 1" in shop.run("lake", 1).stderr
+    shop.add_sink("lake", f'{sink}[dead_letter]\ntopic = "{shop.name}-bad"')
+    shop.run("lake")
+    assert [rows(table) for table in shop.tables] == [[0, 1, 2], [0, 2], [0, 1, 2]]
+    assert len(shop.cluster.consume(f"{shop.name}-bad")) == 1
+
+
+@places("seaweed")
+def test_a_catalog_takes_the_tables_and_their_new_keys(shop, lake):
+    shop.create(["widened", "renamed"], "schemas = true")
+    shop.add_sink("lake", f'type = "iceberg"\ncatalog = "{lake.catalog.uri}"\nprefix = "lake"\ntable = "altered.{{table}}"\nmode = "upsert"\n{DECODE}')
+    run = ("connect", "run", shop.folder / "lake", "--exit-at-end")
+    shop.cluster.run(*run, env=lake.environment)
+    shop.source.sql("".join(f"{ALTERATIONS[table][0].format(t=table)};" for table in shop.tables))
+    shop.run("capture")
+    shop.cluster.run(*run, env=lake.environment)
+    for table in shop.tables:
+        rows = shop.rows(shop.source, table)
+        found = lake.catalog.load_table(f"altered.{table}").scan(selected_fields=tuple(rows[0])).to_arrow().to_pylist()
+        assert sorted(json.dumps(row, default=str) for row in found) == sorted(json.dumps(row) for row in rows)
+
+
+@pytest.mark.parametrize(("source", "sink", "cause"), [
+    ('type = "topic"\ntopics = ["a.t", "b.t"]', 'type = "iceberg"\nurl = "file:///lake/{table}"', "topics a.t and b.t the same table"),
+    ('type = "topic"\ntopic = "t"', 'type = "iceberg"\nurl = "file:///lake/{table}"\ncolums = {}', "did you mean `columns`"),
+    ('type = "postgres"\nurl = "postgres://u@127.0.0.1/d"\ntable = "t"\nschemas = true', 'type = "topic"\ntopic = "t"\n[transform]\njq = ".after"', "cannot be used with [transform]"),
+])
+def test_settings_that_contradict_each_other_are_refused(single, tmp_path, source, sink, cause):
+    (tmp_path / "file").write_text(f'name = "refused"\n[source]\n{source}\n[sink]\n{sink}\n')
+    assert cause in single.run("connect", "run", tmp_path / "file", status=2).stderr
+
+
+def test_the_example_of_many_tables(sink, postgres, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    follow_page("docs/using/POSTGRES.md#follow-many-tables-into-iceberg", sink, SHOP_URL=postgres.database("many").url)
