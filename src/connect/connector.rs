@@ -183,9 +183,16 @@ pub trait SinkConnector: Send + Sync {
         false
     }
 
-    /// Whether a truncate event removes what earlier events have written, so that those may be skipped.
-    fn applies_truncations(&self) -> bool {
+    /// Whether it keeps one row for each key. The runner then gives it each key's records in order,
+    /// even if the key has moved to another partition.
+    fn is_keyed(&self) -> bool {
         false
+    }
+
+    /// Whether tombstones and truncate events remove its rows. It must then miss no tombstone, and
+    /// the events before a truncation may be skipped.
+    fn applies_deletions(&self) -> bool {
+        self.is_keyed()
     }
 
     /// Whether it lacks the setting `key`, and so relies on the records' schemas for it.
@@ -268,6 +275,13 @@ pub struct Basis {
     pub leader_epoch: i32,
     /// The topic's partitions when the sink first stored a basis. It owes the later ones from offset 0.
     pub partitions: i32,
+    /// The sink needs no tombstone below this offset: it has never read the records that they delete.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub tombstones_from: i64,
+}
+
+fn is_zero(offset: &i64) -> bool {
+    *offset == 0
 }
 
 /// A conditional update of a partition's stored offset.

@@ -129,8 +129,12 @@ impl SinkConnector for Fanout {
         self.first().is_typed()
     }
 
-    fn applies_truncations(&self) -> bool {
-        self.first().applies_truncations()
+    fn is_keyed(&self) -> bool {
+        self.first().is_keyed()
+    }
+
+    fn applies_deletions(&self) -> bool {
+        self.first().applies_deletions()
     }
 
     fn needs_described_key(&self) -> bool {

@@ -9,8 +9,12 @@ use super::schemas::Schemas;
 use super::settings::{self, Settings};
 use super::store::STATE_TOPIC;
 use super::webhook::Webhook;
+use crate::client::StartAt;
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
 use crate::types::TopicName;
+use crate::types::idempotency::CLOCK_SLACK_MS;
+use purlin_records::time;
 use std::path::Path;
 use std::time::Duration;
 
@@ -42,6 +46,26 @@ pub(super) struct TopicSource {
     pub(super) topics: Vec<String>,
     /// Whether to continue after records that were deleted before they were read.
     pub(super) skips_deleted: bool,
+    /// `None` for the earliest offsets.
+    pub(super) start: Option<Start>,
+    pub(super) moved_keys: MovedKeys,
+}
+
+/// Where a new pipeline begins.
+pub(super) struct Start {
+    /// As the file has it.
+    pub(super) setting: String,
+    pub(super) at: StartAt,
+}
+
+/// What a keyed sink does about a key in several partitions whose order nothing tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MovedKeys {
+    Stop,
+    /// It goes by the timestamps.
+    Continue,
+    /// It does not look for such keys, and only keeps to the recorded ends.
+    Ignore,
 }
 
 /// `[sink]` with `type = "topic"`.
@@ -260,7 +284,45 @@ fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error>
     topics.sort();
     topics.dedup();
     let skips_deleted = settings.choice("deleted_records", &[("stop", false), ("skip", true)])?;
-    Ok(TopicSource { topics, skips_deleted: skips_deleted.unwrap_or(false) })
+    let policies = [
+        ("stop", MovedKeys::Stop),
+        ("continue", MovedKeys::Continue),
+        ("ignore", MovedKeys::Ignore),
+    ];
+    Ok(TopicSource {
+        topics,
+        skips_deleted: skips_deleted.unwrap_or(false),
+        start: parse_start(settings)?,
+        moved_keys: settings.choice("moved_keys", &policies)?.unwrap_or(MovedKeys::Stop),
+    })
+}
+
+fn parse_start(settings: &mut Settings<'_>) -> Result<Option<Start>, Error> {
+    let Some(setting) = settings.string("start")? else { return Ok(None) };
+    let now = SystemClock.now();
+    let at = match (&*setting, time::timestamp(setting.trim_start_matches('@'), now)) {
+        ("earliest", _) => return Ok(None),
+        ("latest", _) => StartAt::Latest,
+        (_, Ok(time)) if time.0 > now.0.saturating_add(CLOCK_SLACK_MS) => {
+            return Err(
+                settings.invalid("start", "is in the future; use \"latest\", or an earlier time")
+            );
+        }
+        (_, Ok(time)) => match time::unit_mistaken_for_ms(time.0) {
+            Some((unit, ms)) => {
+                let cause =
+                    format!("looks like {unit}; write milliseconds, as in \"{ms}\", or a date");
+                return Err(settings.invalid("start", cause));
+            }
+            None => StartAt::Timestamp(time),
+        },
+        (_, Err(_)) => {
+            let cause = "must be \"earliest\", \"latest\", a time such as \"2026-03-01T12:00:00Z\", or a \
+                         span before the first run such as \"-90m\"";
+            return Err(settings.invalid("start", cause));
+        }
+    };
+    Ok(Some(Start { setting, at }))
 }
 
 fn parse_topic_sink(settings: &mut Settings<'_>) -> Result<TopicSink, Error> {

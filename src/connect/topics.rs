@@ -1,10 +1,11 @@
-//! Finds and creates the topics that a pipeline writes to.
+//! Finds and creates the topics that a pipeline writes to, and reads topics' configs.
 
 use super::error::Error;
 use crate::client::admin::{NewTopic, Resource};
-use crate::client::requests::none_if;
+use crate::client::requests::{TOPIC_RESOURCE, describe_configs, none_if};
 use crate::client::{self, Admin, Cluster};
 use crate::protocol::ErrorCode;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A topic, with the settings that decide whether it accepts a record.
@@ -55,4 +56,28 @@ pub(super) async fn open(cluster: &Arc<Cluster>, topic: &NewTopic) -> Result<Top
     none_if(ErrorCode::TopicAlreadyExists, created)?;
     let pending = || Error::Outage(format!("topic {} is still being created", topic.name));
     find(cluster, &topic.name).await?.ok_or_else(pending)
+}
+
+/// Those of `keys` that have a value, hidden ones too. `None` without permission to read them.
+pub(super) async fn configs(
+    cluster: &Cluster,
+    topic: &str,
+    keys: &[&'static str],
+) -> Result<Option<BTreeMap<String, String>>, Error> {
+    let response = cluster.ask_any(&describe_configs(TOPIC_RESOURCE, &[topic], Some(keys))).await?;
+    let what = format!("the settings of topic {topic}");
+    let result = response.results.first();
+    let result = result.ok_or_else(|| Error::Outage(format!("the broker left out {what}")))?;
+    match result.error_code {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed => return Ok(None),
+        code => return Err(client::Error::refused(what, code, None).into()),
+    }
+    let mut values = BTreeMap::new();
+    for config in &result.configs {
+        values.extend(
+            config.value.as_deref().map(|value| (config.name.to_string(), value.to_owned())),
+        );
+    }
+    Ok(Some(values))
 }

@@ -50,14 +50,27 @@ def test_what_release_c8bc0fc_stored_goes_on(tmp_path: Path, readers: Readers, m
         assert len({row["id"] for row in rows}) == len(rows), rows
         return {row["id"]: row["price"] for row in rows}
 
+    def changes(price: int) -> list[dict[str, object]]:
+        return [{"key": str(number), "value": {"id": number, "price": price}} for number in range(1, 21)]
+
+    def grow(partitions: int, price: int) -> None:
+        cluster.run("topic", "alter", "prices", "-p", partitions)
+        cluster.produce("prices", changes(price))
+        cluster.run("connect", "run", "prices.toml", "--exit-at-end")
+        assert prices() == dict.fromkeys(range(1, 21), price)
+
     assert prices() == {1: 10, 2: 21, 4: 41, 5: 50}
     with cluster.spawn(*start) as node:
         node.wait_for("ready kafka=")
         assert_retries_store_nothing(cluster)
         cluster.run("connect", "run", "prices.toml", "--exit-at-end")
         assert prices() == {1: 10, 2: 22, 5: 51, 6: 60}
+        # The release's metadata version records no ends, and the sink has caught up.
+        grow(3, 70)
         cluster.run("cluster", "upgrade", "finalize")
     with cluster.spawn(*start) as node:
         node.wait_for("ready kafka=")
         assert_retries_store_nothing(cluster)
         assert_webhook_resumes(cluster)
+        cluster.produce("prices", changes(75))
+        grow(5, 80)

@@ -58,7 +58,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("jq", "types env protocol client schema typed"),
     (
         "connect",
-        "types env protocol metrics security config http client jq schema schema_client typed bucket",
+        "types env protocol metrics security config http client jq schema schema_client typed time bucket",
     ),
     ("backup", "types env protocol security settings client schema bucket remote schema_client"),
     (

@@ -4,10 +4,12 @@
 //! [`Event`], or else a plain row.
 
 mod object;
+mod sequence;
 mod stand_in;
 mod truncations;
 
 pub use object::{Object, Text, string};
+pub(super) use sequence::{Sequence, sequence_of};
 pub use stand_in::{REMEDY, StandIns};
 pub use truncations::{Arrival, Truncations, advance_truncations};
 pub(super) use truncations::{is_truncation_copy, keep_place};

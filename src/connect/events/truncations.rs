@@ -10,7 +10,7 @@
 //! by the connector's clock if they have no LSN. If a later one has been applied already, the truncation
 //! would delete its row, and is refused. So is a record whose order cannot be told.
 
-use super::{Action, Event, Name, Object, Place};
+use super::{Action, Event, Name, Object, Place, Sequence};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use serde::{Deserialize, Serialize};
@@ -104,6 +104,16 @@ impl<'a> Arrival<'a> {
         self.own().is_some()
             || (self.record.has_siblings
                 && (self.order.is_some() || self.is_truncation || is_captured()))
+    }
+
+    pub(super) fn sequence(&self) -> Option<Sequence> {
+        Some(match self.order.as_ref()? {
+            Order::Own(Place { generation, sequence: (lsn, count) }) => {
+                Sequence::Own(crc32c::crc32c(generation.as_bytes()), *lsn, *count)
+            }
+            Order::Lsn((lsn, time)) => Sequence::Lsn(*lsn, *time),
+            Order::Clock((clock, time)) => Sequence::Clock(*clock, *time),
+        })
     }
 
     fn own(&self) -> Option<&Place<'a>> {

@@ -3,13 +3,16 @@
 //! Records are gathered and written in rounds. A commit follows when the sink wants one, when the
 //! first of its records is `commit_interval` old, and when the attempt ends.
 
+mod keyed;
+
 use super::dead_letters::{DeadLetters, Sent};
 use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
+use super::order::KeyOrder;
 use super::reader::{self, Mode, Offsets, Reader};
 use super::status::Rivals;
 use super::superseded::Superseded;
-use super::{Attempt, stop_at, stop_at_fault};
+use super::{Attempt, start, stop_at, stop_at_fault};
 use crate::client::Cluster;
 use crate::connect::connector::{
     Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError,
@@ -90,7 +93,10 @@ pub(super) async fn run(
         sink,
         lineage,
         dead_letters,
-        superseded: Superseded::new(connector.applies_truncations()),
+        superseded: Superseded::new(connector.applies_deletions()),
+        order: connector.is_keyed().then(|| KeyOrder::new(source.moved_keys)),
+        needs_tombstones: connector.applies_deletions(),
+        starts: BTreeMap::new(),
         claims: BTreeMap::new(),
         epoch: None,
         pending: None,
@@ -120,6 +126,8 @@ struct Claim {
     proof: Proof,
     /// See [`Basis::partitions`].
     first_partitions: i32,
+    /// See [`Basis::tombstones_from`].
+    tombstones_from: Offset,
     /// The leader epoch in which `next` was checked against the log.
     checked: Option<LeaderEpoch>,
     /// Whether the next commit stores its position, even without records.
@@ -135,7 +143,11 @@ impl Claim {
 
     fn basis(&self) -> Option<Basis> {
         let Proof::Epoch(epoch) = self.proof else { return None };
-        Some(Basis { leader_epoch: epoch.0, partitions: self.first_partitions })
+        Some(Basis {
+            leader_epoch: epoch.0,
+            partitions: self.first_partitions,
+            tombstones_from: self.tombstones_from.0,
+        })
     }
 }
 
@@ -154,6 +166,11 @@ struct Export<'a> {
     lineage: Lineage,
     dead_letters: Option<DeadLetters<'a>>,
     superseded: Superseded,
+    /// For a keyed sink.
+    order: Option<KeyOrder>,
+    needs_tombstones: bool,
+    /// By topic, once it was needed: what [`start::offsets`] has found.
+    starts: BTreeMap<String, Option<Vec<Offset>>>,
     claims: BTreeMap<(String, i32), Claim>,
     /// The group's epoch when the claims were made.
     epoch: Option<i32>,
@@ -185,6 +202,7 @@ impl Export<'_> {
                 }
                 due = due.max(Instant::now() + interval / 2);
             }
+            Box::pin(self.steer()).await?;
             self.gather(&mut input, due).await.map_err(|error| self.doubt(error))?;
             if !self.follows_claims(&self.reader.positions(), &input) {
                 input.clear();
@@ -193,6 +211,7 @@ impl Export<'_> {
                 continue;
             }
             let is_checked = self.check(&mut input).await?;
+            Box::pin(self.screen(&mut input)).await?;
             let result = self.deliver(&mut input, &self.reader.positions()).await;
             if result.is_ok() && (Instant::now() >= due || self.reader.is_at_end()) {
                 self.commit().await?;
@@ -225,6 +244,8 @@ impl Export<'_> {
                 || !(slice_end..end).contains(&Instant::now())
                 || self.attempt.runner.options.shutdown.has_begun()
                 || self.reader.is_at_end()
+                || self.reader.is_stopped()
+                || (!input.is_empty() && self.reader.has_stopped_topic())
             {
                 break;
             }
@@ -269,7 +290,9 @@ impl Export<'_> {
     /// Moves the reader to the sink's offsets.
     async fn claim(&mut self) -> Result<(), Error> {
         self.claims.clear();
+        self.order.iter_mut().for_each(KeyOrder::reset);
         self.epoch = self.reader.epoch();
+        let mut untouched = Vec::new();
         for place in self.reader.positions().into_keys() {
             let partition = self.reader.partition(&place);
             let bookmark = self.sink.bookmark(&partition).await?;
@@ -280,12 +303,16 @@ impl Export<'_> {
                 Some(basis) => basis.partitions,
                 None => self.first_partitions(&partition).await?,
             };
+            if partition.index < first_partitions && next.is_none_or(|next| next == Offset::ZERO) {
+                untouched.push(place.clone());
+            }
             let next = match next {
                 Some(offset) => offset,
                 // Records that were deleted there must not go unnoticed.
                 None if partition.index >= first_partitions => Offset::ZERO,
-                None => reader::find_start(self.attempt.cluster, &partition).await?,
+                None => self.first_offset(&partition).await?,
             };
+            let basis = bookmark.and_then(|bookmark| bookmark.basis);
             self.reader.seek(&place, next);
             let proof = match bookmark.filter(|it| it.offset == next).map(|it| it.basis) {
                 Some(Some(basis)) => Proof::Epoch(LeaderEpoch(basis.leader_epoch)),
@@ -299,12 +326,14 @@ impl Export<'_> {
                 next,
                 proof,
                 first_partitions,
+                tombstones_from: Offset(basis.map_or(0, |basis| basis.tombstones_from)),
                 checked: None,
                 is_dirty: false,
                 forebears,
             };
             self.claims.insert(place, claim);
         }
+        Box::pin(self.waive_tombstones(&untouched)).await?;
         self.check(&mut VecDeque::new()).await?;
         // Without a membership there are no positions, so none was corrected.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
@@ -312,6 +341,21 @@ impl Export<'_> {
             self.attempt.set_running();
         }
         Ok(())
+    }
+
+    /// Where the pipeline begins in a partition for which the sink has no offset.
+    async fn first_offset(&mut self, partition: &Partition) -> Result<Offset, Error> {
+        let topic = &*partition.topic;
+        if self.source.start.is_some() && !self.starts.contains_key(topic) {
+            let is_new = !self.sink.topics().await?.contains_key(&partition.topic_id);
+            let offsets =
+                Box::pin(start::offsets(&self.attempt, self.source, topic, is_new)).await?;
+            self.starts.insert(topic.to_owned(), offsets);
+        }
+        match self.starts.get(topic).and_then(Option::as_ref) {
+            Some(offsets) => Ok(offsets.get(partition.index as usize).copied().unwrap_or_default()),
+            None => reader::find_start(self.attempt.cluster, partition).await,
+        }
     }
 
     /// Partition 0 has it, unless the sink has yet to store a basis for this topic.
@@ -341,6 +385,7 @@ impl Export<'_> {
             is_complete &= found.len() == spots.len();
             if found.iter().any(|(index, (spot, _))| spot.offset != spots[index].offset) {
                 self.commit().await?;
+                self.order.iter_mut().for_each(KeyOrder::reset);
             }
             let positions = self.reader.positions();
             for (index, old) in spots {

@@ -256,7 +256,9 @@ async fn epoch_ends(
     Ok(ends)
 }
 
-fn unless_transient<T>(result: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
+pub(super) fn unless_transient<T>(
+    result: Result<T, client::Error>,
+) -> Result<Option<T>, client::Error> {
     match result {
         Err(error) if error.is_retriable() || error.code().is_some_and(may_pass) => Ok(None),
         result => result.map(Some),

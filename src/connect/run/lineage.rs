@@ -3,11 +3,10 @@
 //! A restored topic has a new id, and the same records as its ancestor up to the end of the backup.
 //! Beyond that end, equal offsets mean different records.
 
-use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
-use crate::client::{self, Cluster};
+use crate::client::Cluster;
 use crate::connect::connector::{Advance, Partition, Sink};
 use crate::connect::error::Error;
-use crate::protocol::ErrorCode;
+use crate::connect::topics;
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::{Offset, TopicId};
 use std::collections::BTreeMap;
@@ -122,21 +121,9 @@ impl Lineage {
 
 /// `None` without permission to read the topic's configs.
 async fn ancestors(cluster: &Cluster, topic: &str) -> Result<Option<Vec<Ancestor>>, Error> {
-    let request =
-        describe_configs(TOPIC_RESOURCE, &[topic], Some(&[LINEAGE_CONFIG, RESTORE_CONFIG]));
-    let response = cluster.ask_any(&request).await?;
-    let what = format!("the settings of topic {topic}");
-    let result = response.results.first();
-    let result = result.ok_or_else(|| Error::Outage(format!("the broker left out {what}")))?;
-    match result.error_code {
-        ErrorCode::None => {}
-        ErrorCode::TopicAuthorizationFailed => return Ok(None),
-        code => return Err(client::Error::refused(what, code, None).into()),
-    }
-    let value = |key: &str| {
-        let config = result.configs.iter().find(|config| &*config.name == key);
-        config.and_then(|config| config.value.as_deref()).unwrap_or_default()
-    };
+    let configs = topics::configs(cluster, topic, &[LINEAGE_CONFIG, RESTORE_CONFIG]).await?;
+    let Some(configs) = configs else { return Ok(None) };
+    let value = |key: &str| configs.get(key).map_or("", String::as_str);
     if !value(RESTORE_CONFIG).is_empty() {
         return Err(Error::Outage(format!("topic {topic} is still being restored")));
     }

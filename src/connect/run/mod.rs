@@ -10,14 +10,18 @@ mod copy;
 mod dead_letters;
 mod export;
 mod forks;
+mod growths;
 mod import;
 mod instance;
 mod lineage;
+mod order;
 mod post;
 mod reader;
 pub(super) mod sample;
+mod start;
 mod status;
 mod superseded;
+mod tombstones;
 pub(super) mod writer;
 
 use super::connector::Context;
@@ -28,6 +32,7 @@ use super::record::Record;
 use super::report::{Report, State};
 use super::steps::Steps;
 use super::store;
+use crate::client::cluster::TopicInfo;
 use crate::client::{self, Cluster};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -210,6 +215,9 @@ impl Runner {
         }
         let steps = Steps::open(&self.pipeline, cluster).await?;
         let attempt = Attempt { runner: self, cluster, steps };
+        if let Route::Copy(from, _) | Route::Post(from, _) = &self.pipeline.route {
+            Box::pin(start::seed_group(&attempt, from)).await?;
+        }
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
@@ -236,6 +244,17 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     fn set_running(&self) {
         self.runner.context.report.update(|status| status.state = State::Running);
+    }
+
+    /// A topic to read.
+    async fn require_topic(&self, name: &str) -> Result<Arc<TopicInfo>, Error> {
+        match self.cluster.require_topic(name).await {
+            // The pipeline that writes the topic may be about to create it.
+            Err(error @ client::Error::UnknownTopic { .. }) if !self.runner.options.exit_at_end => {
+                Err(Error::Outage(error.to_string()))
+            }
+            result => Ok(result?),
+        }
     }
 
     /// This instance's transactional id and group member id.

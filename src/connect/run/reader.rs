@@ -50,6 +50,8 @@ pub(super) struct Reader {
     refresh_due: Instant,
     /// Offsets of [`Mode::Alone`] that the group has yet to learn.
     unpublished: Option<Offsets>,
+    /// See [`Self::stop_at`].
+    stops: Offsets,
 }
 
 impl Reader {
@@ -63,13 +65,7 @@ impl Reader {
         let exit_at_end = attempt.runner.options.exit_at_end;
         let (mut topics, mut ends) = (BTreeMap::new(), Offsets::new());
         for name in &source.topics {
-            let info = match cluster.require_topic(name).await {
-                // The pipeline that writes the topic may be about to create it.
-                Err(error @ client::Error::UnknownTopic { .. }) if !exit_at_end => {
-                    return Err(Error::Outage(error.to_string()));
-                }
-                result => result?,
-            };
+            let info = attempt.require_topic(name).await?;
             topics.insert(name.clone(), (info.id, info.partitions.len()));
             if exit_at_end {
                 ends.extend(find_ends(&cluster, name, info.partitions.len()).await?);
@@ -102,7 +98,17 @@ impl Reader {
         };
         let (ends, now) = (exit_at_end.then_some(ends), Instant::now());
         let (epoch, refresh_due) = ((None, now), now);
-        Ok(Self { cluster, group, input, topics, ends, epoch, refresh_due, unpublished: None })
+        Ok(Self {
+            cluster,
+            group,
+            input,
+            topics,
+            ends,
+            epoch,
+            refresh_due,
+            unpublished: None,
+            stops: Offsets::new(),
+        })
     }
 
     /// Adds records to `into` until they take `bytes_max` of memory, or until `deadline`. Returns
@@ -124,6 +130,14 @@ impl Reader {
                 }
                 Next::Revoking => is_revoking = true,
                 Next::End => break,
+            }
+        }
+        // The position is after a whole batch, even if a stop has cut that short.
+        if !self.stops.is_empty() {
+            for (place, position) in self.positions() {
+                if let Some(&stop) = self.stops.get(&place).filter(|stop| **stop < position) {
+                    self.seek(&place, stop);
+                }
             }
         }
         self.check_topics()?;
@@ -197,6 +211,49 @@ impl Reader {
             Input::Group(consumer) => consumer.seek(&topic, *partition, offset),
             Input::Alone(consumer) => consumer.seek(&topic, *partition, offset),
         }
+    }
+
+    /// Reads a partition only up to `stop`. The reader is at `position` there, which is not above it.
+    pub(super) fn stop_at(&mut self, place: &(String, i32), position: Offset, stop: Offset) {
+        let former = self.stops.insert(place.clone(), stop);
+        // What was fetched beyond the former stop has been dropped.
+        if former.is_some_and(|former| former <= position && former < stop) {
+            self.seek(place, position);
+        }
+        match &mut self.input {
+            Input::Group(consumer) => consumer.stop_at(&place.0, place.1, stop),
+            Input::Alone(consumer) => consumer.stop_at(&place.0, place.1, stop),
+        }
+    }
+
+    /// Whether all of this instance's partitions are at their stops.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stopped_topics().is_some_and(|topics| topics.values().all(|is_stopped| *is_stopped))
+    }
+
+    /// Whether that holds for one of its topics.
+    pub(super) fn has_stopped_topic(&self) -> bool {
+        self.stopped_topics().is_some_and(|topics| topics.values().any(|is_stopped| *is_stopped))
+    }
+
+    fn stopped_topics(&self) -> Option<BTreeMap<String, bool>> {
+        if self.stops.is_empty() {
+            return None;
+        }
+        let mut topics = BTreeMap::new();
+        for (place, position) in self.positions() {
+            let is_stopped = self.stops.get(&place).is_some_and(|stop| position >= *stop);
+            *topics.entry(place.0).or_insert(true) &= is_stopped;
+        }
+        Some(topics).filter(|topics| !topics.is_empty())
+    }
+
+    /// Keeps a group's member in its group while it reads nothing.
+    pub(super) fn stay(&mut self) -> Result<(), Error> {
+        if let Input::Group(consumer) = &mut self.input {
+            consumer.idle()?;
+        }
+        Ok(())
     }
 
     /// Moves back to before records that were gathered but not delivered.

@@ -21,6 +21,11 @@ use bytes::Bytes;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a writer goes by the partition counts that it knows.
+const RECOUNT_GAP: Duration = Duration::from_secs(30);
 
 /// A producer as its coordinator knows it.
 pub(in crate::connect) type Identity = (ProducerId, ProducerEpoch);
@@ -243,6 +248,7 @@ pub(super) struct Targets<'a> {
     /// Set unless the name depends on the table.
     fixed: Option<Topic>,
     by_table: HashMap<String, Topic>,
+    counted_at: Instant,
 }
 
 impl<'a> Targets<'a> {
@@ -253,7 +259,18 @@ impl<'a> Targets<'a> {
                 Some(topics::open(cluster, &topics::plain(&sink.topic, sink.partitions)).await?)
             }
         };
-        Ok(Self { sink, fixed, by_table: HashMap::new() })
+        Ok(Self { sink, fixed, by_table: HashMap::new(), counted_at: Instant::now() })
+    }
+
+    /// Takes up added partitions. Keyed sinks expect that of a producer soon after the addition.
+    async fn recount(&mut self, cluster: &Cluster) {
+        let names = self.fixed.iter().chain(self.by_table.values()).map(|topic| &*topic.name);
+        best_effort(cluster.refresh(Some(&Vec::from_iter(names)))).await;
+        for topic in self.fixed.iter_mut().chain(self.by_table.values_mut()) {
+            let count = cluster.topic(&topic.name).map_or(0, |info| info.partitions.len());
+            topic.partitions = topic.partitions.max(count);
+        }
+        self.counted_at = Instant::now();
     }
 
     fn topic_of(&self, record: &Record) -> Option<&Topic> {
@@ -262,6 +279,9 @@ impl<'a> Targets<'a> {
 
     /// Opens the records' topics, and sets the fault of those that a broker would reject.
     async fn admit(&mut self, cluster: &Arc<Cluster>, records: &mut [Record]) -> Result<(), Error> {
+        if self.counted_at.elapsed() >= RECOUNT_GAP {
+            Box::pin(self.recount(cluster)).await;
+        }
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {
             let topic = match self.topic_of(record) {
                 Some(topic) => topic,

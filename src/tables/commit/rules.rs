@@ -240,7 +240,7 @@ mod tests {
     #[test]
     fn the_stored_position_decides() {
         let partition = Partition { topic: "orders".into(), topic_id: TopicId([1; 16]), index: 2 };
-        let basis = Some(Basis { leader_epoch: 3, partitions: 4 });
+        let basis = Some(Basis { leader_epoch: 3, partitions: 4, tombstones_from: 0 });
         let advances = [Advance { partition: partition.clone(), from: None, to: Offset(5), basis }];
         let first =
             written(&Proposal::Claim { owner: 1, commit: 1, seen: 0 }, &Position::default());

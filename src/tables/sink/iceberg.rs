@@ -58,12 +58,12 @@ impl SinkConnector for Connector {
         CommitInterval::TABLE
     }
 
-    fn is_typed(&self) -> bool {
-        true
+    fn is_keyed(&self) -> bool {
+        self.options.is_upsert()
     }
 
-    fn applies_truncations(&self) -> bool {
-        self.options.is_upsert()
+    fn is_typed(&self) -> bool {
+        true
     }
 
     fn needs_described_key(&self) -> bool {

@@ -84,8 +84,12 @@ impl SinkConnector for Connector {
         true
     }
 
-    fn applies_truncations(&self) -> bool {
-        self.mode == Mode::Upsert && self.deletes
+    fn is_keyed(&self) -> bool {
+        self.mode == Mode::Upsert
+    }
+
+    fn applies_deletions(&self) -> bool {
+        self.is_keyed() && self.deletes
     }
 
     fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {

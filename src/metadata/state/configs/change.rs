@@ -387,8 +387,8 @@ mod tests {
         let configs = |names: &[&str]| -> ConfigMap {
             names.iter().map(|name| ((*name).to_owned(), "1".to_owned())).collect()
         };
-        let hidden = ["purlin.restored.from", "purlin.former.partitions"];
-        let current = configs(&[hidden[0], hidden[1], "retention.ms"]);
+        let hidden = ["purlin.restored.from", "purlin.former.partitions", "purlin.former.ends"];
+        let current = configs(&[hidden[0], hidden[1], hidden[2], "retention.ms"]);
         let next = merged(&current, &ConfigChange::Replace(Vec::new()), |_| unreachable!());
         assert_eq!(next, Ok(configs(&hidden)));
     }

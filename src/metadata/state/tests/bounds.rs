@@ -33,7 +33,8 @@ impl Script {
         let [old, new] =
             [&before, &self.state].map(|it| it.topic_by_name("t").unwrap().bounds(FIRST));
         let has_moved = (old.log_start, old.horizon) != (new.log_start, new.horizon);
-        assert_eq!(changes.len(), usize::from(has_moved) + usize::from(old.tier != new.tier));
+        let changed = [has_moved, old.tier != new.tier, old.tombstones != new.tombstones];
+        assert_eq!(changes.len(), changed.into_iter().filter(|is_changed| *is_changed).count());
         let mut loader = record::Loader::default();
         record::visit(&self.state, |key, value| loader.add(&key, &value).unwrap());
         assert_eq!(loader.finish().unwrap(), self.state);
@@ -65,6 +66,21 @@ fn the_horizon_waits_for_every_replica() {
     assert_eq!(script.advance(script.advances(10, 20)), (10, 0));
     script.isr("t", 0, &[1, 2, 3]);
     assert_eq!(script.advance(early), (10, 0));
+}
+
+#[test]
+fn the_tombstone_horizon_passes_no_markers_unless_a_leader_cannot_tell() {
+    let mut script = script();
+    let (id, now) = (script.state.topic_by_name("t").unwrap().id, script.partition("t", 0).clone());
+    let told = |horizon, end| Bound::Horizons(Offset(horizon), now.partition_epoch, Offset(end));
+    let untold = |horizon| Bound::Horizon(Offset(horizon), now.partition_epoch);
+    for (bound, expected) in
+        [(untold(5), 5), (told(10, 0), 5), (told(20, 12), 12), (told(30, 0), 12), (untold(40), 40)]
+    {
+        script.advance(vec![Advance::new(id, FIRST, now.leader_epoch, bound)]);
+        let bounds = script.state.topic_by_name("t").unwrap().bounds(FIRST);
+        assert_eq!(bounds.tombstone_horizon(), Offset(expected));
+    }
 }
 
 fn pointer(generation: u64, first: i64, end: i64) -> Option<Pointer> {

@@ -488,6 +488,11 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
         }
         let log = held.0.borrow();
         assert_eq!((markers(&log).0.contains(&2), offsets(&log).contains(&5)), (stay, stay));
+        assert_eq!(log.tombstones_removed_below(), Offset(if stay { 0 } else { 6 }));
+        if stay {
+            // A horizon that passes only markers passes no tombstone.
+            assert_eq!([5, 9].map(|horizon| log.tombstones_below(Offset(horizon)).0), [0, 6]);
+        }
     }
 }
 

@@ -1,0 +1,65 @@
+//! Compares the events of one row by their place in the source's stream.
+
+use super::{Action, Arrival, Event, Object};
+use crate::connect::record::Record;
+use std::cmp::Ordering;
+
+/// What a record does to its row, and its place if it is an event, or the result of a transformed one.
+pub(in crate::connect) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
+    let value = record.value.as_deref().and_then(|value| Object::parse(value).ok());
+    let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
+    let plain = if record.value.is_some() { Action::Upsert } else { Action::Delete };
+    let action = event.as_ref().map_or(plain, |event| event.action);
+    (action, Arrival::new(record, event.as_ref()).sequence())
+}
+
+/// An event's place, in a form that outlasts its record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::connect) enum Sequence {
+    /// Of Purlin's source: a checksum of the generation, the commit's LSN, and the count within it.
+    Own(u32, u64, i64),
+    /// Debezium's LSN, and the database's time.
+    Lsn(u64, i64),
+    /// The connector's time, and the database's.
+    Clock(u64, i64),
+}
+
+impl Sequence {
+    /// `None` if the sequences do not tell which event is the earlier one.
+    pub(in crate::connect) fn order(self, other: Self) -> Option<Ordering> {
+        let order = match (self, other) {
+            (Self::Own(stream, lsn, count), Self::Own(other_stream, other_lsn, other_count)) => {
+                (stream == other_stream).then(|| (lsn, count).cmp(&(other_lsn, other_count)))
+            }
+            // LSNs start again in another database, and a clock can be set back.
+            (Self::Lsn(place, time), Self::Lsn(other_place, other_time))
+            | (Self::Clock(place, time), Self::Clock(other_place, other_time)) => {
+                Some(place.cmp(&other_place)).filter(|order| *order != other_time.cmp(&time))
+            }
+            _ => None,
+        };
+        order.filter(|order| order.is_ne())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Sequence::{Clock, Lsn, Own};
+    use super::*;
+
+    #[test]
+    fn only_places_in_one_stream_compare() {
+        for (first, second, is_ordered) in [
+            (Own(1, 5, 9), Own(1, 6, 1), true),
+            (Own(1, 5, 1), Own(2, 6, 1), false),
+            (Own(1, 5, 1), Own(1, 5, 1), false),
+            (Lsn(5, 7), Lsn(6, 7), true),
+            (Lsn(5, 8), Lsn(6, 7), false),
+            (Clock(5, 7), Clock(6, 8), true),
+            (Lsn(5, 7), Clock(6, 8), false),
+        ] {
+            assert_eq!(first.order(second), is_ordered.then_some(Ordering::Less));
+            assert_eq!(second.order(first), is_ordered.then_some(Ordering::Greater));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The steps of a round that only a keyed sink needs: the order of its keys, and all their deletions.
+
+use super::super::growths::Growths;
+use super::super::reader::Offsets;
+use super::super::{best_effort, tombstones};
+use super::Export;
+use crate::connect::connector::Partition;
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::types::Offset;
+use std::collections::VecDeque;
+
+impl Export<'_> {
+    /// Before a round: sets how far it may read.
+    pub(super) async fn steer(&mut self) -> Result<(), Error> {
+        let positions = self.written();
+        let Some(order) = &mut self.order else { return Ok(()) };
+        order.steer(&mut self.attempt, &mut self.reader, &mut *self.sink, &positions).await
+    }
+
+    /// After a round's reading: leaves in `input` what may be written now.
+    pub(super) async fn screen(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
+        let Some(order) = &mut self.order else { return Ok(()) };
+        for topic in order.screen(input) {
+            input.retain(|record| record.origin.name() != topic);
+            for (place, claim) in self.claims.iter().filter(|((name, _), _)| *name == topic) {
+                self.reader.seek(place, claim.next);
+            }
+        }
+        if self.needs_tombstones {
+            self.check_tombstones(input).await?;
+        }
+        self.order.iter().for_each(|order| order.drop_obsolete(input));
+        Ok(())
+    }
+
+    /// Notes which tombstones the sink does not need in partitions of which it has read nothing. Where
+    /// a leader cannot tell now, it needs all.
+    pub(super) async fn waive_tombstones(&mut self, places: &[(String, i32)]) -> Result<(), Error> {
+        if !self.needs_tombstones {
+            return Ok(());
+        }
+        let cluster = self.attempt.cluster;
+        for places in places.chunk_by(|a, b| a.0 == b.0) {
+            let led =
+                places.iter().filter(|(topic, index)| cluster.leader(topic, *index).is_some());
+            let told = best_effort(tombstones::ask(cluster, &Vec::from_iter(led.cloned()))).await;
+            let mut told = told.transpose()?.unwrap_or_default();
+            told.retain(|_, told| told.applied_below > Offset::ZERO);
+            if told.is_empty() {
+                continue;
+            }
+            let growths = self.growths(&places[0].0).await?;
+            let starts = match growths.has_grown() {
+                true => self.first_offsets(&places[0]).await?,
+                false => Vec::new(),
+            };
+            for (place, told) in told {
+                let Some(claim) = self.claims.get_mut(&place) else { continue };
+                // A sink that has begun may have the partition's keys from other partitions.
+                if claim.stored.is_none() || !growths.has_grown() {
+                    claim.tombstones_from =
+                        tombstones::needless_below(told, &growths, &starts, place.1 as usize);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_tombstones(&mut self, input: &VecDeque<Record>) -> Result<(), Error> {
+        let gaps = tombstones::with_gaps(input, &self.written(), &self.reader.positions());
+        for (place, told) in tombstones::ask(self.attempt.cluster, &gaps).await? {
+            let Some(claim) = self.claims.get_mut(&place) else { continue };
+            let from = claim.next.max(claim.tombstones_from);
+            if told.removed_below <= from {
+                continue;
+            }
+            let loss = tombstones::describe(&place, from, told.removed_below);
+            if !self.source.skips_deleted {
+                return Err(tombstones::stop(&loss, self.growths(&place.0).await?.has_grown()));
+            }
+            purlin_base::warn!("{loss}");
+            claim.tombstones_from = told.removed_below;
+        }
+        Ok(())
+    }
+
+    /// The offsets after what the sink was given.
+    fn written(&self) -> Offsets {
+        let mut offsets = Offsets::new();
+        offsets.extend(self.claims.iter().map(|(place, claim)| (place.clone(), claim.next)));
+        offsets
+    }
+
+    async fn growths(&self, topic: &str) -> Result<Growths, Error> {
+        let count = self.reader.partition_count(topic) as usize;
+        Growths::load(self.attempt.cluster, topic, count).await
+    }
+
+    /// Where the pipeline begins in each partition of this one's topic.
+    async fn first_offsets(&mut self, place: &(String, i32)) -> Result<Vec<Offset>, Error> {
+        let (one, mut offsets) = (self.reader.partition(place), Vec::new());
+        for index in 0..self.reader.partition_count(&place.0) {
+            offsets.push(self.first_offset(&Partition { index, ..one.clone() }).await?);
+        }
+        Ok(offsets)
+    }
+}

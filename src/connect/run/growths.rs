@@ -1,0 +1,132 @@
+//! What the cluster has recorded about the additions of partitions to a topic.
+
+use crate::client::Cluster;
+use crate::connect::error::Error;
+use crate::connect::topics;
+use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
+use crate::types::idempotency::{GROWTH_CONFIG, Growth};
+use crate::types::{Offset, TimestampMs};
+
+/// Empty on Kafka, and without the right to read the topic's configs.
+#[derive(Debug, Default)]
+pub(super) struct Growths {
+    ends: FormerEnds,
+    /// Clusters have recorded the time for longer than the ends.
+    last_at: Option<TimestampMs>,
+}
+
+/// The records between two additions of partitions.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Era {
+    /// The partitions that producers knew in it.
+    pub(super) count: usize,
+    /// Where it begins in each partition.
+    pub(super) starts: Vec<Offset>,
+    /// Where it ends in each partition, unless it is the last.
+    pub(super) ends: Option<Vec<Offset>>,
+    /// Whether a recorded addition explains that a key is in two of its partitions.
+    pub(super) follows_addition: bool,
+    /// Whether it stands for all that is unread, because the sink has not kept to the recorded ends.
+    pub(super) is_mixed: bool,
+}
+
+/// A partition, as a sink finds it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    pub(super) start: Offset,
+    /// The sink's position, at least `start`.
+    pub(super) position: Offset,
+    /// The high watermark, if the leader has told it.
+    pub(super) end: Option<Offset>,
+}
+
+impl Growths {
+    pub(super) async fn load(cluster: &Cluster, topic: &str, count: usize) -> Result<Self, Error> {
+        let configs = topics::configs(cluster, topic, &[ENDS_CONFIG, GROWTH_CONFIG]).await?;
+        let configs = configs.unwrap_or_default();
+        let value = |key: &str| configs.get(key).map_or("", String::as_str);
+        let last_at = Growth::parse_all(value(GROWTH_CONFIG)).last().map(|growth| growth.at);
+        Ok(Self { ends: FormerEnds::parse(value(ENDS_CONFIG), count), last_at })
+    }
+
+    #[cfg(test)]
+    pub(super) fn of(ends: &str, count: usize) -> Self {
+        Self { ends: FormerEnds::parse(ends, count), last_at: None }
+    }
+
+    pub(super) fn last_at(&self) -> Option<TimestampMs> {
+        self.last_at
+    }
+
+    pub(super) fn has_grown(&self) -> bool {
+        self.last_at.is_some() || !self.additions().is_empty()
+    }
+
+    /// The ends of all partitions before each addition, oldest first.
+    pub(super) fn additions(&self) -> &[Vec<Offset>] {
+        self.ends.additions()
+    }
+
+    /// The oldest era with unread records. A copy of a topic may end below the recorded ends.
+    pub(super) fn era(&self, partitions: &[Extent]) -> Era {
+        let count = partitions.len();
+        let of_all = |ends: &[Offset]| {
+            Vec::from_iter((0..count).map(|index| ends.get(index).copied().unwrap_or_default()))
+        };
+        let mut era = Era {
+            count,
+            starts: of_all(&[]),
+            ends: None,
+            follows_addition: false,
+            is_mixed: false,
+        };
+        for recorded in self.additions() {
+            let ends = of_all(recorded);
+            let all = || partitions.iter().zip(&ends);
+            let reachable = all().map(|(extent, end)| extent.end.map_or(*end, |at| at.min(*end)));
+            let reachable: Vec<Offset> = reachable.collect();
+            if partitions.iter().zip(&reachable).all(|(extent, end)| extent.position >= *end) {
+                (era.starts, era.follows_addition) = (reachable, true);
+            } else if all().any(|(extent, end)| extent.position > extent.start.max(*end)) {
+                return Era { follows_addition: true, is_mixed: true, ..era };
+            } else {
+                return Era { count: recorded.len(), ends: Some(reachable), ..era };
+            }
+        }
+        era
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The count, the ends and whether it is mixed, from each partition's start, position and end.
+    fn era(partitions: [(i64, i64, i64); 3]) -> (usize, Option<Vec<i64>>, bool) {
+        let extents = partitions.map(|(start, position, end)| Extent {
+            start: Offset(start),
+            position: Offset(position),
+            end: Some(Offset(end)),
+        });
+        let era = Growths::of("5;8,4", 3).era(&extents);
+        (era.count, era.ends.map(|ends| ends.iter().map(|end| end.0).collect()), era.is_mixed)
+    }
+
+    #[test]
+    fn eras_are_read_in_turn() {
+        assert_eq!(era([(0, 0, 9); 3]), (1, Some(vec![5, 0, 0]), false));
+        assert_eq!(era([(0, 8, 9), (0, 3, 9), (0, 0, 9)]), (2, Some(vec![8, 4, 0]), false));
+        assert_eq!(era([(0, 8, 9), (0, 4, 9), (0, 0, 9)]), (3, None, false));
+    }
+
+    #[test]
+    fn neither_retention_nor_a_short_copy_makes_a_sink_wait() {
+        assert_eq!(era([(9, 9, 9), (0, 0, 9), (2, 2, 9)]), (2, Some(vec![8, 4, 0]), false));
+        assert_eq!(era([(0, 6, 6), (0, 4, 9), (0, 0, 9)]), (3, None, false));
+    }
+
+    #[test]
+    fn a_sink_that_has_passed_an_end_early_reads_the_rest_as_one() {
+        assert_eq!(era([(0, 9, 9), (0, 1, 9), (0, 0, 9)]), (3, None, true));
+    }
+}

@@ -1,0 +1,88 @@
+//! Which records must wait for which. Pure.
+
+use crate::types::Offset;
+use std::collections::BTreeMap;
+
+/// More steps between two partitions are merged in pairs, which only makes records wait longer.
+const STEPS_MAX: usize = 1 << 16;
+
+/// No limit.
+pub(super) const OPEN: Offset = Offset(i64::MAX);
+
+/// For a partition and another one: offsets in the first, each with the position that the other must
+/// have reached before. Both rise, since a step that an earlier one implies is left out.
+#[derive(Debug, Default)]
+pub(super) struct Gates(BTreeMap<(usize, usize), BTreeMap<Offset, Offset>>);
+
+impl Gates {
+    /// The record at `offset` of `partition` waits until `other` is at `position`.
+    pub(super) fn add(&mut self, partition: usize, offset: Offset, other: usize, position: Offset) {
+        let steps = self.0.entry((partition, other)).or_default();
+        if steps.range(..=offset).next_back().is_some_and(|(_, needed)| *needed >= position) {
+            return;
+        }
+        while let Some((&later, _)) =
+            steps.range(offset..).next().filter(|(_, needed)| **needed <= position)
+        {
+            steps.remove(&later);
+        }
+        steps.insert(offset, position);
+        if steps.len() > STEPS_MAX {
+            let all = Vec::from_iter(std::mem::take(steps));
+            steps.extend(all.chunks(2).map(|pair| (pair[0].0, pair[pair.len() - 1].1)));
+        }
+    }
+
+    /// The first offset of `partition` that must wait.
+    pub(super) fn limit(&self, partition: usize, positions: &[Offset]) -> Offset {
+        let others = self.0.range((partition, 0)..(partition + 1, 0));
+        let closed = others.filter_map(|((_, other), steps)| {
+            let mut ahead = steps.range(positions[partition]..);
+            ahead.find(|(_, needed)| **needed > positions[*other]).map(|(offset, _)| *offset)
+        });
+        closed.min().unwrap_or(OPEN)
+    }
+
+    /// A record that would wait for ever, because records wait for each other.
+    pub(super) fn deadlock(&self, positions: &[Offset]) -> Option<(usize, Offset)> {
+        let mut positions = positions.to_vec();
+        loop {
+            let before = positions.clone();
+            for partition in 0..positions.len() {
+                positions[partition] = self.limit(partition, &positions);
+            }
+            if positions == before {
+                return positions.into_iter().enumerate().find(|(_, offset)| *offset != OPEN);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_is_read_up_to_its_first_closed_gate() {
+        let mut gates = Gates::default();
+        for (offset, position) in [(7, 3), (4, 5), (6, 2), (9, 8)] {
+            gates.add(1, Offset(offset), 0, Offset(position));
+        }
+        let limits = [4, 5, 8].map(|other| gates.limit(1, &[Offset(other), Offset::ZERO]));
+        assert_eq!(limits, [Offset(4), Offset(9), OPEN]);
+        gates.add(0, Offset(6), 1, Offset(9));
+        assert_eq!(gates.deadlock(&[Offset::ZERO; 2]), None);
+        gates.add(0, Offset(7), 1, Offset(10));
+        assert_eq!(gates.deadlock(&[Offset::ZERO; 2]), Some((0, Offset(7))));
+    }
+
+    #[test]
+    fn merged_steps_let_no_record_pass_early() {
+        let (mut gates, count) = (Gates::default(), 2 * STEPS_MAX as i64);
+        (0..count).for_each(|step| gates.add(1, Offset(step), 0, Offset(step + 1)));
+        assert!(gates.0[&(1, 0)].len() <= STEPS_MAX);
+        for step in [0, 1, 2, 999, count - 1] {
+            assert!(gates.limit(1, &[Offset(step), Offset::ZERO]) <= Offset(step));
+        }
+    }
+}

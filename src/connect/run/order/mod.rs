@@ -1,0 +1,100 @@
+//! Gives a keyed sink each key's records in order, although the key has moved to another partition.
+//!
+//! ```text
+//!              recorded ends
+//! partition 0  a1 b1 a2 | a3 b3     a3 is from a producer that had not noticed the new partition
+//! partition 1           | a4 a5     a4 waits for the recorded ends, and then for a3
+//! ```
+//!
+//! The topic is read in *windows*, by limits on the sink's reader:
+//! - No window crosses the ends that the cluster has recorded for an addition of partitions (`growths`).
+//! - While keys are found outside their homes, and for a while after an addition, each window is
+//!   scanned first (`scan`). Records of moved keys then wait for earlier ones (`moves`, `gates`).
+//! - Otherwise the window has no end, and the first displaced record closes it before it is applied.
+//!
+//! Nothing is stored. Everything follows from the log and the sink's offsets, so restarts change
+//! nothing, and instances that share a topic wait for each other's stored offsets.
+
+mod gates;
+mod moves;
+mod scan;
+mod topic;
+
+use super::Attempt;
+use super::reader::{Offsets, Reader};
+use crate::connect::connector::Sink;
+use crate::connect::error::Error;
+use crate::connect::pipeline::MovedKeys;
+use crate::connect::record::Record;
+use scan::Scanner;
+use std::collections::{BTreeMap, VecDeque};
+use topic::TopicOrder;
+
+/// The order of the topics with several partitions.
+pub(super) struct KeyOrder {
+    policy: MovedKeys,
+    topics: BTreeMap<String, TopicOrder>,
+}
+
+impl KeyOrder {
+    pub(super) fn new(policy: MovedKeys) -> Self {
+        Self { policy, topics: BTreeMap::new() }
+    }
+
+    /// Forgets the windows, after the sink's positions have moved other than by reading.
+    pub(super) fn reset(&mut self) {
+        self.topics.clear();
+    }
+
+    /// Sets how far the reader may go from this instance's `positions`, up to which the sink has
+    /// been written. The reader must be there too.
+    pub(super) async fn steer(
+        &mut self,
+        attempt: &mut Attempt<'_>,
+        reader: &mut Reader,
+        sink: &mut dyn Sink,
+        positions: &Offsets,
+    ) -> Result<(), Error> {
+        let mut next_look = Vec::new();
+        for topic in reader.topic_ids().keys() {
+            let count = reader.partition_count(topic) as usize;
+            let own = positions.range((topic.clone(), 0)..=(topic.clone(), i32::MAX));
+            let own = Vec::from_iter(own.map(|((_, index), offset)| (*index as usize, *offset)));
+            if count < 2 || own.is_empty() {
+                continue;
+            }
+            if !self.topics.contains_key(topic) {
+                let order = TopicOrder::open(attempt.cluster, topic, count, self.policy).await?;
+                self.topics.insert(topic.clone(), order);
+            }
+            let order = self.topics.get_mut(topic).expect("invariant: it was inserted above");
+            order.advance(&mut Scanner { attempt, reader, topic }, sink, &own).await?;
+            for (index, position) in own {
+                reader.stop_at(&(topic.clone(), index as i32), position, order.limit(index));
+            }
+            next_look.push(order.next_look());
+        }
+        if let Some(next_look) = next_look.into_iter().min().filter(|_| reader.is_stopped()) {
+            tokio::time::sleep_until(next_look).await;
+        }
+        Ok(())
+    }
+
+    /// The topics whose records in `input` must be read again, because they need a scan first.
+    pub(super) fn screen(&mut self, input: &VecDeque<Record>) -> Vec<String> {
+        let mut closed = Vec::new();
+        for (topic, order) in &mut self.topics {
+            if order.closes_at(input.iter().filter(|record| record.origin.name() == topic)) {
+                closed.push(topic.clone());
+            }
+        }
+        closed
+    }
+
+    /// Removes the records that precede one which the sink already has for their key.
+    pub(super) fn drop_obsolete(&self, input: &mut VecDeque<Record>) {
+        for (topic, order) in self.topics.iter().filter(|(_, order)| order.has_obsolete()) {
+            input.retain(|record| record.origin.name() != topic || !order.is_obsolete(record));
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! Orders the records of a key that is in several partitions. Pure.
+//!
+//! The first rule that applies decides which of two records is the earlier one:
+//! 1. Their sequences, if both are events of one stream.
+//! 2. The recorded ends, if one is below an end that the other is beyond.
+//! 3. Their timestamps, and then the partition count that placed them. That takes a reason to believe
+//!    in one writer's clock: a recorded addition of partitions, or a change event.
+
+use super::gates::Gates;
+use crate::client::partitioner::Partitioner;
+use crate::connect::events::Sequence;
+use crate::types::Offset;
+use std::cmp::Ordering;
+use std::collections::HashMap;
+
+/// The memory for the keys of one pass, and again for those with obsolete records.
+const KEYS_BYTES_MAX: usize = 32 << 20;
+
+/// A record's key, and its source table, since tables may share a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Identity {
+    pub(super) table: Box<[u8]>,
+    /// `None` for the events of a table without a key, which are all in one order.
+    pub(super) key: Option<Box<[u8]>>,
+}
+
+impl Identity {
+    fn bytes(&self) -> usize {
+        2 * size_of::<Self>() + self.table.len() + self.key.as_ref().map_or(0, |key| key.len())
+    }
+}
+
+/// What orders one record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Sighting {
+    pub(super) partition: usize,
+    pub(super) offset: Offset,
+    pub(super) timestamp_ms: Option<i64>,
+    pub(super) sequence: Option<Sequence>,
+    pub(super) deletes: bool,
+}
+
+/// A key's records in one partition.
+#[derive(Debug, Clone, Copy)]
+struct Run {
+    /// The first that the sink has yet to apply.
+    unread: Option<Sighting>,
+    last: Sighting,
+}
+
+/// The runs of each key.
+#[derive(Default)]
+pub(super) struct Runs {
+    by_key: HashMap<Identity, Vec<Run>>,
+    bytes: usize,
+}
+
+impl Runs {
+    /// The records of one partition must come in order.
+    pub(super) fn add(&mut self, key: Identity, mut sighting: Sighting, is_applied: bool) {
+        let key_bytes = key.bytes();
+        let runs = self.by_key.entry(key).or_insert_with(|| {
+            self.bytes += key_bytes;
+            Vec::with_capacity(1)
+        });
+        match runs.iter_mut().find(|run| run.last.partition == sighting.partition) {
+            Some(run) => {
+                // A tombstone has the place of its delete event.
+                if sighting.deletes && run.last.deletes {
+                    sighting.sequence = sighting.sequence.or(run.last.sequence);
+                }
+                run.unread = run.unread.or((!is_applied).then_some(sighting));
+                run.last = sighting;
+            }
+            None => {
+                self.bytes += size_of::<Run>();
+                runs.reserve_exact(1);
+                runs.push(Run { unread: (!is_applied).then_some(sighting), last: sighting });
+            }
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > KEYS_BYTES_MAX
+    }
+}
+
+/// What is known about how a topic's records were placed.
+#[derive(Clone, Copy)]
+pub(super) struct Rules<'a> {
+    pub(super) partitioner: Partitioner,
+    /// The recorded ends, if an addition explains the moves.
+    pub(super) additions: &'a [Vec<Offset>],
+    /// The partitions that the topic has now.
+    pub(super) count: usize,
+    /// Whether timestamps decide in any case.
+    pub(super) trusts_time: bool,
+}
+
+impl Rules<'_> {
+    /// How many additions preceded the last partition count that gives the key this partition.
+    fn layout(&self, key: &Identity, partition: usize) -> Option<usize> {
+        let fits = |added: &usize| {
+            let count = self.additions.get(*added).map_or(self.count, Vec::len);
+            let home = self.partitioner.by_key(key.key.as_deref(), count);
+            home.is_some_and(|home| home.0 as usize == partition)
+        };
+        (0..=self.additions.len()).rfind(fits)
+    }
+
+    /// How many of the recorded ends a record is beyond.
+    fn era(&self, record: Sighting) -> usize {
+        let is_beyond = |ends: &&Vec<Offset>| {
+            ends.get(record.partition).is_none_or(|end| record.offset >= *end)
+        };
+        self.additions.iter().take_while(is_beyond).count()
+    }
+
+    /// `are_rivals` if neither record has been applied. Otherwise a tie keeps the order of arrival.
+    fn order(&self, key: &Identity, [a, b]: [Sighting; 2], are_rivals: bool) -> Option<Ordering> {
+        let decided = |order: Ordering| Some(order).filter(|order| order.is_ne());
+        let by_sequence = a.sequence.zip(b.sequence).and_then(|(a, b)| a.order(b));
+        let layouts = self.layout(key, a.partition).zip(self.layout(key, b.partition));
+        let by_layout = layouts.and_then(|(a, b)| decided(a.cmp(&b)));
+        // After a mirror's failover, new records may lie below an end. Their layout tells.
+        let by_ends = decided(self.era(a).cmp(&self.era(b)))
+            .filter(|order| by_layout != Some(order.reverse()));
+        let by_time = a.timestamp_ms.zip(b.timestamp_ms).and_then(|(a, b)| decided(a.cmp(&b)));
+        let trusts_time =
+            self.trusts_time || !self.additions.is_empty() || a.sequence.or(b.sequence).is_some();
+        let by_time = by_time.or(by_layout.filter(|_| are_rivals)).filter(|_| trusts_time);
+        by_sequence.or(by_ends).or(by_time)
+    }
+}
+
+/// How to read so that each key's records keep their order.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    pub(super) gates: Gates,
+    /// For a partition and a key: up to this offset, its records precede one that the sink has.
+    obsolete: HashMap<(usize, Identity), Offset>,
+    obsolete_bytes: usize,
+    /// Two records of one key that cannot be applied in a known order.
+    pub(super) conflict: Option<[Sighting; 2]>,
+}
+
+impl Moves {
+    pub(super) fn extend(&mut self, runs: Runs, rules: Rules<'_>) {
+        for (key, runs) in runs.by_key {
+            for (index, first) in runs.iter().enumerate() {
+                for second in &runs[index + 1..] {
+                    self.add(&key, [*first, *second], rules);
+                }
+            }
+        }
+    }
+
+    pub(super) fn has_obsolete(&self) -> bool {
+        !self.obsolete.is_empty()
+    }
+
+    pub(super) fn is_obsolete(&self, partition: usize, key: Identity, offset: Offset) -> bool {
+        self.obsolete.get(&(partition, key)).is_some_and(|last| offset <= *last)
+    }
+
+    fn add(&mut self, key: &Identity, [a, b]: [Run; 2], rules: Rules<'_>) {
+        let are_rivals = a.unread.is_some() && b.unread.is_some();
+        let (earlier, later) = match rules.order(key, [a.last, b.last], are_rivals) {
+            Some(Ordering::Less) => (a, b),
+            Some(_) => (b, a),
+            None => {
+                let is_late = |late: Run, applied: Run| {
+                    late.unread.is_some() && late.last.timestamp_ms < applied.last.timestamp_ms
+                };
+                let are_alike = a.last.deletes && b.last.deletes;
+                if !are_alike && (are_rivals || is_late(a, b) || is_late(b, a)) {
+                    self.note_conflict([a.last, b.last]);
+                }
+                return;
+            }
+        };
+        let (partition, last) = (earlier.last.partition, earlier.last.offset);
+        match (earlier.unread, later.unread) {
+            (None, _) => {}
+            (Some(_), Some(first)) => {
+                // If the runs overlap, as after a connector has repeated events, the last record decides.
+                let follows = rules.order(key, [earlier.last, first], true) == Some(Ordering::Less);
+                let waiting = if follows { first } else { later.last };
+                self.gates.add(waiting.partition, waiting.offset, partition, last.next());
+            }
+            (Some(_), None) if self.obsolete_bytes > KEYS_BYTES_MAX => {
+                self.note_conflict([earlier.last, later.last]);
+            }
+            (Some(_), None) => {
+                self.obsolete_bytes += key.bytes();
+                self.obsolete.insert((partition, key.clone()), last);
+            }
+        }
+    }
+
+    /// Keeps the same one on every run.
+    fn note_conflict(&mut self, mut records: [Sighting; 2]) {
+        records.sort_unstable_by_key(|record| record.partition);
+        let place = |records: &[Sighting; 2]| records.map(|one| (one.partition, one.offset));
+        if self.conflict.is_none_or(|known| place(&records) < place(&known)) {
+            self.conflict = Some(records);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::gates::OPEN;
+    use super::*;
+
+    /// The Java client puts this key into partition 0 of 1, and into partition 1 of 2.
+    fn key() -> Identity {
+        Identity { table: Box::default(), key: Some(b"abc"[..].into()) }
+    }
+
+    /// From `PARTITION OFFSET TIME SEQUENCE FLAGS`, with `a` for applied and `d` for a deletion.
+    fn outcome(ends: &[i64], records: &str) -> String {
+        let mut runs = Runs::default();
+        for text in records.split(", ") {
+            let words: Vec<&str> = text.split(' ').collect();
+            let number = |index: usize| words[index].parse::<i64>().ok();
+            let has = |flag| words.get(4).is_some_and(|flags| flags.contains(flag));
+            let sighting = Sighting {
+                partition: number(0).expect(text) as usize,
+                offset: Offset(number(1).expect(text)),
+                timestamp_ms: number(2),
+                sequence: number(3).map(|lsn| Sequence::Own(0, lsn as u64, 0)),
+                deletes: has('d'),
+            };
+            runs.add(key(), sighting, has('a'));
+        }
+        let additions = Vec::from_iter(ends.iter().map(|end| vec![Offset(*end)]));
+        let partitioner = Partitioner::Murmur2;
+        let mut moves = Moves::default();
+        moves.extend(
+            runs,
+            Rules { partitioner, additions: &additions, count: 2, trusts_time: false },
+        );
+        let mut found = Vec::from_iter(moves.conflict.map(|_| "conflict".to_owned()));
+        for partition in 0..2 {
+            let limit = moves.gates.limit(partition, &[Offset::ZERO; 2]);
+            found.extend((limit != OPEN).then(|| format!("{partition} waits at {limit}")));
+            let is_obsolete = moves.is_obsolete(partition, key(), Offset::ZERO);
+            found.extend(is_obsolete.then(|| format!("{partition} is obsolete")));
+        }
+        found.join(", ")
+    }
+
+    #[test]
+    fn without_recorded_ends_only_events_are_ordered() {
+        for (records, expected) in [
+            ("0 7 9 1, 1 3 1 2, 1 4 1 3", "1 waits at 3"),
+            ("0 7 1 2, 1 3 9 1", "0 waits at 7"),
+            ("0 7 1 2, 1 3 2 1, 1 4 2 2, 1 5 2 3", "1 waits at 5"),
+            ("0 7 9 1, 1 3 1 2 d, 1 4 1 - d", "1 waits at 3"),
+            ("0 7 1 1, 1 4 2 - d", "1 waits at 4"),
+            ("0 7 1 1, 1 3 1 2 a", "0 is obsolete"),
+            ("0 7 1 -, 1 3 2 -", "conflict"),
+            ("0 7 1 -, 1 3 2 - a", "conflict"),
+            // A sink that had caught up, and a row that is gone in either order.
+            ("0 7 1 - a, 1 3 1 -", ""),
+            ("0 7 1 - d, 1 3 1 - d", ""),
+        ] {
+            assert_eq!(outcome(&[], records), expected, "{records}");
+        }
+    }
+
+    #[test]
+    fn recorded_ends_outrank_time_which_orders_a_stale_producer() {
+        for (records, expected) in [
+            ("0 4 9 -, 1 3 1 -", "1 waits at 3"),
+            ("0 4 9 -, 1 3 1 - a", "0 is obsolete"),
+            ("0 7 1 -, 1 3 2 -", "1 waits at 3"),
+            ("0 7 1 -, 1 3 1 -", "1 waits at 3"),
+            ("0 7 3 -, 1 3 2 -", "0 waits at 7"),
+            ("0 7 1 -, 1 3 2 - a", "0 is obsolete"),
+            ("0 7 2 -, 1 3 2 - a", ""),
+        ] {
+            assert_eq!(outcome(&[5], records), expected, "{records}");
+        }
+    }
+}

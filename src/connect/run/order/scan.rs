@@ -1,0 +1,220 @@
+//! Reads ahead of the sink, to find the keys that are in several partitions.
+//!
+//! Such a key has a record outside its *home*, the partition that a hash of the key gives. So a survey
+//! only hashes keys, and just the keys that it has found displaced are compared.
+
+use super::super::Attempt;
+use super::super::reader::{self, Reader};
+use super::moves::{Identity, Moves, Rules, Runs, Sighting};
+use crate::client::partitioner::{Partitioner, murmur2};
+use crate::client::{Consumer, ConsumerOptions, StartAt};
+use crate::connect::error::Error;
+use crate::connect::events::{self, Action, TABLE_HEADER, is_truncation_copy};
+use crate::connect::record::{Origin, Record};
+use crate::limits::connect as limits;
+use crate::types::Offset;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Those of the Java client and of librdkafka. With any other, most keys count as displaced.
+const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32];
+
+/// The size of the filter of displaced keys.
+const FILTER_WORDS: usize = 1 << 17;
+
+/// How soon a scan notices a shutdown, or a change in its group.
+const SLICE: Duration = Duration::from_millis(100);
+
+/// The partition and the offset of a record of a topic.
+pub(super) fn place(record: &Record) -> (usize, Offset) {
+    match record.origin {
+        Origin::Topic { partition, offset, .. } => (partition as usize, Offset(offset)),
+        Origin::File { .. } | Origin::Table { .. } => (0, Offset::NONE),
+    }
+}
+
+fn table(record: &Record) -> Option<&[u8]> {
+    record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
+}
+
+pub(super) fn identity(record: &Record) -> Identity {
+    Identity {
+        table: table(record).unwrap_or_default().into(),
+        key: record.key.as_deref().map(Box::from),
+    }
+}
+
+/// `None` for a record that no other must follow.
+fn hash(record: &Record) -> Option<usize> {
+    record.key.as_deref().or_else(|| table(record)).map(|bytes| murmur2(bytes) as usize)
+}
+
+/// Whether a record is outside its home among `count` partitions.
+pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usize) -> bool {
+    let home = partitioner.by_key(record.key.as_deref(), count);
+    home.is_some_and(|home| home.0 as usize != place(record).0) && !is_truncation_copy(record)
+}
+
+/// What the hashes of some records tell.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// The displaced records under each of [`PARTITIONERS`].
+    displaced: [u64; 2],
+    /// Whether there are events of a table without a key.
+    pub(super) has_keyless: bool,
+    /// A bit for the hash of each key that may be in several partitions. Empty if there is none.
+    suspects: Vec<u64>,
+    /// The earliest timestamp of their displaced records.
+    pub(super) since_ms: Option<i64>,
+}
+
+impl Survey {
+    /// The partitioner that fits best, and whether it fits every record.
+    pub(super) fn best(&self, current: Partitioner) -> (Partitioner, bool) {
+        let all = PARTITIONERS.into_iter().zip(self.displaced);
+        let best = all.min_by_key(|(partitioner, count)| (*count, *partitioner != current));
+        best.map_or((current, true), |(partitioner, count)| (partitioner, count == 0))
+    }
+
+    pub(super) fn has_suspects(&self) -> bool {
+        !self.suspects.is_empty()
+    }
+
+    fn add(&mut self, record: &Record, current: Partitioner, count: usize) {
+        let mut is_suspect = record.key.is_none() && table(record).is_some();
+        self.has_keyless |= is_suspect;
+        for (partitioner, displaced) in PARTITIONERS.into_iter().zip(&mut self.displaced) {
+            if is_displaced(record, partitioner, count) {
+                *displaced += 1;
+                is_suspect |= partitioner == current;
+            }
+        }
+        if let Some(hash) = is_suspect.then(|| hash(record)).flatten() {
+            if self.suspects.is_empty() {
+                self.suspects = vec![0; FILTER_WORDS];
+            }
+            self.suspects[hash / 64 % FILTER_WORDS] |= 1 << (hash % 64);
+            self.since_ms = self.since_ms.into_iter().chain(record.timestamp_ms).min();
+        }
+    }
+
+    fn suspects(&self, hash: usize) -> bool {
+        self.suspects.get(hash / 64 % FILTER_WORDS).is_some_and(|word| word >> (hash % 64) & 1 == 1)
+    }
+}
+
+/// Scans one topic. Its methods return `None` if a shutdown interrupts them.
+pub(super) struct Scanner<'a, 'b> {
+    pub(super) attempt: &'a mut Attempt<'b>,
+    pub(super) reader: &'a mut Reader,
+    pub(super) topic: &'a str,
+}
+
+impl Scanner<'_, '_> {
+    /// `count` is the number of partitions that the records' producers should have known.
+    pub(super) async fn survey(
+        &mut self,
+        ranges: &[Range<Offset>],
+        partitioner: Partitioner,
+        count: usize,
+    ) -> Result<Option<Survey>, Error> {
+        let (mut consumer, mut survey) = (self.open(ranges).await?, Survey::default());
+        while let Some(batch) = self.next(&mut consumer).await? {
+            batch.iter().for_each(|record| survey.add(record, partitioner, count));
+        }
+        Ok(consumer.is_finished().then_some(survey))
+    }
+
+    /// Orders the records of the survey's suspects. Those below `positions` are applied already. Keys
+    /// that do not fit into memory together are divided among several passes.
+    pub(super) async fn compare(
+        &mut self,
+        ranges: &[Range<Offset>],
+        positions: &[Offset],
+        survey: &Survey,
+        rules: Rules<'_>,
+    ) -> Result<Option<Moves>, Error> {
+        // A pass takes the keys whose hashes leave this remainder by this modulus.
+        let (mut moves, mut passes) = (Moves::default(), vec![(0, 1)]);
+        'passes: while let Some((remainder, modulus)) = passes.pop() {
+            let is_wanted = |hash: usize| hash % modulus == remainder && survey.suspects(hash);
+            let (mut consumer, mut runs) = (self.open(ranges).await?, Runs::default());
+            while let Some(mut batch) = self.next(&mut consumer).await? {
+                batch.retain(|record| hash(record).is_some_and(is_wanted));
+                self.note(batch, positions, &mut runs).await?;
+                if runs.is_full() && modulus < FILTER_WORDS {
+                    passes.extend([(remainder, 2 * modulus), (remainder + modulus, 2 * modulus)]);
+                    continue 'passes;
+                }
+            }
+            if !consumer.is_finished() {
+                return Ok(None);
+            }
+            moves.extend(runs, rules);
+        }
+        Ok(Some(moves))
+    }
+
+    /// Adds the records of one batch that would reach the sink.
+    async fn note(
+        &mut self,
+        mut batch: VecDeque<Record>,
+        positions: &[Offset],
+        runs: &mut Runs,
+    ) -> Result<(), Error> {
+        // The steps may replace the key that has placed a record.
+        let mut keys = BTreeMap::new();
+        keys.extend(batch.iter().map(|record| (place(record).1, identity(record))));
+        while !batch.is_empty() {
+            for record in self.attempt.steps.process(&mut batch).await? {
+                let (partition, offset) = place(&record);
+                let Some(key) = keys.remove(&offset) else { continue };
+                let (action, sequence) = events::sequence_of(&record);
+                if record.fault.is_none() && action != Action::Truncate {
+                    let (timestamp_ms, deletes) = (record.timestamp_ms, action == Action::Delete);
+                    let sighting = Sighting { partition, offset, timestamp_ms, sequence, deletes };
+                    runs.add(key, sighting, offset < positions[partition]);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn open(&self, ranges: &[Range<Offset>]) -> Result<Consumer, Error> {
+        let options = ConsumerOptions {
+            fetch_bytes_max: limits::FETCH_BYTES,
+            patience_ms: limits::CLIENT_RETRY_MS,
+            // The sink's own reader reports deleted records.
+            reset: Some(StartAt::Earliest),
+            ..ConsumerOptions::default()
+        };
+        let mut consumer = Consumer::new(self.attempt.cluster.clone(), options);
+        let filled = || (0..).zip(ranges).filter(|(_, range)| !range.is_empty());
+        let partitions: Vec<i32> = filled().map(|(partition, _)| partition).collect();
+        if !partitions.is_empty() {
+            consumer.assign(self.topic, &partitions, StartAt::Earliest).await?;
+        }
+        let topic = Arc::from(self.topic);
+        for (partition, range) in filled() {
+            consumer.seek(&topic, partition, range.start);
+            consumer.stop_at(self.topic, partition, range.end);
+        }
+        Ok(consumer)
+    }
+
+    /// `None` at the end, and after a shutdown.
+    async fn next(&mut self, consumer: &mut Consumer) -> Result<Option<VecDeque<Record>>, Error> {
+        while !self.attempt.runner.options.shutdown.has_begun() {
+            self.reader.stay()?;
+            if let Ok(batch) = tokio::time::timeout(SLICE, consumer.next()).await {
+                let Some(batch) = batch? else { break };
+                let mut records = VecDeque::new();
+                reader::append(&mut records, batch)?;
+                return Ok(Some(records));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,88 @@
+//! Where a new pipeline begins in its topics: `start` in `[source]`.
+//!
+//! The offsets are found once, and stored in the state topic before anything is read. A restart before
+//! the first commit would otherwise find a later end, and skip records.
+
+use super::Attempt;
+use crate::client::consumer::{Isolation, Lookup};
+use crate::client::{self, Admin, Producer, ProducerOptions};
+use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
+use crate::connect::store::{self, Entry, View};
+use crate::limits::connect as limits;
+use crate::types::Offset;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The position `start/TOPIC`.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    /// The value of `start`.
+    setting: String,
+    topic_id: String,
+    offsets: Vec<Offset>,
+}
+
+/// The first offset of each partition that the topic had when the pipeline began, or `None` if it
+/// begins at the earliest ones. `is_new` if the pipeline has no offsets for the topic.
+pub(super) async fn offsets(
+    attempt: &Attempt<'_>,
+    source: &TopicSource,
+    topic: &str,
+    is_new: bool,
+) -> Result<Option<Vec<Offset>>, Error> {
+    let Some(start) = &source.start else { return Ok(None) };
+    let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline.name);
+    let info = cluster.require_topic(topic).await?;
+    let (key, topic_id) = (format!("start/{topic}"), info.id.to_string());
+    let positions = store::load(cluster, pipeline, View::Complete).await?.positions;
+    let stored = positions.get(&key).and_then(|value| Stored::deserialize(value).ok());
+    match stored.filter(|stored| !is_new || stored.setting == start.setting) {
+        // All records of a topic that was created again are later than the start.
+        Some(stored) => return Ok((stored.topic_id == topic_id).then_some(stored.offsets)),
+        None if !is_new => return Ok(None),
+        None => {}
+    }
+    let lookup =
+        Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: false };
+    let partitions = Vec::from_iter(0..info.partitions.len() as i32);
+    let offsets = lookup.resolve(&partitions, start.at).await?.into_values().collect();
+    let stored = Stored { setting: start.setting.clone(), topic_id, offsets };
+    let options = ProducerOptions {
+        linger_ms: 0,
+        buffer_bytes: limits::PRODUCER_BYTES,
+        delivery_timeout_ms: limits::CLIENT_RETRY_MS,
+        ..ProducerOptions::default()
+    };
+    let producer = Producer::start(cluster.clone(), options).await?;
+    producer.send(store::set(pipeline, Entry::Position(&key), &stored)).await?.wait().await?;
+    Ok(Some(stored.offsets))
+}
+
+/// Commits the start of each new topic to the pipeline's group, for sinks that read from its offsets.
+/// It must precede joining the group.
+pub(super) async fn seed_group(attempt: &Attempt<'_>, source: &TopicSource) -> Result<(), Error> {
+    if source.start.is_none() {
+        return Ok(());
+    }
+    let admin = Admin::new(attempt.cluster.clone());
+    let group = store::client_name(&attempt.runner.pipeline.name);
+    let committed = admin.committed(&group).await?;
+    let mut starts = BTreeMap::new();
+    for topic in &source.topics {
+        attempt.require_topic(topic).await?;
+        if !committed.keys().any(|(name, _)| name == topic) {
+            let offsets = offsets(attempt, source, topic, true).await?.unwrap_or_default();
+            starts.extend((0..).zip(offsets).map(|(index, at)| ((topic.clone(), index), at)));
+        }
+    }
+    if starts.is_empty() {
+        return Ok(());
+    }
+    admin.commit(&group, &starts).await.map_err(|error: client::Error| match Error::from(error) {
+        Error::Outage(cause) => Error::Outage(format!(
+            "cannot store where the pipeline starts while other instances of it run: {cause}"
+        )),
+        error => error,
+    })
+}

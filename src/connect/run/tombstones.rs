@@ -1,0 +1,148 @@
+//! Stops a keyed sink before it passes a deletion that compaction has removed.
+//!
+//! A removed tombstone leaves a gap in the offsets, so the leader is asked only after a round with a
+//! gap. Tombstones whose records were gone when the sink began do not matter: it never got those rows.
+//! That fails once partitions were added, since a tombstone deletes only within its own partition.
+
+use super::growths::Growths;
+use super::reader::Offsets;
+use crate::client::cluster::Retry;
+use crate::client::requests::{self, Led};
+use crate::client::{self, Cluster};
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::limits::connect as limits;
+use crate::protocol::ErrorCode;
+use crate::types::bounds::Tombstones;
+use crate::types::tags::{HORIZON_TAG, TOMBSTONES_TAG};
+use crate::types::{NodeId, Offset};
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// The timestamp that asks ListOffsets for the log start, which every leader can tell.
+const EARLIEST: i64 = -2;
+
+/// The partitions in which `input` lacks some of the offsets from `before` up to `after`.
+pub(super) fn with_gaps(
+    input: &VecDeque<Record>,
+    before: &Offsets,
+    after: &Offsets,
+) -> Vec<(String, i32)> {
+    let mut counts = BTreeMap::<(&str, i32), i64>::new();
+    let (front, back) = input.as_slices();
+    let is_alike = |a: &Record, b: &Record| a.origin.partition() == b.origin.partition();
+    for run in front.chunk_by(is_alike).chain(back.chunk_by(is_alike)) {
+        if let Some((topic, index)) = run[0].origin.partition() {
+            *counts.entry((topic, index)).or_default() += run.len() as i64;
+        }
+    }
+    let has_gap = |(place, from): &(&(String, i32), &Offset)| {
+        let count = counts.get(&(&place.0, place.1)).copied().unwrap_or(0);
+        after.get(*place).is_some_and(|to| from.plus(count) < *to)
+    };
+    before.iter().filter(has_gap).map(|(place, _)| place.clone()).collect()
+}
+
+/// What the leaders tell of these partitions. Kafka, and Purlin before 0.1.4, tell nothing.
+pub(super) async fn ask(
+    cluster: &Cluster,
+    places: &[(String, i32)],
+) -> Result<BTreeMap<(String, i32), Tombstones>, Error> {
+    let attempt = || async {
+        let result = ask_once(cluster, places).await;
+        if result.is_err() {
+            let mut topics: Vec<&str> = places.iter().map(|(topic, _)| topic.as_str()).collect();
+            topics.dedup();
+            cluster.refresh(Some(&topics)).await?;
+        }
+        result
+    };
+    let retry = Retry::new(cluster.backoff(), Duration::from_millis(limits::CLIENT_RETRY_MS));
+    Ok(retry.run(attempt).await?)
+}
+
+async fn ask_once(
+    cluster: &Cluster,
+    places: &[(String, i32)],
+) -> Result<BTreeMap<(String, i32), Tombstones>, client::Error> {
+    let what = "asking for removed tombstones";
+    let mut by_leader = BTreeMap::<NodeId, Vec<Led<'_>>>::new();
+    for (topic, index) in places {
+        let leaderless = || client::Error::refused(what, ErrorCode::LeaderNotAvailable, None);
+        let (node, epoch) = cluster.leader(topic, *index).ok_or_else(leaderless)?;
+        by_leader.entry(node).or_default().push((topic, *index, epoch));
+    }
+    let mut found = BTreeMap::new();
+    for (node, led) in by_leader {
+        let mut request = requests::list_offsets(&led, EARLIEST, limits::BEST_EFFORT_MS as i32);
+        request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
+        for topic in cluster.broker(node).await?.call(&request).await?.topics {
+            for row in topic.partitions {
+                requests::check(row.error_code, what)?;
+                let told = row.unknown_tagged_fields.get(TOMBSTONES_TAG);
+                if let Some(told) = told.and_then(|bytes| Tombstones::decode(bytes)) {
+                    found.insert((topic.name.to_string(), row.partition_index.0), told);
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The offset below which a sink that begins at `starts` in all partitions needs no tombstone of
+/// the partition `index`.
+pub(super) fn needless_below(
+    told: Tombstones,
+    growths: &Growths,
+    starts: &[Offset],
+    index: usize,
+) -> Offset {
+    let reads_before =
+        |ends: &&Vec<Offset>| ends.iter().zip(starts).any(|(end, start)| start < end);
+    match growths.additions().iter().find(reads_before) {
+        Some(ends) => told.applied_below.min(ends.get(index).copied().unwrap_or_default()),
+        None if growths.has_grown() && growths.additions().is_empty() => Offset::ZERO,
+        None => told.applied_below,
+    }
+}
+
+/// Describes the loss of the tombstones from `from` up to `to`.
+pub(super) fn describe((topic, index): &(String, i32), from: Offset, to: Offset) -> String {
+    format!(
+        "compaction has removed tombstones of {topic}-{index} between offsets {from} and {to}, which \
+         this pipeline has not read, so deleted rows may stay in the table"
+    )
+}
+
+/// The error for that loss. A topic that has grown keeps records of the deleted keys.
+pub(super) fn stop(loss: &str, has_grown: bool) -> Error {
+    let new_topic = match has_grown {
+        true => {
+            "write the source's rows to a new topic (this one has grown, and still holds deleted rows), name that in [source], "
+        }
+        false => "",
+    };
+    Error::Fatal(format!(
+        "{loss}; to reload it, {new_topic}run `purlin connect delete FILE`, empty or drop the table, and \
+         run the pipeline again; to keep those rows, set deleted_records = \"skip\" in [source]"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_sink_needs_the_tombstones_that_follow_an_addition() {
+        let told = Tombstones { removed_below: Offset(20), applied_below: Offset(30) };
+        let needless = |ends, starts: [i64; 3]| {
+            let growths = Growths::of(ends, 3);
+            [0, 1, 2].map(|index| needless_below(told, &growths, &starts.map(Offset), index).0)
+        };
+        assert_eq!(needless("", [0; 3]), [30; 3]);
+        assert_eq!(needless("5;8,40", [0; 3]), [5, 0, 0]);
+        assert_eq!(needless("5;8,40", [5, 0, 0]), [8, 30, 0]);
+        assert_eq!(needless("5;8,40", [8, 40, 0]), [30; 3]);
+        assert_eq!(needless("0,0", [0; 3]), [30; 3]);
+    }
+}
