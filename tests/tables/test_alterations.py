@@ -242,6 +242,16 @@ def test_a_name_that_returns_with_another_type_is_not_rounded(shop):
     shop.assert_mirrored()
 
 
+def test_a_new_copy_between_two_alterations_is_told_of_the_second(shop):
+    shop.create(["stock"])
+    shop.alter(ALTERATIONS["renamed"][0])
+    shop.alter(ALTERATIONS["dropped"][0])
+    shop.copy.sql("ALTER TABLE stock RENAME price TO unit_price")
+    shop.add_mirror()
+    assert "column note is gone" in shop.mirror_with_advice()
+    shop.assert_mirrored()
+
+
 def test_running_pipelines_follow_alterations(shop):
     shop.create(["stock"], "schemas = true")
     shop.add_lake()

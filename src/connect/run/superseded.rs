@@ -5,6 +5,7 @@
 //! record that a sink refuses does not matter if such a truncation follows it in its partition.
 
 use super::{Attempt, best_effort, reader};
+use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{Consumer, ConsumerOptions, StartAt};
 use crate::connect::columns::{Alteration, SUPERSEDED_HEADER};
 use crate::connect::connector::WriteError;
@@ -15,6 +16,7 @@ use crate::connect::steps::Steps;
 use crate::limits::connect as limits;
 use crate::types::Offset;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// What a sink knows of the copies that lie ahead of it.
@@ -26,8 +28,8 @@ pub(super) struct Superseded {
 
 #[derive(Default)]
 struct Lookahead {
-    /// The partition has been searched up to this offset.
-    searched: i64,
+    /// The offsets whose successors have been searched. A sink may refuse a later record first.
+    searched: Range<i64>,
     /// For each source table, the offset before which its records are superseded.
     tables: BTreeMap<Vec<u8>, i64>,
 }
@@ -68,12 +70,11 @@ impl Superseded {
                 continue;
             };
             let ahead = self.partitions.entry((topic.clone(), *partition)).or_default();
-            if *offset >= ahead.searched {
-                Box::pin(ahead.search(attempt, topic, *partition, *offset + 1)).await?;
+            if !ahead.searched.contains(offset) {
+                Box::pin(ahead.search(attempt, topic, *partition, *offset)).await?;
             }
             if is_marked(record) {
-                let end = ahead.tables.entry(table.to_vec()).or_default();
-                *end = (*offset + 1).max(*end);
+                ahead.skip(table, *offset + 1);
             }
             if self.covers(record) {
                 purlin_base::info!(
@@ -97,6 +98,11 @@ impl Superseded {
 }
 
 impl Lookahead {
+    fn skip(&mut self, table: &[u8], before: i64) {
+        let end = self.tables.entry(table.to_vec()).or_default();
+        *end = before.max(*end);
+    }
+
     /// Reads the partition from `start` to its end. A truncation counts only if the sink would get it.
     async fn search(
         &mut self,
@@ -107,15 +113,23 @@ impl Lookahead {
     ) -> Result<(), Error> {
         let ends = reader::find_ends(attempt.cluster, topic, partition as usize + 1).await?;
         let end = ends.get(&(topic.to_owned(), partition)).copied();
-        let Some(end) = end.filter(|end| end.0 > start) else { return Ok(()) };
+        let Some(mut end) = end.filter(|end| end.0 > start) else { return Ok(()) };
         let options =
             ConsumerOptions { fetch_bytes_max: limits::FETCH_BYTES, ..ConsumerOptions::default() };
         let mut consumer = Consumer::new(attempt.cluster.clone(), options);
         consumer.assign(topic, &[partition], StartAt::Offset(Offset(start))).await?;
         consumer.stop_at(topic, partition, end);
         let mut steps = Steps::open(&attempt.runner.pipeline, attempt.cluster).await?;
-        // An open transaction may hide the end.
-        while let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten() {
+        while !consumer.is_finished() {
+            let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten() else {
+                // The broker may be slow, or an open transaction may hide the end.
+                let (query, isolation) = (OffsetQuery::Latest, Isolation::ReadCommitted);
+                let stable =
+                    list_offsets(attempt.cluster, topic, &[partition], query, isolation).await?;
+                end = stable.into_values().fold(end, Offset::min);
+                consumer.stop_at(topic, partition, end);
+                continue;
+            };
             let mut input = VecDeque::new();
             reader::append(&mut input, batch)?;
             input.retain(|record| Alteration::is_in(record) && is_truncation_copy(record));
@@ -126,12 +140,12 @@ impl Lookahead {
                         && record.fault.is_none()
                         && is_truncation_copy(&record)
                     {
-                        self.tables.insert(table.to_vec(), *offset);
+                        self.skip(table, *offset);
                     }
                 }
             }
         }
-        self.searched = end.0;
+        self.searched = start..end.0;
         Ok(())
     }
 }
