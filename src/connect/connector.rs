@@ -8,6 +8,7 @@
 //! opens a new one if the error is [`Error::Outage`].
 
 use super::error::Error;
+use super::events::Dialect;
 use super::record::Record;
 use super::report::Report;
 use crate::limits::connect as limits;
@@ -57,7 +58,7 @@ pub struct Context {
     /// The pipeline's schema registry, when a sink is checked, or either end is opened. If the cluster has none,
     /// its requests fail.
     pub registry: Option<Registry>,
-    /// During the check of a typed sink: the first records, as [`Sink::write`] would get them.
+    /// During the check of a sink with a [`Dialect`]: the first records, as [`Sink::write`] would get them.
     pub sample: Vec<Record>,
 }
 
@@ -178,7 +179,7 @@ pub trait SinkConnector: Send + Sync {
         CommitInterval::SHORT
     }
 
-    /// Whether it gives values types, and so uses [`Context::registry`] and [`Context::sample`].
+    /// Whether it gives values types, and so uses [`Context::registry`].
     fn is_typed(&self) -> bool {
         false
     }
@@ -198,6 +199,11 @@ pub trait SinkConnector: Send + Sync {
     /// Whether it lacks the setting `key`, and so relies on the records' schemas for it.
     fn needs_described_key(&self) -> bool {
         false
+    }
+
+    /// The forms that it takes, if it reads values as rows. Its check then gets [`Context::sample`].
+    fn dialect(&self) -> Option<Dialect> {
+        None
     }
 
     /// Tests connections and permissions, and changes nothing. Returns one line for each finding.

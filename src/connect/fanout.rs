@@ -7,6 +7,7 @@ use super::connector::{
     StoredTopics, WriteError,
 };
 use super::error::Error;
+use super::events::Dialect;
 use super::pipeline::TABLE_PLACEHOLDER;
 use super::record::Record;
 use super::registry::Parse;
@@ -135,6 +136,10 @@ impl SinkConnector for Fanout {
 
     fn applies_deletions(&self) -> bool {
         self.first().applies_deletions()
+    }
+
+    fn dialect(&self) -> Option<Dialect> {
+        self.first().dialect()
     }
 
     fn needs_described_key(&self) -> bool {

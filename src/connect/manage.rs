@@ -86,11 +86,25 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         Route::Export(source, sink) => {
             context.registry =
                 Some(steps.as_ref().map_or_else(|_| Registry::through(cluster), Steps::registry));
-            if let (true, Ok(steps)) = (sink.is_typed(), &mut steps) {
-                let sample = sample::take(cluster, &source.topics, steps).await;
-                add("source", sample.map(|records| sample::sort_out(records, &mut context.sample)));
+            if let (Some(_), Ok(steps)) = (sink.dialect(), &mut steps) {
+                match sample::take(cluster, &pipeline.name, source, steps).await {
+                    Ok(mut sample) => {
+                        add("source", sample.sort_out(&mut context.sample));
+                        add("sink", Ok(sample.proposals()));
+                    }
+                    Err(error) => add("source", Err(error)),
+                }
             }
-            add("sink", sink.check(&context).await);
+            let mut found = sink.check(&context).await;
+            if matches!(found, Err(Error::Fatal(_)))
+                && sink.applies_deletions()
+                && let Ok(true) =
+                    run::superseded::remove_from_sample(cluster, pipeline, &mut context.sample)
+                        .await
+            {
+                found = sink.check(&context).await;
+            }
+            add("sink", found);
         }
         Route::Post(_, webhook) => add("sink", Endpoint::check(webhook).await),
         Route::Import(_, sink) if sink.topic.contains(TABLE_PLACEHOLDER) => {
@@ -113,15 +127,17 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
     findings
 }
 
-/// Fails at the first record that would stop a run. With dead letters, it counts the bad ones.
+/// Fails at the first record that would stop a run. With dead letters, it counts the bad ones, and
+/// fails only if there are no others.
 async fn rehearse(
     steps: Option<&mut Steps<'_>>,
     mut records: mpsc::Receiver<Vec<Record>>,
     has_dead_letters: bool,
 ) -> Result<Vec<String>, Error> {
     let Some(steps) = steps else { return Ok(Vec::new()) };
-    let (mut count, mut first) = (0, None);
+    let (mut all, mut count, mut first) = (0, 0, None);
     while let Some(mut input) = records.recv().await.map(VecDeque::from) {
+        all += input.len();
         while !input.is_empty() {
             for bad in steps.process(&mut input).await?.iter().filter(|it| it.fault.is_some()) {
                 if !has_dead_letters {
@@ -132,10 +148,10 @@ async fn rehearse(
             }
         }
     }
-    Ok(Vec::from_iter(first.map(|(origin, cause)| {
-        let cause = shorten(&cause.unwrap_or_default());
-        format!("rows that become dead letters: {count}; the first is {origin}: {cause}")
-    })))
+    let Some((origin, cause)) = first else { return Ok(Vec::new()) };
+    let cause = shorten(&cause.unwrap_or_default());
+    let line = format!("rows that become dead letters: {count}; the first is {origin}: {cause}");
+    if count == all { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(vec![line]) }
 }
 
 async fn check_topic(

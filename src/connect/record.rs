@@ -13,6 +13,8 @@ use std::sync::Arc;
 pub struct Record {
     /// The key.
     pub key: Option<Bytes>,
+    /// What a transform has done to the key.
+    pub key_history: KeyHistory,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
     /// Where the value has fields that its schema declares numeric, and JSON shows as strings.
@@ -37,6 +39,17 @@ pub struct Record {
     pub has_siblings: bool,
 }
 
+/// How a record's key relates to the one in its topic, which a later tombstone will have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyHistory {
+    /// It is that key.
+    Unchanged,
+    /// The filter `key` has replaced this one.
+    Replaced(Box<Option<Bytes>>),
+    /// It is a result of the filter `tombstone_key`.
+    Mapped,
+}
+
 /// The schema that a key or value was written with.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriterSchema {
@@ -52,6 +65,7 @@ impl Record {
         let headers = Vec::new();
         Self {
             key,
+            key_history: KeyHistory::Unchanged,
             value,
             numbers: Vec::new(),
             value_schema: None,
@@ -63,6 +77,14 @@ impl Record {
             fault: None,
             broadcast: false,
             has_siblings: false,
+        }
+    }
+
+    /// Its key before a transform replaced that.
+    pub fn topic_key(&self) -> Option<&Bytes> {
+        match &self.key_history {
+            KeyHistory::Replaced(key) => (**key).as_ref(),
+            KeyHistory::Unchanged | KeyHistory::Mapped => self.key.as_ref(),
         }
     }
 

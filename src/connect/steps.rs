@@ -1,8 +1,9 @@
 //! What a pipeline does to a record between its source and its sink.
 
 use super::error::Error;
+use super::events::DialectStep;
 use super::jq::Transform;
-use super::pipeline::Pipeline;
+use super::pipeline::{Pipeline, Route};
 use super::record::Record;
 use super::schemas::Codec;
 use crate::client::Cluster;
@@ -19,6 +20,7 @@ pub(super) struct Steps<'a> {
     codec: Option<Codec<'a>>,
     /// Records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
+    dialect: Option<DialectStep>,
 }
 
 impl<'a> Steps<'a> {
@@ -31,7 +33,11 @@ impl<'a> Steps<'a> {
         let transform = pipeline.transform.clone().map(|jq| Transform::new(jq, bytes_max));
         let registry = pipeline.schemas.registry(cluster).await?;
         let codec = pipeline.schemas.open(&registry).await?;
-        Ok(Self { bytes_max, transform, registry, codec, decoded: 0 })
+        let dialect = match &pipeline.route {
+            Route::Export(_, sink) => sink.dialect().map(DialectStep::new),
+            _ => None,
+        };
+        Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect })
     }
 
     /// The registry, with the schemas that decoding has cached.
@@ -45,6 +51,22 @@ impl<'a> Steps<'a> {
         &mut self,
         input: &mut VecDeque<Record>,
     ) -> Result<Vec<Record>, Error> {
+        let (output, proposals) = self.rehearse(input).await?;
+        proposals.iter().for_each(|proposal| purlin_base::warn!("{proposal}"));
+        Ok(output)
+    }
+
+    /// Like [`Self::process`], but returns the settings that it proposes instead of warning.
+    pub(super) async fn rehearse(
+        &mut self,
+        input: &mut VecDeque<Record>,
+    ) -> Result<(Vec<Record>, Vec<&'static str>), Error> {
+        let mut output = self.convert(input).await?;
+        let proposals = self.dialect.as_mut().map(|step| step.apply(&mut output));
+        Ok((output, proposals.unwrap_or_default()))
+    }
+
+    async fn convert(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
         let bytes_max = self.bytes_max;
         let Some(codec) = &mut self.codec else { return self.transform(input).await };
         // JSON can be much larger than its encoding, so only one batch is decoded at a time.

@@ -428,3 +428,12 @@ def test_settings_that_contradict_each_other_are_refused(single, tmp_path, sourc
 def test_the_example_of_many_tables(sink, postgres, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     follow_page("docs/using/POSTGRES.md#follow-many-tables-into-iceberg", sink, SHOP_URL=postgres.database("many").url)
+
+
+def test_check_passes_over_a_sample_that_a_new_copy_replaces(shop):
+    shop.create(["stock"], script=STOCK.replace("(1, 9)", "(1, 3300)"))
+    shop.add_mirror()
+    shop.copy.sql("ALTER TABLE stock RENAME price TO cost")
+    assert "no row is good" in shop.cluster.run("connect", "check", shop.folder / "mirror", status=1).stdout
+    shop.alter("ALTER TABLE {t} RENAME price TO cost")
+    shop.cluster.run("connect", "check", shop.folder / "mirror")

@@ -100,7 +100,8 @@ def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
     sink.configure(NOTES, interval="1h")
     sink.send({"id": it, "note": "old"} for it in range(12))
     sink.run()
-    sink.send([{"id": 0, "note": "new"}, None, {"id": 12, "note": "new"}], key="1")
+    sink.send([{"id": 0, "note": "new"}, {"id": 12, "note": "new"}])
+    sink.send([None], key="1")
     with sink.spawn() as run:
         eventually(lambda: sink.status()["uncommitted"] == 3)
         compact(sink)
@@ -118,7 +119,8 @@ def test_columns_that_another_engine_renames_still_get_their_values(sink: Sink) 
     sink.table().update_schema().rename_column("id", "no").rename_column("note", "text").rename_column("size", "n").commit()
     # The type of `size` now comes from the table.
     sink.configure(NOTES)
-    sink.send([event("u", 2, id=0, note="new", size=5), event("u", 3, id=1, note=UNCHANGED, size=6), None], key='{"id":2}')
+    sink.send([event("u", 2, id=0, note="new", size=5), event("u", 3, id=1, note=UNCHANGED, size=6)])
+    sink.send([None], key='{"id":2}')
     sink.run()
     assert sink.select('"no", text, n, _rest') == [(0, "new", 5, None), (1, "old", 6, None)]
     assert "note" not in sink.table().schema().column_names

@@ -3,14 +3,21 @@
 //! A record without a value is a tombstone, which deletes the row of its [`Key`]. A value is an
 //! [`Event`], or else a plain row.
 
+mod dialect;
+mod log_position;
 mod object;
 mod sequence;
 mod stand_in;
+mod tombstones;
 mod truncations;
+mod wrapper;
 
+pub use dialect::{DELETED, Dialect};
+pub(super) use dialect::{DialectStep, PROPOSE_DELETES};
 pub use object::{Object, Text, string};
 pub(super) use sequence::{Sequence, sequence_of};
 pub use stand_in::{REMEDY, StandIns};
+pub use tombstones::Tombstones;
 pub use truncations::{Arrival, Truncations, advance_truncations};
 pub(super) use truncations::{is_truncation_copy, keep_place};
 

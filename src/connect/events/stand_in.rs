@@ -29,6 +29,14 @@ impl<'a> StandIns<'a> {
         list.map_or(Self::Unknown, Self::Listed)
     }
 
+    /// Of an event that Debezium has flattened.
+    pub fn of_flattened(record: &'a Record) -> Self {
+        match Self::of_row(record) {
+            Self::Unknown => Self::Unlisted,
+            listed => listed,
+        }
+    }
+
     /// Whether a field stands for the column's present value. An error if its meaning is in doubt.
     /// A row that is only added may keep an event as a document, with its stand-ins.
     pub fn omits(&self, name: &str, json: &RawValue, is_added: bool) -> Result<bool, String> {

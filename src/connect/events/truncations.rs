@@ -9,7 +9,10 @@
 //! Debezium writes a truncation to one partition. Earlier events are dropped by their LSN and time, or
 //! by the connector's clock if they have no LSN. If a later one has been applied already, the truncation
 //! would delete its row, and is refused. So is a record whose order cannot be told.
+//!
+//! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides first.
 
+use super::log_position::{LogPosition, Side};
 use super::{Action, Event, Name, Object, Place, Sequence};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
@@ -77,6 +80,8 @@ pub struct Arrival<'a> {
     order: Option<Order<'a>>,
     /// A truncation with an LSN has this too, since the rows of an incremental snapshot have none.
     clock: Option<Mark>,
+    /// Only of an event that is ordered by the clock.
+    position: Option<LogPosition>,
     is_truncation: bool,
 }
 
@@ -91,7 +96,12 @@ impl<'a> Arrival<'a> {
             Some(Order::Lsn(_)) => truncation.and_then(clock),
             _ => None,
         };
-        Self { record, order, clock, is_truncation: truncation.is_some() }
+        let position = match order {
+            Some(Order::Clock((_, time_ms))) => LogPosition::in_header(record, time_ms)
+                .or_else(|| LogPosition::in_event(event?, time_ms)),
+            _ => None,
+        };
+        Self { record, order, clock, position, is_truncation: truncation.is_some() }
     }
 
     /// If not, [`Truncations::admit`] admits it whatever the state. A foreign tombstone follows its
@@ -172,13 +182,16 @@ pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
 
 /// Copies the place of an event to a header, before a transform replaces the value.
 pub(in crate::connect) fn keep_place(record: &mut Record) {
-    let header = |value: &[u8]| {
+    let headers = |value: &[u8]| {
         memchr::memmem::find(value, br#""source""#)?;
         let event = Event::of(&Object::parse(value).ok()?).ok()??;
-        Some(Order::in_event(&event)?.to_header())
+        let order = Order::in_event(&event)?;
+        let position =
+            LogPosition::in_event(&event, 0).filter(|_| matches!(order, Order::Clock(_)));
+        Some([order.to_header()].into_iter().chain(position.map(LogPosition::to_header)))
     };
     if Order::in_header(record).is_none() {
-        record.headers.extend(record.value.as_deref().and_then(header));
+        record.headers.extend(record.value.as_deref().and_then(headers).into_iter().flatten());
     }
 }
 
@@ -267,12 +280,16 @@ impl Truncations {
         let (lsn_key, clock_key) = (format!("{topic}/lsn"), format!("{topic}/clock"));
         let is_obsolete = match lsn {
             Some(mark) => self.get(&lsn_key).is_some_and(|last| is_up_to(mark, last)),
+            None if self.is_surely_later(topic, arrival) => false,
             None => self.is_obsolete_by_clock(topic, arrival)?,
         };
         if is_obsolete {
             return Ok(false);
         }
         let own_key = |key: &str| format!("{key}/{index}");
+        if !self.admit_by_position(topic, index, arrival) {
+            return Ok(false);
+        }
         if !arrival.is_truncation {
             if let Some(mark) = lsn {
                 let latest = self.0.entry(own_key(&lsn_key)).or_insert(mark);
@@ -301,7 +318,60 @@ impl Truncations {
         if let Some(mark) = clock {
             self.0.extend([(clock_key, mark), (format!("{topic}/origin"), arrival.origin())]);
         }
+        if let Some(position) = arrival.position.filter(|own| Some(*own) != self.position(topic)) {
+            self.0.insert(format!("{topic}/position"), (position.number, position.time_ms));
+            self.0.extend(clock.map(|mark| (format!("{topic}/first"), mark)));
+        }
         Ok(true)
+    }
+
+    /// Of the last truncation.
+    fn position(&self, topic: &str) -> Option<LogPosition> {
+        let (number, time_ms) = self.get(&format!("{topic}/position"))?;
+        Some(LogPosition { number, time_ms })
+    }
+
+    /// Whether it follows the last truncation, even if it was sent before a repetition of that.
+    fn is_surely_later(&self, topic: &str, arrival: &Arrival<'_>) -> bool {
+        let Some((own, last)) = arrival.position.zip(self.position(topic)) else { return false };
+        let sent = |mark: Option<Mark>| mark.map(|(handled_us, _)| handled_us);
+        own.side_of(last) == Side::After
+            && (own.number.min(last.number) > 0
+                || sent(arrival.clock) > sent(self.get(&format!("{topic}/first"))))
+    }
+
+    /// Drops the repeated events before the last truncation. Its own repetition is then needless,
+    /// unless a row was applied that may be such an event.
+    fn admit_by_position(&mut self, topic: &str, index: i32, arrival: &Arrival<'_>) -> bool {
+        let Some((position, last)) = arrival.position.zip(self.position(topic)) else {
+            return true;
+        };
+        let mark = (last.number, last.time_ms);
+        let unclear_key = format!("{topic}/unclear");
+        match position.side_of(last) {
+            Side::Before => return false,
+            Side::After => {}
+            Side::Unclear if !arrival.is_truncation => {
+                self.0.insert(format!("{unclear_key}/{index}"), mark);
+            }
+            Side::Unclear => {
+                let is_repeat = position == last && last.time_ms > 0;
+                if is_repeat && self.latest(&unclear_key).all(|(_, other)| *other != mark) {
+                    self.0.extend(arrival.clock.map(|clock| (format!("{topic}/clock"), clock)));
+                    self.0.insert(format!("{topic}/origin"), arrival.origin());
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// Whether these marks show that the last truncation in `other` was applied, or a later one.
+    pub fn has_reached(&self, other: &Self, topic: &str) -> bool {
+        ["last", "lsn", "clock"].iter().any(|kind| {
+            let key = format!("{topic}/{kind}");
+            other.get(&key).is_some_and(|mark| self.get(&key) >= Some(mark))
+        })
     }
 
     fn is_obsolete_by_clock(&self, topic: &str, arrival: &Arrival<'_>) -> Result<bool, String> {
@@ -324,7 +394,10 @@ impl Truncations {
     }
 
     /// The marks that are stored as `key/N`.
-    fn latest(&self, key: &str) -> impl Iterator<Item = (&String, &Mark)> {
+    pub(super) fn latest<'a>(
+        &'a self,
+        key: &str,
+    ) -> impl Iterator<Item = (&'a String, &'a Mark)> + use<'a> {
         self.0.range(format!("{key}/")..format!("{key}0"))
     }
 
@@ -340,7 +413,7 @@ mod tests {
 
     /// From `PARTITION OP GENERATION LSN TIME`. Generation `-` is Debezium, `@` has the connector's time
     /// in place of an LSN, `+` has both as Protobuf does, and `?` neither. The op `f` is a flattened insert, `x` a tombstone, and `r` an insert
-    /// that release 0.1.2 has flattened.
+    /// that release 0.1.2 has flattened. A number after `@` is a position in the binlog.
     fn record(text: &str) -> Record {
         let [partition, op, generation, lsn, time] = text.split(' ').collect::<Vec<_>>()[..] else {
             panic!("{text}")
@@ -350,6 +423,10 @@ mod tests {
             "+" => format!(r#"{{"lsn":"{lsn}","ts_ms":"{time}"}},"ts_us":"0","ts_ms":"{lsn}""#),
             "@" => format!(r#"{{"lsn":null,"ts_ms":{time}}},"ts_ms":{lsn}"#),
             "?" => format!(r#"{{"ts_ms":{time}}}"#),
+            _ if generation.starts_with('@') => {
+                let pos = &generation[1..];
+                format!(r#"{{"file":"bin.000002","pos":{pos},"ts_ms":{time}}},"ts_ms":{lsn}"#)
+            }
             _ => format!(r#"{{"generation":"{generation}","sequence":"[\"{lsn}\",\"1\"]"}}"#),
         };
         let kind = if op == "t" { "t" } else { "c" };
@@ -395,7 +472,16 @@ mod tests {
             ("1 c - 4 4, 0 t - 5 5", "++"),
             // Other databases. After a crash, the repeated events have new times.
             ("1 c @ 3 5, 0 t @ 5 5, 1 c @ 4 5, 1 f @ 4 4, 1 t @ 5 5, 1 f @ 6 5", "++---+"),
-            ("0 t @ 5 5, 1 c @ 6 6, 1 c @ 7 4, 0 t @ 8 5, 1 c @ 9 6", "+++++"),
+            ("0 t @ 5 5, 1 c @ 6 6, 1 c @ 7 4, 0 t @ 8 5, 1 c @ 9 6", "++--+"),
+            ("0 t @ 5 5, 1 c @ 6 6, 1 f @ 7 4, 1 c @ 9 6, 0 t @ 8 5", "++-+-"),
+            ("0 t @ 5 5, 0 t @ 8 5, 1 c @ 3 4, 1 c @ 6 6, 1 c @ 7 4, 1 c @ 9 6", "+--+-+"),
+            // Within one second, only positions tell a repeat from a new truncation.
+            ("0 t @2 5 5, 1 f @3 6 5, 1 f @1 7 5, 1 c @3 9 5, 0 t @2 8 5", "++-+-"),
+            ("0 t @2 5 5, 1 c @3 6 5, 0 t @4 7 5, 0 t @2 8 5, 1 c @3 9 5", "+++--"),
+            ("0 t @2 5 5, 1 c @5 9 5, 0 t @4 8 5", "++!"),
+            ("0 t @ 5 5, 1 c @ 6 5, 0 t @ 7 5, 1 c @ 9 5, 0 t @ 8 5", "++++!"),
+            // Another server has lower positions.
+            ("0 t @9 5 5, 1 c @1 6 6, 0 t @2 7 7, 1 c @3 8 7", "++++"),
             ("1 f @ 6 5, 0 t @ 5 5, 0 t @ 6 5, 0 t @ 7 5", "+!!+"),
             // The same time, a clock that was set back, and no time at all.
             ("0 t @ 5 5, 1 c @ 5 5, 1 c @ 4 6, 1 t @ 4 6, 0 t ? 9 9", "+!!!!"),

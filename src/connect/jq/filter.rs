@@ -16,9 +16,9 @@ pub(super) fn compile(code: &str) -> Result<Compiled, String> {
     program::compile(code, &VARIABLES)
 }
 
-/// A record with a value.
+/// A record with a value, or a tombstone with a key.
 pub(super) struct Input {
-    pub(super) value: Bytes,
+    pub(super) value: Option<Bytes>,
     pub(super) numbers: Vec<u32>,
     pub(super) key: Option<Bytes>,
     pub(super) source: Bytes,
@@ -28,6 +28,7 @@ pub(super) struct Input {
 pub(super) struct Filters {
     value: Option<Compiled>,
     key: Option<Compiled>,
+    tombstone_key: Option<Compiled>,
     is_text_input: bool,
     is_text_output: bool,
     is_json_key: bool,
@@ -40,6 +41,7 @@ impl Filters {
         Ok(Self {
             value: program.value.as_deref().map(compile).transpose()?,
             key: program.key.as_deref().map(compile).transpose()?,
+            tombstone_key: program.tombstone_key.as_deref().map(compile).transpose()?,
             is_text_input: program.is_text_input,
             is_text_output: program.is_text_output,
             is_json_key: program.is_json_key,
@@ -54,9 +56,13 @@ impl Filters {
         &self,
         input: &Input,
         warning: &mut Option<String>,
-        emit: impl FnMut(Option<&[u8]>, &[u8]),
+        emit: impl FnMut(Option<&[u8]>, Option<&[u8]>),
     ) -> Result<usize, String> {
-        let Some(parsed) = self.parse(input)? else { return Ok(0) };
+        let parsed = match &input.value {
+            Some(value) => self.parse(value, &input.numbers)?,
+            None => input.key.clone().map(Val::utf8_str),
+        };
+        let Some(parsed) = parsed else { return Ok(0) };
         let reading = Reading {
             has_declared: !input.numbers.is_empty(),
             has_cells: self.has_cells,
@@ -72,13 +78,23 @@ impl Filters {
         &self,
         input: &Input,
         subject: &Subject,
-        mut emit: impl FnMut(Option<&[u8]>, &[u8]),
+        mut emit: impl FnMut(Option<&[u8]>, Option<&[u8]>),
     ) -> Result<usize, String> {
         let parsed = subject.record();
         let key = input.key.clone().map_or(Val::Null, Val::utf8_str);
         let variables = [key, Val::utf8_str(input.source.clone()), parsed.clone()];
+        if let (None, Some(filter)) = (&input.value, &self.tombstone_key) {
+            let mut keys = evaluate(filter, parsed, &variables, subject);
+            let (key, None) = (keys.next().transpose()?, keys.next()) else {
+                return Err("the tombstone_key filter must give at most one result".to_owned());
+            };
+            let Some(key) = key else { return Ok(0) };
+            emit(self.key_text(&key)?.as_deref(), None);
+            return Ok(1);
+        }
         let Some(filter) = &self.value else {
-            emit(self.key_of(input, &parsed, &variables, subject)?.as_deref(), &input.value);
+            let key = self.key_of(input, &parsed, &variables, subject)?;
+            emit(key.as_deref(), input.value.as_deref());
             return Ok(1);
         };
         let (mut count, mut bytes, mut text) = (0, 0, Vec::new());
@@ -95,18 +111,18 @@ impl Filters {
                     self.result_bytes_max
                 ));
             }
-            emit(key.as_deref(), &text);
+            emit(key.as_deref(), Some(&text));
         }
         Ok(count)
     }
 
     /// `None` for a blank value, which jq does not take for an input either.
-    fn parse(&self, input: &Input) -> Result<Option<Val>, String> {
-        let json = without_bom(&input.value);
+    fn parse(&self, value: &Bytes, declared: &[u32]) -> Result<Option<Val>, String> {
+        let json = without_bom(value);
         if self.is_text_input {
-            return Ok(Some(Val::utf8_str(input.value.slice_ref(json))));
+            return Ok(Some(Val::utf8_str(value.slice_ref(json))));
         }
-        if let Some(value) = numbers::parse_declared(&input.value, &input.numbers) {
+        if let Some(value) = numbers::parse_declared(value, declared) {
             return Ok(Some(value));
         }
         if json.trim_ascii().is_empty() {
@@ -129,11 +145,15 @@ impl Filters {
         let (Some(key), None) = (keys.next().transpose()?, keys.next()) else {
             return Err("the key filter must give exactly one result; null means no key".to_owned());
         };
+        self.key_text(&key)
+    }
+
+    fn key_text(&self, key: &Val) -> Result<Option<Bytes>, String> {
         if matches!(key, Val::Null) {
             return Ok(None);
         }
         let mut text = Vec::new();
-        write(&mut text, &key, !self.is_json_key)?;
+        write(&mut text, key, !self.is_json_key)?;
         Ok(Some(text.into()))
     }
 }

@@ -9,7 +9,7 @@ pub use worker::serve as serve_jq;
 
 use super::error::Error;
 use super::events;
-use super::record::Record;
+use super::record::{KeyHistory, Record};
 use super::settings::Settings;
 use crate::jq::frame;
 use crate::jq::process::{Ended, Process};
@@ -24,6 +24,8 @@ pub(super) struct Program {
     value: Option<String>,
     /// Turns each result into its key.
     key: Option<String>,
+    /// Turns a tombstone's key into another, or into none to drop it. Without it, tombstones pass unchanged.
+    tombstone_key: Option<String>,
     /// As `jq -R`.
     is_text_input: bool,
     /// As `jq -r`.
@@ -44,16 +46,22 @@ impl Program {
         let program = Self {
             value: settings.string("jq")?,
             key: settings.string("key")?,
+            tombstone_key: settings.string("tombstone_key")?,
             is_json_key,
             has_cells,
             is_text_input: settings.choice("input", &formats)?.unwrap_or(false),
             is_text_output: settings.choice("output", &formats)?.unwrap_or(false),
         };
         settings.finish()?;
-        if program.value.is_none() && program.key.is_none() {
+        let filters = [
+            ("jq", &program.value),
+            ("key", &program.key),
+            ("tombstone_key", &program.tombstone_key),
+        ];
+        if filters.iter().all(|(_, code)| code.is_none()) {
             return Err(settings.missing("jq", "jq = 'select(.level == \"error\")'"));
         }
-        for (key, code) in [("jq", &program.value), ("key", &program.key)] {
+        for (key, code) in filters {
             if let Some(Err(cause)) = code.as_deref().map(filter::compile) {
                 return Err(settings.invalid(key, format!("does not compile: {cause}")));
             }
@@ -103,7 +111,8 @@ impl Transform {
             None => self.start()?,
         };
         let is_alone = self.suspects > 0;
-        let (request, sent) = encode(input, if is_alone { 1 } else { limits::BATCH_RECORDS_MAX });
+        let (request, sent) =
+            encode(input, if is_alone { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
         let response = match process.exchange(&request).await {
             Ok((process, response)) => {
                 self.process = Some(process);
@@ -129,13 +138,17 @@ impl Transform {
 }
 
 /// Returns the request, and how many records it has.
-fn encode(input: &VecDeque<Record>, count_max: usize) -> (Vec<u8>, usize) {
+fn encode(input: &VecDeque<Record>, count_max: usize, program: &Program) -> (Vec<u8>, usize) {
     let (mut request, mut count) = (Vec::new(), 0);
     for record in input.iter().take(count_max) {
-        // Tombstones and bad records pass unchanged.
-        let value = record.value.as_deref().filter(|_| record.fault.is_none());
-        frame::put(&mut request, value);
-        frame::put(&mut request, value.and(record.key.as_deref()));
+        // A record that is sent without key and value passes unchanged.
+        let is_filtered = record.fault.is_none()
+            && match record.value {
+                Some(_) => program.sets_value() || program.sets_key(),
+                None => program.tombstone_key.is_some(),
+            };
+        frame::put(&mut request, record.value.as_deref().filter(|_| is_filtered));
+        frame::put(&mut request, record.key.as_deref().filter(|_| is_filtered));
         frame::put(&mut request, Some(record.origin.name().as_bytes()));
         frame::put_offsets(&mut request, &record.numbers);
         count += 1;
@@ -162,8 +175,13 @@ fn decode(
                 }
                 source.numbers.clear();
                 source.value_schema.take_if(|_| program.sets_value());
-                source.key_schema.take_if(|_| program.sets_key());
-                output.push(Record { key, value, ..source.clone() });
+                source.key_schema.take_if(|_| program.sets_key() || value.is_none());
+                let key_history = match &value {
+                    None => KeyHistory::Mapped,
+                    Some(_) if key == source.key => KeyHistory::Unchanged,
+                    Some(_) => KeyHistory::Replaced(Box::new(source.key.clone())),
+                };
+                output.push(Record { key, key_history, value, ..source.clone() });
                 source.result += 1;
             }
             worker::DONE => drop(input.pop_front()?),

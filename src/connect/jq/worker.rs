@@ -46,7 +46,8 @@ pub fn serve() -> io::Result<()> {
             (request.field(), request.field(), request.field(), request.offsets())
         {
             sandbox.begin_record();
-            let input = value.map(|value| Input {
+            let is_filtered = value.is_some() || key.is_some();
+            let input = is_filtered.then(|| Input {
                 value,
                 numbers,
                 key,
@@ -81,7 +82,7 @@ fn respond(
     let outcome = filters.run(&input, warning, |key, value| {
         response.push(RESULT);
         frame::put(response, key);
-        frame::put(response, Some(value));
+        frame::put(response, value);
     });
     match &outcome {
         Ok(_) => response.push(DONE),

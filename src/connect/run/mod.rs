@@ -20,7 +20,7 @@ mod reader;
 pub(super) mod sample;
 mod start;
 mod status;
-mod superseded;
+pub(super) mod superseded;
 mod tombstones;
 pub(super) mod writer;
 

@@ -1,40 +1,57 @@
 //! The first records of the source topics, from which `check` learns what a sink would get.
 
 use super::{best_effort, reader};
-use crate::client::{self, Cluster, Consumer, ConsumerOptions, StartAt};
+use crate::client::consumer::{Isolation, Lookup};
+use crate::client::{self, Admin, Cluster, Consumer, ConsumerOptions, StartAt};
 use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
 use crate::connect::record::Record;
 use crate::connect::report::shorten;
 use crate::connect::steps::Steps;
+use crate::connect::store;
 use crate::limits::connect as limits;
-use std::collections::VecDeque;
+use crate::types::Offset;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 const RECORDS_MAX: usize = 1_000;
 
+/// The results of the steps.
+pub(in crate::connect) struct Sample {
+    records: Vec<Record>,
+    /// The records with a value that went into the steps, which may have filtered some out.
+    rows_read: usize,
+    proposals: Vec<&'static str>,
+}
+
 /// Reads an equal share of each topic that exists, and passes it through `steps`.
 pub(in crate::connect) async fn take(
     cluster: &Arc<Cluster>,
-    topics: &[String],
+    pipeline: &str,
+    source: &TopicSource,
     steps: &mut Steps<'_>,
-) -> Result<Vec<Record>, Error> {
+) -> Result<Sample, Error> {
     let (mut input, mut output, mut bytes) = (VecDeque::new(), Vec::new(), 0);
-    for topic in topics {
-        input.extend(read(cluster, topic, topics.len()).await?);
+    for topic in &source.topics {
+        input.extend(read(cluster, pipeline, source, topic).await?);
     }
+    let (rows_before, mut proposals) = (rows(&input), Vec::new());
     while !input.is_empty() && bytes < limits::WRITE_BYTES {
-        let part = steps.process(&mut input).await?;
+        let (part, proposed) = steps.rehearse(&mut input).await?;
+        proposals.extend(proposed);
         bytes += part.iter().map(Record::memory).sum::<usize>();
         output.extend(part);
     }
-    Ok(output)
+    Ok(Sample { records: output, rows_read: rows_before - rows(&input), proposals })
 }
 
 async fn read(
     cluster: &Arc<Cluster>,
+    pipeline: &str,
+    source: &TopicSource,
     topic: &str,
-    shares: usize,
 ) -> Result<VecDeque<Record>, Error> {
+    let shares = source.topics.len();
     let (mut records, mut bytes) = (VecDeque::new(), 0);
     let ends = match cluster.require_topic(topic).await {
         Err(client::Error::UnknownTopic { .. }) => return Ok(records),
@@ -47,10 +64,14 @@ async fn read(
     if !filled.is_empty() {
         consumer.assign(topic, &filled, StartAt::Earliest).await?;
     }
+    let count = RECORDS_MAX.div_ceil(shares);
+    let starts = starts_near(cluster, pipeline, source, topic, count).await;
+    for (partition, start) in starts.unwrap_or_default() {
+        consumer.seek(&topic.into(), partition, start);
+    }
     for ((_, partition), end) in ends {
         consumer.stop_at(topic, partition, end);
     }
-    let count = RECORDS_MAX.div_ceil(shares);
     // An open transaction may hide the end.
     while records.len() < count
         && bytes < limits::WRITE_BYTES / shares
@@ -62,16 +83,80 @@ async fn read(
     Ok(records)
 }
 
-/// Moves the good records to `good`, and describes the others. They fail no check, since the
-/// pipeline may be past them.
-pub(in crate::connect) fn sort_out(
-    mut records: Vec<Record>,
-    good: &mut Vec<Record>,
-) -> Vec<String> {
-    let all = records.len();
-    good.extend(records.extract_if(.., |record| record.fault.is_none()));
-    Vec::from_iter(records.first().map(|Record { origin, fault, .. }| {
-        let (count, cause) = (records.len(), shorten(fault.as_deref().unwrap_or_default()));
-        format!("bad records among the first {all}: {count}; the first is {origin}: {cause}")
-    }))
+/// Where a pipeline that has run is sampled: from a little before its position, since older
+/// records may have a form that it will not meet again. A new one is sampled from its `start`, or
+/// from a little before that if nothing follows yet.
+async fn starts_near(
+    cluster: &Arc<Cluster>,
+    pipeline: &str,
+    source: &TopicSource,
+    topic: &str,
+    count: usize,
+) -> Option<BTreeMap<i32, Offset>> {
+    let admin = Admin::new(cluster.clone());
+    let committed = best_effort(admin.committed(&store::client_name(pipeline))).await?.ok()?;
+    let bounds = admin.offsets(topic).await.ok()?;
+    let back = count.div_ceil(2 * bounds.len().max(1)) as i64;
+    let position = |partition: &i32| committed.get(&(topic.to_owned(), *partition));
+    let mut starts: BTreeMap<i32, Offset> =
+        bounds.keys().filter_map(|index| Some((*index, position(index)?.offset))).collect();
+    if let Some(start) = source.start.as_ref().filter(|_| starts.is_empty()) {
+        let isolation = Isolation::ReadCommitted;
+        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
+        starts = lookup.resolve(&Vec::from_iter(bounds.keys().copied()), start.at).await.ok()?;
+        if bounds.iter().any(|(index, (_, end))| starts.get(index).is_some_and(|at| at < end)) {
+            return Some(starts);
+        }
+    }
+    for (partition, (start, end)) in bounds {
+        starts.entry(partition).and_modify(|at| *at = Offset((*at).min(end).0 - back).max(start));
+    }
+    Some(starts)
+}
+
+impl Sample {
+    /// Moves the good records to `good`, and describes the others.
+    pub(in crate::connect) fn sort_out(
+        &mut self,
+        good: &mut Vec<Record>,
+    ) -> Result<Vec<String>, Error> {
+        let all = self.records.len();
+        good.extend(self.records.extract_if(.., |record| record.fault.is_none()));
+        let Some(first) = self.records.first() else { return Ok(Vec::new()) };
+        let is_hopeless =
+            rows(&self.records) >= self.rows_read && (self.rows_read > 0 || good.is_empty());
+        let cause = first.fault.as_deref().unwrap_or_default();
+        Ok(vec![verdict(all, self.records.len(), first, cause, is_hopeless)?])
+    }
+
+    /// The settings that the records seem to need.
+    pub(in crate::connect) fn proposals(&self) -> Vec<String> {
+        self.proposals.iter().map(|line| (*line).to_owned()).collect()
+    }
+}
+
+/// Describes the records of a sample that a sink has rejected, by index and cause. A few fail no
+/// check, but a pipeline that would write no row is broken.
+pub fn judge(sample: &[Record], bad: &[(usize, String)]) -> Result<Option<String>, Error> {
+    let Some((first, cause)) = bad.iter().min_by_key(|(index, _)| *index) else { return Ok(None) };
+    let is_hopeless = rows(bad.iter().map(|(index, _)| &sample[*index])) >= rows(sample)
+        && (rows(sample) > 0 || bad.len() == sample.len());
+    verdict(sample.len(), bad.len(), &sample[*first], cause, is_hopeless).map(Some)
+}
+
+/// Tombstones pass nearly every step, so they do not show that a pipeline works.
+fn rows<'a>(records: impl IntoIterator<Item = &'a Record>) -> usize {
+    records.into_iter().filter(|record| record.value.is_some()).count()
+}
+
+fn verdict(
+    all: usize,
+    bad: usize,
+    first: &Record,
+    cause: &str,
+    is_hopeless: bool,
+) -> Result<String, Error> {
+    let (origin, cause) = (&first.origin, shorten(cause));
+    let line = format!("bad records among the first {all}: {bad}; the first is {origin}: {cause}");
+    if is_hopeless { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(line) }
 }

@@ -6,11 +6,12 @@
 
 use super::{Attempt, best_effort, reader};
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{Consumer, ConsumerOptions, StartAt};
+use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
 use crate::connect::columns::{Alteration, SUPERSEDED_HEADER};
 use crate::connect::connector::WriteError;
 use crate::connect::error::Error;
 use crate::connect::events::{TABLE_HEADER, is_truncation_copy};
+use crate::connect::pipeline::Pipeline;
 use crate::connect::record::{Origin, Record};
 use crate::connect::steps::Steps;
 use crate::limits::connect as limits;
@@ -71,7 +72,8 @@ impl Superseded {
             };
             let ahead = self.partitions.entry((topic.clone(), *partition)).or_default();
             if !ahead.searched.contains(offset) {
-                Box::pin(ahead.search(attempt, topic, *partition, *offset)).await?;
+                let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
+                Box::pin(ahead.search(cluster, pipeline, topic, *partition, *offset)).await?;
             }
             if is_marked(record) {
                 ahead.skip(table, *offset + 1);
@@ -97,6 +99,24 @@ impl Superseded {
     }
 }
 
+/// Removes the records that a run would skip if its sink refused them. Returns whether there were any.
+pub(in crate::connect) async fn remove_from_sample(
+    cluster: &Arc<Cluster>,
+    pipeline: &Pipeline,
+    sample: &mut Vec<Record>,
+) -> Result<bool, Error> {
+    let (mut superseded, count) = (Superseded::new(true), sample.len());
+    for record in sample.iter().filter(|record| table_of(record).is_some()) {
+        let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
+        let ahead = superseded.partitions.entry((topic.clone(), *partition)).or_default();
+        if !ahead.searched.contains(offset) {
+            Box::pin(ahead.search(cluster, pipeline, topic, *partition, *offset)).await?;
+        }
+    }
+    superseded.remove_from(sample);
+    Ok(sample.len() < count)
+}
+
 impl Lookahead {
     fn skip(&mut self, table: &[u8], before: i64) {
         let end = self.tables.entry(table.to_vec()).or_default();
@@ -106,26 +126,26 @@ impl Lookahead {
     /// Reads the partition from `start` to its end. A truncation counts only if the sink would get it.
     async fn search(
         &mut self,
-        attempt: &Attempt<'_>,
+        cluster: &Arc<Cluster>,
+        pipeline: &Pipeline,
         topic: &str,
         partition: i32,
         start: i64,
     ) -> Result<(), Error> {
-        let ends = reader::find_ends(attempt.cluster, topic, partition as usize + 1).await?;
+        let ends = reader::find_ends(cluster, topic, partition as usize + 1).await?;
         let end = ends.get(&(topic.to_owned(), partition)).copied();
         let Some(mut end) = end.filter(|end| end.0 > start) else { return Ok(()) };
         let options =
             ConsumerOptions { fetch_bytes_max: limits::FETCH_BYTES, ..ConsumerOptions::default() };
-        let mut consumer = Consumer::new(attempt.cluster.clone(), options);
+        let mut consumer = Consumer::new(cluster.clone(), options);
         consumer.assign(topic, &[partition], StartAt::Offset(Offset(start))).await?;
         consumer.stop_at(topic, partition, end);
-        let mut steps = Steps::open(&attempt.runner.pipeline, attempt.cluster).await?;
+        let mut steps = Steps::open(pipeline, cluster).await?;
         while !consumer.is_finished() {
             let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten() else {
                 // The broker may be slow, or an open transaction may hide the end.
                 let (query, isolation) = (OffsetQuery::Latest, Isolation::ReadCommitted);
-                let stable =
-                    list_offsets(attempt.cluster, topic, &[partition], query, isolation).await?;
+                let stable = list_offsets(cluster, topic, &[partition], query, isolation).await?;
                 end = stable.into_values().fold(end, Offset::min);
                 consumer.stop_at(topic, partition, end);
                 continue;

@@ -1,18 +1,18 @@
 //! The end of a file, which says where its columns are. The file may be another engine's.
 
 use super::column::Column;
-use super::{Error, Layout, SCHEMA_KEY};
+use super::{Error, Layout, NameMapping, SCHEMA_KEY};
 use crate::types::{Field, Schema};
 use bytes::Bytes;
 use parquet::basic::Type as Physical;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
-use parquet::schema::types::{SchemaDescriptor, Type as Node};
+use parquet::schema::types::SchemaDescriptor;
 use std::ops::Range;
 
 const FOOTER_BYTES_MAX: u64 = 128 << 20;
 
 /// A file's metadata. Its methods panic on a row group that it does not have.
-pub(crate) struct Footer(ParquetMetaData);
+pub(crate) struct Footer(ParquetMetaData, NameMapping);
 
 impl Footer {
     /// How many of a file's last bytes [`Self::parse`] needs. This needs eight.
@@ -29,7 +29,17 @@ impl Footer {
     pub(crate) fn parse(tail: &[u8]) -> Result<Self, Error> {
         let start = tail.len().checked_sub(Self::length(tail)? as usize);
         let start = start.ok_or_else(|| Error::corrupt("it is shorter than its footer"))?;
-        Ok(Self(ParquetMetaDataReader::decode_metadata(&tail[start..tail.len() - 8])?))
+        let metadata = ParquetMetaDataReader::decode_metadata(&tail[start..tail.len() - 8])?;
+        Ok(Self(metadata, NameMapping::default()))
+    }
+
+    /// Finds columns without ids as the table's readers do.
+    pub(crate) fn set_mapping(&mut self, mapping: &NameMapping) {
+        self.1.clone_from(mapping);
+    }
+
+    pub(super) fn mapping(&self) -> &NameMapping {
+        &self.1
     }
 
     /// The schema that one of Purlin's files was written with.
@@ -67,7 +77,7 @@ impl Footer {
     pub(super) fn leaves_of(&self, column: &Field) -> impl Iterator<Item = usize> {
         let descriptor = self.descriptor();
         (0..descriptor.num_columns())
-            .filter(move |leaf| stores(descriptor.get_column_root(*leaf), column))
+            .filter(move |leaf| self.1.stores(descriptor.get_column_root(*leaf), column))
     }
 
     /// Names do not count, since a column keeps its id when it is renamed.
@@ -130,12 +140,6 @@ impl Footer {
         let bytes = part.get((range.start - start) as usize..(range.end - start) as usize);
         self.column(group, leaf, bytes.map(|bytes| part.slice_ref(bytes)).as_ref())
     }
-}
-
-/// Files that were imported into a table have no ids, and match by name.
-pub(super) fn stores(node: &Node, field: &Field) -> bool {
-    let info = node.get_basic_info();
-    if info.has_id() { info.id() == field.id } else { info.name() == field.name }
 }
 
 pub(super) fn chunk_range(chunk: &ColumnChunkMetaData) -> Range<u64> {

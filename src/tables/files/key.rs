@@ -1,7 +1,7 @@
 //! The hash of a row's key, which is the same for a new row and for one in any engine's file.
 
 use super::{Error, Footer, Storage};
-use crate::types::{Field, Incompatible, Reserved, Schema, Type};
+use crate::types::{Field, Incompatible, Reserved, Scalar, Schema, Type};
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use std::ops::Range;
@@ -50,6 +50,17 @@ impl KeyHasher {
         self.0.extend_from_slice(value);
     }
 
+    /// As [`Self::add`] does for the stored form of the value.
+    fn add_scalar(&mut self, value: &Scalar) {
+        let bytes = match value {
+            Scalar::Int(number) => i128::from(*number).to_le_bytes().to_vec(),
+            Scalar::Long(number) => i128::from(*number).to_le_bytes().to_vec(),
+            Scalar::Decimal(number) => number.to_le_bytes().to_vec(),
+            other => other.to_bytes(),
+        };
+        self.add(&Type::Binary, Storage::Variable, &bytes);
+    }
+
     fn add_null(&mut self) {
         self.0.extend_from_slice(&u32::MAX.to_le_bytes());
     }
@@ -67,12 +78,14 @@ impl Footer {
         key.0.iter().filter_map(|column| self.column_ranges(group, column).pop()).collect()
     }
 
-    /// The hash of each row in a row group. A column that the file lacks is null.
+    /// The hash of each row in a row group. A column that the file lacks has its value in `constants`,
+    /// by field id, or else is null.
     pub(crate) fn key_hashes(
         &self,
         group: usize,
         key: &Key,
         chunks: &[Bytes],
+        constants: &[(i32, &Scalar)],
     ) -> Result<Vec<u128>, Error> {
         let (mut chunks, mut columns) = (chunks.iter(), Vec::new());
         for field in &key.0 {
@@ -86,11 +99,15 @@ impl Footer {
         let (mut hasher, mut hashes) = (KeyHasher::default(), Vec::new());
         for _ in 0..self.rows(group) {
             for (field, cursor) in key.0.iter().zip(&mut cursors) {
-                match cursor
-                    .as_mut()
-                    .and_then(|(storage, cells)| Some((*storage, cells.next()?.value?)))
-                {
-                    Some((storage, value)) => hasher.add(&field.kind, storage, value),
+                let Some((storage, cells)) = cursor else {
+                    match constants.iter().find(|(id, _)| *id == field.id) {
+                        Some((_, value)) => hasher.add_scalar(value),
+                        None => hasher.add_null(),
+                    }
+                    continue;
+                };
+                match cells.next().and_then(|cell| cell.value) {
+                    Some(value) => hasher.add(&field.kind, *storage, value),
                     None => hasher.add_null(),
                 }
             }

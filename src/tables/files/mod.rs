@@ -9,6 +9,7 @@ mod deletes;
 mod footer;
 mod key;
 mod layout;
+mod mapping;
 mod metrics;
 mod row_group;
 #[cfg(test)]
@@ -22,6 +23,7 @@ pub(crate) use deletes::{DELETED_PATH_ID, read_position_deletes, write_position_
 pub(crate) use footer::Footer;
 pub(crate) use key::{Key, KeyHasher};
 pub(crate) use layout::{Layout, Leaf, Storage};
+pub(crate) use mapping::NameMapping;
 pub(crate) use row_group::{EncodedGroup, RowGroup};
 pub(crate) use writer::FileWriter;
 

@@ -110,7 +110,7 @@ fn a_key_keeps_its_hash_when_columns_widen_or_are_renamed() {
     let file = old.finish();
     let footer = Footer::parse(&file).expect("a footer");
     assert_eq!(
-        footer.key_hashes(0, &key, &fetch(&file, &footer.key_ranges(0, &key))),
+        footer.key_hashes(0, &key, &fetch(&file, &footer.key_ranges(0, &key)), &[]),
         Ok(hashes.into())
     );
 }

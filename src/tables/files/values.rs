@@ -1,8 +1,7 @@
 //! Reads stored values as the JSON that converts to them again, for an update that omits a column.
 
 use super::column::Cell;
-use super::footer::stores;
-use super::{Error, Footer, Storage};
+use super::{Error, Footer, NameMapping, Storage};
 use crate::types::{Field, Scalar, Type};
 use bytes::Bytes;
 use parquet::basic::Repetition;
@@ -37,7 +36,9 @@ impl Footer {
             leaves.iter().zip(&cells).map(|(leaf, cells)| Run { storage: leaf.storage(), cells });
         let all = split(&runs.collect::<Vec<_>>(), 0);
         let node = self.descriptor().get_column_root(first);
-        let values = rows.iter().map(|row| json_of(node, &column.kind, all.get(*row)?, 0, 0));
+        let values = rows
+            .iter()
+            .map(|row| json_of(self.mapping(), node, &column.kind, all.get(*row)?, 0, 0));
         values.collect::<Option<_>>().ok_or_else(|| {
             Error(format!("column {:?} is not stored as a {}", column.name, column.kind))
         })
@@ -57,7 +58,14 @@ fn split<'a>(runs: &[Run<'a>], depth: i16) -> Vec<Vec<Run<'a>>> {
 }
 
 /// `runs` has one item for each leaf of `node`. The levels are those of its parent.
-fn json_of(node: &Node, kind: &Type, runs: &[Run<'_>], defined: i16, depth: i16) -> Option<String> {
+fn json_of(
+    mapping: &NameMapping,
+    node: &Node,
+    kind: &Type,
+    runs: &[Run<'_>],
+    defined: i16,
+    depth: i16,
+) -> Option<String> {
     let defined = defined + i16::from(node.is_optional());
     let first = runs.first()?.cells.first()?;
     if first.definition < defined {
@@ -79,8 +87,8 @@ fn json_of(node: &Node, kind: &Type, runs: &[Run<'_>], defined: i16, depth: i16)
     let mut parts = Vec::new();
     if let Type::Struct(fields) = kind {
         for (child, runs) in children(node, runs)? {
-            if let Some(field) = fields.iter().find(|field| stores(child, field)) {
-                let value = json_of(child, &field.kind, runs, defined, depth)?;
+            if let Some(field) = fields.iter().find(|field| mapping.stores(child, field)) {
+                let value = json_of(mapping, child, &field.kind, runs, defined, depth)?;
                 parts.push(format!("{}:{value}", string(&field.name)));
             }
         }
@@ -92,7 +100,7 @@ fn json_of(node: &Node, kind: &Type, runs: &[Run<'_>], defined: i16, depth: i16)
         for item in split(runs, depth + 1) {
             let mut texts = Vec::new();
             for ((child, runs), field) in children(entry, &item)?.into_iter().zip(kind.children()) {
-                let text = json_of(child, &field.kind, runs, defined + 1, depth + 1)?;
+                let text = json_of(mapping, child, &field.kind, runs, defined + 1, depth + 1)?;
                 texts.push(if field.name == "key" && !text.starts_with('"') {
                     string(&text)
                 } else {

@@ -3,11 +3,13 @@
 use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
 use super::metadata::{Metadata, items};
+use super::neighbours::{self, Neighbour};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
 use super::view::{Access, View};
 use super::{Change, LiveFile};
 use crate::commit::{Names, Outcome, Position, Proposal, drive, stopped};
+use crate::files::NameMapping;
 use crate::store::Store;
 use crate::types::{PartitionSpec, Schema};
 use purlin_connect::connect::{Error, Reply};
@@ -113,6 +115,23 @@ impl Table {
 
     pub(crate) fn names(&self) -> &Names {
         &self.names
+    }
+
+    pub(crate) fn neighbours(&self) -> Vec<Neighbour> {
+        neighbours::of(&self.view)
+    }
+
+    pub(crate) fn name_mapping(&self) -> Result<NameMapping, Error> {
+        let json = self.view.metadata().property(NameMapping::PROPERTY);
+        json.map_or(Ok(NameMapping::default()), NameMapping::parse).map_err(|error| {
+            unwritable(&format!("its property {} is invalid: {error}", NameMapping::PROPERTY))
+        })
+    }
+
+    /// The spec that a file was written with, unless Purlin cannot read that.
+    pub(crate) fn spec_of(&self, file: &LiveFile) -> Option<PartitionSpec> {
+        let json = self.view.metadata().find("partition-specs", "spec-id", file.spec_id.into());
+        PartitionSpec::from_json(&json).ok()
     }
 
     /// The URL of a new Parquet file. Readers find its partition in the manifest, and not in its path.

@@ -6,6 +6,7 @@ mod plan;
 mod primitive;
 mod proposal;
 mod shredder;
+mod spelling;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;

@@ -1,5 +1,6 @@
 //! Proposes `columns` from a sample of JSON. A person decides: the sinks never guess a type.
 
+use super::spelling::Spelling;
 use super::tokens::{Kind, Tokens, Value};
 use crate::types::{Field, Reserved, Type, quoted};
 use purlin_schema::schema::{Temporal, parse_float};
@@ -13,22 +14,26 @@ enum Seen {
     #[default]
     Nothing,
     /// The types that all values fit, best first. There are none for a mixture.
-    Primitive(Vec<Type>),
+    Primitive(Vec<Type>, Spelling),
+    /// Only empty cells, which fit every type.
+    Blank,
     List(Box<Seen>),
     Object(Vec<(String, Seen)>),
 }
 
 /// A line of TOML with which every object of the sample converts. It omits members that are always
 /// null, or of several kinds, so those go to `_rest`. `None` if no member is left.
-pub(crate) fn propose_columns(sample: &[&[u8]]) -> Option<String> {
+///
+/// `is_text` tells that the rows have only strings, as those from CSV do, so quotes say nothing.
+pub(crate) fn propose_columns(sample: &[&[u8]], is_text: bool) -> Option<String> {
     let (mut tokens, mut seen) = (Tokens::default(), Seen::Nothing);
     for json in sample {
         if let Some(value) = tokens.parse(json).ok().filter(|it| it.kind() == Kind::Object) {
-            seen.add(value, 0);
+            seen.add(value, 0, is_text);
         }
     }
     let mut columns = Vec::new();
-    for Field { name, kind, .. } in seen.kind()?.children() {
+    for Field { name, kind, .. } in seen.kind(is_text)?.children() {
         if Reserved::named(&name.to_lowercase()).is_none() {
             let is_bare =
                 name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
@@ -40,23 +45,30 @@ pub(crate) fn propose_columns(sample: &[&[u8]]) -> Option<String> {
 }
 
 impl Seen {
-    fn add(&mut self, value: Value<'_>, depth: usize) {
-        if matches!(self, Self::Nothing) {
+    fn add(&mut self, value: Value<'_>, depth: usize, is_text: bool) {
+        if is_text && value.kind() == Kind::String && value.text().trim().is_empty() {
+            if matches!(self, Self::Nothing) {
+                *self = Self::Blank;
+            }
+            return;
+        }
+        if matches!(self, Self::Nothing | Self::Blank) {
             *self = match value.kind() {
                 Kind::Null => return,
                 Kind::Array if depth < DEPTH_MAX => Self::List(Box::default()),
                 Kind::Object if depth < DEPTH_MAX => Self::Object(Vec::new()),
-                _ => Self::Primitive(candidates(value)),
+                _ => Self::Primitive(candidates(value), Spelling::default()),
             };
         }
         match (&mut *self, value.kind()) {
             (_, Kind::Null) => {}
-            (Self::Primitive(types), _) => {
+            (Self::Primitive(types, spelling), _) => {
+                spelling.add(value.text());
                 let fitting = candidates(value);
                 types.retain(|kind| fitting.contains(kind));
             }
             (Self::List(items), Kind::Array) => {
-                value.items().for_each(|it| items.add(it, depth + 1))
+                value.items().for_each(|it| items.add(it, depth + 1, is_text))
             }
             (Self::Object(members), Kind::Object) => {
                 for (key, value) in value.members() {
@@ -66,23 +78,27 @@ impl Seen {
                         members.push((key.text().to_owned(), Self::Nothing));
                     }
                     if let Some((_, member)) = members.get_mut(position) {
-                        member.add(value, depth + 1);
+                        member.add(value, depth + 1, is_text);
                     }
                 }
             }
-            _ => *self = Self::Primitive(Vec::new()),
+            _ => *self = Self::Primitive(Vec::new(), Spelling::default()),
         }
     }
 
-    fn kind(&self) -> Option<Type> {
+    fn kind(&self, is_text: bool) -> Option<Type> {
         match self {
             Self::Nothing => None,
-            Self::Primitive(types) => types.first().cloned(),
-            Self::List(items) => items.kind().map(Type::list),
+            Self::Blank => Some(Type::String),
+            Self::Primitive(types, spelling) => match types.first()? {
+                Type::String => Some(spelling.kind(is_text).unwrap_or(Type::String)),
+                kind => Some(kind.clone()),
+            },
+            Self::List(items) => items.kind(is_text).map(Type::list),
             Self::Object(members) => {
                 let (mut fields, mut taken) = (Vec::new(), vec![String::new()]);
                 for (name, seen) in members {
-                    if let Some(kind) = seen.kind()
+                    if let Some(kind) = seen.kind(is_text)
                         && !taken.contains(&name.to_lowercase())
                     {
                         taken.push(name.to_lowercase());

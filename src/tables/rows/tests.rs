@@ -296,8 +296,39 @@ fn a_proposal_fits_its_whole_sample() {
         b"not JSON",
     ];
     assert_eq!(
-        propose_columns(&sample).expect("columns"),
+        propose_columns(&sample, false).expect("columns"),
         r#"columns = { id = "long", price = "double", at = "timestamptz", "a b" = "list<struct<on: date>>", no = "string" }"#
     );
-    assert_eq!(propose_columns(&sample[2..]), None);
+    assert_eq!(propose_columns(&sample[2..], false), None);
+}
+
+#[test]
+fn text_gets_the_type_that_it_spells() {
+    for (cells, from_csv, among_numbers) in [
+        ("1|-20||0", "long", "string"),
+        ("9.50|10|", "decimal(20,2)", "string"),
+        ("9.50|-0.25", "decimal(20,2)", "decimal(20,2)"),
+        ("12345678901234567890.5", "decimal(38,1)", "decimal(38,1)"),
+        ("48.137154|11.5", "double", "string"),
+        ("1e-7|2.5", "double", "string"),
+        ("TRUE|false", "boolean", "string"),
+        ("|2026-01-31", "date", "string"),
+        ("007|12", "string", "string"),
+        ("+4930123|1", "string", "string"),
+        ("12e3|1", "string", "string"),
+        ("89490200001234567890", "string", "string"),
+        ("1|true", "string", "string"),
+        ("1.2.3", "string", "string"),
+        ("|", "string", "string"),
+    ] {
+        let rows: Vec<String> =
+            cells.split('|').map(|cell| format!(r#"{{"a":"{cell}"}}"#)).collect();
+        let sample: Vec<&[u8]> = rows.iter().map(String::as_bytes).collect();
+        for (is_text, kind) in [(true, from_csv), (false, among_numbers)] {
+            let expected = format!(r#"columns = {{ a = "{kind}" }}"#);
+            assert_eq!(propose_columns(&sample, is_text), Some(expected), "{cells}");
+            let mut table = Sample::new(&declared(&format!("a: {kind}")), &[]);
+            assert!(rows.iter().all(|row| table.push(row).is_ok()), "{cells}");
+        }
+    }
 }

@@ -3,12 +3,9 @@
 use super::mapper::{Format, Mapper, Vet, failure_of, has_own_schemas};
 use super::{fatal, upsert};
 use crate::rows::propose_columns;
-use crate::types::{PartitionSpec, Transform};
+use crate::types::{PartitionSpec, Reserved, Transform};
 use purlin_connect::connect::events::Object;
-use purlin_connect::connect::{Context, Error, Record, WriteError};
-
-/// Of a cause, which may quote a value.
-const CAUSE_CHARS_MAX: usize = 300;
+use purlin_connect::connect::{Context, Error, Record, WriteError, judge_sample};
 
 pub(super) fn query(sql: &str) -> String {
     format!("query in DuckDB: {sql}")
@@ -21,19 +18,21 @@ pub(super) async fn columns(
     vet: Vet,
 ) -> Result<Vec<String>, Error> {
     let proposal = proposal(mapper, &context.sample);
-    if let Err(error) = rehearse(mapper, context).await {
-        return Err(
-            proposal.map_or(error.clone(), |proposal| fatal(format!("{error}; {proposal}")))
-        );
-    }
+    let with_proposal = |error: Error| match &proposal {
+        Some(proposal) => fatal(format!("{error}; {proposal}")),
+        None => error,
+    };
+    rehearse(mapper, context).await.map_err(with_proposal)?;
     let Some(format) = mapper.format() else {
-        return Ok(vec!["the columns will come from the first record's schema".to_owned()]);
+        let line = "the columns will come from the first record's schema".to_owned();
+        return Ok([line].into_iter().chain(spark_proposal(mapper)).collect());
     };
     let mut lines: Vec<String> =
         format.schema().fields.iter().map(|field| format!("column {field}")).collect();
     lines.push(partitions(format));
     lines.extend(ignored_partitions(mapper));
-    lines.extend(proposal);
+    lines.extend(spark_proposal(mapper));
+    lines.extend(proposal.clone());
     let converted = if mapper.options().is_upsert() {
         upsert::rehearse(mapper, &context.sample)
     } else {
@@ -44,14 +43,7 @@ pub(super) async fn columns(
         Err(WriteError::Rejected(bad)) => bad,
         Err(error) => return Err(failure_of(error)),
     };
-    if let Some((index, cause)) = bad.first() {
-        let (all, count, origin) =
-            (context.sample.len(), bad.len(), &context.sample[*index].origin);
-        let cause: String = cause.chars().take(CAUSE_CHARS_MAX).collect();
-        lines.push(format!(
-            "bad records among the first {all}: {count}; the first is {origin}: {cause}"
-        ));
-    }
+    lines.extend(judge_sample(&context.sample, &bad).map_err(with_proposal)?);
     Ok(lines)
 }
 
@@ -75,24 +67,35 @@ async fn rehearse(mapper: &mut Mapper, context: &Context) -> Result<(), Error> {
     Ok(())
 }
 
+fn spark_proposal(mapper: &Mapper) -> Option<String> {
+    let name = Reserved::Partition.name();
+    let has_column = mapper.format().is_none_or(|format| format.schema().named(name).is_some());
+    (has_column && mapper.options().is_for_spark.is_none()).then(|| {
+        format!(
+            "Spark cannot read column {name}; to rename it, add to [sink]: spark_compatible = true"
+        )
+    })
+}
+
 /// A line for the pipeline file, if plain JSON has members without a column.
 fn proposal(mapper: &Mapper, sample: &[Record]) -> Option<String> {
     let options = mapper.options();
     let stored = mapper.format().map_or(&[][..], |format| &format.schema().fields);
     let has_column = |name: &str| stored.iter().chain(&options.columns).any(|it| it.has_name(name));
-    let mut rests = Vec::new();
+    let (mut rests, mut is_text) = (Vec::new(), true);
     for record in sample.iter().filter(|it| it.value_schema.is_none() && options.subject.is_none())
     {
         let row = if options.is_upsert() {
-            upsert::row_of(record)
+            upsert::row_of(record, options.dialect)
         } else {
             record.value.as_deref().and_then(|value| Object::parse(value).ok())
         };
         let Some(mut rest) = row.as_ref().map(upsert::members_of) else { continue };
+        is_text &= rest.iter().all(|(_, json)| json.starts_with('"') || json == "null");
         rest.retain(|(name, _)| !has_column(name));
         rests.push(upsert::join(&rest));
     }
-    let line = propose_columns(&rests.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+    let line = propose_columns(&rests.iter().map(Vec::as_slice).collect::<Vec<_>>(), is_text)?;
     Some(format!("members without a column go to _rest; review these types, and add them: {line}"))
 }
 

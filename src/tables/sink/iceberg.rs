@@ -11,6 +11,7 @@ use crate::files::Content;
 use crate::iceberg::{Change, Location, Outcome, Table};
 use crate::store::Store;
 use futures::future::BoxFuture;
+use purlin_connect::connect::events::Dialect;
 use purlin_connect::connect::{
     Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Report, Settings,
     Sink, SinkConnector, StoredTopics, WriteError,
@@ -68,6 +69,10 @@ impl SinkConnector for Connector {
 
     fn needs_described_key(&self) -> bool {
         self.options.follows_key() && self.options.subject.is_none()
+    }
+
+    fn dialect(&self) -> Option<Dialect> {
+        Some(self.options.dialect)
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {

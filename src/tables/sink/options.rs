@@ -2,6 +2,7 @@
 
 use crate::iceberg::{COUNT_AUTO, COUNT_PROPERTY};
 use crate::types::{Field, PartitionBy, Reserved, Schema, Transform, Wanted};
+use purlin_connect::connect::events::Dialect;
 use purlin_connect::connect::{Error, Settings};
 use std::collections::BTreeMap;
 
@@ -15,7 +16,9 @@ pub(super) struct Options {
     /// Empty unless the mode is `upsert`. If it is empty then too, the source's key applies.
     pub(super) key: Vec<String>,
     is_upsert: bool,
-    is_for_spark: bool,
+    pub(super) dialect: Dialect,
+    /// `None` if an Iceberg table's pipeline has not decided.
+    pub(super) is_for_spark: Option<bool>,
 }
 
 impl Options {
@@ -38,9 +41,14 @@ impl Options {
             partition_by: partition_by.transpose()?,
             columns: parse_columns(settings)?,
             subject: settings.string("subject")?,
+            dialect: Dialect::parse(settings, is_upsert == Some(true))?,
             key,
             is_upsert: is_upsert == Some(true),
-            is_for_spark: is_iceberg && settings.boolean("spark_compatible")? == Some(true),
+            is_for_spark: if is_iceberg {
+                settings.boolean("spark_compatible")?
+            } else {
+                Some(false)
+            },
         })
     }
 
@@ -57,7 +65,7 @@ impl Options {
     pub(super) fn renamed(&self, schema: &Schema) -> Option<Schema> {
         let find =
             |name: &str| schema.fields.iter().position(|it| it.name.eq_ignore_ascii_case(name));
-        if !self.is_for_spark || find(Reserved::SPARK_PARTITION).is_some() {
+        if self.is_for_spark != Some(true) || find(Reserved::SPARK_PARTITION).is_some() {
             return None;
         }
         let (index, mut renamed) = (find(Reserved::Partition.name())?, schema.clone());

@@ -12,6 +12,7 @@ use crate::rows::Row;
 use crate::store::{self, Store, file_name};
 use crate::types::{PartitionSpec, Scalar, Schema};
 use futures::future::{BoxFuture, try_join_all};
+use purlin_connect::connect::events::Dialect;
 use purlin_connect::connect::{
     Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
     SinkConnector, StoredTopics, WriteError,
@@ -100,6 +101,10 @@ impl SinkConnector for Connector {
 
     fn is_typed(&self) -> bool {
         true
+    }
+
+    fn dialect(&self) -> Option<Dialect> {
+        Some(self.options.dialect)
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {

@@ -1,7 +1,7 @@
 //! Reads the files of a table, a row group at a time.
 
 use super::inventory::Item;
-use crate::files::{Footer, read_position_deletes};
+use crate::files::{Footer, NameMapping, read_position_deletes};
 use crate::iceberg::LiveFile;
 use crate::store::Store;
 use bytes::Bytes;
@@ -49,6 +49,11 @@ impl<'a> StoredFile<'a> {
         }
         let footer = Footer::parse(&tail).map_err(|cause| unreadable(file, &cause))?;
         Ok(Self { footer, store, file, tail })
+    }
+
+    pub(super) fn mapped(mut self, mapping: &NameMapping) -> Self {
+        self.footer.set_mapping(mapping);
+        self
     }
 
     pub(super) async fn read(&self, range: Range<u64>) -> Result<Bytes, Error> {

@@ -3,7 +3,9 @@
 //! Names in a record only select among the configured tables and their columns.
 
 use super::debezium::Producer;
-use crate::connect::events::{self, Arrival, Event, Key, Name, Object, Place, StandIns};
+use crate::connect::events::{
+    self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Place, StandIns,
+};
 use crate::connect::postgres::catalog::{Table, list};
 use crate::connect::postgres::values::Documents;
 use crate::connect::record::{Origin, Record};
@@ -75,6 +77,8 @@ pub(super) struct Change<'a> {
     pub(super) needs_row: bool,
     /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
     pub(super) is_followed_by_rows: bool,
+    /// Whether a tombstone under its record's key would not delete its row.
+    pub(super) has_other_key: bool,
 }
 
 /// Turns the deletion and the insertion that make up a change of key into an update, where a
@@ -113,6 +117,7 @@ pub(super) struct Decoder {
     pub(super) deletes: bool,
     /// See [`Producer::Declared`].
     pub(super) has_debezium_types: Option<bool>,
+    pub(super) dialect: Dialect,
 }
 
 impl Decoder {
@@ -127,7 +132,10 @@ impl Decoder {
         let value = record.value.as_deref().map(Object::parse).transpose();
         let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
         let mut event = value.as_ref().map(Event::of).transpose()?.flatten();
+        let plain = value.as_ref().filter(|_| event.is_none());
+        let flattened = plain.map(|row| self.dialect.is_deleted(row)).transpose()?.flatten();
         let action = match (&value, event.as_ref().map(|event| event.action)) {
+            _ if flattened == Some(true) => Action::Delete,
             (None, _) | (_, Some(events::Action::Delete)) => Action::Delete,
             (_, Some(events::Action::Truncate)) => Action::Truncate,
             _ if self.mode == Mode::Insert => Action::Insert,
@@ -182,11 +190,13 @@ impl Decoder {
             before: Vec::new(),
             arrival: Arrival::new(record, event.as_ref()),
             place: event.as_mut().and_then(|event| event.place.take()),
-            is_replicated: self.mode == Mode::Upsert && (event.is_some() || has_header),
+            is_replicated: self.mode == Mode::Upsert
+                && (event.is_some() || has_header || flattened.is_some()),
             is_update: event.as_ref().is_some_and(|event| event.op == "u"),
             is_partial: false,
             needs_row: false,
             is_followed_by_rows: event.as_ref().is_some_and(Event::is_followed_by_rows),
+            has_other_key: false,
         };
         let has_key = matches!(action, Action::Upsert | Action::Delete);
         let keyless_event = event.as_ref().filter(|event| {
@@ -199,20 +209,24 @@ impl Decoder {
         let is_deletion = action == Action::Delete;
         let (row, documents, stand_ins) = match &event {
             Some(event) => (Some(&event.row), Documents::Quoted, &event.stand_ins),
+            None if flattened.is_some() => {
+                (value.as_ref(), Documents::Either, &StandIns::of_flattened(record))
+            }
             None if has_header => (value.as_ref(), Documents::Either, &StandIns::of_row(record)),
             None => (value.as_ref(), Documents::Inline, &StandIns::of_row(record)),
         };
         let producer = match &event {
-            _ if has_header => Producer::Other,
-            _ if self.has_debezium_types == Some(false) => Producer::Other,
-            _ if self.has_debezium_types == Some(true) => Producer::Declared,
-            Some(event) if event.place.is_none() => Producer::Debezium,
+            Some(event) => self.producer(record, event.place.is_none()),
             // A tombstone has only its key.
-            None if value.is_none() => Producer::Debezium,
-            _ => Producer::Other,
+            None => self.producer(record, value.is_none() || flattened.is_some()),
         };
+        let drops_marker =
+            flattened.is_some() && table.columns.iter().all(|column| column.name != DELETED);
         let mut fields = Vec::with_capacity(table.columns.len());
         for field @ (name, json) in row.iter().flat_map(|row| &row.0) {
+            if drops_marker && name == DELETED {
+                continue;
+            }
             if !stand_ins.omits(name, json, self.mode == Mode::Insert)? {
                 fields.push(field);
             } else if self.mode == Mode::Insert || keyless_event.is_some() {
@@ -271,6 +285,23 @@ impl Decoder {
             sources[target].get_or_insert_with(|| name.to_string());
         }
         Ok(Some(change))
+    }
+
+    fn producer(&self, record: &Record, may_be_debezium: bool) -> Producer {
+        match self.has_debezium_types {
+            _ if Name::in_header(record).is_some() => Producer::Other,
+            Some(true) => Producer::Declared,
+            None if may_be_debezium => Producer::Debezium,
+            Some(false) | None => Producer::Other,
+        }
+    }
+
+    /// The row that a tombstone under this record's key would delete, unless that would be bad.
+    pub(super) fn named_row<'a>(&self, table: &Table, record: &'a Record) -> Option<Vec<Cell<'a>>> {
+        let key = record.topic_key()?;
+        let mut cells = vec![Cell::Absent; table.columns.len()];
+        fill_from_key(table, Some(key), self.producer(record, true), &mut cells).ok()?;
+        table.key.iter().all(|column| cells[*column].text().is_some()).then_some(cells)
     }
 
     /// Keeps a single table from becoming the copy of another that precedes its namesake in a batch.
@@ -355,7 +386,9 @@ where
             continue;
         }
         let index = index.ok_or_else(|| {
-            format!("table {} has no column {name}; add it with ALTER TABLE", table.label())
+            let remedy =
+                if name == DELETED { events::PROPOSE_DELETES } else { "add it with ALTER TABLE" };
+            format!("table {} has no column {name}; {remedy}", table.label())
         })?;
         let column = &table.columns[index];
         if !column.is_generated {
@@ -424,6 +457,7 @@ mod tests {
             mode: Mode::Upsert,
             deletes: true,
             has_debezium_types: None,
+            dialect: Dialect::default(),
         };
         let check = |value: Vec<u8>| {
             let origin = Origin::Topic { topic: "t".into(), partition: 0, offset: 0 };

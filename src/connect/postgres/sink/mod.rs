@@ -3,7 +3,9 @@
 mod alterations;
 mod changes;
 mod debezium;
+mod keys;
 mod plan;
+mod rehearsal;
 mod rules;
 mod state;
 
@@ -13,8 +15,9 @@ use crate::connect::connector::{
     Advance, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use crate::connect::error::Error;
-use crate::connect::events;
+use crate::connect::events::{self, Dialect};
 use crate::connect::record::Record;
+use crate::connect::run::sample;
 use crate::connect::settings::Settings;
 use crate::limits::postgres as limits;
 use changes::{Action, Change, Decoder, Mode};
@@ -36,14 +39,20 @@ pub(super) struct Connector {
     has_debezium_types: Option<bool>,
     /// Whether triggers and foreign keys are to act on change events too.
     triggers: bool,
+    dialect: Dialect,
+    /// SQL that selects the rows which a truncation deletes.
+    truncate_where: Option<String>,
 }
 
 impl Connector {
     /// Reads a `[sink]` table.
     pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
         let modes = [("upsert", Mode::Upsert), ("insert", Mode::Insert)];
+        let mode = settings.choice("mode", &modes)?.unwrap_or(Mode::Upsert);
         Ok(Self {
-            mode: settings.choice("mode", &modes)?.unwrap_or(Mode::Upsert),
+            mode,
+            dialect: Dialect::parse(settings, mode == Mode::Upsert)?,
+            truncate_where: settings.string("truncate_where")?,
             deletes: settings.boolean("deletes")?.unwrap_or(true),
             has_debezium_types: settings.boolean("debezium_types")?,
             triggers: settings.boolean("triggers")?.unwrap_or(false),
@@ -65,12 +74,17 @@ impl Connector {
             if privileges.contains(&"DELETE") {
                 table.require_delete_policy(client).await?;
             }
+            if let Some(condition) = &self.truncate_where {
+                let prepared = client.prepare(&plan::truncate_sql(table, condition)).await;
+                prepared.or_cannot(&format!("apply truncate_where to table {}", table.label()))?;
+            }
         }
         Ok(Decoder {
             tables,
             mode: self.mode,
             deletes: self.deletes,
             has_debezium_types: self.has_debezium_types,
+            dialect: self.dialect,
         })
     }
 }
@@ -92,12 +106,17 @@ impl SinkConnector for Connector {
         self.is_keyed() && self.deletes
     }
 
-    fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {
+    fn dialect(&self) -> Option<Dialect> {
+        Some(self.dialect)
+    }
+
+    fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
         Box::pin(async move {
             let connection = self.database.connect().await?;
             let mut findings = vec![self.database.describe(&connection).await?];
-            let tables = self.decoder(&connection).await?.tables;
-            for table in &tables {
+            let decoder = self.decoder(&connection).await?;
+            let tables = &decoder.tables;
+            for table in tables {
                 let limit = match self.mode == Mode::Upsert && table.key.is_empty() {
                     true => ", but has no primary key: it takes only events of a table without one",
                     false => "",
@@ -106,9 +125,11 @@ impl SinkConnector for Connector {
             }
             if self.mode == Mode::Upsert {
                 findings.push(Bypass::probe(&connection, self.triggers).await?.describe());
-                findings.extend(Rules::load(&connection, &tables).await?.warnings(&tables));
+                findings.extend(Rules::load(&connection, tables).await?.warnings(tables));
             }
             findings.push(state::check(&connection).await?);
+            let bad = rehearsal::bad_records(&connection, &decoder, &context.sample).await?;
+            findings.extend(sample::judge(&context.sample, &bad)?);
             Ok(findings)
         })
     }
@@ -134,13 +155,15 @@ impl SinkConnector for Connector {
                     .iter()
                     .for_each(|line| purlin_base::warn!("{line}"));
             }
+            let state = State::open(&connection, &context.pipeline).await?;
+            state.announce(&connection, &decoder.tables).await?;
             Ok(Box::new(Writer {
                 decoder,
                 rules,
                 bypass: Bypass::probe(&connection, fires_triggers).await?,
                 partition: None,
                 transforms: context.transforms,
-                state: State::open(&connection, &context.pipeline).await?,
+                state,
                 settings: self.clone(),
                 statements: HashMap::new(),
                 connection,
@@ -254,6 +277,7 @@ impl Writer {
         if !rejected.is_empty() {
             return Err(WriteError::Rejected(rejected));
         }
+        keys::compare(&self.connection, &self.decoder, &mut changes, records).await?;
         let action = "write to the database";
         self.connection.batch_execute("BEGIN").await.or_cannot(action)?;
         try_join_all(advances.iter().map(|advance| self.state.advance(&self.connection, advance)))
@@ -264,8 +288,15 @@ impl Writer {
                 self.state.set_source(&self.connection, table, source).await?;
             }
         }
-        let refused = self.state.drop_obsolete(&self.connection, tables, &mut changes).await;
+        let refused =
+            self.state.drop_obsolete(&self.connection, tables, &mut changes, records).await;
         let mut rejected = refused.or_cannot(action)?;
+        if self.settings.truncate_where.is_none() {
+            for change in changes.iter().filter(|change| change.action == Action::Truncate) {
+                let (table, origin) = (&tables[change.table], &records[change.record].origin);
+                self.state.require_sole_writer(&self.connection, table, origin).await?;
+            }
+        }
         if rejected.is_empty() {
             rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
         }
@@ -384,8 +415,9 @@ impl Writer {
                 let set = format!("SET LOCAL session_replication_role = {role}");
                 self.connection.batch_execute(&set).await?;
             }
-            let steps =
-                plan::steps(&self.decoder.tables, run, is_checked && self.rules.needs_order());
+            let keeps_order = is_checked && self.rules.needs_order();
+            let truncated = self.settings.truncate_where.as_deref().unwrap_or("true");
+            let steps = plan::steps(&self.decoder.tables, run, keeps_order, truncated);
             for steps in steps.chunks(limits::PIPELINED_STATEMENTS_MAX) {
                 self.execute(steps).await?;
             }

@@ -49,11 +49,12 @@ struct Effect<'a> {
 /// A table's index, and the texts of a key or a row.
 type Identity<'a> = (usize, Vec<Option<&'a str>>);
 
-/// The statements for `changes`.
+/// The statements for `changes`. A truncation deletes the rows that meet the condition `truncated`.
 pub(super) fn steps<'a>(
     tables: &[Table],
     changes: &'a [Change<'a>],
     keeps_order: bool,
+    truncated: &str,
 ) -> Vec<Step<'a>> {
     let are_alike = |a: &Change<'_>, b: &Change<'_>| {
         a.action == b.action && (a.table == b.table || a.action == Action::Truncate)
@@ -61,10 +62,10 @@ pub(super) fn steps<'a>(
     let may_merge = |a: &Change<'_>, b: &Change<'_>| {
         a.action != Action::Move && b.action != Action::Move && (!keeps_order || are_alike(a, b))
     };
-    changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run)).collect()
+    changes.chunk_by(may_merge).flat_map(|run| merged_steps(tables, run, truncated)).collect()
 }
 
-fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>]) -> Vec<Step<'a>> {
+fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str) -> Vec<Step<'a>> {
     let mut groups = Groups { tables, indexes: HashMap::new(), steps: Vec::new() };
     let mut truncated = Vec::new();
     let mut effects: Vec<Effect<'a>> = Vec::new();
@@ -124,7 +125,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>]) -> Vec<Step<'a>
     }
     truncated.sort_unstable();
     truncated.dedup();
-    groups.steps.extend(truncate_step(tables, &truncated));
+    groups.steps.extend(truncate_step(tables, &truncated, condition));
     for effect in &effects {
         if let Some((verb, row)) = effect.deleted {
             let columns = match verb {
@@ -145,10 +146,15 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>]) -> Vec<Step<'a>
 
 /// One statement, at whose end foreign keys are checked. TRUNCATE would need another privilege, and
 /// would hide the rows from older snapshots.
-fn truncate_step<'a>(tables: &[Table], truncated: &[usize]) -> Option<Step<'a>> {
-    let delete = |table: &usize| format!("t{table} AS (DELETE FROM {})", tables[*table].only_sql());
+fn truncate_step<'a>(tables: &[Table], truncated: &[usize], condition: &str) -> Option<Step<'a>> {
+    let delete =
+        |table: &usize| format!("t{table} AS ({})", truncate_sql(&tables[*table], condition));
     let sql = format!("WITH {} SELECT", list(truncated.iter().map(delete)));
     (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), needs_rows: false })
+}
+
+pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
+    format!("DELETE FROM {} WHERE ({condition}\n)", table.only_sql())
 }
 
 fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {

@@ -3,9 +3,10 @@
 use super::changes::{Action, Change};
 use crate::connect::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use crate::connect::error::Error;
-use crate::connect::events::{Truncations, advance_truncations};
+use crate::connect::events::{Tombstones, Truncations, advance_truncations};
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
+use crate::connect::record::{Origin, Record};
 use crate::types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -233,6 +234,75 @@ impl State {
         Ok(())
     }
 
+    /// Tells other pipelines that this one writes to the tables. Plain rows leave no other trace.
+    pub(super) async fn announce(&self, client: &Client, tables: &[Table]) -> Result<(), Error> {
+        const INSERT: &str = "
+            INSERT INTO purlin_truncations (pipeline, target, generation, commit_lsn, change)
+            SELECT $1, target, '/writer', '0/0', 0 FROM unnest($2::text[]) target ORDER BY target
+            ON CONFLICT DO NOTHING";
+        let targets: Vec<String> = tables.iter().map(Table::sql).collect();
+        let inserted = client.execute(INSERT, &[&self.pipeline, &targets]).await;
+        inserted.or_cannot("write table purlin_truncations").map(drop)
+    }
+
+    /// Fails if a truncation of the whole table would delete the rows of another pipeline. One that
+    /// copies the same records and has not reached it, such as this one under a former name, has
+    /// only rows that must go.
+    pub(super) async fn require_sole_writer(
+        &self,
+        client: &Client,
+        table: &Table,
+        truncation: &Origin,
+    ) -> Result<(), Error> {
+        const OTHERS: &str = "
+            SELECT pipeline, bool_and(
+                topic IN (SELECT topic FROM purlin_offsets WHERE pipeline = $1)
+                AND NOT (topic = $3 AND partition = $4 AND next_offset > $5)
+                AND source IS NOT DISTINCT FROM
+                    (SELECT source FROM purlin_sources WHERE pipeline = $1 AND target = $2))
+            FROM (SELECT pipeline, target FROM purlin_sources
+                UNION SELECT pipeline, target FROM purlin_truncations) writer
+            JOIN purlin_offsets USING (pipeline) LEFT JOIN purlin_sources USING (pipeline, target)
+            WHERE pipeline <> $1 AND target = $2 GROUP BY pipeline ORDER BY pipeline";
+        let Origin::Topic { topic, partition, offset } = truncation else { return Ok(()) };
+        let (action, tables) = ("read table purlin_truncations", std::slice::from_ref(table));
+        let target = table.sql();
+        let others =
+            client.query(OTHERS, &[&self.pipeline, &target, &&**topic, partition, offset]).await;
+        for row in others.or_cannot(action)? {
+            let (other, is_behind): (&str, bool) = (row.get(0), row.get(1));
+            let own = self.marks(client, &self.pipeline, tables).await.or_cannot(action)?;
+            let theirs = self.marks(client, other, tables).await.or_cannot(action)?;
+            if !is_behind || theirs[0].has_reached(&own[0], topic) {
+                return Err(Error::Fatal(format!(
+                    "a truncation would also delete the rows that pipeline {other} has written to \
+                     table {}; name this pipeline's rows in [sink], as in truncate_where = \
+                     \"region = 'eu'\", or delete all with truncate_where = \"true\"",
+                    table.label()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// What a pipeline has stored about each of the tables.
+    async fn marks(
+        &self,
+        client: &Client,
+        pipeline: &str,
+        tables: &[Table],
+    ) -> Result<Vec<Truncations>, tokio_postgres::Error> {
+        let mut marks = vec![Truncations::default(); tables.len()];
+        for row in client.query(&self.read_truncations, &[&pipeline]).await? {
+            if let Some(table) =
+                tables.iter().position(|table| table.sql() == row.get::<_, &str>(0))
+            {
+                marks[table].0.insert(row.get(1), (row.get::<_, PgLsn>(2).into(), row.get(3)));
+            }
+        }
+        Ok(marks)
+    }
+
     /// Removes the changes that a truncation has made obsolete, and records new truncations. Other
     /// instances cannot truncate until the open transaction ends. Returns the bad records.
     pub(super) async fn drop_obsolete(
@@ -240,6 +310,7 @@ impl State {
         client: &Client,
         tables: &[Table],
         changes: &mut Vec<Change<'_>>,
+        records: &[Record],
     ) -> Result<Vec<(usize, String)>, tokio_postgres::Error> {
         const LOCK: &str =
             "SELECT pg_advisory_xact_lock(hashtext('purlin_truncations'), hashtext($1))";
@@ -249,7 +320,10 @@ impl State {
             ON CONFLICT (pipeline, target, generation)
             DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
         let mut rejected = Vec::new();
-        if !changes.iter().any(|change| change.arrival.needs_order()) {
+        let needs_marks = |change: &Change<'_>| {
+            change.arrival.needs_order() || change.has_other_key || change.action == Action::Delete
+        };
+        if !changes.iter().any(needs_marks) {
             return Ok(rejected);
         }
         if changes.iter().any(|change| change.action == Action::Truncate) {
@@ -257,18 +331,12 @@ impl State {
         } else {
             client.execute(&self.share_truncations, &[&self.pipeline]).await?;
         }
-        let mut last = vec![Truncations::default(); tables.len()];
-        for row in client.query(&self.read_truncations, &[&self.pipeline]).await? {
-            if let Some(table) =
-                tables.iter().position(|table| table.sql() == row.get::<_, &str>(0))
-            {
-                last[table].0.insert(row.get(1), (row.get::<_, PgLsn>(2).into(), row.get(3)));
-            }
-        }
+        let last = self.marks(client, &self.pipeline, tables).await?;
         let mut next = last.clone();
         advance_truncations(changes, |change| (change.table, &change.arrival));
         changes.retain(|change| {
-            let is_admitted = next[change.table].admit(&change.arrival);
+            let (table, record) = (&tables[change.table], &records[change.record]);
+            let is_admitted = admit(&mut next[change.table], table, change, record);
             is_admitted.map_err(|cause| rejected.push((change.record, cause))) == Ok(true)
         });
         // Without the exclusive lock, only the keys of this instance's partitions change.
@@ -284,6 +352,27 @@ impl State {
         }
         Ok(rejected)
     }
+}
+
+/// Whether a change is to be applied. An error is the record's fault.
+pub(super) fn admit(
+    marks: &mut Truncations,
+    table: &Table,
+    change: &Change<'_>,
+    record: &Record,
+) -> Result<bool, String> {
+    let tombstones = || Tombstones::new(table.key_columns().map(|column| &*column.name));
+    if record.value.is_none() {
+        return Ok(marks.admit(&change.arrival)? && tombstones().admit(marks, record)?);
+    }
+    if matches!(change.action, Action::Delete | Action::Move) {
+        tombstones().note_deletion(marks, record);
+    }
+    let is_admitted = marks.admit(&change.arrival)?;
+    if change.has_other_key {
+        tombstones().note_other_key(marks, record);
+    }
+    Ok(is_admitted)
 }
 
 /// The topic's id, or its name if the broker gives no ids.

@@ -8,7 +8,7 @@ use super::open_files::{OpenFile, OpenFiles};
 use super::stored_file::{StoredFile, deleted_rows, unreadable};
 use super::upsert::Upserts;
 use crate::files::{DataFile, FileWriter, Layout};
-use crate::iceberg::{Change, Outcome, Table};
+use crate::iceberg::{Change, Neighbour, Outcome, Table};
 use plan::Candidate;
 use purlin_connect::connect::{Error, Report};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,9 +84,15 @@ impl Merger {
         upserts: Option<&Upserts>,
     ) -> Vec<Vec<&'a Item>> {
         let (mut groups, mut items, mut candidates) = (BTreeMap::new(), Vec::new(), Vec::new());
+        // A truncation may need a file's name to tell whose rows it has.
+        let mut neighbours = table.neighbours();
+        neighbours.retain(Neighbour::is_active);
         for item in &inventory.data {
             let file = &*item.file;
-            if !item.is_readable() || self.failed.contains_key(&file.path) {
+            if !item.is_readable()
+                || neighbours.iter().any(|other| other.has_written(&file.path))
+                || self.failed.contains_key(&file.path)
+            {
                 continue;
             }
             let group = table.names().label(&file.path).map(|label| {

@@ -5,9 +5,9 @@ use crate::rows::Row;
 use crate::sink::mapper::{Format, Mapper};
 use bytes::Bytes;
 use purlin_connect::connect::events::{
-    Action, Object, Place, REMEDY, Truncations, advance_truncations,
+    Action, DELETED, Object, Place, REMEDY, Tombstones, Truncations, advance_truncations,
 };
-use purlin_connect::connect::{Record, WriteError};
+use purlin_connect::connect::{KeyHistory, Origin, Record, WriteError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ const KEY_BYTES: usize = 256;
 #[serde(default)]
 pub(super) struct State {
     /// The table that this one is a copy of.
-    source: Option<String>,
-    truncations: Truncations,
+    pub(super) source: Option<String>,
+    pub(super) truncations: Truncations,
 }
 
 impl State {
@@ -57,8 +57,8 @@ pub(super) struct Partial {
 pub(super) struct Changes {
     /// By the key's hash. `None` deletes the row.
     pub(super) rows: BTreeMap<u128, Option<Arc<NewRow>>>,
-    /// Whether all committed rows go.
-    pub(super) is_truncated: bool,
+    /// The last truncation, with which the pipeline's committed rows go.
+    pub(super) truncation: Option<Origin>,
     pub(super) state: State,
     serial: u64,
     bytes: usize,
@@ -99,11 +99,20 @@ impl Changes {
     ) -> Result<(), WriteError> {
         let Some(format) = mapper.format().cloned() else { return Ok(()) };
         let own = Self { serial: self.serial, ..Self::new(self.state.clone()) };
-        let mut batch =
-            Batch { own, earlier: self, is_committed, mapper, format: &format, deleted: None };
+        let dialect = mapper.options().dialect;
+        let mut batch = Batch {
+            own,
+            earlier: self,
+            is_committed,
+            mapper,
+            format: &format,
+            deleted: None,
+            tombstones: Tombstones::new(format.key_columns().iter().map(|field| &*field.name)),
+            judged: None,
+        };
         let (mut messages, mut rejected) = (Vec::with_capacity(records.len()), Vec::new());
         for (index, record) in records.iter().enumerate() {
-            match Message::parse(record) {
+            match Message::parse(record, dialect) {
                 Ok(message) => messages.push((index, message)),
                 Err(cause) => rejected.push((index, cause)),
             }
@@ -116,9 +125,9 @@ impl Changes {
             rejected.sort_by_key(|(index, _)| *index);
             return Err(WriteError::Rejected(rejected));
         }
-        let Self { rows, is_truncated, state, serial, .. } = batch.own;
-        if is_truncated {
-            self.truncate();
+        let Self { rows, truncation, state, serial, .. } = batch.own;
+        if let Some(origin) = truncation {
+            self.truncate(origin);
         }
         (self.state, self.serial) = (state, serial);
         for (hash, row) in rows {
@@ -128,8 +137,8 @@ impl Changes {
         Ok(())
     }
 
-    fn truncate(&mut self) {
-        (self.rows, self.bytes, self.is_truncated) = (BTreeMap::new(), 0, true);
+    fn truncate(&mut self, origin: Origin) {
+        (self.rows, self.bytes, self.truncation) = (BTreeMap::new(), 0, Some(origin));
     }
 }
 
@@ -142,6 +151,9 @@ struct Batch<'a> {
     format: &'a Arc<Format>,
     /// The last delete event with its row. An insert in the same place is a change of key.
     deleted: Option<(Place<'a>, Base)>,
+    tombstones: Tombstones,
+    /// The last partition whose keys turned out not to be the key columns.
+    judged: Option<(&'a Arc<str>, i32)>,
 }
 
 impl<'a> Batch<'a> {
@@ -161,8 +173,13 @@ impl<'a> Batch<'a> {
         if !self.own.state.truncations.admit(&message.arrival)? {
             return Ok(());
         }
+        if record.value.is_none()
+            && !self.tombstones.admit(&mut self.own.state.truncations, record)?
+        {
+            return Ok(());
+        }
         match message.action {
-            Action::Truncate => self.own.truncate(),
+            Action::Truncate => self.own.truncate(record.origin.clone()),
             Action::Delete => {
                 let hash = self.mapper.key_hash(
                     record,
@@ -172,6 +189,9 @@ impl<'a> Batch<'a> {
                     self.deleted = message.place.clone().zip(self.base(hash));
                 }
                 self.own.rows.insert(hash, None);
+                if record.value.is_some() {
+                    self.tombstones.note_deletion(&mut self.own.state.truncations, record);
+                }
             }
             Action::Upsert => self.upsert(record, message)?,
         }
@@ -185,18 +205,21 @@ impl<'a> Batch<'a> {
         for changes in [&self.own, self.earlier] {
             match changes.rows.get(&hash) {
                 Some(row) => return row.clone().map(Base::Pending),
-                None if changes.is_truncated => return None,
+                None if changes.truncation.is_some() => return None,
                 None => {}
             }
         }
         (self.is_committed)(hash).then_some(Base::Committed(hash))
     }
 
-    fn upsert(&mut self, record: &Record, message: &Message<'_>) -> Result<(), String> {
+    fn upsert(&mut self, record: &'a Record, message: &Message<'_>) -> Result<(), String> {
         if record.value_schema.is_none() && self.mapper.options().subject.is_none() {
             message.refuse_debezium_encodings(self.format.schema())?;
         }
         let mut members = message.members(record, self.format.key_columns())?;
+        if message.is_flattened && self.format.schema().named(DELETED).is_none() {
+            members.retain(|(name, _)| name != DELETED);
+        }
         let before = message.before.as_ref().map(|row| join(&members_of(row)));
         let old_hash = before.map(|json| self.mapper.key_hash(record, &json)).transpose()?;
         let mut partial = None;
@@ -220,11 +243,36 @@ impl<'a> Batch<'a> {
         let json = join(&members);
         let row = self.mapper.row(record, &json)?;
         let hash = row.key_hash();
+        if self.judged != record.origin.partition()
+            && !message.spells_key(record, &members, self.format.key_columns())
+        {
+            self.judge_key(record, hash);
+        }
         let body = partial.map_or_else(|| Body::Whole(self.format.clone(), row), Body::Partial);
         self.own.serial += 1;
         self.own.rows.extend(old_hash.map(|hash| (hash, None)));
         self.own.rows.insert(hash, Some(Arc::new(NewRow { serial: self.own.serial, json, body })));
         Ok(())
+    }
+
+    /// Notes it if a tombstone under the record's key would not delete the row with this hash. A key
+    /// that does not fit the columns needs no note, because its tombstone is bad anyway.
+    fn judge_key(&mut self, record: &'a Record, hash: u128) {
+        let tombstone = Record {
+            key: record.topic_key().cloned(),
+            key_history: KeyHistory::Unchanged,
+            value: None,
+            ..record.clone()
+        };
+        let named = Message::parse(&tombstone, self.mapper.options().dialect)
+            .and_then(|message| message.members(&tombstone, self.format.key_columns()))
+            .and_then(|members| self.mapper.key_hash(&tombstone, &join(&members)));
+        match named {
+            Ok(named) if named == hash => return,
+            Ok(_) => self.tombstones.note_other_key(&mut self.own.state.truncations, record),
+            Err(_) => {}
+        }
+        self.judged = record.origin.partition();
     }
 }
 

@@ -3,11 +3,12 @@
 //! The index follows the table's list of files, whoever has changed that. An entry whose row is
 //! deleted, or whose file is gone, stays until enough of them make a sweep worthwhile.
 
-use crate::files::Key;
-use crate::iceberg::LiveFile;
+use crate::files::{Key, NameMapping};
+use crate::iceberg::{LiveFile, Table};
 use crate::sink::inventory::{Inventory, Item};
 use crate::sink::stored_file::{StoredFile, deleted_rows, unreadable};
 use crate::store::Store;
+use crate::types::Transform;
 use purlin_connect::connect::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,6 +39,8 @@ pub(super) struct Index {
     numbers: BTreeMap<String, u32>,
     last_number: u32,
     bytes_max: u64,
+    /// What the entries were read with.
+    mapping: NameMapping,
 }
 
 /// Two halves need less padding than a `u128`.
@@ -66,6 +69,14 @@ impl Index {
 
     pub(super) fn file(&self, number: u32) -> &IndexedFile {
         &self.files[&number]
+    }
+
+    pub(super) fn files(&self) -> impl Iterator<Item = (u32, &IndexedFile)> {
+        self.files.iter().map(|(number, file)| (*number, file))
+    }
+
+    pub(super) fn mapping(&self) -> &NameMapping {
+        &self.mapping
     }
 
     pub(super) fn deleted_rows(&self, path: &str) -> u64 {
@@ -100,12 +111,12 @@ impl Index {
     }
 
     /// Reads the files and deletes that are new, and forgets those that are gone.
-    pub(super) async fn follow(
-        &mut self,
-        store: &Store,
-        inventory: &Inventory,
-        key: &Key,
-    ) -> Result<(), Error> {
+    pub(super) async fn follow(&mut self, table: &Table, key: &Key) -> Result<(), Error> {
+        let (store, inventory) = (table.store(), Inventory::of(table));
+        let mapping = table.name_mapping()?;
+        if mapping != self.mapping {
+            *self = Self { mapping, ..Self::new(self.bytes_max) };
+        }
         let mut known = std::mem::take(&mut self.files);
         let mut new = Vec::new();
         for item in &inventory.data {
@@ -127,18 +138,24 @@ impl Index {
             self.entries.retain(|(_, _, row)| is_live(&self.files, *row));
         }
         for number in new {
-            self.scan(store, number, key).await?;
+            self.scan(table, number, key).await?;
         }
         Ok(())
     }
 
-    async fn scan(&mut self, store: &Store, number: u32, key: &Key) -> Result<(), Error> {
+    async fn scan(&mut self, table: &Table, number: u32, key: &Key) -> Result<(), Error> {
         let IndexedFile { file, deleted, .. } = &self.files[&number];
-        let stored = StoredFile::open(store, file).await?;
+        let stored = StoredFile::open(table.store(), file).await?.mapped(&self.mapping);
+        // Hive's files leave out the columns that name their directories.
+        let spec = table.spec_of(file).unwrap_or_default();
+        let constants: Vec<_> = (spec.fields.iter().zip(&file.partition))
+            .filter(|(field, _)| field.transform == Transform::Identity)
+            .filter_map(|(field, value)| Some((field.source_id, value.as_ref()?)))
+            .collect();
         let mut positions = 0..u32::MAX;
         for group in 0..stored.footer.row_groups() {
             let chunks = stored.read_all(stored.footer.key_ranges(group, key)).await?;
-            let hashes = stored.footer.key_hashes(group, key, &chunks);
+            let hashes = stored.footer.key_hashes(group, key, &chunks, &constants);
             let hashes = hashes.map_err(|cause| unreadable(file, &cause))?;
             for (hash, position) in hashes.into_iter().zip(&mut positions) {
                 if deleted.binary_search(&position.into()).is_err() {

@@ -1,8 +1,10 @@
 //! Reads one record as a change to a table: a change event, a plain row or a tombstone.
 
 use crate::types::{Field, Schema, Type};
-use purlin_connect::connect::Record;
-use purlin_connect::connect::events::{Action, Arrival, Event, Key, Name, Object, Place, StandIns};
+use purlin_connect::connect::events::{
+    Action, Arrival, Dialect, Event, Key, Name, Object, Place, StandIns,
+};
+use purlin_connect::connect::{KeyHistory, Record};
 use purlin_records::typed::Part;
 use std::borrow::Cow;
 
@@ -20,12 +22,15 @@ pub(super) struct Message<'a> {
     pub(super) arrival: Arrival<'a>,
     /// The old row of an update in a table without a key, where any column may have changed.
     pub(super) before: Option<Object<'a>>,
+    /// Whether it is a row that Debezium has made from an event.
+    pub(super) is_flattened: bool,
+    key: Option<Key<'a>>,
     /// `None` unless it is an event.
     op: Option<Cow<'a, str>>,
 }
 
 impl<'a> Message<'a> {
-    pub(super) fn parse(record: &'a Record) -> Result<Self, String> {
+    pub(super) fn parse(record: &'a Record, dialect: Dialect) -> Result<Self, String> {
         let value = record.value.as_deref().map(Object::parse).transpose();
         let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
         let event = value.as_ref().map(Event::of).transpose()?.flatten();
@@ -37,6 +42,8 @@ impl<'a> Message<'a> {
             place: None,
             arrival: Arrival::new(record, event.as_ref()),
             before: None,
+            is_flattened: false,
+            key: record.key.as_deref().map(Key::parse),
             op: None,
         };
         let (Object(members), stand_ins) = match event {
@@ -47,7 +54,17 @@ impl<'a> Message<'a> {
                     (event.action, event.place, Some(event.op));
                 (event.row, event.stand_ins)
             }
-            None => (value.unwrap_or_default(), StandIns::of_row(record)),
+            None => {
+                let row = value.unwrap_or_default();
+                match dialect.is_deleted(&row)? {
+                    Some(is_deleted) => {
+                        message.action = if is_deleted { Action::Delete } else { Action::Upsert };
+                        message.is_flattened = true;
+                        (row, StandIns::of_flattened(record))
+                    }
+                    None => (row, StandIns::of_row(record)),
+                }
+            }
         };
         for (name, json) in members {
             if stand_ins.omits(&name, json, false)? {
@@ -68,12 +85,12 @@ impl<'a> Message<'a> {
     /// The members of its row, with the key columns that only the record's key has.
     pub(super) fn members(&self, record: &Record, key: &[Field]) -> Result<Members<'a>, String> {
         let mut members = members_of(&self.row);
-        let record_key = record.key.as_deref().map(Key::parse);
+        let record_key = &self.key;
         let has_source_key =
             self.op.is_some() || (record.value.is_none() && self.source_table.is_some());
         let source_key = record_key.as_ref().filter(|_| has_source_key);
         // A renamed column has several names.
-        let names = key.iter().map(|field| match &record_key {
+        let names = key.iter().map(|field| match record_key {
             Some(Key::Columns(columns)) => {
                 field.names().find(|name| columns.get(name).is_some()).unwrap_or(&field.name)
             }
@@ -95,7 +112,7 @@ impl<'a> Message<'a> {
                             or key_format if it is a number"
                     .to_owned());
             }
-            let json = match (&record_key, key.len()) {
+            let json = match (record_key, key.len()) {
                 (Some(Key::Columns(columns)), _) => {
                     columns.get(name_in_key).map(|it| it.get().to_owned())
                 }
@@ -111,9 +128,28 @@ impl<'a> Message<'a> {
         Ok(members)
     }
 
+    /// Whether the record came without a key, or with the very text of the key columns in `members`.
+    pub(super) fn spells_key(&self, record: &Record, members: &Members<'_>, key: &[Field]) -> bool {
+        let replaced = match &record.key_history {
+            KeyHistory::Replaced(former) => Some(former.as_deref().map(Key::parse)),
+            KeyHistory::Unchanged | KeyHistory::Mapped => None,
+        };
+        let Some(record_key) = replaced.as_ref().unwrap_or(&self.key) else { return true };
+        key.iter().all(|field| {
+            let Some((name, json)) = members.iter().find(|(name, _)| field.has_name(name)) else {
+                return false;
+            };
+            match record_key {
+                Key::Columns(columns) => columns.get(name).is_some_and(|own| own.get() == json),
+                Key::Single(text) => json.trim_matches('"') == text,
+                Key::Binary => false,
+            }
+        })
+    }
+
     /// Without a schema, Debezium's events name neither the unit of a time nor a decimal's scale.
     pub(super) fn refuse_debezium_encodings(&self, schema: &Schema) -> Result<(), String> {
-        if self.op.is_none() || self.place.is_some() {
+        if (self.op.is_none() && !self.is_flattened) || self.place.is_some() {
             return Ok(());
         }
         for field in &schema.fields {

@@ -9,6 +9,7 @@
 mod changes;
 mod index;
 mod message;
+mod sharing;
 mod unchanged;
 
 pub(super) use message::{join, members_of};
@@ -22,8 +23,9 @@ use crate::iceberg::{Change, Outcome, Table};
 use changes::{Body, Changes, State};
 use index::Index;
 use message::Message;
-use purlin_connect::connect::events::Object;
+use purlin_connect::connect::events::{DELETED, Dialect, Object};
 use purlin_connect::connect::{Error, Record, WriteError};
+use sharing::Sharing;
 use std::collections::{BTreeMap, BTreeSet};
 use unchanged::Lookup;
 
@@ -33,8 +35,10 @@ const PENDING_BYTES_MAX: usize = 64 << 20;
 const ATTEMPTS_MAX: usize = 10;
 
 /// The members of the row that a record writes or deletes.
-pub(super) fn row_of(record: &Record) -> Option<Object<'_>> {
-    Message::parse(record).ok().map(|message| message.row)
+pub(super) fn row_of(record: &Record, dialect: Dialect) -> Option<Object<'_>> {
+    let Message { mut row, is_flattened, .. } = Message::parse(record, dialect).ok()?;
+    row.0.retain(|(name, _)| !is_flattened || name != DELETED);
+    Some(row)
 }
 
 /// Finds the prepared records that are bad whichever rows the table has.
@@ -83,7 +87,7 @@ impl Upserts {
             self.index.clear();
         }
         let key = format.key.as_ref().expect("invariant: upserts have a key");
-        self.index.follow(table.store(), &Inventory::of(table), key).await
+        self.index.follow(table, key).await
     }
 
     pub(super) fn write(
@@ -96,7 +100,8 @@ impl Upserts {
 
     /// Whether a truncation that was written already covers the record.
     pub(super) fn is_obsolete(&self, record: &Record) -> bool {
-        Message::parse(record).is_ok_and(|message| self.pending.state.covers(&message))
+        Message::parse(record, Dialect::default())
+            .is_ok_and(|message| self.pending.state.covers(&message))
     }
 
     pub(super) fn wants_commit(&self) -> bool {
@@ -132,7 +137,7 @@ impl Upserts {
 
     fn check_size(&self) -> Result<(), Error> {
         let added = self.pending.rows.values().flatten().count() as u64;
-        let kept = if self.pending.is_truncated { 0 } else { self.index.rows() };
+        let kept = if self.pending.truncation.is_some() { 0 } else { self.index.rows() };
         self.index.check_size(kept + added).or_else(|_| {
             let replaced = self.pending.rows.keys().flat_map(|hash| self.index.find(*hash)).count();
             self.index.check_size(kept.saturating_sub(replaced as u64) + added)
@@ -164,12 +169,16 @@ impl Upserts {
         table: &Table,
         change: &mut Change,
     ) -> Result<Vec<Deletes>, Error> {
-        if self.pending.is_truncated {
-            change.removed = table.files().map(|file| file.path.clone()).collect();
-            return Ok(Vec::new());
+        let mut by_file: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+        if let Some(truncation) = &self.pending.truncation {
+            let sharing = Sharing::of(table, &change.advances, &self.pending.state, truncation);
+            let Some(sharing) = sharing else {
+                change.removed = table.files().map(|file| file.path.clone()).collect();
+                return Ok(Vec::new());
+            };
+            by_file = Box::pin(sharing.own_rows(&self.index)).await?;
         }
         change.removed.clear();
-        let mut by_file: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
         for row in self.pending.rows.keys().flat_map(|hash| self.index.find(*hash)) {
             by_file.entry(row.file).or_default().push(row.position.into());
         }
@@ -180,11 +189,12 @@ impl Upserts {
             let data = &*indexed.file;
             settled.insert(data.path.as_str());
             positions.extend(&indexed.deleted);
+            positions.sort_unstable();
+            positions.dedup();
             if positions.len() as u64 == data.rows {
                 change.removed.push(data.path.clone());
                 continue;
             }
-            positions.sort_unstable();
             let (bytes, metrics) =
                 write_position_deletes(&[(&data.path, &positions)]).map_err(fatal)?;
             let url = table.new_url("deletes");

@@ -34,7 +34,7 @@ pub(super) async fn complete(
     lookups.sort_unstable_by_key(|lookup| lookup.old);
     for mut rest in lookups.chunk_by(|a, b| a.old.file == b.old.file) {
         let file = &*index.file(rest[0].old.file).file;
-        let stored = StoredFile::open(table.store(), file).await?;
+        let stored = StoredFile::open(table.store(), file).await?.mapped(index.mapping());
         let mut end = 0;
         for group in 0..stored.footer.row_groups() {
             let start = end;

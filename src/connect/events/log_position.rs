@@ -1,0 +1,73 @@
+//! Where a change is in the log of a database that has no LSN.
+//!
+//! After a crash, Debezium sends changes again with new times, but with the same `source`. That
+//! tells a repeated truncation from a new one, and the repeated rows before it from those after it.
+
+use super::Event;
+use crate::connect::record::Record;
+use crate::protocol::records::Header;
+
+/// Keeps [`LogPosition::number`] through a transform.
+const HEADER: &str = "purlin.position";
+
+/// The bits of a position that count the bytes within a binlog file.
+const FILE_BITS: u32 = 40;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct LogPosition {
+    /// MySQL's `file` and `pos`, or Oracle's `scn`. 0 if the event has neither.
+    pub(super) number: u64,
+    /// `source.ts_ms`, or 0.
+    pub(super) time_ms: i64,
+}
+
+/// How a change relates to a truncation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Before,
+    After,
+    Unclear,
+}
+
+impl LogPosition {
+    /// `None` for a row of a snapshot, which was not read from the log.
+    pub(super) fn in_event(event: &Event<'_>, time_ms: i64) -> Option<Self> {
+        let source = &event.source;
+        let in_binlog = || {
+            let name = source.string("file").unwrap_or_default();
+            let file: u64 = name.rsplit('.').next()?.parse().unwrap_or(0);
+            file.checked_mul(1 << FILE_BITS)?.checked_add(source.positive("pos")?)
+        };
+        let number = in_binlog().or_else(|| source.positive("scn")).unwrap_or(0);
+        (event.op != "r").then_some(Self { number, time_ms })
+    }
+
+    pub(super) fn in_header(record: &Record, time_ms: i64) -> Option<Self> {
+        let header = record.headers.iter().find(|header| header.key == HEADER)?;
+        let number = str::from_utf8(header.value.as_deref()?).ok()?.parse().ok()?;
+        Some(Self { number, time_ms })
+    }
+
+    pub(super) fn to_header(self) -> Header {
+        Header { key: HEADER.into(), value: Some(self.number.to_string().into()) }
+    }
+
+    /// Positions start again on another server, so the times must not disagree with them.
+    pub(super) fn side_of(self, truncation: Self) -> Side {
+        if self.time_ms == 0 || truncation.time_ms == 0 {
+            return Side::Unclear;
+        }
+        let by_time = self.time_ms.cmp(&truncation.time_ms);
+        let by_number = match (self.number, truncation.number) {
+            (0, _) | (_, 0) => by_time,
+            (own, other) => own.cmp(&other),
+        };
+        if by_number.is_lt() && by_time.is_le() {
+            Side::Before
+        } else if by_number.is_gt() && by_time.is_ge() {
+            Side::After
+        } else {
+            Side::Unclear
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Refuses tombstones once a topic's keys are known not to be the key columns.
+//!
+//! A tombstone has only the record's key. If a row with the `id` 1 came under the key `user-1`, its
+//! tombstone would delete no row, or another one. Such rows alone are fine, so the sink only notes
+//! that it has seen one.
+
+use super::Truncations;
+use crate::connect::record::{KeyHistory, Origin, Record};
+
+/// The rules for one table. The evidence is stored among its [`Truncations`].
+#[derive(Debug, Clone, Copy)]
+pub struct Tombstones {
+    /// A checksum of the key columns' names, because evidence says nothing about another key.
+    columns: u64,
+}
+
+impl Tombstones {
+    pub fn new<'a>(key_columns: impl Iterator<Item = &'a str>) -> Self {
+        Self { columns: key_columns.map(|name| u64::from(crc32c::crc32c(name.as_bytes()))).sum() }
+    }
+
+    /// Notes that a tombstone under this row's key would not delete it.
+    pub fn note_other_key(self, marks: &mut Truncations, row: &Record) {
+        if let Origin::Topic { topic, partition, offset } = &row.origin
+            && self.evidence(marks, topic).is_none()
+        {
+            marks.0.insert(format!("{topic}/keys/{partition}"), (self.columns, *offset));
+        }
+    }
+
+    /// Notes a deletion that names its row in its value. The tombstone after it has nothing to add.
+    pub fn note_deletion(self, marks: &mut Truncations, deletion: &Record) {
+        if let Some((topic, partition)) = deletion.origin.partition()
+            && self.evidence(marks, topic).is_some()
+        {
+            marks.0.insert(format!("{topic}/deleted/{partition}"), fingerprint(deletion));
+        }
+    }
+
+    /// Whether a tombstone is to be applied. An error is the record's fault, and changes nothing.
+    pub fn admit(self, marks: &mut Truncations, tombstone: &Record) -> Result<bool, String> {
+        let Some((topic, partition)) = tombstone.origin.partition() else { return Ok(true) };
+        let evidence = self.evidence(marks, topic);
+        let Some(row) = evidence.filter(|_| tombstone.key_history != KeyHistory::Mapped) else {
+            return Ok(true);
+        };
+        match marks.0.get_mut(&format!("{topic}/deleted/{partition}")) {
+            Some(last) if *last == fingerprint(tombstone) => {
+                *last = (0, -1);
+                Ok(false)
+            }
+            _ => Err(format!(
+                "the tombstone's key {:?} cannot name a row, because the key of {row} was not its \
+                 key columns; derive them in [transform], as in tombstone_key = '$key | \
+                 ltrimstr(\"user-\")', or ignore tombstones with tombstone_key = 'empty'",
+                quote(tombstone)
+            )),
+        }
+    }
+
+    /// Where a row with another key was read.
+    fn evidence(self, marks: &Truncations, topic: &str) -> Option<String> {
+        if marks.0.is_empty() {
+            return None;
+        }
+        let mut all = marks.latest(&format!("{topic}/keys"));
+        let (key, (_, offset)) = all.find(|(_, (columns, _))| *columns == self.columns)?;
+        Some(format!("{topic}-{} at offset {offset}", key.rsplit('/').next()?))
+    }
+}
+
+fn fingerprint(record: &Record) -> (u64, i64) {
+    let key = record.topic_key().map_or(&[][..], |key| key);
+    (crc32c::crc32c(key).into(), key.len() as i64)
+}
+
+/// The start of the key, which leaves room for the advice in a shortened cause.
+fn quote(record: &Record) -> String {
+    let key = record.key.as_deref().unwrap_or_default();
+    String::from_utf8_lossy(key).chars().take(40).collect()
+}

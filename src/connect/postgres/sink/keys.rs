@@ -1,0 +1,101 @@
+//! Compares the records' keys, which are all that tombstones have, with the rows' primary keys.
+//!
+//! Equal keys may be spelled differently, as `01` and `1` are, so the server compares those that differ.
+
+use super::blames_data;
+use super::changes::{Action, Cell, Change, Decoder};
+use crate::connect::error::Error;
+use crate::connect::postgres::catalog::{Table, list};
+use crate::connect::postgres::database::OrCannot;
+use crate::connect::record::{KeyHistory, Record};
+use tokio_postgres::Client;
+
+/// Of one table in one write. A single row with another key is evidence enough.
+const COMPARED_MAX: usize = 100;
+
+/// A change's index, and a row with a key.
+type Keyed<'a> = (usize, &'a [Cell<'a>]);
+
+/// Sets [`Change::has_other_key`] for the first such row of each table. Gives a deletion and its
+/// rows one spelling, because changes are merged by their keys' text. No transaction
+/// may be open.
+pub(super) async fn compare<'a>(
+    client: &Client,
+    decoder: &Decoder,
+    changes: &mut [Change<'a>],
+    records: &'a [Record],
+) -> Result<(), Error> {
+    for (target, table) in decoder.tables.iter().enumerate() {
+        let of = |action: Action| {
+            let all = changes.iter().enumerate();
+            all.filter(move |(_, change)| change.table == target && change.action == action)
+        };
+        let suspect = |(index, change): (usize, &Change<'a>)| {
+            let named = decoder.named_row(table, &records[change.record])?;
+            table.key.iter().any(|it| named[*it] != change.cells[*it]).then_some((index, named))
+        };
+        let suspects = Vec::from_iter(of(Action::Upsert).filter_map(suspect).take(COMPARED_MAX));
+        let is_mapped =
+            |(_, it): (usize, &Change<'a>)| records[it.record].key_history == KeyHistory::Mapped;
+        if suspects.is_empty() && !of(Action::Delete).any(is_mapped) {
+            continue;
+        }
+        let named = Vec::from_iter(suspects.iter().map(|(index, named)| (*index, &named[..])));
+        let own =
+            Vec::from_iter(named.iter().map(|(index, _)| (*index, &changes[*index].cells[..])));
+        let unequal = join(client, table, [&named, &own], "a.place = b.place AND a.key <> b.key");
+        let unequal = unequal.await?;
+        let [deletions, rows] = [Action::Delete, Action::Upsert]
+            .map(|action| Vec::from_iter(of(action).map(|(index, it)| (index, &it.cells[..]))));
+        // Without a deletion, the server refuses two spellings in one statement, and they are sent apart.
+        let all =
+            if deletions.is_empty() { deletions } else { [&deletions[..], &rows[..]].concat() };
+        let equal = join(client, table, [&all, &rows], "a.key = b.key").await?;
+        if let Some((index, _)) = unequal.first() {
+            changes[*index].has_other_key = true;
+        }
+        for (change, row) in equal {
+            for &column in &table.key {
+                changes[change].cells[column] = changes[row].cells[column].clone();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Pairs each index of the side `a` with the first of `b` that meets a condition on `key` and `place`.
+/// There are no pairs if a key is no value of its column's type, because its tombstone is then bad anyway.
+async fn join(
+    client: &Client,
+    table: &Table,
+    sides: [&[Keyed<'_>]; 2],
+    condition: &str,
+) -> Result<Vec<(usize, usize)>, Error> {
+    if sides.iter().any(|side| side.is_empty()) {
+        return Ok(Vec::new());
+    }
+    let mut parameters: Vec<Vec<Option<&str>>> = Vec::new();
+    for side in sides {
+        let texts = |column: &usize| side.iter().map(|(_, row)| row[*column].text()).collect();
+        parameters.extend(table.key.iter().map(texts));
+    }
+    let parts = table.key.len();
+    let [a, b] = [0, parts].map(|skipped| {
+        let arrays = list((1..=parts).map(|part| format!("${}::text[]", skipped + part)));
+        let names = list((0..parts).map(|part| format!("c{part}")));
+        let key = table.key_from(|part| format!("c{part}"));
+        format!("SELECT {key} AS key, place FROM unnest({arrays}) WITH ORDINALITY AS given ({names}, place)")
+    });
+    let query = format!(
+        "SELECT a.place, min(b.place) FROM ({a}) a JOIN ({b}) b ON {condition} GROUP BY 1 ORDER BY 1"
+    );
+    let parameters: Vec<_> = parameters.iter().map(|array| array as _).collect();
+    match client.query(&query, &parameters).await {
+        Err(error) if error.code().is_some_and(blames_data) => Ok(Vec::new()),
+        pairs => {
+            let index = |side: usize, place: i64| sides[side][place as usize - 1].0;
+            let pairs = pairs.or_cannot("compare keys")?;
+            Ok(pairs.iter().map(|pair| (index(0, pair.get(0)), index(1, pair.get(1)))).collect())
+        }
+    }
+}

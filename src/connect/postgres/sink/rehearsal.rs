@@ -1,0 +1,60 @@
+//! Tries a sample for `check`. It writes nothing, so it meets types, but no constraint or trigger.
+
+use super::blames_data;
+use super::changes::{Cell, Decoder};
+use super::{keys, state};
+use crate::connect::error::Error;
+use crate::connect::events::Truncations;
+use crate::connect::postgres::catalog::list;
+use crate::connect::postgres::database::OrCannot;
+use crate::connect::record::Record;
+use futures::future::join_all;
+use tokio_postgres::Client;
+
+/// The bad records, by index and cause.
+pub(super) async fn bad_records(
+    client: &Client,
+    decoder: &Decoder,
+    sample: &[Record],
+) -> Result<Vec<(usize, String)>, Error> {
+    let (mut changes, mut bad) = (Vec::new(), Vec::new());
+    let mut sources = vec![None; decoder.tables.len()];
+    decoder.prefer_namesake(sample, &mut sources);
+    for (index, record) in sample.iter().enumerate() {
+        match decoder.decode(index, record, &mut sources) {
+            Ok(change) => changes.extend(change),
+            Err(cause) => bad.push((index, cause)),
+        }
+    }
+    keys::compare(client, decoder, &mut changes, sample).await?;
+    for (index, table) in decoder.tables.iter().enumerate() {
+        let (mut marks, mut admitted) = (Truncations::default(), Vec::new());
+        for change in changes.iter().filter(|change| change.table == index) {
+            match state::admit(&mut marks, table, change, &sample[change.record]) {
+                Ok(is_admitted) => admitted.extend(is_admitted.then_some(change)),
+                Err(cause) => bad.push((change.record, cause)),
+            }
+        }
+        if admitted.is_empty() || table.columns.is_empty() {
+            continue;
+        }
+        let casts = table.columns.iter().zip(1..).map(|(column, number)| {
+            format!("{} IS NULL", column.cast(&format!("($1::text[])[{number}]")))
+        });
+        let action = "try the first records";
+        let statement =
+            client.prepare(&format!("SELECT {}", list(casts))).await.or_cannot(action)?;
+        let rows: Vec<Vec<Option<&str>>> =
+            admitted.iter().map(|change| change.cells.iter().map(Cell::text).collect()).collect();
+        let results = join_all(rows.iter().map(|row| client.execute_raw(&statement, [row]))).await;
+        for (change, result) in admitted.iter().zip(results) {
+            match result.as_ref().err().and_then(tokio_postgres::Error::as_db_error) {
+                Some(refusal) if blames_data(refusal.code()) => {
+                    bad.push((change.record, refusal.message().to_owned()));
+                }
+                _ => _ = result.or_cannot(action)?,
+            }
+        }
+    }
+    Ok(bad)
+}

@@ -1,0 +1,45 @@
+//! Finds a table's columns in files that were imported, and so have no field ids.
+
+use crate::types::Field;
+use parquet::schema::types::Type as Node;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The names of each field id in such files. Without any, the fields' own names count.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct NameMapping(Option<Arc<BTreeMap<i32, Vec<String>>>>);
+
+#[derive(Deserialize)]
+struct Entry {
+    #[serde(rename = "field-id")]
+    id: Option<i32>,
+    names: Vec<String>,
+    fields: Option<Vec<Entry>>,
+}
+
+impl NameMapping {
+    pub(crate) const PROPERTY: &str = "schema.name-mapping.default";
+
+    pub(crate) fn parse(json: &str) -> Result<Self, serde_json::Error> {
+        let mut pending: Vec<Entry> = serde_json::from_str(json)?;
+        let mut by_id = BTreeMap::new();
+        while let Some(Entry { id, names, fields }) = pending.pop() {
+            by_id.extend(id.map(|id| (id, names)));
+            pending.extend(fields.into_iter().flatten());
+        }
+        Ok(Self(Some(Arc::new(by_id))))
+    }
+
+    /// Whether a node of a file holds a field, given that their parents match.
+    pub(super) fn stores(&self, node: &Node, field: &Field) -> bool {
+        let info = node.get_basic_info();
+        match &self.0 {
+            _ if info.has_id() => info.id() == field.id,
+            Some(by_id) => {
+                by_id.get(&field.id).into_iter().flatten().any(|name| name == info.name())
+            }
+            None => field.has_name(info.name()),
+        }
+    }
+}

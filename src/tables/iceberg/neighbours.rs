@@ -1,0 +1,37 @@
+//! The other pipelines that write to a table.
+
+use super::view::View;
+use crate::commit::{Names, Position};
+
+pub(crate) struct Neighbour {
+    pub(crate) pipeline: String,
+    /// It has no topics before its first commit, and after `connect delete`.
+    pub(crate) position: Position,
+    names: Names,
+}
+
+impl Neighbour {
+    /// Whether its offsets are stored, so that it may come back to its rows.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.position.topics().is_empty()
+    }
+
+    pub(crate) fn has_written(&self, url: &str) -> bool {
+        self.names.label(url).is_some()
+    }
+}
+
+pub(super) fn of(view: &View) -> Vec<Neighbour> {
+    let (metadata, access) = (view.metadata(), &view.access);
+    let neighbour = |key: &String| {
+        let pipeline =
+            key.strip_prefix("purlin.pipeline.").filter(|name| *name != access.pipeline)?;
+        let json = serde_json::from_str(metadata.property(key)?).unwrap_or_default();
+        Some(Neighbour {
+            pipeline: pipeline.to_owned(),
+            position: Position::from_json(&json).unwrap_or_default(),
+            names: Names::new(pipeline, &metadata.string("table-uuid"), 0, &access.instance),
+        })
+    };
+    metadata.property_names().filter_map(neighbour).collect()
+}

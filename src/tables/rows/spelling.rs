@@ -1,0 +1,73 @@
+//! Whether the strings of a column spell numbers or booleans, for a proposal.
+//!
+//! Codes such as `007` and `+4930123` stay strings, because a number would lose their form.
+
+use crate::types::Type;
+use purlin_schema::schema::parse_float;
+
+/// Fractions of varying length are amounts up to this scale, and measurements beyond it.
+const AMOUNT_SCALE_MAX: usize = 4;
+/// A proposed precision leaves room for values that are so many digits longer than the sample's.
+const SPARE_DIGITS: usize = 4;
+
+/// What the strings have had so far.
+#[derive(Default)]
+pub(super) struct Spelling {
+    has_booleans: bool,
+    has_exponents: bool,
+    /// Whether one is neither a number nor a boolean.
+    has_words: bool,
+    /// The fewest and the most digits after the point. `None` without numbers.
+    scales: Option<(usize, usize)>,
+    /// Whether a number is no `long`.
+    exceeds_long: bool,
+    /// The most digits before the point.
+    whole_digits: usize,
+}
+
+impl Spelling {
+    pub(super) fn add(&mut self, text: &str) {
+        let text = text.trim();
+        if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
+            self.has_booleans = true;
+            return;
+        }
+        let digits = text.strip_prefix('-').unwrap_or(text);
+        let (mantissa, exponent) = digits.split_once(['e', 'E']).unwrap_or((digits, ""));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        // JSON's grammar has no plus and no leading zero. `12e3` is more often a code.
+        let is_number = serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
+            && parse_float::<f64>(text).is_ok_and(f64::is_finite)
+            && (exponent.is_empty() || !fraction.is_empty() || exponent.starts_with(['+', '-']));
+        self.has_words |= !is_number;
+        self.exceeds_long |= text.parse::<i64>().is_err();
+        self.has_exponents |= !exponent.is_empty();
+        let (least, most) = self.scales.unwrap_or((usize::MAX, 0));
+        self.scales = Some((least.min(fraction.len()), most.max(fraction.len())));
+        self.whole_digits = self.whole_digits.max(whole.len());
+    }
+
+    /// Unless `is_text`, the producer has chosen quotes, which among numbers only decimals need.
+    pub(super) fn kind(&self, is_text: bool) -> Option<Type> {
+        let Some((least, scale)) = self.scales else {
+            return (self.has_booleans && is_text).then_some(Type::Boolean);
+        };
+        let is_fixed = least == scale && scale > 0 && !self.has_exponents;
+        if self.has_words || self.has_booleans || !(is_text || is_fixed) {
+            return None;
+        }
+        if self.has_exponents || (!is_fixed && scale > AMOUNT_SCALE_MAX) {
+            return Some(Type::Double);
+        }
+        let digits = self.whole_digits + scale;
+        match scale {
+            // Longer ones are identifiers.
+            0 => (!self.exceeds_long).then_some(Type::Long),
+            _ if digits > 38 => None,
+            _ => {
+                let precision = if digits + SPARE_DIGITS <= 20 { 20 } else { 38 };
+                Some(Type::Decimal { precision, scale: scale as u8 })
+            }
+        }
+    }
+}

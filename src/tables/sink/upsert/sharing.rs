@@ -1,0 +1,127 @@
+//! Which rows a truncation deletes from a table that other pipelines write to as well.
+//!
+//! A row's column `_topic` tells whose it is, also after another engine has compacted it. Where two
+//! pipelines read one topic, or the row has no such column, the name of its file does.
+
+use super::changes::State;
+use super::index::{Index, IndexedFile};
+use crate::commit::Position;
+use crate::iceberg::{Neighbour, Table};
+use crate::sink::stored_file::{StoredFile, unreadable};
+use crate::types::{Field, Reserved};
+use purlin_connect::connect::{Advance, Error, Origin, Partition};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The writers of one table.
+pub(super) struct Sharing<'a> {
+    table: &'a Table,
+    own_topics: BTreeSet<String>,
+    neighbours: Vec<Neighbour>,
+    topic_column: Option<&'a Field>,
+}
+
+fn topics_of(position: &Position) -> impl Iterator<Item = String> {
+    position.topics().into_values().flatten()
+}
+
+/// Whether a neighbour copies the same source table, and has only rows from before the truncation.
+/// That includes this pipeline under a former name.
+fn is_behind(neighbour: &Neighbour, own: &State, truncation: &Origin) -> bool {
+    let Origin::Topic { topic, partition, offset } = truncation else { return false };
+    let Ok(state) = serde_json::from_value::<State>(neighbour.position.state().clone()) else {
+        return false;
+    };
+    let topics = neighbour.position.topics();
+    let has_passed = |topic_id| {
+        let partition = Partition { topic: topic.clone(), topic_id, index: *partition };
+        neighbour.position.offset(&partition).is_some_and(|next| next.0 > *offset)
+    };
+    state.source == own.source
+        && topics.values().all(|name| name.as_deref() == Some(topic))
+        && !topics.keys().copied().any(has_passed)
+        && !state.truncations.has_reached(&own.truncations, topic)
+}
+
+impl<'a> Sharing<'a> {
+    /// `None` if all rows go.
+    pub(super) fn of(
+        table: &'a Table,
+        advances: &[Advance],
+        state: &State,
+        truncation: &Origin,
+    ) -> Option<Self> {
+        let mut neighbours = table.neighbours();
+        neighbours.retain(|neighbour| !is_behind(neighbour, state, truncation));
+        let advanced = advances.iter().map(|advance| advance.partition.topic.to_string());
+        let mut own_topics = BTreeSet::new();
+        own_topics.extend(topics_of(table.position()).chain(advanced));
+        let topic_column = table.schema().named(Reserved::Topic.name());
+        (!neighbours.is_empty()).then_some(Self { table, own_topics, neighbours, topic_column })
+    }
+
+    /// The positions that the truncation deletes, by the file's number in the index.
+    pub(super) async fn own_rows(&self, index: &Index) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
+        let mut by_file = BTreeMap::new();
+        for (number, indexed) in index.files() {
+            let positions = self.own_rows_in(index, indexed).await?;
+            by_file.extend((!positions.is_empty()).then_some((number, positions)));
+        }
+        Ok(by_file)
+    }
+
+    async fn own_rows_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
+        let file = &*indexed.file;
+        let stored = StoredFile::open(self.table.store(), file).await?.mapped(index.mapping());
+        let (mut positions, mut next, mut verdicts) = (Vec::new(), 0.., BTreeMap::new());
+        for group in 0..stored.footer.row_groups() {
+            let rows = Vec::from_iter(0..stored.footer.rows(group) as usize);
+            let topics = match self.topic_column {
+                Some(column) => {
+                    let chunks =
+                        stored.read_all(stored.footer.column_ranges(group, column)).await?;
+                    let values = stored.footer.json_values(group, column, &chunks, &rows);
+                    values.map_err(|cause| unreadable(file, &cause))?
+                }
+                None => vec!["null".to_owned(); rows.len()],
+            };
+            for (json, position) in topics.into_iter().zip(&mut next) {
+                if indexed.deleted.binary_search(&position).is_ok() {
+                    continue;
+                }
+                let is_own = verdicts.entry(json).or_insert_with_key(|json| {
+                    self.is_own(serde_json::from_str(json).unwrap_or_default(), &file.path)
+                });
+                positions.extend(is_own.clone()?.then_some(position));
+            }
+        }
+        Ok(positions)
+    }
+
+    fn is_own(&self, topic: Option<String>, path: &str) -> Result<bool, Error> {
+        let is_own_file = self.table.names().label(path).is_some();
+        let is_own_topic = topic.as_ref().is_some_and(|topic| self.own_topics.contains(topic));
+        let may_have_written = |neighbour: &&Neighbour| match &topic {
+            Some(topic) => topics_of(&neighbour.position).any(|name| name == *topic),
+            None => neighbour.is_active(),
+        };
+        let rivals: Vec<&Neighbour> = self.neighbours.iter().filter(may_have_written).collect();
+        let Some(rival) = rivals.first() else {
+            return Ok(is_own_topic || is_own_file || topic.is_none());
+        };
+        if topic.is_some() && !is_own_topic {
+            return Ok(false);
+        }
+        let is_of_another_engine = topic.is_none() && self.topic_column.is_some();
+        if is_own_file || is_of_another_engine || rivals.iter().any(|rival| rival.has_written(path))
+        {
+            return Ok(is_own_file);
+        }
+        Err(Error::Fatal(format!(
+            "a truncation cannot tell this pipeline's rows from those of pipeline {} in {}, which \
+             another engine wrote; give each a table of its own, or run `purlin connect delete` on \
+             the other's file, so that its rows go too",
+            rival.pipeline,
+            path.escape_debug()
+        )))
+    }
+}
