@@ -2,13 +2,13 @@
 //!
 //! `100 Continue` is sent at the first read, so a request that is refused earlier uploads nothing.
 
-use crate::memory::SMALL_BYTES;
+use crate::memory::{Charge, SMALL_BYTES, STALL};
+use crate::metrics::Metrics;
 use crate::{Error, Memory};
 use axum::body::{Body, HttpBody as _};
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::{Buf as _, Bytes};
 use flate2::write::MultiGzDecoder;
-use purlin_base::env::budget::Lease;
 use std::future::poll_fn;
 use std::io::{self, Write as _};
 use std::pin::Pin;
@@ -25,15 +25,49 @@ const COPIES: usize = 2;
 /// For a whole body, and between two chunks of a stream.
 const TRANSFER_MAX: Duration = Duration::from_secs(60);
 
-/// While others wait for its memory, an upload must bring [`STEP_BYTES_MIN`] in this time.
-const STEP: Duration = Duration::from_secs(2);
-const STEP_BYTES_MIN: usize = 1024 * 1024;
+/// How often a stalled body looks whether others wait for its memory.
+const STALL_CHECK: Duration = Duration::from_secs(1);
+
+/// A large body is kept in pieces of this size until it is whole, so that it holds what it pays for.
+const PIECE_BYTES: usize = 16 * 1024;
 
 /// A body that is read chunk by chunk. Its reader pays for what it keeps.
 pub struct BodyStream {
     body: Body,
     gzip: Option<Box<Gunzip>>,
     memory: Arc<Memory>,
+    metrics: Arc<Metrics>,
+    /// When the wait for a chunk began, or compressed bytes last arrived. Those may yield no chunk yet.
+    moved: Instant,
+}
+
+/// The bytes of a body so far.
+#[derive(Default)]
+struct Pieces {
+    full: Vec<Vec<u8>>,
+    last: Vec<u8>,
+}
+
+impl Pieces {
+    fn push(&mut self, mut bytes: &[u8]) {
+        while self.last.len() + bytes.len() > PIECE_BYTES {
+            let (head, rest) = bytes.split_at(PIECE_BYTES - self.last.len());
+            self.last.reserve_exact(head.len());
+            self.last.extend_from_slice(head);
+            self.full.push(std::mem::replace(&mut self.last, Vec::with_capacity(PIECE_BYTES)));
+            bytes = rest;
+        }
+        self.last.extend_from_slice(bytes);
+    }
+
+    fn join(mut self) -> Bytes {
+        if self.full.is_empty() {
+            self.last.shrink_to_fit();
+            return self.last.into();
+        }
+        self.full.push(self.last);
+        self.full.concat().into()
+    }
 }
 
 struct Gunzip {
@@ -62,8 +96,18 @@ pub(crate) fn too_slow() -> Error {
     Error::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", message, next)
 }
 
+fn stalled() -> Error {
+    let message = "the body stopped arriving, and other requests need its memory";
+    Error::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", message, "Send it again.")
+}
+
 impl BodyStream {
-    pub(crate) fn new(body: Body, headers: &HeaderMap, memory: Arc<Memory>) -> Result<Self, Error> {
+    pub(crate) fn new(
+        body: Body,
+        headers: &HeaderMap,
+        memory: &Arc<Memory>,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Self, Error> {
         let mut encodings = headers.get_all(header::CONTENT_ENCODING).iter();
         let encoding = encodings.next().map(|value| value.as_bytes().to_ascii_lowercase());
         let gzip = match (encoding.as_deref(), encodings.next()) {
@@ -81,12 +125,42 @@ impl BodyStream {
                 ));
             }
         };
-        Ok(Self { body, gzip, memory })
+        let memory = Arc::clone(memory);
+        Ok(Self { body, gzip, memory, metrics: Arc::clone(metrics), moved: Instant::now() })
     }
 
     /// The next bytes, or `None` at the end. Cancelling it loses nothing.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, Error> {
         timeout(TRANSFER_MAX, self.decoded()).await.map_err(|_| too_slow())?
+    }
+
+    /// As [`Self::chunk`], for a reader that holds `charge`. It fails at the deadline, or if the client
+    /// has stalled while others wait for memory.
+    pub(crate) async fn chunk_by(
+        &mut self,
+        deadline: Instant,
+        charge: &Charge,
+    ) -> Result<Option<Bytes>, Error> {
+        self.moved = Instant::now();
+        loop {
+            let check = (self.moved + STALL).max(Instant::now() + STALL_CHECK);
+            // First, because a chunk that is ready wins against a timeout.
+            if Instant::now() >= deadline {
+                return Err(if charge.has_waited() {
+                    self.memory.refuse_body()
+                } else {
+                    too_slow()
+                });
+            }
+            if let Ok(chunk) = timeout_at(check.min(deadline), self.decoded()).await {
+                return chunk;
+            }
+            if charge.is_held() && self.moved.elapsed() >= STALL && self.memory.has_waiting_bodies()
+            {
+                self.metrics.evicted();
+                return Err(stalled());
+            }
+        }
     }
 
     async fn decoded(&mut self) -> Result<Option<Bytes>, Error> {
@@ -96,7 +170,7 @@ impl BodyStream {
             tokio::task::consume_budget().await;
             while gzip.input.is_empty() {
                 match receive(&mut self.body).await? {
-                    Some(input) => gzip.input = input,
+                    Some(input) => (gzip.input, self.moved) = (input, Instant::now()),
                     None => return gzip.decoder.try_finish().map(|()| None).map_err(corrupt),
                 }
             }
@@ -111,47 +185,29 @@ impl BodyStream {
         let announced = self.body.size_hint().exact().filter(|_| self.gzip.is_none());
         let bound = announced.map_or(Ok(BODY_BYTES_MAX), usize::try_from).ok();
         let bound = bound.filter(|bound| *bound <= BODY_BYTES_MAX).ok_or_else(too_large)?;
-        let begun = Instant::now();
-        let (mut all, mut lease, mut loan) = (Vec::new(), None::<Lease>, None);
-        let (mut step_end, mut step_start_bytes) = (begun + STEP, 0);
-        loop {
-            let Ok(chunk) = timeout_at(step_end, self.decoded()).await else {
-                let is_slow = all.len() - step_start_bytes < STEP_BYTES_MIN;
-                let must_yield = is_slow && lease.is_some() && self.memory.has_waiting_bodies();
-                if must_yield || begun.elapsed() >= TRANSFER_MAX {
-                    return Err(too_slow());
-                }
-                (step_end, step_start_bytes) = (Instant::now() + STEP, all.len());
-                continue;
-            };
-            let Some(chunk) = chunk? else { break };
-            let length = all.len() + chunk.len();
+        let deadline = Instant::now() + TRANSFER_MAX;
+        let mut pieces = Pieces::default();
+        let mut charge = Charge::default();
+        let mut length = 0;
+        while let Some(chunk) = self.chunk_by(deadline, &charge).await? {
+            length += chunk.len();
             if length > BODY_BYTES_MAX {
                 return Err(too_large());
             }
-            // Few reservations of the largest size fit, and most bodies end far below it.
-            let is_covered = lease.is_some()
-                || length * COPIES <= SMALL_BYTES
-                || (announced.is_none() && self.memory.try_borrow(&mut loan, length * COPIES));
-            if !is_covered {
-                // All at once, because uploads that each hold a part could wait for one another.
-                lease = Some(self.memory.for_body(bound * COPIES).await?);
-                loan = None;
-                all.reserve_exact(announced.map_or(0, |_| bound - all.len()));
-                step_end = Instant::now() + STEP;
+            if length * COPIES > SMALL_BYTES {
+                self.memory.grow(&mut charge, length, bound * COPIES, deadline).await?;
             }
-            all.extend_from_slice(&chunk);
+            pieces.push(&chunk);
             if self.gzip.is_none() && self.body.is_end_stream() {
                 break;
             }
         }
-        let mut lease = match lease.or(loan) {
-            Some(lease) => lease,
-            None => self.memory.for_body(all.len() * COPIES).await?,
-        };
-        all.shrink_to_fit();
-        lease.shrink_to(all.len() * COPIES);
-        Ok(lease.attach(all.into()))
+        let bytes = length * COPIES;
+        if bytes <= SMALL_BYTES {
+            return Ok(self.memory.for_small_body(bytes).await?.attach(pieces.join()));
+        }
+        self.memory.grow(&mut charge, bytes, bytes, deadline).await?;
+        Ok(charge.attach(bytes, pieces.join()))
     }
 }
 
@@ -169,7 +225,7 @@ async fn receive(body: &mut Body) -> Result<Option<Bytes>, Error> {
 mod tests {
     use super::*;
     use futures::{StreamExt as _, stream};
-    use purlin_base::types::memory::MemoryBudget;
+    use purlin_base::types::memory::{MemoryBudget, Pool};
 
     fn memory() -> Arc<Memory> {
         Arc::new(Memory::new(MemoryBudget::new(0)))
@@ -177,7 +233,8 @@ mod tests {
 
     async fn read(body: Body, encoding: &str, memory: &Arc<Memory>) -> Result<Bytes, u16> {
         let encoding = (header::CONTENT_ENCODING, encoding.parse().expect("a header"));
-        let body = BodyStream::new(body, &HeaderMap::from_iter([encoding]), Arc::clone(memory));
+        let body =
+            BodyStream::new(body, &HeaderMap::from_iter([encoding]), memory, &Arc::default());
         async { body?.collect().await }.await.map_err(|error| error.status().as_u16())
     }
 
@@ -202,19 +259,63 @@ mod tests {
         assert_eq!(memory.held()[0].1, 0);
     }
 
+    /// Chunks of these sizes, each after `pause`.
+    fn paced(sizes: Vec<usize>, pause: Duration) -> Body {
+        Body::from_stream(stream::iter(sizes).then(move |size| async move {
+            tokio::time::sleep(pause).await;
+            io::Result::Ok(vec![7; size])
+        }))
+    }
+
+    /// A body that takes the reserve at once, and then sends a byte after each `pause`.
+    async fn hog(pause: Duration, memory: &Arc<Memory>) -> (Result<Bytes, u16>, u64) {
+        let begun = Instant::now();
+        let first = stream::iter([Ok(Bytes::from(vec![0; BODY_BYTES_MAX / 2]))]);
+        let body = Body::from_stream(first.chain(paced(vec![1; 100], pause).into_data_stream()));
+        (read(body, "", memory).await, begun.elapsed().as_secs())
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_upload_yields_only_to_another_large_one() {
+    async fn an_upload_yields_only_if_it_has_stopped_and_others_wait() {
         let memory = memory();
-        let stalled = || {
-            let first = stream::iter([io::Result::Ok(vec![0; STEP_BYTES_MIN - 1])]);
-            read(Body::from_stream(first.chain(stream::pending())), "", &memory)
-        };
-        for (rival_bytes, lasts) in [(1_000, TRANSFER_MAX), (BODY_BYTES_MAX, STEP)] {
-            let begun = Instant::now();
-            let rival = read(vec![0; rival_bytes].into(), "", &memory);
-            let (stalled, rival) = futures::join!(stalled(), rival);
-            assert_eq!((stalled, rival.map(|body| body.len())), (Err(408), Ok(rival_bytes)));
-            assert_eq!(begun.elapsed().as_secs(), lasts.as_secs());
+        let (stopped, moving) = (2 * TRANSFER_MAX, STALL - STALL_CHECK);
+        for (pause, rival_bytes, lasts) in [
+            (stopped, 1_000, TRANSFER_MAX),
+            (stopped, 500_000, TRANSFER_MAX),
+            (stopped, BODY_BYTES_MAX, STALL),
+            (moving, BODY_BYTES_MAX, TRANSFER_MAX),
+        ] {
+            let rival = async {
+                tokio::time::sleep(STALL_CHECK).await;
+                read(vec![0; rival_bytes].into(), "", &memory).await.map(|body| body.len())
+            };
+            let (hog, rival) = futures::join!(hog(pause, &memory), rival);
+            assert_eq!((hog, rival), ((Err(408), lasts.as_secs()), Ok(rival_bytes)));
         }
+        assert_eq!((memory.held()[0].1, memory.refusals()[0].1), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_memory_has_made_late_is_refused_and_counted() {
+        let memory = memory();
+        let early = read(paced(vec![BODY_BYTES_MAX], STALL), "", &memory);
+        let late = async {
+            tokio::time::sleep(STALL_CHECK).await;
+            hog(STALL_CHECK, &memory).await
+        };
+        assert_eq!((futures::join!(early, late).0, memory.refusals()[0].1), (Err(429), 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bodies_that_together_exceed_the_pool_all_finish_within_it() {
+        let memory = memory();
+        let share = MemoryBudget::new(0).share(Pool::HTTP_BODIES);
+        let upload = async |number: usize| {
+            let body = paced(vec![10_000 + number; 30], Duration::from_millis(20));
+            let body = read(body, "", &memory).await.expect("finished");
+            assert!(body == vec![7; 30 * (10_000 + number)] && memory.held()[0].1 <= share);
+        };
+        futures::future::join_all((0..60).map(upload)).await;
+        assert_eq!(memory.held()[0].1, 0);
     }
 }

@@ -91,7 +91,8 @@ impl Call {
     /// Takes the body as a stream of any length.
     pub fn body_stream(&self) -> Result<BodyStream, Error> {
         let body = std::mem::take(&mut *self.body.lock());
-        BodyStream::new(body, &self.head.headers, Arc::clone(self.port().memory()))
+        let port = self.port();
+        BodyStream::new(body, &self.head.headers, port.memory(), port.metrics())
     }
 
     pub fn caller(&self) -> &Caller {

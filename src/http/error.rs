@@ -22,6 +22,7 @@ struct Details {
     message: String,
     next: Cow<'static, str>,
     retry_after: Duration,
+    is_out_of_memory: bool,
     confluent_code: Option<u32>,
     members: Map<String, Value>,
 }
@@ -39,6 +40,7 @@ impl Error {
             message: message.into(),
             next: next.into(),
             retry_after: Duration::ZERO,
+            is_out_of_memory: false,
             confluent_code: None,
             members: Map::new(),
         }))
@@ -77,6 +79,17 @@ impl Error {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "busy", message, next)
     }
 
+    /// [`crate::Memory`] makes and counts these.
+    pub(crate) fn out_of_memory() -> Self {
+        let mut error = Self::busy("this node's memory for HTTP is in use");
+        error.0.is_out_of_memory = true;
+        error.next("Try again after Retry-After, or on another node.")
+    }
+
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.0.is_out_of_memory
+    }
+
     pub fn unavailable(message: impl Into<String>) -> Self {
         let next = "Check the cluster's health, or try another node.";
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message, next)
@@ -112,11 +125,16 @@ impl Error {
         self
     }
 
-    /// Lengthens the `Retry-After` of a 429 or 503, which is one second by default.
+    /// Lengthens the `Retry-After` of a 408, 429 or 503, which is one second by default.
     #[must_use]
     pub fn retry_after(mut self, wait: Duration) -> Self {
-        self.0.retry_after = wait;
+        self.0.retry_after = self.0.retry_after.max(wait);
         self
+    }
+
+    /// What [`Self::retry_after`] has set.
+    pub(crate) fn wait(&self) -> Duration {
+        self.0.retry_after
     }
 
     /// Sets the `error_code` that Confluent's routes show.
@@ -171,7 +189,7 @@ impl Error {
         let is_retriable = self.is_retriable();
         let Details { status, retry_after, members, .. } = *self.0;
         let mut response = respond(status, media_type, Value::Object(members).to_string());
-        if is_retriable {
+        if is_retriable || status == StatusCode::REQUEST_TIMEOUT {
             let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
             response.headers_mut().insert(header::RETRY_AFTER, seconds.max(1).into());
         }

@@ -4,6 +4,7 @@
 //! byte confirms that the forwarding node has delivered the response to its client.
 
 use crate::call::Arrival;
+use crate::memory::{Charge, SMALL_BYTES};
 use crate::{BODY_BYTES_MAX, Call, Caller, Error, Response, routes};
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -16,7 +17,7 @@ use purlin_security::security::tls::{Pipe, PipeReader, PipeWriter};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const HEAD_BYTES_MAX: usize = 256 * 1024;
 const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -98,9 +99,10 @@ pub(crate) async fn send(
         drop(body);
         let (status, headers) = read_head(&mut reader).await?;
         let length = read_length(&mut reader, RESPONSE_BYTES_MAX).await?;
-        let lease = call.port().memory().responses().take(length).await;
-        let mut response =
-            Response::new(lease.attach(read_bytes(&mut reader, length).await?).into());
+        let memory = call.port().memory();
+        let lease = memory.responses().take(length).await;
+        let body = memory.hold_output(lease, read_bytes(&mut reader, length).await?);
+        let mut response = Response::new(body.into());
         *response.status_mut() = status.concat().parse().map_err(io::Error::other)?;
         *response.headers_mut() = headers;
         // Only these responses can have records.
@@ -140,9 +142,13 @@ async fn respond(
     let [method, target, scheme] = &start[..] else { return None };
     let length = read_length(reader, BODY_BYTES_MAX).await.ok()?;
     // The handler pays for the body again when it takes it.
-    let lease = caller.port().memory().for_body(length).await.ok()?;
+    let mut charge = Charge::default();
+    if length > SMALL_BYTES {
+        let deadline = Instant::now() + EXCHANGE_MAX;
+        caller.port().memory().grow(&mut charge, length, length, deadline).await.ok()?;
+    }
     let body = Body::from(read_bytes(reader, length).await.ok()?);
-    drop(lease);
+    drop(charge);
     let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
     *request.headers_mut() = headers;
     let (form, arrival) = (

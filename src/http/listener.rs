@@ -1,6 +1,7 @@
 //! From a client's request to its handler: the origin, the route, then the login.
 
 use crate::call::Arrival;
+use crate::memory::STALL;
 use crate::origin::{self, Page};
 use crate::port::DRAIN_MAX;
 use crate::routes::{self, ErrorForm, Route};
@@ -14,10 +15,14 @@ use purlin_net::http::{self, Guard, Handler, Limits, Peer};
 use std::any::Any;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpListener;
 
 const LIMITS: Limits =
     Limits { connections: || usize::MAX, head_bytes: 56 * 1024, ..Limits::DEFAULT };
+
+/// The labels of the routes that wait for records. They must not take any for a client that has left.
+const POLLS: [&str; 3] = ["read", "receive", "v2_records"];
 
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
     connection: close\r\n\r\n{\"error\":{\"code\":\"bad_request\",\
@@ -80,8 +85,13 @@ impl Handler for Listener {
         self.port.host().admit(address)
     }
 
-    fn evicts_stalled(&self) -> bool {
-        let evicts = self.port.memory().responses().has_waiters();
+    fn outlasts_half_close(&self, request: &Request) -> bool {
+        let route = routes::find(request.method(), request.uri().path());
+        route.is_none_or(|route| !POLLS.contains(&route.label()))
+    }
+
+    fn evicts_stalled(&self, stalled: Duration) -> bool {
+        let evicts = stalled >= STALL && self.port.memory().responses().has_waiters();
         if evicts {
             self.port.metrics().evicted();
         }

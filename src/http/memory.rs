@@ -1,74 +1,171 @@
 //! The port's part of the node's memory budget.
 //!
-//! Invariant: large bodies queue among themselves for three quarters of their pool, so small ones
-//! never wait for a slow upload. Bodies of unknown length may borrow half of the other quarter.
+//! ```text
+//! http_bodies:     small bodies 1/4 | bytes that have arrived 3/8 | reserve 3/8
+//! http_responses:  readers at work, and output until it is sent
+//! ```
+//!
+//! Invariants:
+//! - A body pays for its bytes as they arrive. Only when there is no more room for those does it
+//!   queue for the reserve, where it takes all that it can ever need. A holder of the reserve never
+//!   waits for memory, so one body can always finish.
+//! - Small bodies are charged when they are whole, and never wait for a slow upload.
+//! - Responses get shorter as unsent output nears half of their pool, so slow readers leave room for others.
 
 use crate::Error;
+use bytes::Bytes;
 use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::types::memory::{MemoryBudget, Pool};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
-/// How long a request waits for memory before it gets 429.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long a request waits for memory before it gets 429, unless it has the deadline of a body.
+const WAIT_MAX: Duration = Duration::from_secs(25);
+
+/// A client whose bytes have not moved for this long yields its memory to those that wait. A slow
+/// reader's kernel accepts bytes in steps, which can be several seconds apart.
+pub(crate) const STALL: Duration = Duration::from_secs(10);
 
 /// The largest reservation that counts as small.
 pub(crate) const SMALL_BYTES: usize = 32 * 1024;
 
-/// The most that one body may borrow from the small ones.
-const BORROWED_BYTES_MAX: usize = 1024 * 1024;
+/// A response may always have this much.
+const OUTPUT_BYTES_MIN: usize = 64 * 1024;
 
 /// A reservation that is larger than its pool takes the whole pool.
 #[derive(Debug)]
 pub struct Memory {
     small_bodies: Budget,
-    large_bodies: Budget,
+    arrived: Budget,
+    reserve: Budget,
     responses: Budget,
+    /// Counts the output that `responses` pays for. Nothing waits for it.
+    unsent: Budget,
+    refused_bodies: AtomicU64,
+    refused_responses: AtomicU64,
 }
 
-async fn take(pool: &Budget, bytes: usize) -> Result<Lease, Error> {
-    if let Some(lease) = pool.try_take(bytes) {
-        return Ok(lease);
+/// The memory of one body, which grows with it.
+#[derive(Debug, Default)]
+pub(crate) struct Charge {
+    lease: Option<Lease>,
+    is_reserved: bool,
+    has_waited: bool,
+}
+
+impl Charge {
+    pub(crate) fn is_held(&self) -> bool {
+        self.lease.is_some()
     }
-    let lease = Box::pin(timeout(WAIT_MAX, pool.take(bytes))).await;
-    lease.map_err(|_| Error::busy("this node's memory for HTTP is in use"))
+
+    /// Whether the node has held the body up.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.has_waited
+    }
+
+    fn add(&mut self, arrived: Lease) {
+        match &mut self.lease {
+            Some(held) => held.merge(arrived),
+            None => self.lease = Some(arrived),
+        }
+    }
+
+    fn replace(&mut self, reserved: Lease) {
+        (self.lease, self.is_reserved) = (Some(reserved), true);
+    }
+
+    /// Keeps `bytes` for as long as a slice of `body` lives.
+    pub(crate) fn attach(self, bytes: usize, body: Bytes) -> Bytes {
+        let Some(mut lease) = self.lease else { return body };
+        lease.shrink_to(bytes);
+        lease.attach(body)
+    }
+}
+
+async fn take(pool: &Budget, bytes: usize) -> Option<Lease> {
+    match pool.try_take(bytes) {
+        None => Box::pin(timeout(WAIT_MAX, pool.take(bytes))).await.ok(),
+        lease => lease,
+    }
+}
+
+fn refusal(count: &AtomicU64) -> Error {
+    count.fetch_add(1, Relaxed);
+    Error::out_of_memory()
 }
 
 impl Memory {
     pub fn new(budget: MemoryBudget) -> Self {
         let bodies = budget.share(Pool::HTTP_BODIES);
+        let responses = budget.share(Pool::HTTP_RESPONSES);
         Self {
             small_bodies: Budget::new(bodies / 4),
-            large_bodies: Budget::new(bodies / 4 * 3),
-            responses: Budget::new(budget.share(Pool::HTTP_RESPONSES)),
+            arrived: Budget::new(bodies / 8 * 3),
+            reserve: Budget::new(bodies / 8 * 3),
+            responses: Budget::new(responses),
+            unsent: Budget::new(responses / 2),
+            refused_bodies: AtomicU64::new(0),
+            refused_responses: AtomicU64::new(0),
         }
     }
 
-    /// Pays for bytes of a request. A holder of one such lease must not wait for another.
-    pub async fn for_body(&self, bytes: usize) -> Result<Lease, Error> {
-        take(if bytes <= SMALL_BYTES { &self.small_bodies } else { &self.large_bodies }, bytes)
-            .await
+    /// Pays for a whole body of at most [`SMALL_BYTES`].
+    pub(crate) async fn for_small_body(&self, bytes: usize) -> Result<Lease, Error> {
+        take(&self.small_bodies, bytes).await.ok_or_else(|| self.refuse_body())
     }
 
-    /// Grows `loan` to `bytes`, if small bodies can spare that. Its holder may wait for a large lease.
-    pub(crate) fn try_borrow(&self, loan: &mut Option<Lease>, bytes: usize) -> bool {
-        let pool = &self.small_bodies;
-        let missing = bytes.saturating_sub(loan.as_ref().map_or(0, Lease::bytes));
-        if bytes > BORROWED_BYTES_MAX || pool.held() + missing > pool.bytes() / 2 {
-            return false;
+    /// Grows `charge` to `bytes`, for a body that will never need more than `bytes_max`.
+    pub(crate) async fn grow(
+        &self,
+        charge: &mut Charge,
+        bytes: usize,
+        bytes_max: usize,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let missing = bytes.saturating_sub(charge.lease.as_ref().map_or(0, Lease::bytes));
+        if missing == 0 || charge.is_reserved {
+            return Ok(());
         }
-        let Some(mut grown) = pool.try_take(missing) else { return false };
-        if let Some(held) = loan.take() {
-            grown.merge(held);
+        // A larger body would wait for its own bytes, at the head of everybody's queue.
+        let fits = bytes <= self.arrived.bytes();
+        if let Some(lease) = fits.then(|| self.arrived.try_take(missing)).flatten() {
+            charge.add(lease);
+            return Ok(());
         }
-        *loan = Some(grown);
-        true
+        if let Some(lease) = self.reserve.try_take(bytes_max) {
+            charge.replace(lease);
+            return Ok(());
+        }
+        charge.has_waited = true;
+        let either = async {
+            tokio::select! {
+                biased;
+                lease = self.reserve.take(bytes_max) => charge.replace(lease),
+                lease = self.arrived.take(missing), if fits => charge.add(lease),
+            }
+        };
+        Box::pin(timeout_at(deadline, either)).await.map_err(|_| self.refuse_body())
+    }
+
+    /// Counts a body that the lack of memory has made late.
+    pub(crate) fn refuse_body(&self) -> Error {
+        refusal(&self.refused_bodies)
+    }
+
+    pub(crate) fn has_waiting_bodies(&self) -> bool {
+        self.reserve.has_waiters()
     }
 
     /// Pays for a response: shrink the lease to its bytes, and attach it to them. While anyone waits
     /// here, clients that have stopped reading are disconnected.
     pub async fn for_response(&self, bytes: usize) -> Result<Lease, Error> {
-        take(&self.responses, bytes).await
+        take(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
+    }
+
+    /// Counts a request that has waited too long for the pool of responses.
+    pub(crate) fn refuse_response(&self) -> Error {
+        refusal(&self.refused_responses)
     }
 
     /// The pool behind [`Self::for_response`].
@@ -76,15 +173,31 @@ impl Memory {
         &self.responses
     }
 
-    pub(crate) fn has_waiting_bodies(&self) -> bool {
-        self.large_bodies.has_waiters()
+    /// The size at which a response should now end, if it can leave records for the next one.
+    pub(crate) fn output_bytes_max(&self) -> usize {
+        (self.unsent.left() / 2).max(OUTPUT_BYTES_MIN)
+    }
+
+    /// Keeps enough of a lease of [`Self::for_response`] for `output`, until that is sent.
+    pub(crate) fn hold_output(&self, mut lease: Lease, output: Bytes) -> Bytes {
+        lease.shrink_to(output.len());
+        match self.unsent.try_take(output.len().min(self.unsent.left())) {
+            Some(unsent) => lease.join(unsent).attach(output),
+            None => lease.attach(output),
+        }
     }
 
     /// The bytes in each pool.
     pub fn held(&self) -> [(Pool, usize); 2] {
+        let bodies = self.small_bodies.held() + self.arrived.held() + self.reserve.held();
+        [(Pool::HTTP_BODIES, bodies), (Pool::HTTP_RESPONSES, self.responses.held())]
+    }
+
+    /// How many waits for each pool have failed.
+    pub(crate) fn refusals(&self) -> [(Pool, u64); 2] {
         [
-            (Pool::HTTP_BODIES, self.small_bodies.held() + self.large_bodies.held()),
-            (Pool::HTTP_RESPONSES, self.responses.held()),
+            (Pool::HTTP_BODIES, self.refused_bodies.load(Relaxed)),
+            (Pool::HTTP_RESPONSES, self.refused_responses.load(Relaxed)),
         ]
     }
 }

@@ -46,7 +46,7 @@ impl Metrics {
         let help = "HTTP connections that were refused because all others were in use.";
         out.counter("purlin_http_connections_refused", help, self.refusals.load(Relaxed));
         let help =
-            "Stalled HTTP readers that were disconnected because others needed their memory.";
+            "Stalled HTTP clients that were disconnected because others needed their memory.";
         out.counter("purlin_http_evictions", help, self.evictions.load(Relaxed));
     }
 }

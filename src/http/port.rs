@@ -32,7 +32,7 @@ pub struct Port {
     memory: Arc<Memory>,
     sessions: Sessions,
     states: States,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     trigger: Trigger,
     shutdown: Shutdown,
     /// Each receiver delays the stop.
@@ -56,7 +56,7 @@ impl Port {
             memory: Arc::new(Memory::new(budget)),
             sessions: Sessions::new(sessions_max as usize),
             states: States::default(),
-            metrics: Metrics::default(),
+            metrics: Arc::default(),
             trigger,
             shutdown,
             delays: watch::Sender::new(()),
@@ -91,7 +91,7 @@ impl Port {
         &self.sessions
     }
 
-    pub(crate) fn metrics(&self) -> &Metrics {
+    pub(crate) fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
 
@@ -142,5 +142,8 @@ impl Port {
         let help = "Pairs of user and address for which the HTTP port holds a client.";
         out.gauge("purlin_http_sessions", help, self.sessions.count());
         self.metrics.export(out);
+        let rows = self.memory.refusals().map(|(pool, count)| ([pool.name.to_owned()], count));
+        let help = "Waits of HTTP requests for memory that ran out of time.";
+        out.counters("purlin_http_memory_refusals", help, ["pool"], rows);
     }
 }

@@ -459,3 +459,25 @@ def test_a_short_stream_moves_its_id_past_other_keys(single: Cluster, name: str)
     with stream(url(single, name), offset="earliest", key="rare", wait="0s") as events:
         *_, last = events
     assert values(page(single, name, after=last.id)) == []
+
+
+def test_counting_the_last_records_is_a_read_like_any_other(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        cluster.produce(cluster.create_topic("t"), [{"value": "x" * 100_000}] * 3, "--compression", "none")
+        cluster.run("quota", "set", "--client-id", "purlin-http", "consumer_byte_rate=1000")
+        eventually(lambda: get(cluster, "t", offset=0).status_code == 429)
+        refused = HTTP.get(url(cluster, "t"), params={"offset": -2})
+        assert (refused.status_code, int(refused.headers["Retry-After"]) > 5) == (429, True)
+
+
+@pytest.mark.full
+def test_counting_the_last_records_may_take_longer_than_a_look_up(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        cluster.create_topic("t")
+        for _ in range(300):
+            assert HTTP.post(url(cluster, "t"), content="x\n" * 10_000, params={"input": "lines"}).status_code == 200
+        cluster.run("quota", "set", "--client-id", "purlin-http", "consumer_byte_rate=900000")
+        began = time.monotonic()
+        response = HTTP.get(url(cluster, "t"), params={"offset": -2_999_990, "limit": 1})
+        assert (response.status_code, time.monotonic() - began > 15) == (200, True), response.text
+        assert response.json()["records"][0]["offset"] == 10

@@ -40,6 +40,16 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().trim().to_owned()
 }
 
+/// Keeps the kernel from queueing more than `bytes` that a TCP connection cannot send yet. Other systems have small buffers.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
+    match is_linux() {
+        #[cfg(target_os = "linux")]
+        true => socket2::SockRef::from(socket).set_tcp_notsent_lowat(bytes),
+        _ => Ok(()),
+    }
+}
+
 /// Ends a TCP connection whose sent bytes stay unacknowledged for `time`. Other systems keep their own limit.
 #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
 pub fn limit_unacknowledged(socket: &impl AsFd, time: Duration) -> io::Result<()> {

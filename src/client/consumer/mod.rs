@@ -16,6 +16,7 @@ pub use fetch::may_pass;
 pub use offsets::Lookup;
 pub use offsets::{OffsetQuery, list_offsets};
 pub use slice::Slice;
+pub use tail::{Count, Search};
 
 use super::cluster::Cluster;
 use super::{Error, cluster::Backoff};

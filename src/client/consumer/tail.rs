@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Small, because a node also counts for its HTTP clients.
+/// Small, because the records are only counted.
 const FETCH_BYTES: usize = 1024 * 1024;
 const PARTITION_BYTES: usize = 256 * 1024;
 
 /// The search in one partition.
 #[derive(Debug)]
-struct Search {
+pub struct Search {
     log_start: Offset,
     /// The offsets to read next.
     window: Range<Offset>,
@@ -29,29 +29,41 @@ struct Search {
 
 /// What reading a window found.
 #[derive(Debug, Default, Clone, Copy)]
-struct Count {
+pub struct Count {
     records: i64,
     /// The first record after the surplus.
     first: Option<Offset>,
 }
 
 impl Search {
-    fn new(held: Range<Offset>, wanted: i64) -> Self {
+    pub fn new(held: Range<Offset>, wanted: i64) -> Self {
         let log_start = held.start.min(held.end);
         let start = Offset(held.end.0.saturating_sub(wanted.max(0))).max(log_start);
         Self { log_start, window: start..held.end, wanted, surplus: 0 }
     }
 
     /// The result, if there is nothing to count: no record is wanted, or all that can be left.
-    fn known(&self) -> Option<Offset> {
+    pub fn known(&self) -> Option<Offset> {
         if self.wanted <= 0 {
             return Some(self.window.end);
         }
         (self.window.end.0 - self.log_start.0 <= self.wanted).then_some(self.log_start)
     }
 
+    pub fn window(&self) -> Range<Offset> {
+        self.window.clone()
+    }
+
+    /// Adds the window's next record to `count`.
+    pub fn note(&self, count: &mut Count, offset: Offset) {
+        if count.records == self.surplus {
+            count.first = Some(offset);
+        }
+        count.records += 1;
+    }
+
     /// Takes the count of the window. Returns the result, or moves on to the next window.
-    fn advance(&mut self, count: Count) -> Option<Offset> {
+    pub fn advance(&mut self, count: Count) -> Option<Offset> {
         if self.surplus > 0 || count.records == self.wanted {
             return Some(count.first.unwrap_or(self.window.start));
         }
@@ -68,7 +80,7 @@ impl Search {
     }
 
     /// Retention has overtaken the search. Returns whether that is news.
-    fn skip_to(&mut self, log_start: Offset) -> bool {
+    pub fn skip_to(&mut self, log_start: Offset) -> bool {
         if log_start <= self.log_start {
             return false;
         }
@@ -142,14 +154,10 @@ async fn count(
     }
     while let Some(batch) = consumer.next().await? {
         let partition = batch.partition;
-        let surplus = searches.get(&partition).map_or(0, |search| search.surplus);
+        let Some(search) = searches.get(&partition) else { continue };
         let count = counts.entry(partition).or_default();
         for record in batch {
-            let offset = record?.offset;
-            if count.records == surplus {
-                count.first = Some(offset);
-            }
-            count.records += 1;
+            search.note(count, record?.offset);
         }
     }
     Ok(counts)

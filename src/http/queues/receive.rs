@@ -156,6 +156,7 @@ impl Receiver<'_> {
         let first = (rng::positive_i32() as usize).checked_rem(targets.len()).unwrap_or(0);
         targets.rotate_left(first);
         let bytes_max = (self.limit * JOB_BYTES).min(FETCH_BYTES_MAX);
+        let bytes_max = bytes_max.min(self.call.port().memory().output_bytes_max());
         let permit = line.admit_taker().await?;
         let mut memory = Reservation::new(Arc::clone(self.call.port().memory()), bytes_max);
         memory.hold().await?;
@@ -229,13 +230,12 @@ async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Respo
     body.pop();
     body.extend(b"]}");
     let held = memory.into_lease().filter(|lease| lease.bytes() >= body.len());
-    let mut lease = match held {
+    let lease = match held {
         Some(lease) => lease,
         None => call.port().memory().for_response(body.len()).await?,
     };
-    lease.shrink_to(body.len());
     let locks: Vec<_> = takes.into_iter().map(|take| take.locks.retain(&take.jobs)).collect();
-    let mut response = json(lease.attach(body.into()));
+    let mut response = json(call.port().memory().hold_output(lease, body.into()));
     Delivery::attach(&mut response, move || locks.into_iter().for_each(Locks::hand_out));
     Ok(response)
 }

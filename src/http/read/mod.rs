@@ -13,6 +13,7 @@
 mod cursor;
 mod fetcher;
 mod gone;
+mod last;
 mod page;
 mod query;
 mod reader;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 const LIMIT_DEFAULT: usize = 100;
 
-/// A page ends with the record that takes it beyond this.
+/// A page ends with the record that takes it beyond this, or beyond less if memory is short.
 const PAGE_BYTES: usize = 1024 * 1024;
 
 /// What is fetched beyond a page is dropped, but counts against the caller's quota.
@@ -49,7 +49,7 @@ async fn fill(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let (mut count, mut deadline) = (0, until.max(Instant::now()) + GRACE);
-    while count < limit && out.len() < PAGE_BYTES {
+    while count < limit && scan.reader.has_room(out.len()) {
         let (wait, prefix) = if count == 0 { (Wait::Until(until), "") } else { (Wait::No, ",") };
         let Some(record) = scan.reader.peek(wait).await? else { break };
         count += usize::from(scan.consume(query, record, prefix, out).await?);

@@ -1,6 +1,7 @@
 //! The parameters of a read, and where it starts.
 
 use super::cursor::{Cursor, PARTITIONS_MAX};
+use super::last::find_last;
 use super::start::{find_available_places, find_places, find_topic};
 use super::{Place, Position, Reader, Renderer, Wait, wants_events};
 use crate::{Call, Caller, Error, Session};
@@ -130,7 +131,7 @@ impl Query {
         }
     }
 
-    async fn cursor(&self, caller: &Caller, session: &Session) -> Result<Cursor, Error> {
+    async fn cursor(&self, caller: &Caller, session: &Arc<Session>) -> Result<Cursor, Error> {
         let Self { topic, partitions, .. } = self;
         let start = match &self.start {
             Start::At(start) => *start,
@@ -151,8 +152,9 @@ impl Query {
         check_count(topic, chosen.len())?;
         let places = match start {
             // An end that is looked up later would skip what was written since this request.
-            StartAt::Latest | StartAt::Tail(_) => {
-                find_places(session, topic, topic_id, &chosen, start).await?
+            StartAt::Latest => find_places(session, topic, topic_id, &chosen, start).await?,
+            StartAt::Tail(wanted) => {
+                find_last(caller, session, topic, topic_id, &chosen, wanted).boxed().await?
             }
             _ => find_available_places(session, topic, topic_id, &chosen, start).boxed().await?,
         };

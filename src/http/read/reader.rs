@@ -29,7 +29,7 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// For one round of fetches, with its waits for a turn and for memory.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(25);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The same while the caller has records to send.
 const FURTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -87,7 +87,10 @@ pub(crate) struct Reader {
     /// Where pending positions begin.
     start: Option<StartAt>,
     fetch_bytes: usize,
+    output_bytes: usize,
     memory: Reservation,
+    /// Fetched records were dropped, because they needed more memory than was free.
+    has_lacked_memory: bool,
     ready: VecDeque<Ready>,
     /// The next record, with its lane.
     current: Option<(usize, ConsumerRecord)>,
@@ -97,13 +100,15 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// The caller's output may take `output_bytes`, and one more record.
+    /// The caller's output may take up to `output_bytes`, as [`Self::has_room`] says, and one more record.
     pub(crate) fn new(
         caller: &Caller,
         session: &Arc<Session>,
         fetch_bytes: usize,
         output_bytes: usize,
     ) -> Self {
+        let room = caller.port().memory().output_bytes_max();
+        let (fetch_bytes, output_bytes) = (fetch_bytes.min(room), output_bytes.min(room));
         Self {
             caller: caller.clone(),
             session: Arc::clone(session),
@@ -113,10 +118,12 @@ impl Reader {
             turn: 0,
             start: None,
             fetch_bytes,
+            output_bytes,
             memory: Reservation::new(
                 Arc::clone(caller.port().memory()),
                 fetch_bytes + output_bytes,
             ),
+            has_lacked_memory: false,
             ready: VecDeque::new(),
             current: None,
             failure: None,
@@ -158,6 +165,11 @@ impl Reader {
         if let Some((lane, record)) = self.current.take() {
             self.lanes[lane].place.at.offset = record.offset.plus(1);
         }
+    }
+
+    /// Whether an output of this size may get another record. Slow clients make responses shorter.
+    pub(crate) fn has_room(&self, output_bytes: usize) -> bool {
+        output_bytes < self.output_bytes.min(self.caller.port().memory().output_bytes_max())
     }
 
     /// Pays for `output` until it is sent.
@@ -202,7 +214,9 @@ impl Reader {
             };
             let now = Instant::now();
             let retry = self.failure.as_ref().map(|(at, _)| *at);
-            if now >= until + GRACE && has_fetched {
+            // An empty response would say that there are no records.
+            let must_refetch = std::mem::take(&mut self.has_lacked_memory);
+            if now >= until + GRACE && has_fetched && !must_refetch {
                 return self.failure.as_ref().map_or(Ok(None), |(_, error)| Err(error.clone()));
             } else if is_behind || retry.is_some_and(|at| at <= now) {
                 self.fetch_first(until + GRACE).boxed().await?;
@@ -245,6 +259,7 @@ impl Reader {
                     ready.slice = unread;
                     if !self.memory.try_hold() {
                         self.turn = ready.lane;
+                        self.has_lacked_memory = true;
                         self.drop_records();
                     }
                 }
@@ -335,8 +350,15 @@ impl Reader {
             self.memory.hold().await?;
             self.fetch().boxed().await
         };
-        let late = |_| Error::unavailable("the partitions' leaders did not respond in time");
-        timeout(throttle + ROUND_TIMEOUT, round).await.map_err(late)?
+        if let Ok(result) = timeout(throttle + ROUND_TIMEOUT, round).await {
+            return result;
+        }
+        // Readers that wait for memory keep their turns.
+        let memory = self.caller.port().memory();
+        Err(match memory.responses().has_waiters() {
+            true => memory.refuse_response(),
+            false => Error::unavailable("the partitions' leaders did not respond in time"),
+        })
     }
 
     /// `None` also while the position is pending, or the session's metadata is older or contradicts it.
@@ -529,6 +551,7 @@ impl Reader {
         }
         self.memory.note_excess(bytes.saturating_sub(self.fetch_bytes));
         if !self.memory.try_hold() {
+            self.has_lacked_memory = true;
             self.drop_records();
         }
         if let Some(first) = self.ready.front() {

@@ -85,8 +85,7 @@ impl Reservation {
         let output = Bytes::from(output.into_boxed_slice());
         let lease = self.memory.responses().try_take(output.len()).or_else(|| self.lease.take());
         // Without a reservation, the output has no records.
-        let Some(mut lease) = lease else { return output };
-        lease.shrink_to(output.len());
-        lease.attach(output)
+        let Some(lease) = lease else { return output };
+        self.memory.hold_output(lease, output)
     }
 }

@@ -44,7 +44,30 @@ pub(crate) async fn find_topic(
     look()
 }
 
-/// Where `start` is in each partition.
+fn lookup<'a>(session: &'a Session, topic: &'a str) -> Lookup<'a> {
+    let isolation = Isolation::ReadCommitted;
+    Lookup { cluster: &session.cluster, topic, isolation, accepts_read_only: true }
+}
+
+fn no_leader(topic: &str) -> Error {
+    Error::unavailable(format!("a partition of '{topic}' has no leader that responds"))
+}
+
+/// Where reading each partition would stop now, also at a read-only replica.
+pub(super) async fn find_ends(
+    session: &Session,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<BTreeMap<i32, Offset>, Error> {
+    let ends = timeout(LOOKUP_TIMEOUT, lookup(session, topic).ends(partitions).boxed()).await;
+    let mut offsets = BTreeMap::new();
+    for (partition, end) in ends.map_err(|_| no_leader(topic))?? {
+        offsets.insert(partition, end.offset);
+    }
+    Ok(offsets)
+}
+
+/// Where `start` is in each partition. The last N records are for `find_last`.
 pub(crate) async fn find_places(
     session: &Session,
     topic: &Arc<str>,
@@ -57,20 +80,9 @@ pub(crate) async fn find_places(
         if cluster.topic(topic).is_none_or(|known| known.id != topic_id) {
             Fetcher::of(session).refresh(&[topic]).await?;
         }
-        let isolation = Isolation::ReadCommitted;
-        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
-        lookup.resolve(partitions, start).boxed().await
+        lookup(session, topic).resolve(partitions, start).boxed().await
     };
-    let late = |_| {
-        let or = match start {
-            StartAt::Tail(_) => {
-                ", or too many records to count; if so, begin at an offset or a time"
-            }
-            _ => "",
-        };
-        Error::unavailable(format!("a partition of '{topic}' has no leader that responds{or}"))
-    };
-    let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(late)?;
+    let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(|_| no_leader(topic))?;
     let offsets = offsets.map_err(|error| match error {
         ClientError::OffsetOutOfRange { partition, asked, earliest, .. } if asked < earliest => {
             Gone::RecordsDeleted(earliest).error(topic, partition, asked)

@@ -102,12 +102,21 @@ impl Stream<'_> {
                 self.send(position(&self.scan)).await;
                 position_due = Instant::now() + POSITION_EVERY;
             }
-            self.scan.outage.take().map_or(Ok(()), Err)?;
+            self.scan
+                .outage
+                .take()
+                .filter(|error| !error.is_out_of_memory())
+                .map_or(Ok(()), Err)?;
             self.scan.add_new_partitions(self.caller, self.query)?;
             let idle_end = self.query.wait.map(|wait| last_record + wait);
             let until = position_due.min(Instant::now() + PARTITIONS_EVERY);
             let wait = Wait::Until(idle_end.map_or(until, |end| end.min(until)));
-            if self.scan.reader.peek(wait).await?.is_none() {
+            let next = match self.scan.reader.peek(wait).await {
+                // The client has its 200, so it keeps waiting.
+                Err(error) if error.is_out_of_memory() => continue,
+                next => next?,
+            };
+            if next.is_none() {
                 if idle_end.is_some_and(|end| Instant::now() >= end) {
                     // Or the id of a rare key's reader would stay behind until retention overtakes it.
                     if self.query.key.is_some() {

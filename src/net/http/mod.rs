@@ -4,9 +4,12 @@
 //! connection replaces the one that has been idle longest, so idle ones cannot lock a probe out.
 
 mod delivery;
+mod half_close;
 mod idle;
+mod kernel;
 mod login;
 mod open;
+mod stall;
 mod stray;
 mod tap;
 #[cfg(test)]
@@ -17,6 +20,7 @@ pub use delivery::Delivery;
 pub use login::{CurrentRules, Guard, Login, LoginError};
 pub use stray::NoLength;
 
+use crate::env::platform;
 use crate::env::shutdown::{self, Shutdown};
 use crate::env::spawn;
 use crate::metrics;
@@ -32,7 +36,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use idle::{Activity, Watched};
+use idle::Activity;
 use open::{Connection, Open};
 use rustls::ServerConfig;
 use std::any::Any;
@@ -52,6 +56,9 @@ const LAST_LINGER: Duration = Duration::from_millis(200);
 
 /// The smallest buffer that hyper accepts.
 const BUFFER_BYTES_MIN: usize = 8 * 1024;
+
+/// The kernel would otherwise queue megabytes for each slow reader, which count against a container's memory.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// What one port allows its clients. Its routes bound the bodies.
 #[derive(Debug, Clone, Copy)]
@@ -126,8 +133,14 @@ pub trait Handler: Send + Sync {
         Box::pin(async { Some(Box::new(()) as _) })
     }
 
-    /// Asked repeatedly while a client does not read its response. True disconnects it.
-    fn evicts_stalled(&self) -> bool {
+    /// Whether a request goes on if its client closes the sending side after it. That takes
+    /// [`Self::protects_requests`]. Otherwise the client counts as gone.
+    fn outlasts_half_close(&self, _request: &Request) -> bool {
+        false
+    }
+
+    /// Asked repeatedly once no byte of a response has moved for 2 s. True disconnects its client.
+    fn evicts_stalled(&self, _stalled: Duration) -> bool {
         false
     }
 }
@@ -210,10 +223,11 @@ impl Port {
     ) -> Option<()> {
         socket.set_nodelay(true).ok()?;
         let descriptor = socket.as_raw_fd();
+        _ = platform::limit_unsent(&socket, UNSENT_BYTES_MAX);
         let mut stop = self.stop.clone();
         // Boxed, because a handshake's state is larger than that of an open connection.
         let shaking = timeout(self.limits.handshake, Box::pin(self.shake(socket, address)));
-        let stream = tokio::select! {
+        let mut stream = tokio::select! {
             biased;
             shaken = shaking => shaken.ok()??,
             () = stop.wait() => return None,
@@ -226,10 +240,9 @@ impl Port {
             is_tls: matches!(stream, Stream::Tls(_)),
             is_surplus,
         };
-        let mut stream = Watched::new(stream, activity, &*self.handler);
         self.exchange(&mut stream, descriptor, &peer, activity).await;
         tokio::select! {
-            closed = timeout(self.limits.handshake, close(stream.into_inner())) => closed.ok()?,
+            closed = timeout(self.limits.handshake, close(stream)) => closed.ok()?,
             () = stop.wait().then(|()| tokio::time::sleep(LAST_LINGER)) => None,
         }
     }
@@ -237,16 +250,17 @@ impl Port {
     /// Serves the requests of one connection.
     async fn exchange(
         &self,
-        stream: &mut Watched<'_>,
+        stream: &mut Stream,
         socket: RawFd,
         peer: &Peer,
         activity: &Arc<Activity>,
     ) {
         let (tail, buffered) = (&stray::Tail::default(), &delivery::Buffered::default());
-        let stream = tap::Tap::new(stream, socket, activity, tail, buffered);
+        let stream = tap::Tap::new(stream, socket, &*self.handler, activity, tail, buffered);
         let service = service_fn(|request: Request<hyper::body::Incoming>| {
             let busy = self.handler.protects_requests().then(|| activity.begin_request());
-            let (mut request, unread) = Unread::watch(request);
+            let (mut request, unread) = Unread::watch(request, activity);
+            activity.half_close().begin_request(self.handler.outlasts_half_close(&request));
             tail.mark(&mut request);
             let response = Arc::clone(&self.handler).call(request, peer);
             async move {

@@ -1,31 +1,53 @@
 //! The stream that hyper uses, with hooks for what hyper does not report.
 
+use super::Handler;
 use super::delivery::{Buffered, Flushed};
 use super::idle::Activity;
+use super::stall::Stall;
 use super::stray::Tail;
+use crate::security::tls::Stream;
 use std::io::{self, IoSlice};
 use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-pub(super) struct Tap<'a, S> {
-    stream: &'a mut S,
+pub(super) struct Tap<'a> {
+    stream: &'a mut Stream,
+    socket: RawFd,
+    handler: &'a dyn Handler,
     activity: &'a Activity,
     tail: &'a Tail,
     flushed: Flushed,
+    stall: Option<Stall>,
 }
 
-impl<'a, S> Tap<'a, S> {
+impl<'a> Tap<'a> {
     /// `socket` is the one that `stream` owns.
     pub(super) fn new(
-        stream: &'a mut S,
+        stream: &'a mut Stream,
         socket: RawFd,
+        handler: &'a dyn Handler,
         activity: &'a Activity,
         tail: &'a Tail,
         buffered: &Buffered,
     ) -> Self {
-        Self { stream, activity, tail, flushed: Flushed::new(socket, buffered.clone()) }
+        let flushed = Flushed::new(socket, buffered.clone());
+        Self { stream, socket, handler, activity, tail, flushed, stall: None }
+    }
+
+    /// For a blocked write.
+    fn poll_eviction(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        let stall = self.stall.get_or_insert_with(|| Stall::new(self.socket));
+        loop {
+            match ready!(stall.poll_check(context)) {
+                None => self.activity.note(),
+                Some(stalled) if self.handler.evicts_stalled(stalled) => {
+                    return Poll::Ready(io::ErrorKind::OutOfMemory.into());
+                }
+                Some(_) => {}
+            }
+        }
     }
 
     fn poll_settled(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -33,7 +55,7 @@ impl<'a, S> Tap<'a, S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Tap<'_, S> {
+impl AsyncRead for Tap<'_> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -41,12 +63,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Tap<'_, S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut *self.stream).poll_read(context, buffer))?;
-        self.tail.note(&buffer.filled()[before..]);
+        let received = &buffer.filled()[before..];
+        if received.is_empty() && self.activity.half_close().hides_end(context) {
+            return Poll::Pending;
+        }
+        self.tail.note(received);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Tap<'_, S> {
+impl AsyncWrite for Tap<'_> {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -62,17 +88,27 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tap<'_, S> {
     ) -> Poll<io::Result<usize>> {
         // Afterwards, the unsent bytes would be those of the next response.
         self.flushed.check();
-        Pin::new(&mut *self.stream).poll_write_vectored(context, slices)
+        let written = Pin::new(&mut *self.stream).poll_write_vectored(context, slices);
+        if written.is_pending() {
+            return self.poll_eviction(context).map(Err);
+        }
+        self.stall = None;
+        self.activity.note();
+        written
     }
 
+    /// Otherwise hyper copies bodies into a buffer that no budget pays for, and that never shrinks.
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        true
     }
 
     /// hyper calls it whenever its task wakes and its own buffer is empty.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut *self.stream).poll_flush(context))?;
         self.flushed.note_flush();
+        if !self.activity.is_busy() {
+            self.activity.half_close().reveal();
+        }
         // The next request need not wait for it.
         let _ = self.poll_settled(context);
         Poll::Ready(Ok(()))

@@ -3,6 +3,7 @@
 //! hyper closes such a connection without saying so in the response, and the next request of a client
 //! that pools its connections fails.
 
+use super::idle::Activity;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderValue, header};
@@ -11,7 +12,8 @@ use bytes::Bytes;
 use futures::future::poll_fn;
 use hyper::body::{Frame, Incoming, SizeHint};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -28,10 +30,11 @@ pub(super) struct Unread {
 }
 
 impl Unread {
-    pub(super) fn watch(request: Request<Incoming>) -> (Request, Self) {
+    pub(super) fn watch(request: Request<Incoming>, activity: &Arc<Activity>) -> (Request, Self) {
         let (sender, body) = oneshot::channel();
         let awaits_continue = request.headers().contains_key(header::EXPECT);
-        (request.map(|it| Body::new(Lent(Some((it, sender))))), Self { body, awaits_continue })
+        let lend = |body| Body::new(Lent(Some((body, sender)), Arc::clone(activity)));
+        (request.map(lend), Self { body, awaits_continue })
     }
 
     /// Discards the rest, or else tells the client that the connection closes.
@@ -50,7 +53,7 @@ impl Unread {
 }
 
 /// A body as its handler has it. `None` after its end.
-struct Lent(Option<(Incoming, oneshot::Sender<Incoming>)>);
+struct Lent(Option<(Incoming, oneshot::Sender<Incoming>)>, Arc<Activity>);
 
 impl Drop for Lent {
     fn drop(&mut self) {
@@ -69,7 +72,10 @@ impl HttpBody for Lent {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let Some((body, _)) = &mut self.0 else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(body).poll_frame(context));
+        let Poll::Ready(frame) = Pin::new(body).poll_frame(context) else {
+            self.1.half_close().body_waits();
+            return Poll::Pending;
+        };
         if frame.is_none() {
             self.0 = None;
         }

@@ -37,7 +37,7 @@ pub(super) async fn list(
     while let Some(record) = next {
         let (start, is_first) = (out.len(), out == b"[");
         bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
-        if !is_first && (bytes > bytes_max || start > RESPONSE_BYTES) {
+        if !is_first && (bytes > bytes_max || !reader.has_room(start)) {
             break;
         }
         out.extend((!is_first).then_some(b','));

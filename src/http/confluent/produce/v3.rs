@@ -6,15 +6,14 @@
 
 use super::documents::Scanner;
 use super::group::{self, Reports, Scope};
-use crate::body::too_slow;
+use crate::memory::Charge;
 use crate::produce::{Key, Target};
 use crate::{BODY_BYTES_MAX, BodyStream, Call, Error, Response, json, streamed};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt as _, StreamExt as _, stream};
-use purlin_base::env::budget::Lease;
 use purlin_security::security::access::{Operation, Resource};
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 /// Records of one group.
 const GROUP_MAX: usize = 10_000;
@@ -27,9 +26,6 @@ const UNPAID_BYTES_MAX: usize = 16 * 1024;
 
 /// How long one object may hold memory while it arrives.
 const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
-
-/// While others wait for its memory, an object has twice this long.
-const STALL: Duration = Duration::from_secs(2);
 
 /// How long a chunked request may take to end, before it counts as a stream.
 const OPENING_MAX: Duration = Duration::from_millis(500);
@@ -84,14 +80,14 @@ struct Upload {
     end: Option<Result<(), Error>>,
     buffer: BytesMut,
     scanner: Scanner,
-    /// With the length of the buffer that it pays for.
-    lease: Option<(Lease, usize)>,
+    /// Pays for the buffer.
+    charge: Charge,
 }
 
 impl Upload {
     async fn respond(call: Call, target: Target) -> Result<Response, Error> {
         let (body, buffer, scanner) = (call.body_stream()?, BytesMut::new(), Scanner::default());
-        let mut upload = Self { call, body, end: None, buffer, scanner, lease: None };
+        let mut upload = Self { call, body, end: None, buffer, scanner, charge: Charge::default() };
         if upload.call.header("expect").is_some() {
             // A final status in place of `100 Continue` would tell the client not to upload.
             upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
@@ -147,7 +143,7 @@ impl Upload {
         };
         // A copy frees the written objects' memory, before the client is waited for.
         if self.buffer.len() <= GATHERED_BYTES_MAX {
-            (self.buffer, self.lease) = (BytesMut::from(&*self.buffer), None);
+            (self.buffer, self.charge) = (BytesMut::from(&*self.buffer), Charge::default());
         }
         Ok(Some(text))
     }
@@ -162,7 +158,7 @@ impl Upload {
                 (Ok(None), None) if self.scanner.is_inside() => self.receive(deadline).await?,
                 (Ok(None), None) => {
                     // White space between objects is not kept.
-                    (self.buffer, self.scanner, self.lease) = Default::default();
+                    (self.buffer, self.scanner, self.charge) = Default::default();
                     self.receive(deadline).await?;
                     deadline = Instant::now() + OBJECT_TIME_MAX;
                 }
@@ -180,17 +176,10 @@ impl Upload {
             return Err(Error::too_large(format!("a record has more than {BODY_BYTES_MAX} bytes")));
         }
         let rights = [(Operation::Write, Resource::topic(self.call.name(1)))];
-        let memory = self.call.port().memory();
-        let must_yield = self.lease.is_some() && memory.has_waiting_bodies();
         let mut next = tokio::select! {
-            chunk = self.body.chunk() => Some(chunk),
+            chunk = self.body.chunk_by(deadline, &self.charge) => Some(chunk),
             error = self.call.caller().ended(&rights) => return Err(error),
-            () = sleep_until(deadline) => return Err(too_slow()),
-            () = tokio::time::sleep(STALL), if self.lease.is_some() => None,
         };
-        if must_yield && Instant::now() + OBJECT_TIME_MAX > deadline + 2 * STALL {
-            return Err(too_slow());
-        }
         while let Some(chunk) = next.take() {
             match chunk {
                 Ok(Some(chunk)) => self.buffer.extend_from_slice(&chunk),
@@ -200,14 +189,10 @@ impl Upload {
                 next = self.body.chunk().now_or_never();
             }
         }
-        if self.buffer.len() > self.lease.as_ref().map_or(UNPAID_BYTES_MAX, |(_, paid)| *paid) {
-            // The second step pays for the largest record, so that no large buffer waits unpaid.
-            let paid = if self.lease.take().is_some() {
-                2 * BODY_BYTES_MAX
-            } else {
-                self.buffer.len() + GATHERED_BYTES_MAX
-            };
-            self.lease = Some((memory.for_body(paid).await?, paid));
+        if self.buffer.len() > UNPAID_BYTES_MAX {
+            // The records are there once more, in their batches.
+            let (bytes, bytes_max) = (2 * self.buffer.len(), 2 * BODY_BYTES_MAX);
+            self.call.port().memory().grow(&mut self.charge, bytes, bytes_max, deadline).await?;
         }
         Ok(())
     }

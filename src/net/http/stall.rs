@@ -1,0 +1,40 @@
+//! Tells a slow reader from one that has stopped.
+//!
+//! The kernel ends a blocked write only after many bytes have left, so those are watched too.
+
+use super::kernel;
+use std::os::fd::RawFd;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// How often a blocked write looks whether its client still takes bytes.
+const CHECK: Duration = Duration::from_secs(2);
+
+/// Exists while a write is blocked.
+pub(super) struct Stall {
+    socket: RawFd,
+    check: Pin<Box<Sleep>>,
+    moved: Instant,
+    unsent_bytes: usize,
+}
+
+impl Stall {
+    pub(super) fn new(socket: RawFd) -> Self {
+        let unsent_bytes = kernel::unsent_bytes(socket);
+        Self { socket, check: Box::pin(sleep(CHECK)), moved: Instant::now(), unsent_bytes }
+    }
+
+    /// Ready at each check, with how long no byte has moved. That is `None` if one just has.
+    pub(super) fn poll_check(&mut self, context: &mut Context<'_>) -> Poll<Option<Duration>> {
+        ready!(self.check.as_mut().poll(context));
+        self.check.as_mut().reset(Instant::now() + CHECK);
+        let bytes = kernel::unsent_bytes(self.socket);
+        if std::mem::replace(&mut self.unsent_bytes, bytes) == bytes {
+            return Poll::Ready(Some(self.moved.elapsed()));
+        }
+        self.moved = Instant::now();
+        Poll::Ready(None)
+    }
+}
