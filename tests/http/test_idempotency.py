@@ -265,7 +265,7 @@ def test_a_crowded_replica_keeps_the_key_of_a_backfill(small: Cluster, name: str
     assert write_an_hour_ago(small, name) == 0
     first = places(post(small, name, BACKFILL, "k", input="jsonl"))
     assert [it.timestamp()[1] for it in stored(small, name).values()][1:] == [1000, 2000]
-    flood(small.node(1), name, 12_000)
+    flood(small.node(1), name, 34_000)
     small.node(1).kill()
     small.node(1).start()
     eventually(lambda: write_an_hour_ago(small, name) > 0)
@@ -393,8 +393,8 @@ def crc_table() -> list[int]:
     return table
 
 
-def produce_raw(node: Node, topic: str, stamps: list[tuple[int, int, int]], age_ms: int = 0) -> list[tuple[int, int]]:
-    """Sends a batch for each id of the keys' range, epoch and sequence to the Kafka port. Returns errors and offsets."""
+def produce_raw(node: Node, topic: str, stamps: list[tuple[int, int, int]], age_ms: int = 0, partitions: int = 1) -> list[tuple[int, int]]:
+    """Sends a batch for each id of the keys' range, epoch and sequence to the first partitions. Returns errors and offsets."""
     table, now = crc_table(), int(time.time() * 1000) - age_ms
 
     def row(number: int, epoch: int, sequence: int) -> bytes:
@@ -402,11 +402,12 @@ def produce_raw(node: Node, topic: str, stamps: list[tuple[int, int, int]], age_
         crc = 0xFFFFFFFF
         for byte in rest:
             crc = table[(crc ^ byte) & 255] ^ crc >> 8
-        return struct.pack(">iiqiibI", 0, len(rest) + 21, 0, len(rest) + 9, -1, 2, crc ^ 0xFFFFFFFF) + rest
+        return struct.pack(">iqiibI", len(rest) + 21, 0, len(rest) + 9, -1, 2, crc ^ 0xFFFFFFFF) + rest
 
-    place = topic.encode() + struct.pack(">i", len(stamps))
+    place = topic.encode() + struct.pack(">i", len(stamps) * partitions)
+    rows = (struct.pack(">i", index) + batch for batch in itertools.starmap(row, stamps) for index in range(partitions))
     head = struct.pack(">hhihhhiih", 0, 3, 0, -1, -1, -1, 30_000, 1, len(topic))
-    response = call_kafka(node, head + place + b"".join(itertools.starmap(row, stamps)))
+    response = call_kafka(node, head + place + b"".join(rows))
     return list(struct.iter_unpack(">4xhq8x", response.split(place)[1][:-4]))
 
 
@@ -446,15 +447,17 @@ def test_a_new_replica_learns_the_keys_of_records_in_the_bucket(name: str, tmp_p
         assert [place for place, value in values(cluster, name).items() if value == b"tea"] == [(0, 0)]
 
 
-@pytest.mark.parametrize("count", [23_000, pytest.param(1_000_000, marks=pytest.mark.full)])
+@pytest.mark.parametrize("count", [70_000, pytest.param(1_000_000, marks=pytest.mark.full)])
 def test_a_flood_of_keys_costs_only_new_keys_of_its_partition(small: Cluster, name: str, count: int) -> None:
     small.create_topic(name, 2)
+    began = time.monotonic()
     first = places(post(small, name, "tea", "k", partition=0))
     assert "idempotency keys" not in small.run("cluster", "health").stdout
     flood(small.node(1), name, count)
     eventually(lambda: f"idempotency keys: {name}-0" in small.run("cluster", "health").stdout)
     full = post(small, name, "tea", "new", partition=0)
-    assert "purlin.http.idempotency.ms" in refusal(full, 429) and full.headers["Retry-After"]
+    assert "purlin.http.idempotency.ms" in refusal(full, 429)
+    assert 0 < int(full.headers["Retry-After"]) - (began + 600 - time.monotonic()) < 5
     assert places(post(small, name, "tea", "k", partition=0)) == first
     assert places(post(small, name, "tea", "elsewhere", partition=1)) == [(1, 0)]
     places(post(small, name, "without a key", partition=0))
@@ -465,3 +468,38 @@ def test_a_flood_of_keys_costs_only_new_keys_of_its_partition(small: Cluster, na
     set_lifetime(small, 1)
     eventually(lambda: places(post(small, name, "tea", "k", partition=0)) != first)
     eventually(lambda: "idempotency keys" not in small.run("cluster", "health").stdout)
+
+
+@pytest.mark.parametrize("posted", [5, pytest.param(3_500, marks=pytest.mark.full)])
+def test_thousands_of_requests_to_60_partitions_fit_the_least_budget(tmp_path: Path, posted: int) -> None:
+    body = "".join(f'{{"key":"k{n}","value":"{n}"}}\n' for n in range(400))
+    with Cluster(tmp_path, settings={"purlin.memory.bytes": BUDGET}) as cluster:
+        node, topic = cluster.node(1), cluster.create_topic("wide", 60)
+        first = places(post(node, topic, body, "first", input="jsonl"))
+        assert len({partition for partition, _ in first}) == 60
+        for start in range(posted, 3_500, 20):
+            stamps = [(number, 1, 1 << 30) for number in range(start, min(start + 20, 3_500))]
+            assert not any(error for error, _ in produce_raw(node, topic, stamps, partitions=60))
+        for number in range(posted):
+            places(post(node, topic, body, str(number), input="jsonl"))
+        assert places(post(node, topic, body, "first", input="jsonl")) == first
+
+        numbers = itertools.count(10_000)
+        eventually(lambda: produce_raw(node, topic, [(next(numbers), 1, 1 << 30) for _ in range(20)], partitions=60)[-1][0])
+        refused = post(node, topic, body, "one more", input="jsonl")
+        assert refused.status_code == 429 and 60 < int(refused.headers["Retry-After"]) <= 602
+        assert node.process.memory() < BUDGET
+
+
+@pytest.mark.full
+def test_a_new_key_has_room_after_retry_after_and_not_long_before(small: Cluster, name: str) -> None:
+    small.create_topic(name)
+    began = time.monotonic()
+    flood(small.node(1), name, 66_000)
+    lifetime = time.monotonic() - began + 4
+    set_lifetime(small, lifetime)
+    refused = post(small, name, "tea", "new")
+    wait = int(refused.headers["Retry-After"])
+    assert 0 < wait - (began + lifetime - time.monotonic()) < 5
+    time.sleep(wait)
+    places(post(small, name, "tea", "new"))

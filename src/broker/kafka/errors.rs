@@ -23,11 +23,13 @@ pub(super) struct ProduceFailure {
     pub(super) message: Option<String>,
     /// About single records, by their place in the batch (Produce 8 and later).
     pub(super) records: Vec<RecordError>,
+    /// The age of the idempotency key whose expiry makes room for a refused one.
+    pub(super) key_age_ms: Option<u32>,
 }
 
 impl From<ErrorCode> for ProduceFailure {
     fn from(code: ErrorCode) -> Self {
-        Self { code, message: None, records: Vec::new() }
+        Self { code, message: None, records: Vec::new(), key_age_ms: None }
     }
 }
 
@@ -37,7 +39,13 @@ impl From<KeyError> for ProduceFailure {
             KeyError::Disabled => {
                 (ErrorCode::InvalidRecord, "idempotency keys need metadata version 10")
             }
-            KeyError::TooMany => (ErrorCode::ThrottlingQuotaExceeded, TOO_MANY_KEYS),
+            KeyError::TooMany { age_ms } => {
+                return Self {
+                    message: Some(TOO_MANY_KEYS.to_owned()),
+                    key_age_ms: Some(age_ms),
+                    ..ErrorCode::ThrottlingQuotaExceeded.into()
+                };
+            }
             KeyError::SenderLags => {
                 (ErrorCode::InvalidPartitions, "partitions were added to the topic")
             }
@@ -104,7 +112,7 @@ pub(super) fn produce_failure(error: &partition::Error, version: i16) -> Produce
         partition::Error::Append(error) => (Some(error.to_string()), Vec::new()),
         _ => (None, Vec::new()),
     };
-    ProduceFailure { code, message, records }
+    ProduceFailure { message, records, ..code.into() }
 }
 
 /// The code that Fetch reports.

@@ -13,7 +13,7 @@ use purlin_base::protocol::records::BatchHeader;
 use purlin_base::types::{NodeId, Offset, PartitionIndex, TimestampMs};
 use purlin_client::Error as ClientError;
 use purlin_client::internal::cluster::{Backoff, Purpose};
-use purlin_messages::types::tags::{KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
+use purlin_messages::types::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -23,6 +23,9 @@ const COMMIT_WAIT_MS: i32 = 3_000;
 
 /// After this, a leader counts as hung.
 const RESPONSE_WAIT: Duration = Duration::from_secs(6);
+
+/// A leader expires keys once a second, and may have lowered its limit in the same round.
+const KEY_EXPIRY_SLACK: Duration = Duration::from_secs(2);
 
 pub(super) const BACKOFF_MS: u64 = 20;
 
@@ -58,6 +61,8 @@ pub(super) struct Failure {
     pub(super) cause: ClientError,
     /// An attempt got no verdict.
     pub(super) may_be_stored: bool,
+    /// How long the partition has no room for another idempotency key.
+    pub(super) full_for: Option<Duration>,
 }
 
 impl Failure {
@@ -69,14 +74,14 @@ impl Failure {
 
 impl From<ClientError> for Failure {
     fn from(cause: ClientError) -> Self {
-        Self { cause, may_be_stored: false }
+        Self { cause, may_be_stored: false, full_for: None }
     }
 }
 
 impl From<Failure> for Error {
-    fn from(Failure { cause, may_be_stored }: Failure) -> Self {
+    fn from(Failure { cause, may_be_stored, full_for }: Failure) -> Self {
         let message = cause.to_string();
-        match cause.code() {
+        let error = match cause.code() {
             Some(ErrorCode::InvalidProducerEpoch) => Self::new(
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "key_reused",
@@ -90,8 +95,10 @@ impl From<Failure> for Error {
             Some(ErrorCode::InvalidTopicException) => {
                 Self::forbidden("this topic is internal").next("Write to a topic of your own.")
             }
+            _ if full_for.is_some() => Self::busy(message).next("Repeat the request after Retry-After."),
             _ => cause.into(),
-        }
+        };
+        error.retry_after(full_for.unwrap_or_default())
     }
 }
 
@@ -130,8 +137,12 @@ impl Link {
         batches: Vec<Bytes>,
         deadline: Instant,
     ) -> Vec<Result<Stored, Failure>> {
-        let batches =
-            batches.into_iter().map(|bytes| Batch { bytes, verdict: None, open_attempts: 0 });
+        let batches = batches.into_iter().map(|bytes| Batch {
+            bytes,
+            verdict: None,
+            open_attempts: 0,
+            full_for: None,
+        });
         let mut exchange =
             Exchange { link: self, partition, batches: batches.collect(), hint: None };
         let ended = self.retry(&mut exchange, deadline).await;
@@ -139,7 +150,8 @@ impl Link {
             let given_up =
                 || Err(ended.clone().expect_err("invariant: success leaves no batch open"));
             let may_be_stored = batch.open_attempts > 0;
-            batch.verdict.unwrap_or_else(given_up).map_err(|cause| Failure { cause, may_be_stored })
+            let failure = |cause| Failure { cause, may_be_stored, full_for: batch.full_for };
+            batch.verdict.unwrap_or_else(given_up).map_err(failure)
         });
         results.collect()
     }
@@ -187,6 +199,7 @@ struct Batch {
     verdict: Option<Result<Stored, ClientError>>,
     /// The attempts that may have stored it.
     open_attempts: u32,
+    full_for: Option<Duration>,
 }
 
 /// The attempts at some batches of one partition.
@@ -257,6 +270,7 @@ impl Exchange<'_> {
             let row = rows.next().ok_or_else(missing)?;
             batch.open_attempts -= u32::from(!may_follow_append(row));
             let is_full = row.error_code == ErrorCode::ThrottlingQuotaExceeded;
+            batch.full_for = is_full.then(|| time_until_room(&link.topic, row));
             match verdict(link, row) {
                 Err(cause) if cause.is_retriable() && !is_full => {
                     let named = row.current_leader.leader_id;
@@ -278,6 +292,13 @@ fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, Client
     }
     let detail = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
     Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))
+}
+
+/// For a partition that has too many idempotency keys. An older leader does not say how old they are.
+fn time_until_room(topic: &TopicRules, row: &PartitionProduceResponse) -> Duration {
+    let age_ms = row.unknown_tagged_fields.count(KEY_AGE_TAG).unwrap_or(0) as u64;
+    Duration::from_millis(topic.key_lifetime_ms.unsigned_abs().saturating_sub(age_ms))
+        + KEY_EXPIRY_SLACK
 }
 
 fn may_follow_append(row: &PartitionProduceResponse) -> bool {

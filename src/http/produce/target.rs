@@ -12,6 +12,7 @@ use purlin_base::types::{Offset, TimestampMs};
 use purlin_client::{Error as ClientError, ProducerRecord};
 use purlin_schema::schema::{Allowance, Exceeded};
 use purlin_security::security::access::{Operation, Resource};
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -47,9 +48,12 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     /// The failure that speaks for the request: a permanent one, or else one that may have written.
+    /// Among equals, it is the one with the longest wait.
     pub(crate) fn worst(outcomes: &[Self]) -> Option<&Error> {
         let errors = outcomes.iter().filter_map(|it| it.result.as_ref().err().map(Arc::as_ref));
-        errors.min_by_key(|error| (error.is_retriable(), error.code() != "outcome_unknown"))
+        errors.min_by_key(|error| {
+            (error.is_retriable(), error.code() != "outcome_unknown", Reverse(error.wait()))
+        })
     }
 }
 
@@ -407,7 +411,7 @@ impl Target {
         let result = timeout_at(deadline + SHORT_WAIT, result).await.ok().and_then(Result::ok);
         let result = result.unwrap_or_else(|| {
             let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
-            Err(Failure { cause, may_be_stored: true })
+            Err(Failure { may_be_stored: true, ..cause.into() })
         });
         flight.note(&result);
         result.map_err(|failure| {

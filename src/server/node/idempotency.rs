@@ -19,19 +19,22 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Keys that every partition may have.
 const KEYS_MIN: usize = 64;
 
+/// A partition may have one key for each this many bytes of the budget, because a snapshot unpacks them all.
+const BUDGET_BYTES_PER_KEY: u64 = 2 * 1024;
+
 /// The result of the last round.
 #[derive(Debug, Default)]
 pub(super) struct State(Mutex<Usage>);
 
 #[derive(Debug, Default)]
 struct Usage {
-    keys: usize,
+    bytes: usize,
     full_partitions: Vec<String>,
 }
 
 impl State {
     pub(super) fn bytes(&self) -> usize {
-        self.0.lock().keys * Keys::BYTES_EACH
+        self.0.lock().bytes
     }
 
     /// The partitions that refuse new keys.
@@ -66,13 +69,25 @@ fn sweep(services: &Services) {
     let mut counts = Vec::with_capacity(partitions.len());
     for partition in &partitions {
         let (count, was_full) = partition.expire_keys(lifetime_ms);
-        usage.keys += count;
         usage.full_partitions.extend(was_full.then(|| partition.topic_partition().to_string()));
         counts.push(count);
     }
-    let allowed = node.config.memory_budget().share(Pool::IDEMPOTENCY_KEYS) / Keys::BYTES_EACH;
+    let total = counts.iter().sum::<usize>();
+    usage.bytes = total * Keys::BYTES_EACH + node.shared.key_index().bytes();
+    let budget = node.config.memory_budget();
+    // Keys are producers, and may use what Kafka's producers leave of their pool.
+    let spare =
+        budget.share(Pool::PRODUCERS).saturating_sub(super::memory::producer_bytes(services));
+    let bytes_max = budget.share(Pool::IDEMPOTENCY_KEYS).saturating_add(spare);
+    // The index takes less for each key if requests write to many partitions.
+    let allowed = match total {
+        0 => bytes_max / (Keys::BYTES_EACH + Keys::INDEX_BYTES_EACH),
+        _ => (bytes_max as f64 / usage.bytes as f64 * total as f64) as usize,
+    };
     // While some memory is free, the largest table may take all of it.
-    let largest = counts.iter().max().unwrap_or(&0) + allowed.saturating_sub(usage.keys);
-    node.shared.limit_keys(super::memory::fair_limit(counts, allowed).min(largest).max(KEYS_MIN));
+    let largest = counts.iter().max().unwrap_or(&0) + allowed.saturating_sub(total);
+    let each = usize::try_from(budget.bytes() / BUDGET_BYTES_PER_KEY).unwrap_or(usize::MAX);
+    let limit = super::memory::fair_limit(counts, allowed).min(largest).min(each);
+    node.shared.limit_keys(limit.max(KEYS_MIN));
     *services.memory.keys.0.lock() = usage;
 }

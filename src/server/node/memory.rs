@@ -93,7 +93,7 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
     }
 }
 
-fn producer_bytes(services: &Services) -> usize {
+pub(super) fn producer_bytes(services: &Services) -> usize {
     let partitions = services.reconciler.table.all();
     partitions.iter().map(|it| it.ask_log(|log| log.producer_state().memory()).1).sum()
 }

@@ -217,8 +217,10 @@ impl Log {
             return Ok(());
         }
         admit_new()?;
-        if keys.is_full(self.dir.shared.keys_max()) && !Keys::is_probe(header) {
-            return Err(KeyError::TooMany);
+        let count_max = self.dir.shared.keys_max();
+        if keys.is_full(count_max) && !Keys::is_probe(header) {
+            let age_ms = keys.blocking_age_ms(self.dir.clock.now(), count_max);
+            return Err(KeyError::TooMany { age_ms });
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use super::core::Log;
 use super::error::Error;
 use super::index::TimeEntry;
 use super::open::Recovery;
-use super::producers::{Keys, Producers, Stored};
+use super::producers::{Producers, Stored};
 use super::scan::{Scanner, Step};
 use super::txn_index;
 use crate::env::disk::{Disk, OpenMode};
@@ -23,6 +23,9 @@ use std::path::Path;
 
 const FILE: &str = "recovery-checkpoint";
 const VERSION: u8 = 1;
+
+/// About twice what an idempotency key adds to the file.
+const INTERVAL_BYTES_PER_KEY: usize = 112;
 
 /// The file's content, after its length and checksum.
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,7 +93,7 @@ impl Log {
     /// The file's next content, if enough was appended. The indexes must be written.
     pub(super) fn next_resume(&mut self) -> Option<Vec<u8>> {
         // The file holds every idempotency key, and should cost less than the records that it covers.
-        let key_bytes = (self.producers.keys.count() * Keys::BYTES_EACH) as u64;
+        let key_bytes = (self.producers.keys.count() * INTERVAL_BYTES_PER_KEY) as u64;
         let interval = self.wal()?.bounds.resume_interval_bytes.max(key_bytes);
         self.derived().note_txn_indexes();
         let active = self.segments.back()?;

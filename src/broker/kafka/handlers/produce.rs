@@ -44,7 +44,7 @@ use crate::protocol::messages::produce::{
 use crate::protocol::records::{BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
-use crate::types::tags::{KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
+use crate::types::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
 use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use parts::Parts;
 use redirect::Redirect;
@@ -326,9 +326,8 @@ fn check_count(
 /// version allows. What is inside the batch is the log's to check.
 fn one_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceFailure> {
     let invalid = |message: String| ProduceFailure {
-        code: ErrorCode::InvalidRecord,
         message: Some(message),
-        records: Vec::new(),
+        ..ErrorCode::InvalidRecord.into()
     };
     let batch = incoming.bytes();
     if batch.is_empty() {
@@ -344,15 +343,13 @@ fn one_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceF
     }
     match header.compression() {
         Ok(Compression::Zstd) if version < ZSTD_SINCE => Err(ProduceFailure {
-            code: ErrorCode::UnsupportedCompressionType,
             message: Some(format!("zstd needs Produce {ZSTD_SINCE} or later")),
-            records: Vec::new(),
+            ..ErrorCode::UnsupportedCompressionType.into()
         }),
         Ok(_) => Ok(header),
         Err(error) => Err(ProduceFailure {
-            code: ErrorCode::UnsupportedCompressionType,
             message: Some(error.to_string()),
-            records: Vec::new(),
+            ..ErrorCode::UnsupportedCompressionType.into()
         }),
     }
 }
@@ -391,17 +388,18 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
     for topic in topics {
         let mut partition_responses = Vec::with_capacity(topic.rows.len());
         for (index, row) in topic.rows {
-            let stored_before = match &row {
+            let key_field = match &row {
                 Row::Done(it)
                     if topic.has_keys && it.duplicate && it.base_offset != Offset::NONE =>
                 {
-                    Some(it.last_offset.next().since(it.base_offset) as usize)
+                    Some((KEY_RECORDS_TAG, it.last_offset.next().since(it.base_offset) as usize))
                 }
+                Row::Failed(failure) => failure.key_age_ms.map(|ms| (KEY_AGE_TAG, ms as usize)),
                 _ => None,
             };
             let mut response = row_response(index, row);
-            if let Some(count) = stored_before {
-                response.unknown_tagged_fields.push_count(KEY_RECORDS_TAG, count);
+            if let Some((tag, count)) = key_field {
+                response.unknown_tagged_fields.push_count(tag, count);
             }
             if call.version >= LEADER_HINTS_SINCE
                 && response.error_code == ErrorCode::NotLeaderOrFollower

@@ -36,7 +36,7 @@ fn restore_id(request: &ProduceRequest) -> Option<&[u8]> {
 }
 
 fn failure(code: ErrorCode, message: String) -> ProduceFailure {
-    ProduceFailure { code, message: Some(message), records: Vec::new() }
+    ProduceFailure { message: Some(message), ..code.into() }
 }
 
 /// Whether the request is for [`handle`].

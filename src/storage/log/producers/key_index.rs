@@ -2,20 +2,29 @@
 //!
 //! It gives hints: a follower's batch may never be committed, and only a part of each id is kept.
 
+use super::Keys;
 use crate::env::sync::Mutex;
 use crate::types::{PartitionIndex, ProducerId};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-const PARTITION_BITS: u32 = 24;
-const PARTITION_MASK: u64 = (1 << PARTITION_BITS) - 1;
+const GROUP_BITS: u32 = 24;
+const GROUP_MASK: u64 = (1 << GROUP_BITS) - 1;
 
-/// Each row is the low bits of an id, and then a partition. The id depends on the topic.
+/// The partitions that share a row, since a request often writes to many.
+const GROUP_SIZE: u32 = u32::BITS;
+
+/// Each row's key is the low bits of an id, and then a group of partitions. Its value has a bit for
+/// each of those. The id depends on the topic.
 #[derive(Debug, Default)]
-pub struct KeyIndex(Mutex<BTreeSet<u64>>);
+pub struct KeyIndex(Mutex<BTreeMap<u64, u32>>);
 
-fn row(id: ProducerId, partition: PartitionIndex) -> u64 {
-    (id.0.cast_unsigned() << PARTITION_BITS) | u64::from(partition.0.cast_unsigned())
+/// The row of a partition, and its bit there.
+fn row(id: ProducerId, partition: PartitionIndex) -> (u64, u32) {
+    let partition = partition.0.cast_unsigned();
+    let key = (id.0.cast_unsigned() << GROUP_BITS) | u64::from(partition / GROUP_SIZE);
+    (key, 1 << (partition % GROUP_SIZE))
 }
 
 impl KeyIndex {
@@ -23,12 +32,20 @@ impl KeyIndex {
         self.0.lock().is_empty()
     }
 
+    pub fn bytes(&self) -> usize {
+        self.0.lock().len() * Keys::INDEX_BYTES_EACH
+    }
+
     /// The partitions that probably know the key, in ascending order.
     pub fn partitions(&self, id: ProducerId) -> Vec<i32> {
-        let (rows, first) = (self.0.lock(), row(id, PartitionIndex(0)));
-        rows.range(first..=first | PARTITION_MASK)
-            .map(|row| (row & PARTITION_MASK) as i32)
-            .collect()
+        let (first, _) = row(id, PartitionIndex(0));
+        let mut partitions = Vec::new();
+        for (key, bits) in self.0.lock().range(first..=first | GROUP_MASK) {
+            let base = (key & GROUP_MASK) as u32 * GROUP_SIZE;
+            let set = (0..GROUP_SIZE).filter(|bit| (bits >> bit) & 1 == 1);
+            partitions.extend(set.map(|bit| (base + bit).cast_signed()));
+        }
+        partitions
     }
 }
 
@@ -54,13 +71,19 @@ impl Listing {
 
     pub(super) fn add(&self, id: ProducerId) {
         if let Some((index, partition)) = &self.0 {
-            index.0.lock().insert(row(id, *partition));
+            let (key, bit) = row(id, *partition);
+            *index.0.lock().entry(key).or_default() |= bit;
         }
     }
 
     pub(super) fn remove(&self, id: ProducerId) {
-        if let Some((index, partition)) = &self.0 {
-            index.0.lock().remove(&row(id, *partition));
+        let Some((index, partition)) = &self.0 else { return };
+        let (key, bit) = row(id, *partition);
+        if let Entry::Occupied(mut row) = index.0.lock().entry(key) {
+            *row.get_mut() &= !bit;
+            if *row.get() == 0 {
+                row.remove();
+            }
         }
     }
 }

@@ -7,12 +7,12 @@
 //! early. So a follower's newest `KEYS_PER_LOG_MAX` include all that its leader knows.
 
 use super::key_index::{KeyIndex, Listing};
+use super::key_queue::{Entry, KeyQueue};
 use super::{Producer, Seen};
 use crate::log::error::AppendError;
 use crate::protocol::records::BatchHeader;
 use crate::types::idempotency::{CLOCK_SLACK_MS, KEY_PRODUCER_MIN, KEY_SEQUENCE_MIN};
-use crate::types::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use std::collections::{BTreeMap, VecDeque};
+use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
 use std::sync::Arc;
 
 /// Bounds the time and size of a snapshot.
@@ -23,8 +23,8 @@ const KEYS_PER_LOG_MAX: usize = 250_000;
 pub enum KeyError {
     /// The metadata version is too low: another replica might apply other rules.
     Disabled,
-    /// The key is new, and the table is full.
-    TooMany,
+    /// The key is new, and the table is full until a key of this age has expired.
+    TooMany { age_ms: u32 },
     /// The key is new, and its sender has not heard of the topic's added partitions.
     SenderLags,
     /// The key is new, and this node has not heard of them.
@@ -35,33 +35,16 @@ pub enum KeyError {
 #[derive(Debug, Clone, Default)]
 pub struct Keys {
     /// Oldest first. A key that the leader forgot and got again may be here twice.
-    entries: VecDeque<Entry>,
-    /// The position of each key's newest entry, counted from the first that ever was.
-    positions: BTreeMap<ProducerId, usize>,
-    removed: usize,
+    entries: KeyQueue,
+    /// How many of the newest entries have no usable timestamp.
+    undated: usize,
     listing: Listing,
 }
 
 impl Drop for Keys {
     fn drop(&mut self) {
-        self.positions.keys().for_each(|id| self.listing.remove(*id));
+        self.entries.ids().for_each(|id| self.listing.remove(id));
     }
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Entry {
-    id: ProducerId,
-    epoch: ProducerEpoch,
-    sequence: Sequence,
-    first_offset: Offset,
-    last_offset_delta: i32,
-    /// When a node wrote it, if `is_dated`.
-    timestamp: TimestampMs,
-    is_dated: bool,
-    /// By our clock. Much later than the write, if it was replayed or copied late.
-    heard: TimestampMs,
-    /// This replica appended it as leader, so `heard` is exact.
-    is_own: bool,
 }
 
 impl Entry {
@@ -77,8 +60,11 @@ impl Entry {
 }
 
 impl Keys {
-    /// About the memory of one key.
-    pub const BYTES_EACH: usize = 112;
+    /// About the memory of one key in one log.
+    pub const BYTES_EACH: usize = 32;
+
+    /// The most that a key adds to the node's index. Neighbouring partitions share that.
+    pub const INDEX_BYTES_EACH: usize = 24;
 
     /// Whether a client's batch only asks about its key. It has no records, and is never appended.
     pub fn is_probe(header: &BatchHeader) -> bool {
@@ -94,23 +80,46 @@ impl Keys {
         self.count() >= count_max.min(KEYS_PER_LOG_MAX)
     }
 
+    /// The age of the key whose expiry makes room in a full table.
+    pub(in crate::log) fn blocking_age_ms(&self, now: TimestampMs, count_max: usize) -> u32 {
+        let index = self.count().saturating_sub(count_max.min(KEYS_PER_LOG_MAX));
+        let Some(entry) = self.entries.iter_from(index).next() else { return 0 };
+        let since = now.0.saturating_sub(self.birth(index, &entry, count_max).0);
+        u32::try_from(since.max(0)).unwrap_or(u32::MAX)
+    }
+
+    /// When the lifetime of the `index`th entry began, once those before it are gone.
+    ///
+    /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a table
+    /// that is half full judges those by the time in their batches as well.
+    fn birth(&self, index: usize, entry: &Entry, count_max: usize) -> TimestampMs {
+        let left = self.count() - index;
+        let is_crowded = left > count_max.min(KEYS_PER_LOG_MAX) / 2;
+        match is_crowded && !entry.is_own && left > self.undated {
+            true => entry.heard.min(entry.timestamp),
+            false => entry.heard,
+        }
+    }
+
     pub(in crate::log) fn knows(&self, id: ProducerId) -> bool {
-        self.positions.contains_key(&id)
+        self.entries.find(id).is_some()
     }
 
     /// Shows these keys in the node's index, for as long as they are known. Repeating it is free.
     pub(in crate::log) fn list_in(&mut self, index: &Arc<KeyIndex>, partition: PartitionIndex) {
         if !self.listing.is_linked() {
             self.listing = Listing::new(index, partition);
-            self.positions.keys().for_each(|id| self.listing.add(*id));
+            self.entries.ids().for_each(|id| self.listing.add(id));
         }
     }
 
     /// The earlier batch with this key. Fails if that was another request's. Its length may differ,
     /// since a retry divides its records by the limits and the schema of its own time.
     pub(in crate::log) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
-        let Some(position) = self.positions.get(&header.producer_id) else { return Ok(None) };
-        let entry = &self.entries[position - self.removed];
+        let index = self.entries.find(header.producer_id);
+        let Some(entry) = index.and_then(|index| self.entries.iter_from(index).next()) else {
+            return Ok(None);
+        };
         if (entry.epoch, entry.sequence) != (header.producer_epoch, header.base_sequence) {
             let cause = "the idempotency key was used for another request";
             return Err(AppendError::InvalidProducerEpoch(cause.to_owned()));
@@ -130,19 +139,19 @@ impl Keys {
         }
         // Compaction replaces the time by a delete horizon. Such a key is no younger than the next.
         let is_dated = (0..=now.0.saturating_add(CLOCK_SLACK_MS)).contains(&batch.timestamp.0);
-        for earlier in self.entries.iter_mut().rev().take_while(|it| is_dated && !it.is_dated) {
-            (earlier.timestamp, earlier.is_dated) = (batch.timestamp, true);
+        if !is_dated {
+            self.undated += 1;
+        } else if self.undated > 0 {
+            self.entries.redate(std::mem::take(&mut self.undated), batch.timestamp);
         }
-        self.positions.insert(id, self.removed + self.count());
         self.listing.add(id);
-        self.entries.push_back(Entry {
+        self.entries.push(&Entry {
             id,
             epoch,
             sequence: batch.first_sequence,
             first_offset: batch.first_offset,
             last_offset_delta: batch.last_offset.since(batch.first_offset) as i32,
             timestamp: batch.timestamp,
-            is_dated,
             heard: now,
             is_own: false,
         });
@@ -150,9 +159,7 @@ impl Keys {
 
     /// Notes that this replica appended the newest key as leader.
     pub(in crate::log) fn claim_newest(&mut self) {
-        if let Some(entry) = self.entries.back_mut() {
-            entry.is_own = true;
-        }
+        self.entries.claim_newest();
     }
 
     /// Takes a producer that was read from a file, if it stands for a key.
@@ -167,36 +174,25 @@ impl Keys {
 
     /// The keys as files and compaction see them, oldest first.
     pub(super) fn as_producers(&self) -> impl Iterator<Item = (ProducerId, Producer)> {
-        self.entries.iter().map(|entry| {
+        self.entries.iter_from(0).map(|entry| {
             let (timestamp, batches) = (entry.timestamp, [entry.seen()].into());
             (entry.id, Producer { timestamp, batches, ..Producer::new(entry.epoch, entry.heard) })
         })
     }
 
-    /// Forgets the keys that were heard `lifetime_ms` ago.
-    ///
-    /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a table
-    /// that is half full judges those by the time in their batches as well.
+    /// Forgets the keys that have lived for `lifetime_ms`.
     pub(in crate::log) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
-        let is_old = |time: TimestampMs| now.0.saturating_sub(time.0) >= lifetime_ms;
-        let half = count_max.min(KEYS_PER_LOG_MAX) / 2;
-        while self.entries.front().is_some_and(|oldest| {
-            let was_written_long_ago = oldest.is_dated && is_old(oldest.timestamp);
-            is_old(oldest.heard) || (self.count() > half && !oldest.is_own && was_written_long_ago)
-        }) {
-            self.remove_oldest();
-        }
-        if self.count() < self.entries.capacity() / 3 {
-            self.entries.shrink_to_fit();
-        }
+        let is_old = |(index, entry): &(usize, Entry)| {
+            now.0.saturating_sub(self.birth(*index, entry, count_max).0) >= lifetime_ms
+        };
+        let old = self.entries.iter_from(0).enumerate().take_while(is_old).count();
+        (0..old).for_each(|_| self.remove_oldest());
     }
 
     fn remove_oldest(&mut self) {
-        let Some(oldest) = self.entries.pop_front() else { return };
-        if self.positions.get(&oldest.id) == Some(&self.removed) {
-            self.positions.remove(&oldest.id);
-            self.listing.remove(oldest.id);
+        if let Some(id) = self.entries.pop().filter(|id| !self.knows(*id)) {
+            self.listing.remove(id);
         }
-        self.removed += 1;
+        self.undated = self.undated.min(self.count());
     }
 }

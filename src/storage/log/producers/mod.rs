@@ -11,6 +11,7 @@
 
 mod fencing;
 mod key_index;
+mod key_queue;
 mod keys;
 mod packed;
 mod snapshot;

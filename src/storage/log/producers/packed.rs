@@ -4,17 +4,32 @@
 use super::{Producer, Seen};
 use crate::types::{Offset, ProducerEpoch, Sequence, TimestampMs};
 
+/// Appends one field.
+pub(super) fn put_near(out: &mut Vec<u8>, value: i64, near: i64) {
+    let difference = value.wrapping_sub(near);
+    let mut rest = ((difference << 1) ^ (difference >> 63)).cast_unsigned();
+    while rest >= 0x80 {
+        out.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    out.push(rest as u8);
+}
+
+/// Reads what [`put_near`] wrote.
+pub(super) fn take_near(bytes: &mut std::slice::Iter<'_, u8>, near: i64) -> i64 {
+    let mut value = 0;
+    for (place, byte) in bytes.enumerate() {
+        value |= u64::from(byte & 0x7f) << (7 * place);
+        if *byte < 0x80 {
+            break;
+        }
+    }
+    near.wrapping_add((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
+}
+
 /// Appends the producer to `out`.
 pub(super) fn pack(producer: &Producer, out: &mut Vec<u8>) {
-    let mut put = |value: i64, near: i64| {
-        let difference = value.wrapping_sub(near);
-        let mut rest = ((difference << 1) ^ (difference >> 63)).cast_unsigned();
-        while rest >= 0x80 {
-            out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        out.push(rest as u8);
-    };
+    let mut put = |value: i64, near: i64| put_near(out, value, near);
     let Producer {
         epoch,
         coordinator_epoch,
@@ -51,16 +66,7 @@ pub(super) fn pack(producer: &Producer, out: &mut Vec<u8>) {
 /// Reads what [`pack`] wrote.
 pub(super) fn unpack(bytes: &[u8]) -> Producer {
     let mut bytes = bytes.iter();
-    let mut take = |near: i64| {
-        let mut value = 0;
-        for (place, byte) in bytes.by_ref().enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * place);
-            if *byte < 0x80 {
-                break;
-            }
-        }
-        near.wrapping_add((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
-    };
+    let mut take = |near: i64| take_near(&mut bytes, near);
     let heard = take(0);
     let timestamp = take(heard);
     let (mut sequence, mut offset) = (0, 0);

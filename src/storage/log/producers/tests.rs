@@ -387,6 +387,40 @@ fn a_keys_age_is_that_of_its_write_in_any_copy_of_the_state() {
 }
 
 #[test]
+fn a_full_table_has_room_once_the_key_that_it_names_has_expired() {
+    let after = |ms| TimestampMs(NOW.0 + ms);
+    for (is_own, count_max, age_ms) in [(true, 10, 20), (true, 7, 17), (false, 7, 20)] {
+        let mut producers = Producers::default();
+        for number in 0..10 {
+            producers.apply(&header(KEY + number, 0, DIGEST, 1, number), None, after(number));
+            if is_own {
+                producers.keys.claim_newest();
+            }
+        }
+        assert_eq!(i64::from(producers.keys.blocking_age_ms(after(20), count_max)), age_ms);
+        for (late_ms, is_full) in [(-1, true), (0, false)] {
+            producers.keys.expire(after(20 + 100 - age_ms + late_ms), 100, count_max);
+            assert_eq!(producers.keys.is_full(count_max), is_full);
+        }
+    }
+}
+
+#[test]
+fn partitions_share_the_rows_of_the_index() {
+    let index = std::sync::Arc::<KeyIndex>::default();
+    let mut tables = Vec::from_iter([0, 31, 32, 100_000].map(|partition| {
+        let mut producers = Producers::default();
+        producers.keys.list_in(&index, crate::types::PartitionIndex(partition));
+        apply(&mut producers, &header(KEY, 0, DIGEST, 1, 0));
+        producers
+    }));
+    assert_eq!(index.partitions(ProducerId(KEY)), [0, 31, 32, 100_000]);
+    assert_eq!(index.bytes(), 3 * Keys::INDEX_BYTES_EACH);
+    tables.remove(0);
+    assert_eq!(index.partitions(ProducerId(KEY)), [31, 32, 100_000]);
+}
+
+#[test]
 fn the_index_has_the_keys_of_the_tables_in_use() {
     let (index, mut producers) = (std::sync::Arc::<KeyIndex>::default(), Producers::default());
     let listed = || [KEY, KEY + 1].map(|id| index.partitions(ProducerId(id)));

@@ -44,5 +44,5 @@ fn failure(rejection: Rejection) -> ProduceFailure {
             (ErrorCode::NotEnoughReplicas, format!("validation needs the schema registry: {cause}"))
         }
     };
-    ProduceFailure { code, message: Some(message), records }
+    ProduceFailure { message: Some(message), records, ..code.into() }
 }

@@ -31,7 +31,7 @@ pub(super) struct Verified {
 }
 
 fn failure(code: ErrorCode, message: impl Into<String>) -> ProduceFailure {
-    ProduceFailure { code, message: Some(message.into()), records: Vec::new() }
+    ProduceFailure { message: Some(message.into()), ..code.into() }
 }
 
 impl Verified {

@@ -1,0 +1,285 @@
+//! A log's idempotency keys in about 30 bytes each: a queue that is also searched by id.
+//!
+//! A request leaves a key in every partition that it writes to, so their size decides how many
+//! requests a node can remember. Each entry links to the previous one with the same hash. A chain
+//! ends where it leaves the queue, so removing the oldest entry needs no change to the chains.
+
+use super::packed::{put_near, take_near};
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use std::collections::VecDeque;
+use std::hash::{BuildHasher as _, RandomState};
+
+const BLOCK_ENTRIES: usize = u64::BITS as usize;
+
+/// The average length of a chain stays between 1 and this.
+const CHAIN_LENGTH_MAX: usize = 4;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) id: ProducerId,
+    pub(super) epoch: ProducerEpoch,
+    pub(super) sequence: Sequence,
+    pub(super) first_offset: Offset,
+    pub(super) last_offset_delta: i32,
+    /// When a node wrote it, unless compaction has hidden that.
+    pub(super) timestamp: TimestampMs,
+    /// By our clock. Much later than the write, if it was replayed or copied late.
+    pub(super) heard: TimestampMs,
+    /// This replica appended it as leader, so `heard` is exact.
+    pub(super) is_own: bool,
+}
+
+/// The fields of an entry that are random, and its link.
+#[derive(Debug, Clone, Copy)]
+struct Slot {
+    id: ProducerId,
+    sequence: Sequence,
+    /// The distance to the previous entry of its chain, or 0 if there is none.
+    back: u32,
+}
+
+/// The other fields of an entry, which are packed as differences from those of the previous one.
+type Row = [i64; 5];
+
+#[derive(Debug, Clone, Default)]
+struct Block {
+    slots: Vec<Slot>,
+    rows: Vec<u8>,
+    /// Has a bit for each entry's `is_own`.
+    own: u64,
+}
+
+impl Block {
+    fn entries(&self) -> impl Iterator<Item = Entry> {
+        let mut bytes = self.rows.iter();
+        let mut row = Row::default();
+        self.slots.iter().enumerate().map(move |(index, slot)| {
+            row = row.map(|near| take_near(&mut bytes, near));
+            let [epoch, first_offset, last_offset_delta, timestamp, heard] = row;
+            Entry {
+                id: slot.id,
+                epoch: ProducerEpoch(epoch as i16),
+                sequence: slot.sequence,
+                first_offset: Offset(first_offset),
+                last_offset_delta: last_offset_delta as i32,
+                timestamp: TimestampMs(timestamp),
+                heard: TimestampMs(heard),
+                is_own: (self.own >> index) & 1 == 1,
+            }
+        })
+    }
+
+    /// Returns the entry's row, which is `previous` for the next one.
+    fn pack(&mut self, entry: &Entry, previous: Row) -> Row {
+        let row = [
+            entry.epoch.0.into(),
+            entry.first_offset.0,
+            entry.last_offset_delta.into(),
+            entry.timestamp.0,
+            entry.heard.0,
+        ];
+        for (value, near) in row.into_iter().zip(previous) {
+            put_near(&mut self.rows, value, near);
+        }
+        row
+    }
+}
+
+/// A position counts from the first entry since the queue was last empty.
+#[derive(Debug, Clone, Default)]
+pub(super) struct KeyQueue {
+    blocks: VecDeque<Block>,
+    start: usize,
+    end: usize,
+    newest_row: Row,
+    /// For each hash, the position after its newest entry.
+    chains: Vec<usize>,
+    /// Keyed, because a Kafka client can choose its ids.
+    hasher: RandomState,
+}
+
+impl KeyQueue {
+    pub(super) fn len(&self) -> usize {
+        self.end - self.start
+    }
+
+    fn block_index(&self, position: usize) -> usize {
+        position / BLOCK_ENTRIES - self.start / BLOCK_ENTRIES
+    }
+
+    fn slot(&self, position: usize) -> Slot {
+        self.blocks[self.block_index(position)].slots[position % BLOCK_ENTRIES]
+    }
+
+    fn chain_of(&self, id: ProducerId) -> usize {
+        self.hasher.hash_one(id) as usize % self.chains.len().max(1)
+    }
+
+    /// The index of the newest entry with this id. The oldest of all has index 0.
+    pub(super) fn find(&self, id: ProducerId) -> Option<usize> {
+        let mut position = self.chains.get(self.chain_of(id))?.checked_sub(1)?;
+        while position >= self.start {
+            match self.slot(position) {
+                slot if slot.id == id => return Some(position - self.start),
+                Slot { back: 0, .. } => break,
+                slot => position -= slot.back as usize,
+            }
+        }
+        None
+    }
+
+    /// The entries from `index` on, oldest first.
+    pub(super) fn iter_from(&self, index: usize) -> impl Iterator<Item = Entry> {
+        let position = self.start + index;
+        let blocks = self.blocks.iter().skip(self.block_index(position));
+        blocks.flat_map(Block::entries).skip(position % BLOCK_ENTRIES)
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = ProducerId> {
+        (self.start..self.end).map(|position| self.slot(position).id)
+    }
+
+    pub(super) fn push(&mut self, entry: &Entry) {
+        if self.len() >= self.chains.len() * CHAIN_LENGTH_MAX {
+            self.rebuild_chains();
+        }
+        let index = self.end % BLOCK_ENTRIES;
+        if index == 0 {
+            self.blocks.push_back(Block::default());
+            self.newest_row = Row::default();
+        }
+        let block = self.blocks.back_mut().expect("invariant: the end is within a block");
+        block.slots.push(Slot { id: entry.id, sequence: entry.sequence, back: 0 });
+        block.own |= u64::from(entry.is_own) << index;
+        self.newest_row = block.pack(entry, self.newest_row);
+        if index + 1 == BLOCK_ENTRIES {
+            block.rows.shrink_to_fit();
+        }
+        self.link(self.end);
+        self.end += 1;
+    }
+
+    /// Makes an entry the newest of its chain.
+    fn link(&mut self, position: usize) {
+        let chain = self.chain_of(self.slot(position).id);
+        let previous_end = std::mem::replace(&mut self.chains[chain], position + 1);
+        let back = if previous_end > self.start { position + 1 - previous_end } else { 0 };
+        let block = self.block_index(position);
+        self.blocks[block].slots[position % BLOCK_ENTRIES].back = back as u32;
+    }
+
+    fn rebuild_chains(&mut self) {
+        self.chains = vec![0; self.len() / 2 + 1];
+        (self.start..self.end).for_each(|position| self.link(position));
+    }
+
+    /// Removes the oldest entry, and returns its id.
+    pub(super) fn pop(&mut self) -> Option<ProducerId> {
+        let id = self.ids().next()?;
+        self.start += 1;
+        if self.start == self.end {
+            *self = Self::default();
+        } else if self.start.is_multiple_of(BLOCK_ENTRIES) {
+            self.blocks.pop_front();
+            if self.len() < self.chains.len() {
+                self.rebuild_chains();
+                self.blocks.shrink_to_fit();
+            }
+        }
+        Some(id)
+    }
+
+    pub(super) fn claim_newest(&mut self) {
+        if let Some(block) = self.blocks.back_mut() {
+            block.own |= 1 << (block.slots.len() - 1);
+        }
+    }
+
+    /// Sets the timestamp of the `count` newest entries.
+    pub(super) fn redate(&mut self, count: usize, timestamp: TimestampMs) {
+        let first = self.end - count;
+        let mut kept = first % BLOCK_ENTRIES;
+        for index in self.block_index(first)..self.blocks.len() {
+            let block = &mut self.blocks[index];
+            let mut entries = Vec::from_iter(block.entries());
+            entries[std::mem::take(&mut kept)..].iter_mut().for_each(|entry| {
+                entry.timestamp = timestamp;
+            });
+            block.rows.clear();
+            self.newest_row =
+                entries.iter().fold(Row::default(), |previous, entry| block.pack(entry, previous));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Keys;
+    use super::*;
+    use crate::env::rng::Seeded;
+
+    fn entry(random: &mut Seeded, id: i64, number: i64) -> Entry {
+        let now = 1_800_000_000_000 + 50 * number;
+        Entry {
+            id: ProducerId(id),
+            epoch: ProducerEpoch(random.below(1 << 15) as i16),
+            sequence: Sequence(random.below(1 << 31) as i32),
+            first_offset: Offset(7 * number),
+            last_offset_delta: random.below(12) as i32,
+            timestamp: TimestampMs(now - random.below(20) as i64),
+            heard: TimestampMs(now),
+            is_own: random.below(2) == 0,
+        }
+    }
+
+    #[test]
+    fn it_behaves_like_a_plain_queue() {
+        for seed in 0..20 {
+            let mut random = Seeded::new(seed);
+            let (mut queue, mut model) = (KeyQueue::default(), VecDeque::<Entry>::new());
+            for step in 0..3_000 {
+                let id = random.below(500) as i64;
+                // The queue grows and drains in turns.
+                let pushes = if step / 500 % 2 == 0 { 16 } else { 4 };
+                match random.below(22) {
+                    draw if draw < pushes => {
+                        model.push_back(entry(&mut random, id, step));
+                        queue.push(&model[model.len() - 1]);
+                    }
+                    20 => {
+                        queue.claim_newest();
+                        model.iter_mut().rev().take(1).for_each(|entry| entry.is_own = true);
+                    }
+                    21 => {
+                        let count = random.below(model.len() as u64 + 1) as usize;
+                        let time = TimestampMs([i64::MIN, -1, i64::MAX][id as usize % 3]);
+                        queue.redate(count, time);
+                        model.iter_mut().rev().take(count).for_each(|entry| entry.timestamp = time);
+                    }
+                    _ => assert_eq!(queue.pop(), model.pop_front().map(|entry| entry.id)),
+                }
+                let found = model.iter().rposition(|entry| entry.id.0 == id);
+                assert_eq!((queue.len(), queue.find(ProducerId(id))), (model.len(), found));
+                let from = found.unwrap_or(0);
+                assert!(queue.iter_from(from).eq(model.range(from..).copied()), "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_takes_no_more_than_it_is_charged() {
+        let (mut random, mut queue) = (Seeded::new(1), KeyQueue::default());
+        for number in 1..=20_000 {
+            queue.push(&entry(&mut random, number, number));
+            if number % 1_000 == 0 {
+                let heap = |block: &Block| {
+                    block.slots.capacity() * size_of::<Slot>() + block.rows.capacity()
+                };
+                let bytes = queue.blocks.iter().map(heap).sum::<usize>()
+                    + queue.blocks.capacity() * size_of::<Block>()
+                    + size_of_val(&*queue.chains);
+                assert!(bytes <= queue.len() * Keys::BYTES_EACH, "{bytes} for {number}");
+            }
+        }
+    }
+}
