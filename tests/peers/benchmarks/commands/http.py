@@ -3,9 +3,13 @@
   writes    Each connection has one write of 1 KiB records in flight, with acks=all, to one partition of one node. The
             same client speaks Kafka's protocol for the comparison, without a producer id.
   streams   The node's resident memory with many open streams, each of which gets ten records.
+
+With --baseline, each row is also measured with that binary, in turns.
 """
 
+import contextlib
 import functools
+import itertools
 import socket
 
 from .. import clients, options
@@ -14,9 +18,12 @@ from ..meter import Meter, memory_mb
 from ..report import Outcome, against_first
 from ..session import Session
 
-WITH_HTTP = functools.partial(Purlin, has_http=True)
 #: The values of the client's -protocol, by their titles.
 ROUTES = {"Kafka port": "kafka", "HTTP port": "v1", "with Idempotency-Key": "keyed", "Confluent's v2": "v2"}
+
+
+def start(session: Session, build: str) -> Purlin:
+    return session.start(functools.partial(Purlin, binary=session.binaries[build], title=build, has_http=True))
 
 
 def trial(session: Session, cluster: Purlin, protocol: str, flags: list[str]) -> Outcome:
@@ -33,13 +40,17 @@ def trial(session: Session, cluster: Purlin, protocol: str, flags: list[str]) ->
 def writes(session: Session) -> None:
     given = session.given
     session.need_disk((given.time + 1) * 1e9)
-    cluster = session.start(WITH_HTTP)
+    own, *baselines = (start(session, build) for build in session.builds)
     for title, flags, routes in (
         (f"Single records, {given.connections} connections", [f"-connections={given.connections}"], list(ROUTES)),
         (f"Batches of {given.batch}, 8 connections", ["-connections=8", f"-records={given.batch}"], list(ROUTES)[:2]),
     ):
-        trials = {route: functools.partial(trial, session, cluster, ROUTES[route], flags) for route in routes}
-        session.compare(title, trials, against_first(trials))
+        trials = {route: functools.partial(trial, session, own, ROUTES[route], flags) for route in routes}
+        pairs = against_first(trials)
+        for baseline, route in itertools.product(baselines, routes[1:]):
+            trials[f"{route}, baseline"] = functools.partial(trial, session, baseline, ROUTES[route], flags)
+            pairs.append((route, f"{route}, baseline"))
+        session.compare(title, trials, pairs)
 
 
 def read_until(stream: socket.socket, wanted: bytes) -> None:
@@ -50,14 +61,13 @@ def read_until(stream: socket.socket, wanted: bytes) -> None:
         seen += more
 
 
-def streams(session: Session) -> None:
+def stream_memory(session: Session, cluster: Purlin, stack: contextlib.ExitStack) -> Outcome:
     def send(request: str, wanted: bytes) -> socket.socket:
-        connection = session.stack.enter_context(socket.create_connection(("127.0.0.1", port_of(address)), 300))
+        connection = stack.enter_context(socket.create_connection(("127.0.0.1", port_of(address)), 300))
         connection.sendall(request.encode())
         read_until(connection, wanted)
         return connection
 
-    cluster = session.start(WITH_HTTP)
     cluster.create("streams", 6)
     address = cluster.nodes[0].http
     head = f"/v1/topics/streams/records HTTP/1.1\r\nHost: {address}\r\n"
@@ -67,12 +77,20 @@ def streams(session: Session) -> None:
         send(f"POST {head}Content-Length: 1024\r\n\r\n{f'record {number}':>1024}", b"offsets")
         for stream in opened:
             read_until(stream, b"record %d" % number)
-    session.report.figures(f"{len(opened):,} open streams", {"Purlin": {"MB before": before_mb, "MB with them": memory_mb(cluster.pids, "VmRSS")}})
+    return {"MB before": before_mb, "MB with them": memory_mb(cluster.pids, "VmRSS")}
+
+
+def streams(session: Session) -> None:
+    figures = {}
+    for build in session.builds:
+        with contextlib.ExitStack() as stack:
+            figures[build] = stream_memory(session, start(session, build), stack)
+    session.report.figures(f"{session.given.streams:,} open streams", figures)
 
 
 COMMAND = options.Command(
     {"writes": writes, "streams": streams},
     [options.repeat(3), options.time(2), options.whole("--connections", 64, "the connections that write single records"),
-     options.whole("--batch", 512, "the records of a batch"), options.whole("--streams", 5000, "the open streams")],
+     options.whole("--batch", 512, "the records of a batch"), options.whole("--streams", 5000, "the open streams"), options.BASELINE],
     smoke=["--repeat 1 --time 0.05 --connections 2 --batch 2 --streams 3"],
 )
