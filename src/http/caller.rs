@@ -34,6 +34,10 @@ impl Caller {
         self.login.session.address
     }
 
+    pub(crate) fn login(&self) -> &Login {
+        &self.login
+    }
+
     pub(crate) fn identity(&self) -> &access::Session {
         &self.login.session
     }

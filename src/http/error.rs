@@ -187,14 +187,18 @@ impl Error {
 
     fn members_as(self, media_type: &'static str) -> Response {
         let is_retriable = self.is_retriable();
-        let Details { status, retry_after, members, .. } = *self.0;
+        let Details { status, code, retry_after, members, .. } = *self.0;
         let mut response = respond(status, media_type, Value::Object(members).to_string());
         if is_retriable || status == StatusCode::REQUEST_TIMEOUT {
             let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
             response.headers_mut().insert(header::RETRY_AFTER, seconds.max(1).into());
         }
         if status == StatusCode::UNAUTHORIZED {
-            let challenge = HeaderValue::from_static(LoginError::CHALLENGE);
+            // A browser would respond to `Basic` by asking its user for a password.
+            let challenge = HeaderValue::from_static(match code {
+                crate::tickets::BAD_TICKET => "Ticket realm=\"purlin\"",
+                _ => LoginError::CHALLENGE,
+            });
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         }
         response

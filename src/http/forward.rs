@@ -155,7 +155,7 @@ async fn respond(
         routes::ErrorForm::of(&request),
         Arrival { is_tls: scheme == "https", is_forwarded: true },
     );
-    let route = routes::find(request.method(), request.uri().path())?;
+    let route = routes::find_forwarded(request.method(), request.uri().path())?;
     let result = tokio::select! {
         result = route.call(request, caller, arrival) => result,
         // The client has left.

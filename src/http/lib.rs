@@ -37,6 +37,7 @@ mod response;
 mod routes;
 mod session;
 mod states;
+mod tickets;
 
 pub use body::{BODY_BYTES_MAX, BodyStream};
 pub use call::Call;

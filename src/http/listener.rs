@@ -5,7 +5,7 @@ use crate::memory::STALL;
 use crate::origin::{self, Page};
 use crate::port::DRAIN_MAX;
 use crate::routes::{self, ErrorForm, Route};
-use crate::{Caller, Error, Port, Response};
+use crate::{Caller, Error, Port, Response, tickets};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use futures::FutureExt as _;
@@ -124,9 +124,19 @@ impl Listener {
             return Err(Error::busy("this node has too many HTTP connections"));
         }
         let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-        let caller = self
-            .authenticate(authorization.as_ref().map(HeaderValue::as_bytes), peer, page)
-            .await?;
+        let caller = match tickets::offered(request.uri()).filter(|_| route.label() == "read") {
+            // As with a token, no browser adds it by itself, so any allowed page may use it.
+            Some(ticket) => {
+                let (caller, scope) =
+                    Box::pin(tickets::spend(&self.port, &self.guard, peer, ticket)).await?;
+                request.extensions_mut().insert(scope);
+                caller
+            }
+            None => {
+                let header = authorization.as_ref().map(HeaderValue::as_bytes);
+                self.authenticate(header, peer, page).await?
+            }
+        };
         if !self.port.host().is_upgraded() {
             let next = "Upgrade every node, then run `purlin cluster upgrade finalize`.";
             return Err(Error::unavailable("the cluster's upgrade is not finalized").next(next));

@@ -4,7 +4,7 @@ use crate::call::Arrival;
 use crate::confluent::consumers;
 use crate::confluent::produce;
 use crate::read::{EVENT_STREAM, wants_events};
-use crate::{Call, Caller, Error, Response, json, respond};
+use crate::{Call, Caller, Error, Response, json, respond, tickets};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use futures::future::BoxFuture;
@@ -38,6 +38,7 @@ static ROUTES: &[Route] = routes! {
 
     // Reads.
     GET "/v1/topics/*/records" "read" => crate::read::get,
+    POST "/v1/topics/*/tickets" "ticket" => tickets::issue,
 
     // Queues.
     POST "/v1/queues/*/receive" "receive" => crate::queues::receive,
@@ -79,6 +80,13 @@ static ROUTES: &[Route] = routes! {
     POST "/consumers/*/instances/*/positions" "v2_consumer" => consumers::serve,
     POST "/consumers/*/instances/*/positions/beginning" "v2_consumer" => consumers::serve,
     POST "/consumers/*/instances/*/positions/end" "v2_consumer" => consumers::serve,
+};
+
+static REDEEM: Route = Route {
+    method: "POST",
+    pattern: tickets::REDEEM_PATH,
+    label: "ticket",
+    handler: |call| Box::pin(tickets::redeem_for_node(call)),
 };
 
 fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
@@ -123,6 +131,11 @@ impl Route {
 
 pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
     ROUTES.iter().find(|route| route.method == routed(method) && route.matches(path))
+}
+
+/// As [`find`], with the route that only other nodes may use.
+pub(crate) fn find_forwarded(method: &Method, path: &str) -> Option<&'static Route> {
+    find(method, path).or_else(|| REDEEM.matches(path).then_some(&REDEEM))
 }
 
 /// `HEAD` is served as `GET`, and the server leaves out the body.

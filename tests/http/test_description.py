@@ -27,7 +27,7 @@ def test_schemathesis_finds_no_fault(single, name, tmp_path, has_topic, examples
          "--suppress-health-check", "too_slow", "--no-color"],
         cwd=tmp_path, capture_output=True, text=True, timeout=900,
     )
-    assert done.returncode == 0 and re.search(r"Tested: 5\b", done.stdout), done.stdout + done.stderr
+    assert done.returncode == 0 and re.search(r"Tested: 6\b", done.stdout), done.stdout + done.stderr
 
 
 def test_the_description_lists_the_parameters_that_each_route_takes(single):

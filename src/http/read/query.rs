@@ -4,6 +4,7 @@ use super::cursor::{Cursor, PARTITIONS_MAX};
 use super::last::find_last;
 use super::start::{find_available_places, find_places, find_topic};
 use super::{Place, Position, Reader, Renderer, Wait, wants_events};
+use crate::tickets::Scope;
 use crate::{Call, Caller, Error, Session};
 use axum::http::StatusCode;
 use futures::FutureExt as _;
@@ -57,8 +58,16 @@ fn check_count(topic: &str, count: usize) -> Result<(), Error> {
 
 impl Query {
     pub(super) fn parse(call: &Call) -> Result<Self, Error> {
-        let params =
-            call.params(&["offset", "after", "partition", "key", "decode", "limit", "wait"])?;
+        let params = call.params(&[
+            "offset",
+            "after",
+            "partition",
+            "key",
+            "decode",
+            "limit",
+            "wait",
+            "ticket",
+        ])?;
         let resumed = call.header("last-event-id");
         let resumed = resumed.filter(|id| !id.is_empty() && wants_events(call.headers()));
         let start = match (resumed, params.text("after")?, params.text("offset")?) {
@@ -80,12 +89,13 @@ impl Query {
         partitions.sort_unstable();
         partitions.dedup();
         check_count(call.name(0), partitions.len())?;
+        let Scope { topic, key, decodes } = Scope::of(call, &params)?;
         Ok(Self {
-            topic: call.name(0).into(),
+            topic: topic.into(),
             start,
             partitions,
-            key: params.bytes("key")?.map(<[u8]>::to_vec),
-            decodes: params.flag("decode")?,
+            key,
+            decodes,
             limit: params.number("limit", 1..=LIMIT_MAX)?,
             wait: params.has("wait").then_some(params.wait()?),
         })

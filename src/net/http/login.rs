@@ -3,9 +3,10 @@
 use super::{Peer, Tls};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::metrics;
-use crate::security::access::{Principal, Rules, ScramMechanism, Session, audit};
+use crate::security::access::{Principal, Rules, ScramMechanism, Session, TokenGroups, audit};
 use crate::security::login::{BasicLogins, BasicRefusal, Rejection, TokenValidator};
 use crate::security::tls::{Acceptor, MappingRules, Secret};
+use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -46,7 +47,27 @@ enum Validity {
     Password(Arc<Rules>),
 }
 
+/// A verified login in a form that another node can take over. Only nodes may see or state one.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Voucher {
+    user: String,
+    groups: TokenGroups,
+    end_ms: Option<i64>,
+    password_digest: Option<Vec<u8>>,
+}
+
 impl Login {
+    pub fn to_voucher(&self) -> Voucher {
+        let user = self.session.principal.name();
+        let (end_ms, password_digest) = match &self.validity {
+            Validity::Unlimited => (None, None),
+            Validity::Until(end_ms) => (Some(*end_ms), None),
+            Validity::Password(rules) => (None, Some(rules.password_digest(user))),
+        };
+        let groups = self.session.groups.clone();
+        Voucher { user: user.to_owned(), groups, end_ms, password_digest }
+    }
+
     /// A login that another node has verified, and goes on checking.
     pub fn delegated(session: Session) -> Self {
         Self { session, validity: Validity::Unlimited }
@@ -68,7 +89,7 @@ impl Login {
                 ScramMechanism::ALL.into_iter().all(is_same)
             }
         };
-        if holds { Ok(()) } else { Err(unauthenticated("the login has expired, or was revoked")) }
+        if holds { Ok(()) } else { Err(ended()) }
     }
 }
 
@@ -90,6 +111,10 @@ pub struct Guard {
 
 fn unauthenticated(cause: &str) -> LoginError {
     LoginError::Unauthenticated(cause.to_owned())
+}
+
+fn ended() -> LoginError {
+    unauthenticated("the login has expired, or was revoked")
 }
 
 impl Guard {
@@ -127,6 +152,25 @@ impl Guard {
             None if self.needs_login => Err(unauthenticated(&self.advice())),
             None => Ok(self.login(Principal::anonymous(), peer.ip(), Validity::Unlimited)),
         }
+    }
+
+    /// Continues the voucher's login for a client at `address`. It ends when the original would.
+    pub fn honour(
+        &self,
+        rules: CurrentRules<'_>,
+        address: IpAddr,
+        Voucher { user, groups, end_ms, password_digest }: Voucher,
+    ) -> Result<Login, LoginError> {
+        let validity = match password_digest {
+            Some(digest) => match rules().ok_or(LoginError::Starting)? {
+                rules if rules.password_digest(&user) == digest => Validity::Password(rules),
+                _ => return Err(ended()),
+            },
+            None => end_ms.map_or(Validity::Unlimited, Validity::Until),
+        };
+        let mut login = self.login(Principal::user(&user), address, validity);
+        login.session.groups = groups;
+        login.check(rules).map(|()| login)
     }
 
     fn login(&self, principal: Principal, address: IpAddr, validity: Validity) -> Login {

@@ -17,7 +17,7 @@ mod tests;
 mod unread;
 
 pub use delivery::Delivery;
-pub use login::{CurrentRules, Guard, Login, LoginError};
+pub use login::{CurrentRules, Guard, Login, LoginError, Voucher};
 pub use stray::NoLength;
 
 use crate::env::platform;

@@ -5,6 +5,7 @@ use super::{
     Rate, ScramCredential, ScramMechanism,
 };
 use crate::types::version::Feature;
+use aws_lc_rs::digest;
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -143,6 +144,15 @@ impl Rules {
         &self,
     ) -> impl ExactSizeIterator<Item = (&str, ScramMechanism, &ScramCredential)> {
         self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
+    }
+
+    /// Changes with the user's credentials, and does not reveal them.
+    pub fn password_digest(&self, user: &str) -> Vec<u8> {
+        let mut context = digest::Context::new(&digest::SHA256);
+        for credential in ScramMechanism::ALL.iter().filter_map(|it| self.credential(user, *it)) {
+            context.update(&credential.stored_key);
+        }
+        context.finish().as_ref().to_vec()
     }
 
     /// Set together with the first password.

@@ -1,0 +1,183 @@
+//! Tickets: a login for one read, which fits in a URL because `EventSource` can send no header.
+//!
+//! ```text
+//! ticket = the issuing node | its number there | a secret
+//! ```
+//!
+//! Invariants:
+//! - Only the issuing node knows a ticket, in its memory. Others have it redeem the ticket, so it works once.
+//! - No error or log line quotes a ticket.
+
+mod book;
+
+use crate::call::Arrival;
+use crate::{Call, Caller, Error, Params, Port, Response, json};
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, Uri};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use book::{Book, LIFETIME, Secret};
+use bytes::Bytes;
+use purlin_base::env::sync::Mutex;
+use purlin_base::metrics;
+use purlin_base::types::NodeId;
+use purlin_net::http::{Guard, Login, LoginError, Peer, Voucher};
+use purlin_security::security::access::{self, Operation, Principal, Resource, audit};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// The code of the error for a ticket that does not work.
+pub(crate) const BAD_TICKET: &str = "bad_ticket";
+
+/// The route at which another node has a ticket redeemed. Clients cannot reach it.
+pub(crate) const REDEEM_PATH: &str = "/tickets/redeem";
+
+const REDEEM_MAX: Duration = Duration::from_secs(5);
+
+/// The read that a ticket allows. It is an extension of the request that has spent the ticket.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Scope {
+    pub(crate) topic: String,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) decodes: bool,
+}
+
+impl Scope {
+    pub(crate) fn of(call: &Call, params: &Params) -> Result<Self, Error> {
+        let topic = call.name(0).to_owned();
+        match call.head().extensions.get::<Self>() {
+            None => {
+                let key = params.bytes("key")?.map(<[u8]>::to_vec);
+                Ok(Self { topic, key, decodes: params.flag("decode")? })
+            }
+            Some(fixed) if fixed.topic != topic => {
+                Err(Error::forbidden("this ticket is for another topic")
+                    .next("Get a ticket for this topic."))
+            }
+            Some(_) if params.has("key") || params.has("decode") => {
+                Err(Error::bad_request("the ticket decides key and decode")
+                    .next("Give these parameters when you get the ticket."))
+            }
+            Some(fixed) => Ok(fixed.clone()),
+        }
+    }
+}
+
+/// What a ticket stands for.
+type Grant = (Voucher, Scope);
+
+/// It has no `Debug`, so that it cannot reach a log.
+struct Ticket {
+    node: NodeId,
+    number: u64,
+    secret: Secret,
+}
+
+impl Ticket {
+    fn text(&self) -> String {
+        let parts = [&self.node.0.to_be_bytes()[..], &self.number.to_be_bytes(), &self.secret];
+        URL_SAFE_NO_PAD.encode(parts.concat())
+    }
+
+    fn parse(text: &[u8]) -> Option<Self> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let (node, rest) = bytes.split_first_chunk()?;
+        let (number, secret) = rest.split_first_chunk()?;
+        Some(Self {
+            node: NodeId(i32::from_be_bytes(*node)),
+            number: u64::from_be_bytes(*number),
+            secret: secret.try_into().ok()?,
+        })
+    }
+
+    fn redeem_here(&self, port: &Port) -> Option<Bytes> {
+        port.state::<Issued>().0.lock().redeem(Instant::now(), self.number, &self.secret)
+    }
+
+    /// The grant, from the node that has issued the ticket.
+    async fn redeem(&self, bearer: Caller) -> Result<Option<Bytes>, Error> {
+        if self.node == bearer.port().host().node_id() {
+            return Ok(self.redeem_here(bearer.port()));
+        }
+        let (mut head, ()) = Request::new(()).into_parts();
+        (head.method, head.uri) = (Method::POST, Uri::from_static(REDEEM_PATH));
+        let arrival = Arrival { is_tls: false, is_forwarded: false };
+        let call = Call::new(head, Body::empty(), Vec::new(), bearer, arrival);
+        let asked = timeout(REDEEM_MAX, call.forward(self.node, self.text().into())).await;
+        match asked.ok().and_then(Result::ok) {
+            Some(it) if it.status() == StatusCode::OK => {
+                Ok(to_bytes(it.into_body(), usize::MAX).await.ok())
+            }
+            Some(it) if it.status() == StatusCode::NOT_FOUND => Ok(None),
+            _ => Err(Error::unavailable("the node that has issued this ticket does not respond")
+                .next("Get a new ticket.")),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Issued(Mutex<Book>);
+
+/// `POST /v1/topics/T/tickets`
+pub(crate) fn issue(call: Call) -> impl Future<Output = Result<Response, Error>> {
+    std::future::ready(new_ticket(&call).map(|ticket| {
+        json(format!(r#"{{"ticket":"{}","expires_in":{}}}"#, ticket.text(), LIFETIME.as_secs()))
+    }))
+}
+
+fn new_ticket(call: &Call) -> Result<Ticket, Error> {
+    let (scope, caller) = (Scope::of(call, &call.params(&["key", "decode"])?)?, call.caller());
+    caller.require(Operation::Read, Resource::topic(&scope.topic))?;
+    let grant: Grant = (caller.login().to_voucher(), scope);
+    let grant = serde_json::to_vec(&grant).expect("invariant: a grant has no maps");
+    let mut secret = Secret::default();
+    aws_lc_rs::rand::fill(&mut secret)
+        .map_err(|_| Error::unavailable("this node has no random numbers"))?;
+    let (issued, grant) = (call.port().state::<Issued>(), grant.into_boxed_slice().into());
+    let number = issued.0.lock().issue(Instant::now(), caller.principal(), secret, grant);
+    let number = number.map_err(|wait| {
+        Error::busy("this user has too many unused tickets")
+            .next("Get a ticket only just before its read.")
+            .retry_after(wait)
+    })?;
+    Ok(Ticket { node: call.host().node_id(), number, secret })
+}
+
+/// Serves [`REDEEM_PATH`], whose body is the ticket.
+pub(crate) async fn redeem_for_node(call: Call) -> Result<Response, Error> {
+    let grant = Ticket::parse(&call.body().await?).and_then(|it| it.redeem_here(call.port()));
+    grant.map(json).ok_or_else(|| Error::not_found("there is no such ticket"))
+}
+
+/// The parameter `ticket` of a request.
+pub(crate) fn offered(uri: &Uri) -> Option<&str> {
+    uri.query()?.split('&').find_map(|pair| pair.strip_prefix("ticket="))
+}
+
+/// Spends a ticket. Its bearer then reads as the user who got it, from the bearer's own address.
+pub(crate) async fn spend(
+    port: &Arc<Port>,
+    guard: &Guard,
+    peer: &Peer,
+    text: &str,
+) -> Result<(Caller, Scope), Error> {
+    let refuse = |cause: &str| {
+        metrics::authentication_failed("ticket", "bad_credentials");
+        audit::login_failed(peer.ip(), guard.name, "ticket", None, cause);
+        Error::new(StatusCode::UNAUTHORIZED, BAD_TICKET, cause, "Get a new ticket for each read.")
+    };
+    let ticket = Ticket::parse(text.as_bytes()).ok_or_else(|| refuse("this is not a ticket"))?;
+    let bearer = access::Session::new(Principal::anonymous(), peer.ip(), guard.name.into());
+    let grant = ticket.redeem(Caller::new(Arc::clone(port), Login::delegated(bearer))).await?;
+    let (voucher, scope): Grant = grant
+        .and_then(|grant| serde_json::from_slice(&grant).ok())
+        .ok_or_else(|| refuse("the ticket is used, has expired, or is unknown"))?;
+    match guard.honour(&|| port.host().rules(), peer.ip(), voucher) {
+        Ok(login) => Ok((Caller::new(Arc::clone(port), login), scope)),
+        Err(LoginError::Unauthenticated(cause)) => Err(refuse(&cause)),
+        Err(error) => Err(error.into()),
+    }
+}
