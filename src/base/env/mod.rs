@@ -36,6 +36,7 @@ pub mod rng;
 pub mod running;
 pub mod shutdown;
 pub mod signals;
+pub mod socket;
 pub mod spawn;
 pub mod sync;
 pub mod turns;

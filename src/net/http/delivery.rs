@@ -8,7 +8,7 @@
 //! The peer's acknowledgement is not awaited: proxies reset a connection after a complete response,
 //! and such a response would never count.
 
-use super::kernel;
+use crate::env::socket;
 use crate::env::sync::Mutex;
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
@@ -118,8 +118,8 @@ impl Flushed {
             return false;
         }
         // In this order, so that bytes which leave just before a reset still count.
-        let is_broken = kernel::is_broken(self.socket);
-        let unsent_bytes = kernel::unsent_bytes(self.socket);
+        let is_broken = socket::is_broken(self.socket);
+        let unsent_bytes = socket::unsent_bytes(self.socket);
         if unsent_bytes == 0 {
             self.waiting.drain(..).for_each(Delivery::confirm);
         } else if is_broken {

@@ -6,7 +6,6 @@
 mod delivery;
 mod half_close;
 mod idle;
-mod kernel;
 mod login;
 mod open;
 mod stall;

@@ -2,7 +2,7 @@
 //!
 //! The kernel ends a blocked write only after many bytes have left, so those are watched too.
 
-use super::kernel;
+use crate::env::socket;
 use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -22,7 +22,7 @@ pub(super) struct Stall {
 
 impl Stall {
     pub(super) fn new(socket: RawFd) -> Self {
-        let unsent_bytes = kernel::unsent_bytes(socket);
+        let unsent_bytes = socket::unsent_bytes(socket);
         Self { socket, check: Box::pin(sleep(CHECK)), moved: Instant::now(), unsent_bytes }
     }
 
@@ -30,7 +30,7 @@ impl Stall {
     pub(super) fn poll_check(&mut self, context: &mut Context<'_>) -> Poll<Option<Duration>> {
         ready!(self.check.as_mut().poll(context));
         self.check.as_mut().reset(Instant::now() + CHECK);
-        let bytes = kernel::unsent_bytes(self.socket);
+        let bytes = socket::unsent_bytes(self.socket);
         if std::mem::replace(&mut self.unsent_bytes, bytes) == bytes {
             return Poll::Ready(Some(self.moved.elapsed()));
         }
