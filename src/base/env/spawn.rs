@@ -75,6 +75,16 @@ where
     spawn_boxed(task, future.boxed())
 }
 
+/// A task that ends with its owner.
+#[derive(Debug)]
+pub struct AbortOnDrop<T>(pub JoinHandle<Option<T>>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 /// Runs `future` as a task of another runtime, and waits for it.
 pub async fn run_on<T: Send + 'static>(
     runtime: &tokio::runtime::Handle,

@@ -14,6 +14,7 @@ pub use retry::{Backoff, Retry};
 
 use super::connection::{Connection, ConnectionOptions};
 use super::{Address, Error, Security, requests};
+use crate::env::spawn::{self, AbortOnDrop};
 use futures::future::BoxFuture;
 use purlin_base::protocol::messages::metadata::MetadataResponse;
 use purlin_base::protocol::{ErrorCode, Request};
@@ -341,7 +342,15 @@ impl Cluster {
             }
             (cell.clone(), address)
         };
-        cell.get_or_try_init(|| self.open(&address)).await.cloned()
+        if let Some(open) = cell.get() {
+            return Ok(open.clone());
+        }
+        // In a task, because other callers wait for this attempt. A consumer keeps its unfinished
+        // requests between calls, and does not poll them while its owner makes another request.
+        let cluster = self.shared();
+        let opening = async move { cell.get_or_try_init(|| cluster.open(&address)).await.cloned() };
+        let mut task = AbortOnDrop(spawn::spawn("client-connect", opening));
+        (&mut task.0).await.ok().flatten().unwrap_or(Err(Error::Closed))
     }
 
     /// An open connection to a broker, if there is one at this moment.

@@ -143,3 +143,15 @@ async fn a_removal_without_a_response_succeeds_once_the_node_is_unlisted() {
     let admin = crate::client::Admin::new(Cluster::connect(options).await.expect("connected"));
     admin.unregister(purlin_base::types::NodeId(2)).await.expect("removed");
 }
+
+#[tokio::test]
+async fn a_caller_that_pauses_while_it_connects_holds_up_no_other() {
+    let fake = Fake::start(USUAL, |_| Answer::Usual);
+    let cluster = super::cluster(&fake).await;
+    let node = *cluster.snapshot().brokers.keys().next().expect("there is a broker");
+    let mut paused = Box::pin(cluster.broker(node));
+    assert!(futures::poll!(&mut paused).is_pending());
+    let other = tokio::time::timeout(Duration::from_secs(20), cluster.broker(node)).await;
+    other.expect("it does not wait for the paused caller").expect("it connects");
+    paused.await.expect("it connects too");
+}

@@ -32,7 +32,8 @@ use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
 use super::{handover, membership};
 use crate::env::running::RunningInstant;
-use crate::env::{pulse, spawn};
+use crate::env::pulse;
+use crate::env::spawn::{self, AbortOnDrop};
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
     METADATA_QUORUM_LOOK_MS,
@@ -218,14 +219,6 @@ impl Shell {
             }
             tokio::time::sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
         }
-    }
-}
-
-struct AbortOnDrop(tokio::task::JoinHandle<Option<()>>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 
