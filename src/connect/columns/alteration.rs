@@ -6,7 +6,7 @@ use crate::connect::record::Record;
 use crate::limits::postgres::FORMER_COLUMNS_MAX;
 use crate::protocol::records::Header;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// All changes since the table was first copied, because a sink may skip some of the copies.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,9 +15,6 @@ pub struct Alteration {
     /// The names that no column has any more, each with the column's new name unless it was dropped.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub gone: BTreeMap<String, Option<String>>,
-    /// The names that were gone, and that a column has again.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub returned: BTreeSet<String>,
     /// By the columns' present names.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retyped: BTreeMap<String, Retyping>,
@@ -103,9 +100,6 @@ impl Alteration {
         // Earlier changes give way first, so that the header stays small.
         while self.gone.len() > FORMER_COLUMNS_MAX && self.gone.pop_first().is_some() {}
         while self.retyped.len() > FORMER_COLUMNS_MAX && self.retyped.pop_first().is_some() {}
-        while self.returned.len() > FORMER_COLUMNS_MAX && self.returned.pop_first().is_some() {}
-        self.returned.extend(self.gone.keys().cloned());
-        self.returned.retain(|name| new.column(name).is_some());
         for target in self.gone.values_mut() {
             *target = target.as_deref().and_then(successor).map(|column| column.name.clone());
         }
