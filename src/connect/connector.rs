@@ -217,6 +217,52 @@ pub trait SinkConnector: Send + Sync {
 
     /// Removes the stored offsets, and keeps the data. Succeeds if there are none.
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()>;
+
+    /// Writes again the files of earlier releases that some readers refuse. It may fence a running instance.
+    fn rewrite<'a>(&'a self, _context: &'a Context, _request: Rewrite<'a>) -> Reply<'a, Rewritten> {
+        Box::pin(async { Err(Rewrite::unsupported()) })
+    }
+}
+
+/// See [`SinkConnector::rewrite`].
+#[derive(Clone, Copy)]
+pub struct Rewrite<'a> {
+    /// Whether to count the files, and change nothing.
+    pub is_dry_run: bool,
+    /// Gets the figures so far.
+    pub progress: &'a (dyn Fn(&Rewritten) + Sync),
+}
+
+impl Rewrite<'_> {
+    pub(super) fn unsupported() -> Error {
+        Error::Settings(
+            "only a sink of type \"iceberg\" or \"parquet\" has files to rewrite".to_owned(),
+        )
+    }
+}
+
+/// What a [`Rewrite`] did, or would do.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Rewritten {
+    /// The files whose footers were read.
+    pub examined: u64,
+    /// The files that were written again.
+    pub files: u64,
+    /// The former size of those.
+    pub bytes: u64,
+    /// The files that need it too, but that this pipeline cannot rewrite.
+    pub left: u64,
+}
+
+impl Rewritten {
+    pub(super) fn plus(self, other: &Self) -> Self {
+        Self {
+            examined: self.examined + other.examined,
+            files: self.files + other.files,
+            bytes: self.bytes + other.bytes,
+            left: self.left + other.left,
+        }
+    }
 }
 
 /// The ids of topics, with their names if those are stored.

@@ -3,8 +3,8 @@
 //! Each table stores the offsets of its topic with its rows, so the tables need not commit together.
 
 use super::connector::{
-    Advance, Bookmark, CommitInterval, Context, Partition, Reply, Sink, SinkConnector,
-    StoredTopics, WriteError,
+    Advance, Bookmark, CommitInterval, Context, Partition, Reply, Rewrite, Rewritten, Sink,
+    SinkConnector, StoredTopics, WriteError,
 };
 use super::error::Error;
 use super::events::Dialect;
@@ -183,6 +183,20 @@ impl SinkConnector for Fanout {
                 deleted.map_err(|error| about(topic, error))?;
             }
             Ok(())
+        })
+    }
+
+    fn rewrite<'a>(&'a self, context: &'a Context, request: Rewrite<'a>) -> Reply<'a, Rewritten> {
+        Box::pin(async move {
+            let mut total = Rewritten::default();
+            for (topic, branch) in &self.0 {
+                let context = branch.context(topic, context);
+                let progress = move |done: &Rewritten| (request.progress)(&total.plus(done));
+                let own = Rewrite { is_dry_run: request.is_dry_run, progress: &progress };
+                let done = branch.connector.rewrite(&context, own).await;
+                total = total.plus(&done.map_err(|error| about(topic, error))?);
+            }
+            Ok(total)
         })
     }
 }

@@ -1,8 +1,10 @@
 //! The HTTP client of webhooks and catalogs.
 
 use super::error::Error;
+use super::settings::{LiveSecret, Settings};
 use crate::security::tls::{self, Anchor, TrustStore};
 pub use reqwest::Client;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Response, redirect};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
@@ -15,6 +17,48 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Below the five seconds after which many servers close an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The setting `headers`.
+pub struct Headers(Vec<(HeaderName, LiveSecret)>);
+
+impl Headers {
+    /// `reserved` has the names that the sink sets itself, in lower case.
+    pub fn parse(settings: &mut Settings<'_>, reserved: &[&str]) -> Result<Self, Error> {
+        let mut headers: Vec<(HeaderName, LiveSecret)> = Vec::new();
+        for (name, value) in settings.secrets("headers")? {
+            let cause = match HeaderName::try_from(name) {
+                Err(_) => "has a name that no HTTP header can have".to_owned(),
+                Ok(name) if header_value(&value).is_none() => {
+                    format!("has a control character in {name}")
+                }
+                Ok(name) if reserved.contains(&name.as_str()) => {
+                    format!("must leave {name} to the sink")
+                }
+                Ok(name) if headers.iter().any(|(other, _)| *other == name) => {
+                    format!("has {name} twice")
+                }
+                Ok(name) => {
+                    headers.push((name, value));
+                    continue;
+                }
+            };
+            return Err(settings.invalid("headers", cause));
+        }
+        Ok(Self(headers))
+    }
+
+    /// With the values that their files have now.
+    pub fn current(&self) -> HeaderMap {
+        self.0
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), header_value(value)?)))
+            .collect()
+    }
+}
+
+fn header_value(secret: &LiveSecret) -> Option<HeaderValue> {
+    HeaderValue::from_str(secret.current().expose().trim()).ok()
+}
 
 /// A client that trusts the certificates in `ca_file`, or else the system's. `timeout` covers a
 /// request with its response's body. It follows no redirect, which would pass secrets on.

@@ -1,11 +1,11 @@
-//! Checks a pipeline before it runs, and deletes its state afterwards.
+//! Checks a pipeline before it runs, rewrites its files, and deletes its state afterwards.
 
-use super::connector::Context;
+use super::connector::{Context, Rewrite, Rewritten};
 use super::error::Error;
 use super::inspect;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
 use super::record::Record;
-use super::report::shorten;
+use super::report::{Status, shorten};
 use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
@@ -171,6 +171,28 @@ fn exists(topic: &str, partitions: usize) -> Vec<String> {
     vec![format!("topic {topic} has {partitions} partition{plural}")]
 }
 
+fn require_stopped(name: &str, statuses: &[Status]) -> Result<(), Error> {
+    let Some(alive) = statuses.iter().find(|status| status.state.is_alive()) else { return Ok(()) };
+    Err(Error::Fatal(format!(
+        "pipeline {name} is still running as instance {}; stop it first, or pass --force if it was killed",
+        alive.instance
+    )))
+}
+
+/// Writes again the sink's files that some readers refuse. `force` skips the test for live instances.
+pub async fn rewrite(
+    cluster: &Arc<Cluster>,
+    pipeline: &Pipeline,
+    force: bool,
+    request: Rewrite<'_>,
+) -> Result<Rewritten, Error> {
+    let Route::Export(_, sink) = &pipeline.route else { return Err(Rewrite::unsupported()) };
+    if !force && let Some(described) = inspect::describe(cluster, &pipeline.name).await? {
+        require_stopped(&pipeline.name, &described.statuses)?;
+    }
+    sink.rewrite(&run::context(pipeline), request).await
+}
+
 /// Removes a pipeline's stored state, and with its `file` also the state outside the cluster.
 /// Returns `None` if neither is known. `force` skips the test for live instances.
 pub async fn delete(
@@ -184,12 +206,8 @@ pub async fn delete(
         return Ok(None);
     }
     let statuses = described.map(|description| description.statuses).unwrap_or_default();
-    if let Some(alive) = statuses.iter().find(|status| status.state.is_alive() && !force) {
-        return Err(Error::Fatal(format!(
-            "pipeline {name} is still running as instance {}; stop it first, or pass --force if it \
-             was killed",
-            alive.instance
-        )));
+    if !force {
+        require_stopped(name, &statuses)?;
     }
     match Admin::new(cluster.clone()).delete_group(&store::client_name(name)).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {

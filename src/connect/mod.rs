@@ -31,8 +31,8 @@ mod topics;
 mod webhook;
 
 pub use connector::{
-    Advance, Basis, Bookmark, CommitInterval, Context, Partition, Reply, Sink, SinkConnector,
-    StoredTopics, WriteError,
+    Advance, Basis, Bookmark, CommitInterval, Context, Partition, Reply, Rewrite, Rewritten, Sink,
+    SinkConnector, StoredTopics, WriteError,
 };
 pub use error::Error;
 pub use inspect::Description;
@@ -43,6 +43,7 @@ pub use manage::Deleted;
 pub use manage::Finding;
 pub use manage::check;
 pub use manage::delete;
+pub use manage::rewrite;
 pub use metrics::serve as serve_metrics;
 pub use pipeline::Pipeline;
 pub use pipeline::check_name;
@@ -54,5 +55,5 @@ pub use report::{Status, Stuck, StuckRecord};
 pub use run::Options;
 pub use run::Runner;
 pub use run::sample::judge as judge_sample;
-pub use settings::{Secret, Settings};
+pub use settings::{LiveSecret, Secret, Settings};
 pub use store::STATE_TOPIC;

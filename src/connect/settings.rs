@@ -3,6 +3,7 @@
 //! A message never quotes a value or a line: either may hold a password.
 
 use super::error::Error;
+use crate::env::sync::Mutex;
 use crate::limits::connect::FILE_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,6 +15,24 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 pub use crate::security::tls::Secret;
+
+/// A secret that follows its file, if it came from one. Kubernetes rotates tokens in that way.
+pub struct LiveSecret {
+    file: Option<PathBuf>,
+    last: Mutex<Secret>,
+}
+
+impl LiveSecret {
+    /// A file that is missing or empty, as during its rotation, keeps its value.
+    pub fn current(&self) -> Secret {
+        let read = self.file.as_deref().and_then(|file| Secret::read(file).ok());
+        let mut last = self.last.lock();
+        if let Some(read) = read.filter(|read| !read.expose().trim().is_empty()) {
+            *last = read;
+        }
+        last.clone()
+    }
+}
 
 /// One table. Each getter returns `None` for an absent key, and marks the key as known.
 pub struct Settings<'a> {
@@ -189,13 +208,26 @@ impl<'a> Settings<'a> {
         self.get(key).map(|value| self.resolve(key, value.get_ref())).transpose()
     }
 
-    /// A table whose values are as for [`Self::secret`].
-    pub(crate) fn secrets(&mut self, key: &'static str) -> Result<Vec<(String, Secret)>, Error> {
+    /// As [`Self::secret`], for a secret whose file may change.
+    pub fn live_secret(&mut self, key: &'static str) -> Result<Option<LiveSecret>, Error> {
+        self.get(key).map(|value| self.resolve_live(key, value.get_ref())).transpose()
+    }
+
+    fn resolve_live(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
+        let file = value.get("file").and_then(|path| path.get_ref().as_str()).map(PathBuf::from);
+        Ok(LiveSecret { file, last: Mutex::new(self.resolve(key, value)?) })
+    }
+
+    /// A table whose values are as for [`Self::live_secret`].
+    pub(crate) fn secrets(
+        &mut self,
+        key: &'static str,
+    ) -> Result<Vec<(String, LiveSecret)>, Error> {
         let table =
             self.typed(key, "a table, such as { a = \"b\" }", |it| it.as_table().cloned())?;
         let mut secrets = Vec::new();
         for (name, value) in table.iter().flat_map(|table| table.iter()) {
-            secrets.push((name.get_ref().to_string(), self.resolve(key, value.get_ref())?));
+            secrets.push((name.get_ref().to_string(), self.resolve_live(key, value.get_ref())?));
         }
         Ok(secrets)
     }

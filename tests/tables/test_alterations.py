@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from lakes import places
+from lakes import full, places
 from postgres import Postgres
 from purlin_cluster import Cluster, eventually
 from sinks import follow_page
@@ -413,6 +413,20 @@ def test_a_catalog_takes_the_tables_and_their_new_keys(shop, lake):
         rows = shop.rows(shop.source, table)
         found = lake.catalog.load_table(f"altered.{table}").scan(selected_fields=tuple(rows[0])).to_arrow().to_pylist()
         assert sorted(json.dumps(row, default=str) for row in found) == sorted(json.dumps(row) for row in rows)
+
+
+@places("seaweed", full("reference"))
+def test_a_table_in_a_catalog_returns_to_earlier_columns(shop, lake):
+    shop.create(["stock"], "schemas = true")
+    prefix = 'prefix = "lake"' if lake.store else ""
+    shop.add_sink("lake", f'type = "iceberg"\ncatalog = "{lake.catalog.uri}"\n{prefix}\ntable = "{lake.name}"\nmode = "upsert"\n{DECODE}')
+    for change, extra in [("", None), ("ADD extra int DEFAULT 1", 1), ("DROP extra", None), ("ADD extra int DEFAULT 2", 2)]:
+        if change:
+            shop.alter(f"ALTER TABLE stock {change}")
+        shop.cluster.run("connect", "run", shop.folder / "lake", "--exit-at-end", env=lake.environment)
+        table = lake.table()
+        assert table.current_snapshot().schema_id == table.schema().schema_id
+        assert [row.get("extra") for row in table.scan().to_arrow().to_pylist()] == [extra] * 9
 
 
 @pytest.mark.parametrize(("source", "sink", "cause"), [

@@ -34,7 +34,7 @@ def test_a_kill_between_the_commit_and_the_copy(sink: Sink, successor: str) -> N
     else:
         sink.cluster.run("connect", "delete", sink.file, "--force")
     assert sink.ids() == [it for it in range(40) if it % 20], "a deleted file stays deleted"
-    assert not list(sink.path.rglob("*.staged*"))
+    assert not list(sink.path.parent.rglob("*.staged*"))
 
 
 def test_a_second_instance_fences_the_first(sink: Sink) -> None:
@@ -45,12 +45,12 @@ def test_a_second_instance_fences_the_first(sink: Sink) -> None:
         eventually(lambda: sink.status()["uncommitted"] == 1)
         sink.run()
         assert first.end() == 1 and "fenced" in first.output
-    assert list(sink.path.rglob("*.staged")) and sink.ids() == [1]
+    assert list(sink.path.parent.rglob("*.staged")) and sink.ids() == [1]
 
     sink.send([{"id": 2**40, "note": "new"}], *sink.register({"id": "long", "note": "string"}))
     sink.run()
     assert sink.select("id, note") == [(1, None), (2**40, "new")]
-    assert not list(sink.path.rglob("*.staged"))
+    assert not list(sink.path.parent.rglob("*.staged"))
     sink.configure('columns = { id = "string" }', "parquet")
     assert '"id" is long' in sink.run(status=1)
 
@@ -120,7 +120,7 @@ def test_a_kill_after_each_write_to_a_bucket(sink: Sink, seaweed: Seaweed) -> No
                 break
     assert count > 6, "two uploads, the commit, two copies and a deletion"
     assert found == list(range(2 * count))
-    assert not seaweed.urls(f"{url}/_purlin/{sink.name}/staged")
+    assert not seaweed.urls(f"{url}.purlin/{sink.name}/staged")
 
 
 def test_settings_that_do_not_fit_fence_no_working_instance(sink: Sink) -> None:

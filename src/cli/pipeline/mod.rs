@@ -1,5 +1,6 @@
 //! `purlin connect …`.
 
+mod rewrite;
 mod run;
 mod show;
 
@@ -27,6 +28,8 @@ pub(super) enum PipelineCommand {
         purlin connect delete capture       # only the state in the cluster\n  \
         purlin connect delete capture.toml  # also the state outside it, such as a replication slot")]
     Delete(DeleteArgs),
+    /// Rewrite the Parquet files of release 0.1.3 that Polars and DataFusion cannot open
+    Rewrite(rewrite::RewriteArgs),
     /// Run a jq filter for `connect run`
     #[command(hide = true)]
     JqWorker,
@@ -78,6 +81,7 @@ pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
         PipelineCommand::List(args) => block_on(list(args)),
         PipelineCommand::Describe(args) => block_on(describe(args)),
         PipelineCommand::Delete(args) => block_on(delete(args)),
+        PipelineCommand::Rewrite(args) => block_on(rewrite::run(args)),
         PipelineCommand::JqWorker => Ok(connect::serve_jq()?),
         PipelineCommand::JqFilter => Ok(crate::jq::serve_filter()?),
     }

@@ -13,9 +13,10 @@ pub(super) use schedule::Schedule;
 pub(super) use window::Window;
 
 use super::error::Error;
+use super::http_client::Headers;
 use super::settings::Settings;
 use reqwest::Url;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::HeaderMap;
 use signature::Signer;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -47,7 +48,8 @@ pub(super) struct Webhook {
 impl Webhook {
     pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Self, Error> {
         let (url, secret) = (settings.secret("url")?, settings.secret("secret")?);
-        let (headers, ca_file) = (parse_headers(settings)?, settings.path("ca_file")?);
+        let (headers, ca_file) =
+            (Headers::parse(settings, &RESERVED_HEADERS)?.current(), settings.path("ca_file")?);
         let timeout = settings.duration("timeout")?.unwrap_or(TIMEOUT_DEFAULT);
         let concurrency = settings.integer("concurrency", 1..=CONCURRENCY_MAX)?;
         let attempts = settings.integer("attempts", 1..=u32::MAX.into())?;
@@ -95,25 +97,4 @@ fn parse_url(text: &str) -> Result<Url, &'static str> {
     let url =
         Url::parse(text).ok().filter(|url| has_host && matches!(url.scheme(), "http" | "https"));
     url.ok_or("must be a URL that starts with https:// or http://")
-}
-
-fn parse_headers(settings: &mut Settings<'_>) -> Result<HeaderMap, Error> {
-    let mut headers = HeaderMap::new();
-    for (name, value) in settings.secrets("headers")? {
-        let cause = match (HeaderName::try_from(name), HeaderValue::from_str(value.expose().trim()))
-        {
-            (Err(_), _) => "has a name that no HTTP header can have".to_owned(),
-            (Ok(name), Err(_)) => format!("has a control character in {name}"),
-            (Ok(name), _) if RESERVED_HEADERS.contains(&name.as_str()) => {
-                format!("must leave {name} to the sink")
-            }
-            (Ok(name), _) if headers.contains_key(&name) => format!("has {name} twice"),
-            (Ok(name), Ok(value)) => {
-                headers.insert(name, value);
-                continue;
-            }
-        };
-        return Err(settings.invalid("headers", cause));
-    }
-    Ok(headers)
 }

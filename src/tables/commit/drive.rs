@@ -10,6 +10,9 @@ const RACES_MAX: u32 = 50;
 /// Failures of one commit before the pipeline reports an outage.
 const FAILURES_MAX: u32 = 3;
 
+/// Refusals on one base that are taken for passing. Some catalogs also throttle with a refusal.
+const REFUSALS_MAX: u32 = 2;
+
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// A destination that stores a position, together with the change that is being committed.
@@ -22,6 +25,11 @@ pub(crate) trait Ledger: Send {
 
     /// Commits on condition of that base. After an outage, it may or may not have committed.
     fn attempt(&mut self, to: Position) -> Reply<'_, Attempt>;
+
+    /// Deletes the files of the change. No attempt has taken effect, and none still can.
+    fn discard(&mut self) -> Reply<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 pub(crate) enum Attempt {
@@ -30,6 +38,8 @@ pub(crate) enum Attempt {
     Raced,
     /// The change does not apply to this base. Nothing was sent.
     Inapplicable,
+    /// The destination calls the commit invalid, for this cause.
+    Refused(String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +50,13 @@ pub(crate) enum Outcome {
 }
 
 pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
-    let (mut races, mut failures) = (0, 0);
+    let (mut races, mut failures, mut refusals) = (0, 0, 0);
+    let mut refusal = None;
     while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
+        // This follows a reload, since a gateway's own retry can be refused after its first try has committed.
+        if let Some(cause) = refusal.take().filter(|_: &String| refusals > REFUSALS_MAX) {
+            return Err(give_up(ledger, &cause, failures > 0).await);
+        }
         match ledger.attempt(to).await {
             Ok(Attempt::Committed) => break,
             Ok(Attempt::Inapplicable) => return Ok(Outcome::Conflict),
@@ -50,6 +65,10 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
                 return Err(Error::Outage(format!(
                     "other writers committed first, {RACES_MAX} times in a row"
                 )));
+            }
+            Ok(Attempt::Refused(cause)) => {
+                tokio::time::sleep(BACKOFF * refusals).await;
+                (refusals, refusal) = (refusals + 1, Some(cause));
             }
             Err(Error::Outage(cause)) if failures < FAILURES_MAX => {
                 purlin_base::debug!("a commit is in doubt: {cause}");
@@ -61,6 +80,20 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
         ledger.reload().await?;
     }
     Ok(Outcome::Done)
+}
+
+/// An attempt in doubt may still arrive, and then needs its files.
+async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> Error {
+    let files = if is_in_doubt {
+        "its files stay for the upkeep of the next run, because an earlier attempt is in doubt"
+            .to_owned()
+    } else {
+        match ledger.discard().await {
+            Ok(()) => "its files were deleted".to_owned(),
+            Err(error) => format!("its files stay for the upkeep of the next run ({error})"),
+        }
+    };
+    Error::Fatal(format!("{cause}; {files}; remove the cause, and run the pipeline again"))
 }
 
 pub(crate) fn stopped(stop: Stop) -> Error {

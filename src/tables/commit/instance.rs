@@ -9,6 +9,9 @@ use purlin_base::env::sync::Mutex;
 use purlin_connect::connect::Error;
 use std::sync::Arc;
 
+/// Clocks that differ by less count as equal.
+pub(crate) const CLOCK_TOLERANCE_MS: i64 = 600_000;
+
 /// One process's identity as a writer, with its sources of time and ids. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Instance {
@@ -23,6 +26,8 @@ struct Memory {
     destination: Option<String>,
     /// The epoch that this instance has claimed last.
     epoch: Option<u64>,
+    /// How far the clock is known to be ahead.
+    lead_ms: i64,
 }
 
 impl Default for Instance {
@@ -39,12 +44,34 @@ impl Instance {
         Self {
             owner,
             clock,
-            memory: Arc::new(Mutex::new(Memory { ids, destination: None, epoch: None })),
+            memory: Arc::new(Mutex::new(Memory {
+                ids,
+                destination: None,
+                epoch: None,
+                lead_ms: 0,
+            })),
         }
     }
 
+    /// Another writer, with the same clock.
+    pub(super) fn sibling(&self) -> Self {
+        Self::new(self.new_id().unsigned_abs(), Arc::clone(&self.clock))
+    }
+
+    /// The clock's time, or the catalog's if the clock is far ahead of it.
     pub(crate) fn now_ms(&self) -> i64 {
-        self.clock.now().0
+        self.clock.now().0 - self.memory.lock().lead_ms
+    }
+
+    /// Notes that the clock is `lead_ms` ahead of the catalog's. It would make the whole history expire.
+    pub(crate) fn note_lead(&self, lead_ms: i64) {
+        let lead_ms = if lead_ms > CLOCK_TOLERANCE_MS { lead_ms } else { 0 };
+        if std::mem::replace(&mut self.memory.lock().lead_ms, lead_ms) == 0 && lead_ms > 0 {
+            purlin_base::warn!(
+                "this machine's clock is {} ahead of the catalog's, so snapshots get the catalog's time; correct the clock",
+                span(lead_ms)
+            );
+        }
     }
 
     /// A random, positive number.
@@ -86,8 +113,22 @@ impl Instance {
         self.memory.lock().epoch = Some(position.epoch());
     }
 
+    /// The first position of a new epoch that keeps nothing of `stored`.
+    pub(super) fn restart(&self, stored: &Position) -> Position {
+        stored.restarted(self.owner, self.new_id())
+    }
+
     pub(crate) fn forget(&self, keeps_state: bool) -> Proposal {
         Proposal::Forget { owner: self.owner, commit: self.new_id(), keeps_state }
+    }
+}
+
+/// A difference of clocks, for a message.
+pub(crate) fn span(ms: i64) -> String {
+    match ms / 60_000 {
+        minutes @ ..120 => format!("{minutes} minutes"),
+        minutes @ ..2880 => format!("{} hours", (minutes + 30) / 60),
+        minutes => format!("{} days", (minutes + 720) / 1440),
     }
 }
 

@@ -1,14 +1,20 @@
-//! The `parquet` sink's commits: numbered positions in `_purlin/PIPELINE/`.
+//! The `parquet` sink's commits: numbered positions in one of the places of `home`.
 
+use super::home::Homes;
+use super::instance::dropped;
 use super::{
     Attempt, Instance, Ledger, Names, Position, Proposal, VERSIONS_KEPT, Versions, drive, stopped,
 };
 use crate::store::Store;
+use bytes::Bytes;
 use purlin_connect::connect::{Advance, Error, Reply};
 use serde_json::{Value, json};
 
 pub(crate) struct Journal {
     versions: Versions,
+    store: Store,
+    /// The URL of the marker, if the journal is beside the folder.
+    marker: Option<String>,
     instance: Instance,
     /// Tells this journal from an earlier one in the same place.
     id: String,
@@ -16,22 +22,123 @@ pub(crate) struct Journal {
     names: Names,
 }
 
+/// Attempts to create a journal while other instances do the same.
+const FOUNDINGS_MAX: usize = 5;
+
 impl Journal {
+    /// Has read nothing yet.
+    fn at(store: &Store, directory: &str, pipeline: &str, instance: &Instance) -> Self {
+        Self {
+            versions: Versions::new(store, directory.to_owned(), ".json"),
+            store: store.clone(),
+            marker: None,
+            instance: instance.clone(),
+            id: instance.new_uuid(),
+            position: Position::default(),
+            names: Names::new(pipeline, "", 0, instance),
+        }
+    }
+
+    /// The folder's journal. If there is none, an empty one inside the folder.
     async fn load(
         store: &Store,
         url: &str,
         pipeline: &str,
         instance: &Instance,
     ) -> Result<Self, Error> {
-        let mut journal = Self {
-            versions: Versions::new(store, format!("{url}/_purlin/{pipeline}"), ".json"),
-            instance: instance.clone(),
-            id: instance.new_uuid(),
-            position: Position::default(),
-            names: Names::new(pipeline, "", 0, instance),
-        };
-        journal.reload().await?;
+        let homes = Homes::new(url, pipeline);
+        let mut journal = Self::at(store, &homes.inside, pipeline, instance);
+        let mut content = journal.versions.load().await?;
+        if let Some(beside) = homes.beside.as_ref().filter(|_| journal.is_marker(content.as_ref()))
+        {
+            journal = Self {
+                marker: Some(homes.marker()),
+                ..Self::at(store, beside, pipeline, instance)
+            };
+            content = journal.versions.load().await?;
+            if content.is_none() {
+                return Err(Error::Fatal(format!(
+                    "{beside} is missing, which has the offsets of the files in {url}; if the folder was \
+                     moved, move that too, or delete {} to write the whole topic again",
+                    homes.inside
+                )));
+            }
+        }
+        journal.accept(content)?;
         Ok(journal)
+    }
+
+    fn is_marker(&self, content: Option<&Bytes>) -> bool {
+        self.marker.is_none() && self.versions.number() == 1 && content.is_some_and(Bytes::is_empty)
+    }
+
+    fn accept(&mut self, content: Option<Bytes>) -> Result<(), Error> {
+        let Some(content) = content else {
+            return self.instance.recognise(self.directory(), None);
+        };
+        let json: Value = serde_json::from_slice(&content).unwrap_or_default();
+        let (Some(id), Some(position)) =
+            (json["id"].as_str(), Position::from_json(&json["position"]))
+        else {
+            let url = self.versions.url(self.versions.number());
+            return Err(Error::Fatal(format!("{url} is corrupt, or needs a newer Purlin")));
+        };
+        (self.id, self.position) = (id.to_owned(), position);
+        self.instance.recognise(self.directory(), Some(id))
+    }
+
+    /// As [`Self::load`], but first creates a missing journal beside the folder, if that is possible.
+    async fn load_or_found(
+        store: &Store,
+        url: &str,
+        pipeline: &str,
+        instance: &Instance,
+    ) -> Result<Self, Error> {
+        let homes = Homes::new(url, pipeline);
+        for _ in 0..FOUNDINGS_MAX {
+            let journal = Self::load(store, url, pipeline, instance).await?;
+            journal.versions.probe(instance).await?;
+            let Some(beside) = homes.beside.as_ref().filter(|_| journal.position.epoch() == 0)
+            else {
+                return Ok(journal);
+            };
+            if homes.probe(beside, store, instance).await.is_err() {
+                // The place is at fault, and not an outage, if the folder works between two failures.
+                homes.probe(&homes.inside, store, instance).await?;
+                if let Err(error) = homes.probe(beside, store, instance).await {
+                    purlin_base::warn!(
+                        "the offsets go into {}, so give Polars {url}/**/*.parquet instead of the folder: {error}",
+                        homes.inside
+                    );
+                    return Ok(journal);
+                }
+            }
+            Self::at(store, beside, pipeline, &instance.sibling()).found(&homes).await?;
+        }
+        Err(Error::Outage(format!("other instances are starting to write to {url}")))
+    }
+
+    /// Starts this journal afresh, since one without a marker is that of a deleted folder, and creates the marker.
+    ///
+    /// The base is read before the look for the marker. So the restart fails if another instance has claimed since.
+    async fn found(mut self, homes: &Homes) -> Result<(), Error> {
+        self.reload().await?;
+        if self.store.exists(&homes.marker()).await? {
+            return Ok(());
+        }
+        if matches!(self.attempt(self.instance.restart(&self.position)).await?, Attempt::Committed)
+        {
+            self.store.create(&homes.marker(), Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the folder was deleted, which leaves a journal beside it.
+    async fn require_folder(&self) -> Result<(), Error> {
+        match &self.marker {
+            Some(marker) if !self.store.exists(marker).await? => Err(dropped(marker)),
+            _ => Ok(()),
+        }
     }
 
     /// The stored position, if there is one. Changes nothing.
@@ -51,8 +158,7 @@ impl Journal {
         pipeline: &str,
         instance: &Instance,
     ) -> Result<Self, Error> {
-        let mut journal = Self::load(store, url, pipeline, instance).await?;
-        journal.versions.probe(instance).await?;
+        let mut journal = Self::load_or_found(store, url, pipeline, instance).await?;
         let claim = instance.claim(&journal.position);
         drive(&mut journal, &claim).await?;
         instance.recognise(journal.directory(), Some(&journal.id))?;
@@ -84,10 +190,11 @@ impl Journal {
     }
 
     pub(crate) async fn commit(&mut self, advances: &[Advance], state: Value) -> Result<(), Error> {
+        self.require_folder().await?;
         let proposal =
             Proposal::advance(&self.position, self.instance.new_id(), advances, Some(state));
         drive(self, &proposal.map_err(stopped)?).await?;
-        if let Err(error) = self.versions.prune(VERSIONS_KEPT).await {
+        if let Err(error) = self.versions.prune(0, VERSIONS_KEPT).await {
             purlin_base::warn!("old commits stay for now: {error}");
         }
         Ok(())
@@ -95,6 +202,7 @@ impl Journal {
 
     /// Fails if another instance has taken over.
     pub(crate) async fn refresh(&mut self) -> Result<(), Error> {
+        self.require_folder().await?;
         let held = self.position.clone();
         self.reload().await?;
         held.check(&self.position).map_err(stopped)
@@ -108,18 +216,11 @@ impl Ledger for Journal {
 
     fn reload(&mut self) -> Reply<'_, ()> {
         Box::pin(async {
-            let Some(content) = self.versions.load().await? else {
-                return self.instance.recognise(self.directory(), None);
-            };
-            let json: Value = serde_json::from_slice(&content).unwrap_or_default();
-            let (Some(id), Some(position)) =
-                (json["id"].as_str(), Position::from_json(&json["position"]))
-            else {
-                let url = self.versions.url(self.versions.number());
-                return Err(Error::Fatal(format!("{url} is corrupt, or needs a newer Purlin")));
-            };
-            (self.id, self.position) = (id.to_owned(), position);
-            self.instance.recognise(self.directory(), Some(id))
+            let content = self.versions.load().await?;
+            if self.is_marker(content.as_ref()) {
+                return Err(Error::Outage("another instance has started first".to_owned()));
+            }
+            self.accept(content)
         })
     }
 

@@ -4,11 +4,12 @@
 //! 2. An instance commits the next epoch before its first upload, and stops when it finds a later one.
 //! 3. A commit swaps files and position together, on condition of the base that was read.
 //! 4. After any failure, the stored position tells what happened.
-//! 5. A failure deletes nothing.
+//! 5. A failure deletes nothing, unless the destination has refused every attempt of the commit.
 //!
 //! `rules` decides, and `drive` acts on a `Ledger`: an Iceberg table, or the `parquet` sink's journal.
 
 mod drive;
+mod home;
 mod instance;
 mod journal;
 mod names;
@@ -16,7 +17,7 @@ mod rules;
 mod versions;
 
 pub(crate) use drive::{Attempt, Ledger, Outcome, drive, stopped};
-pub(crate) use instance::Instance;
+pub(crate) use instance::{CLOCK_TOLERANCE_MS, Instance, span};
 pub(crate) use journal::Journal;
 pub(crate) use names::Names;
 pub(crate) use rules::{Position, Proposal};

@@ -70,6 +70,11 @@ impl Position {
         Some(Bookmark { offset: self.offset(partition)?, basis })
     }
 
+    /// The next epoch, without offsets or state.
+    pub(super) fn restarted(&self, owner: u64, commit: i64) -> Self {
+        Self { epoch: self.epoch + 1, owner, commit, ..Self::default() }
+    }
+
     /// Whether the writer that committed this position may continue, now that `stored` was read.
     pub(crate) fn check(&self, stored: &Self) -> Result<(), Stop> {
         if (stored.commit, &stored.topics) == (self.commit, &self.topics)

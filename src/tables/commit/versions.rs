@@ -134,14 +134,30 @@ impl Versions {
         Err(dropped(&self.directory))
     }
 
-    /// Deletes all but the last `kept` versions.
-    pub(crate) async fn prune(&mut self, kept: u64) -> Result<(), Error> {
+    /// The lowest number among the versions that pass `test`, which all later ones must pass too.
+    pub(crate) async fn first_with(&self, test: fn(&[u8]) -> bool) -> Result<u64, Error> {
+        let (mut low, mut high) = (0, self.listed.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            let found = self.store.find(&self.url(self.listed[middle])).await?;
+            if found.is_some_and(|(content, _)| test(&content)) {
+                high = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+        Ok(self.listed.get(low).copied().unwrap_or(self.number()))
+    }
+
+    /// Deletes the versions from `first` on, except for the last `kept`.
+    pub(crate) async fn prune(&mut self, first: u64, kept: u64) -> Result<(), Error> {
         let last = self.number().saturating_sub(kept.max(2));
         let count = self.listed.partition_point(|number| *number <= last);
+        let start = self.listed[..count].partition_point(|number| *number < first);
         let urls: Vec<String> =
-            self.listed[..count].iter().map(|number| self.url(*number)).collect();
+            self.listed[start..count].iter().map(|number| self.url(*number)).collect();
         self.store.remove(&urls).await?;
-        self.listed.drain(..count);
+        self.listed.drain(start..count);
         Ok(())
     }
 

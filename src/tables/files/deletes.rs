@@ -1,6 +1,6 @@
 //! Position delete files, whose rows name a data file and a row in it.
 
-use super::{Cells, Error, FileWriter, Footer, Layout, Metrics};
+use super::{Cells, Codec, Error, FileWriter, Footer, Layout, Metrics};
 use crate::types::{Field, Schema, Type};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -19,6 +19,7 @@ fn columns() -> [Field; 2] {
 /// A whole file that deletes these positions, which may be in any order, from these URLs.
 pub(crate) fn write_position_deletes(
     deletes: &[(&str, &[u64])],
+    codec: Codec,
 ) -> Result<(Bytes, Metrics), Error> {
     let mut by_path: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for (path, positions) in deletes.iter().filter(|(_, positions)| !positions.is_empty()) {
@@ -27,7 +28,7 @@ pub(crate) fn write_position_deletes(
     sort(&mut by_path);
     let layout = Layout::new(&Schema { fields: columns().into(), ..Schema::default() })
         .expect("invariant: the columns are primitive");
-    let (mut writer, mut row) = (FileWriter::new(&layout), Cells::default());
+    let (mut writer, mut row) = (FileWriter::new(&layout, codec), Cells::default());
     for (path, positions) in &by_path {
         for position in positions {
             row.clear();

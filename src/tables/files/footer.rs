@@ -4,7 +4,7 @@ use super::column::Column;
 use super::{Error, Layout, NameMapping, SCHEMA_KEY};
 use crate::types::{Field, Schema};
 use bytes::Bytes;
-use parquet::basic::Type as Physical;
+use parquet::basic::{ColumnOrder, Type as Physical};
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
 use parquet::schema::types::SchemaDescriptor;
 use std::ops::Range;
@@ -48,6 +48,12 @@ impl Footer {
         let text = entries.find(|entry| entry.key == SCHEMA_KEY).and_then(|it| it.value.as_ref());
         let json = text.and_then(|text| serde_json::from_str(text).ok());
         Schema::from_json(&json.ok_or_else(|| Error::corrupt("it names no schema"))?).map_err(Error)
+    }
+
+    /// Whether it declares the order of floats that release 0.1.3 wrote, and that older readers refuse.
+    pub(crate) fn has_total_order(&self) -> bool {
+        let orders = self.0.file_metadata().column_orders();
+        orders.is_some_and(|orders| orders.contains(&ColumnOrder::IEEE_754_TOTAL_ORDER))
     }
 
     pub(crate) fn row_groups(&self) -> usize {

@@ -1,10 +1,10 @@
 //! How a table's schema is stored in Parquet, as Iceberg's specification prescribes.
 
-use super::metrics;
+use super::{Codec, metrics};
 use crate::types::{
     Field, Incompatible, Reserved, Scalar, Schema, Type, decimal_bytes, decimal_from_bytes,
 };
-use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical, ZstdLevel};
+use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::errors::ParquetError;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::{SchemaDescriptor, Type as Node, TypePtr};
@@ -91,14 +91,18 @@ impl Layout {
         &self.descriptor
     }
 
-    pub(super) fn properties(&self) -> Arc<WriterProperties> {
-        Arc::clone(&self.properties)
+    pub(super) fn properties(&self, codec: Codec) -> Arc<WriterProperties> {
+        if codec == Codec::default() {
+            return Arc::clone(&self.properties);
+        }
+        let builder = WriterProperties::clone(&self.properties).into_builder();
+        Arc::new(builder.set_compression(codec.0).build())
     }
 }
 
 fn properties(leaves: &[Leaf], descriptor: &SchemaDescriptor) -> Arc<WriterProperties> {
     let mut builder = WriterProperties::builder()
-        .set_compression(Compression::ZSTD(ZstdLevel::default()))
+        .set_compression(Codec::default().0)
         .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_offset_index_disabled(true);

@@ -7,6 +7,11 @@ use super::footer::chunk_range;
 use super::{ColumnMetrics, Layout, Leaf, Metrics};
 use crate::types::{Scalar, Type};
 use parquet::file::metadata::RowGroupMetaData;
+use parquet::file::statistics::Statistics;
+use std::collections::BTreeMap;
+
+/// The exact statistics of the chunks for which the footer has looser ones, by row group and leaf.
+pub(super) type Withheld = BTreeMap<(usize, usize), Statistics>;
 
 /// The characters or bytes of a bound, as in Iceberg's default `truncate(16)`.
 const BOUND_LENGTH_MAX: usize = 16;
@@ -21,17 +26,29 @@ pub(super) fn has_safe_bounds(kind: &Type) -> bool {
     }
 }
 
-pub(super) fn of(layout: &Layout, groups: &[RowGroupMetaData], bytes: u64) -> Metrics {
+pub(super) fn of(
+    layout: &Layout,
+    groups: &[RowGroupMetaData],
+    withheld: &Withheld,
+    bytes: u64,
+) -> Metrics {
     let measured = layout.leaves().iter().enumerate().filter(|(_, leaf)| leaf.has_metrics);
     Metrics {
         rows: groups.iter().map(|group| group.num_rows().unsigned_abs()).sum(),
         bytes,
-        columns: measured.filter_map(|(index, leaf)| of_column(groups, index, leaf)).collect(),
+        columns: measured
+            .filter_map(|(index, leaf)| of_column(groups, withheld, index, leaf))
+            .collect(),
         split_offsets: groups.iter().map(|group| chunk_range(group.column(0)).start).collect(),
     }
 }
 
-fn of_column(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Option<ColumnMetrics> {
+fn of_column(
+    groups: &[RowGroupMetaData],
+    withheld: &Withheld,
+    index: usize,
+    leaf: &Leaf,
+) -> Option<ColumnMetrics> {
     let is_float = matches!(leaf.kind, Type::Float | Type::Double);
     let mut metrics = ColumnMetrics {
         field_id: leaf.id,
@@ -39,8 +56,8 @@ fn of_column(groups: &[RowGroupMetaData], index: usize, leaf: &Leaf) -> Option<C
         ..ColumnMetrics::default()
     };
     let mut extremes = Vec::new();
-    for chunk in groups.iter().map(|group| group.column(index)) {
-        let statistics = chunk.statistics()?;
+    for (number, chunk) in groups.iter().map(|group| group.column(index)).enumerate() {
+        let statistics = withheld.get(&(number, index)).or(chunk.statistics())?;
         let (values, nulls) = (chunk.num_values().unsigned_abs(), statistics.null_count_opt()?);
         let nans = if is_float && values > nulls { statistics.nan_count_opt()? } else { 0 };
         metrics.bytes += chunk.compressed_size().unsigned_abs();

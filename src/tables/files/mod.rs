@@ -3,9 +3,11 @@
 //! A value has one form in rows, buffers and statistics: Parquet's plain encoding. Only `column`
 //! calls the library's typed readers and writers.
 
+mod codec;
 mod column;
 mod data_file;
 mod deletes;
+mod float_order;
 mod footer;
 mod key;
 mod layout;
@@ -17,6 +19,7 @@ mod tests;
 mod values;
 mod writer;
 
+pub(crate) use codec::Codec;
 pub(crate) use column::{Cells, Levels};
 pub(crate) use data_file::{ColumnMetrics, Content, DataFile, Metrics};
 pub(crate) use deletes::{DELETED_PATH_ID, read_position_deletes, write_position_deletes};

@@ -4,7 +4,7 @@
 //! compressor, and its memory does not depend on the number of columns.
 
 use super::column::Column;
-use super::{Cells, Error, Layout};
+use super::{Cells, Codec, Error, Layout};
 use bytes::Bytes;
 use parquet::column::writer::{ColumnCloseResult, get_column_writer};
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
@@ -17,6 +17,7 @@ const BLOCK_BYTES: usize = 64 << 10;
 /// Its rows are those of `columns`, `blocks` and `last_block`, in that order.
 pub(crate) struct RowGroup {
     layout: Arc<Layout>,
+    codec: Codec,
     columns: Vec<Column>,
     blocks: Vec<Cells>,
     last_block: Cells,
@@ -28,9 +29,16 @@ pub(crate) struct RowGroup {
 pub(crate) struct EncodedGroup(pub(super) Vec<(Bytes, ColumnCloseResult)>);
 
 impl RowGroup {
-    pub(super) fn new(layout: &Arc<Layout>) -> Self {
+    pub(super) fn new(layout: &Arc<Layout>, codec: Codec) -> Self {
         let (layout, last_block) = (Arc::clone(layout), Cells::default());
-        Self { layout, columns: Vec::new(), blocks: Vec::new(), last_block, earlier_bytes: 0 }
+        Self {
+            layout,
+            codec,
+            columns: Vec::new(),
+            blocks: Vec::new(),
+            last_block,
+            earlier_bytes: 0,
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -67,11 +75,12 @@ impl RowGroup {
         } else {
             self.columns.clear();
         }
+        let properties = self.layout.properties(self.codec);
         let mut chunks = Vec::with_capacity(self.columns.len());
         for (column, leaf) in self.columns.into_iter().zip(self.layout.descriptor().columns()) {
             let mut output = TrackedWrite::new(Vec::new());
             let pages = Box::new(SerializedPageWriter::new(&mut output));
-            let mut writer = get_column_writer(Arc::clone(leaf), self.layout.properties(), pages);
+            let mut writer = get_column_writer(Arc::clone(leaf), Arc::clone(&properties), pages);
             column.write(&mut writer)?;
             let metadata = writer.close()?;
             chunks.push((output.into_inner()?.into(), metadata));

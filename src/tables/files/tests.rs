@@ -119,7 +119,8 @@ fn a_key_keeps_its_hash_when_columns_widen_or_are_renamed() {
 fn position_deletes_are_sorted_and_have_whole_paths_as_bounds() {
     let [a, b] = ["a", "b"].map(|name| format!("s3://lake/{}/{name}", "x".repeat(100)));
     let (file, metrics) =
-        write_position_deletes(&[(&b, &[7, 1]), (&a, &[3]), (&b, &[1])]).expect("written");
+        write_position_deletes(&[(&b, &[7, 1]), (&a, &[3]), (&b, &[1])], Codec::default())
+            .expect("written");
     assert_eq!(stored(&file, "pos"), ["3", "1", "7"]);
     assert_eq!(metrics.columns[0].lower.as_deref(), Some(a.as_bytes()));
     assert_eq!(metrics.columns[0].upper.as_deref(), Some(b.as_bytes()));

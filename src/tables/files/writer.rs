@@ -1,6 +1,9 @@
 //! Writes a file from rows, or from the row groups of other files.
 
-use super::{EncodedGroup, Error, Footer, Layout, Metrics, RowGroup, SCHEMA_KEY, metrics};
+use super::metrics::{self, Withheld};
+use super::{
+    Codec, EncodedGroup, Error, Footer, Layout, Metrics, RowGroup, SCHEMA_KEY, float_order,
+};
 use bytes::Bytes;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::KeyValue;
@@ -20,15 +23,24 @@ const CHUNK_METADATA_BYTES: usize = 800;
 /// A file that is being written. After an error it must be dropped.
 pub(crate) struct FileWriter {
     layout: Arc<Layout>,
+    codec: Codec,
     group: RowGroup,
     /// From the first row group on.
     file: Option<Box<SerializedFileWriter<Vec<u8>>>>,
     rows: u64,
+    withheld: Withheld,
 }
 
 impl FileWriter {
-    pub(crate) fn new(layout: &Arc<Layout>) -> Self {
-        Self { layout: Arc::clone(layout), group: RowGroup::new(layout), file: None, rows: 0 }
+    pub(crate) fn new(layout: &Arc<Layout>, codec: Codec) -> Self {
+        Self {
+            layout: Arc::clone(layout),
+            codec,
+            group: RowGroup::new(layout, codec),
+            file: None,
+            rows: 0,
+            withheld: Withheld::new(),
+        }
     }
 
     /// Whether so many bytes of cells fit the open row group. If not, the caller ends it first.
@@ -109,12 +121,22 @@ impl FileWriter {
 
     /// Starts a new row group. Those taken must come back to [`Self::append`], in order.
     pub(crate) fn take_row_group(&mut self) -> RowGroup {
-        replace(&mut self.group, RowGroup::new(&self.layout))
+        replace(&mut self.group, RowGroup::new(&self.layout, self.codec))
     }
 
-    pub(crate) fn append(&mut self, EncodedGroup(chunks): EncodedGroup) -> Result<(), Error> {
+    pub(crate) fn append(&mut self, EncodedGroup(mut chunks): EncodedGroup) -> Result<(), Error> {
         if chunks.is_empty() {
             return Ok(());
+        }
+        let number = self.file()?.flushed_row_groups().len();
+        for (leaf, (_, closed)) in chunks.iter_mut().enumerate() {
+            let Some(exact) = closed.metadata.statistics() else { continue };
+            let Some(stored) = float_order::type_defined(exact) else { continue };
+            if stored != *exact {
+                self.withheld.insert((number, leaf), exact.clone());
+            }
+            closed.metadata =
+                closed.metadata.clone().into_builder().set_statistics(stored).build()?;
         }
         let file = self.file()?;
         file.flush().map_err(ParquetError::from)?;
@@ -131,10 +153,13 @@ impl FileWriter {
     pub(crate) fn finish(mut self) -> Result<(Bytes, Metrics), Error> {
         self.end_row_group()?;
         let schema = self.layout.schema_json().to_owned();
+        let leaves = self.layout.leaves().len();
         let file = self.file()?;
         file.append_key_value_metadata(KeyValue::new(SCHEMA_KEY.to_owned(), schema));
         let footer = file.finish()?;
-        let metrics = metrics::of(&self.layout, footer.row_groups(), self.written_bytes());
+        float_order::declare_type_defined(file.inner_mut(), leaves)?;
+        let metrics =
+            metrics::of(&self.layout, footer.row_groups(), &self.withheld, self.written_bytes());
         assert_eq!(metrics.rows, self.rows, "positions must be those in the file");
         Ok((self.drain(), metrics))
     }
@@ -145,7 +170,7 @@ impl FileWriter {
             None => Box::new(SerializedFileWriter::new(
                 Vec::new(),
                 self.layout.descriptor().root_schema_ptr(),
-                self.layout.properties(),
+                self.layout.properties(self.codec),
             )?),
         };
         Ok(self.file.insert(file))

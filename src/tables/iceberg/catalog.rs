@@ -8,6 +8,21 @@ use serde_json::{Value, json};
 /// Whether the metadata files that have left the table's log are deleted.
 pub(super) const PRUNE_PROPERTY: &str = "write.metadata.delete-after-commit.enabled";
 
+/// What a catalog says to a commit.
+pub(super) enum Verdict {
+    Accepted(Metadata),
+    /// There is a newer base.
+    Raced,
+    /// It calls the request invalid, for this cause.
+    Refused(String),
+}
+
+impl From<Option<Metadata>> for Verdict {
+    fn from(next: Option<Metadata>) -> Self {
+        next.map_or(Self::Raced, Self::Accepted)
+    }
+}
+
 pub(super) trait Catalog: Send + Sync {
     /// `None` if the table does not exist. An earlier version, `known`, saves parsing.
     fn load<'a>(&'a mut self, known: Option<&'a Metadata>) -> Reply<'a, Option<Metadata>>;
@@ -15,12 +30,8 @@ pub(super) trait Catalog: Send + Sync {
     /// Follows a load that found no table. Succeeds if another writer has created it since.
     fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()>;
 
-    /// Commits on condition of `base`, which it returned last. `None` means that there is a newer base.
-    fn commit<'a>(
-        &'a mut self,
-        base: &'a Metadata,
-        updates: &'a [Update],
-    ) -> Reply<'a, Option<Metadata>>;
+    /// Commits on condition of `base`, which it returned last.
+    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict>;
 
     /// What follows `metadata` in the path of a manifest's directory.
     fn manifest_subdirectory(&self) -> &'static str {

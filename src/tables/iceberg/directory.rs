@@ -3,8 +3,9 @@
 //! Writers never read the hint to find the table. One that was paused can set it back, so each
 //! lists the versions again after writing it.
 
-use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
+use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY, Verdict};
 use super::metadata::{Metadata, Update};
+use super::view::POSITION_PREFIX;
 use crate::commit::{Instance, VERSIONS_KEPT, Versions};
 use crate::store::{Store, is_below};
 use purlin_connect::connect::{Error, Reply};
@@ -23,6 +24,8 @@ pub(super) struct Directory {
     /// Whether the base is this writer's commit, which the hint cannot name yet.
     has_committed: bool,
     has_removed_unfinished: bool,
+    /// The first version that a pipeline wrote, once it was looked for.
+    first_own: Option<u64>,
 }
 
 /// With the current one.
@@ -39,6 +42,10 @@ fn is_of_catalog(name: &str) -> bool {
         .is_some_and(|(number, _)| (5..8).contains(&number.len()) && number.parse::<u32>().is_ok())
 }
 
+fn has_position(version: &[u8]) -> bool {
+    String::from_utf8_lossy(version).contains(&format!("\"{POSITION_PREFIX}"))
+}
+
 impl Directory {
     pub(super) fn new(store: &Store, url: &str, instance: &Instance) -> Self {
         Self {
@@ -48,6 +55,7 @@ impl Directory {
             instance: instance.clone(),
             has_committed: false,
             has_removed_unfinished: false,
+            first_own: None,
         }
     }
 
@@ -97,11 +105,7 @@ impl Catalog for Directory {
         })
     }
 
-    fn commit<'a>(
-        &'a mut self,
-        base: &'a Metadata,
-        updates: &'a [Update],
-    ) -> Reply<'a, Option<Metadata>> {
+    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict> {
         Box::pin(async {
             let mut next = base.clone();
             next.log_file(
@@ -110,7 +114,7 @@ impl Catalog for Directory {
             );
             next.apply(updates, self.instance.now_ms());
             self.has_committed = self.versions.append(next.to_text().into()).await?;
-            Ok(self.has_committed.then_some(next))
+            Ok(self.has_committed.then_some(next).into())
         })
     }
 
@@ -154,10 +158,16 @@ impl Catalog for Directory {
                 self.store.remove_unfinished(self.versions.directory(), &is_dead).await?;
                 self.has_removed_unfinished = true;
             }
-            if current.flag(PRUNE_PROPERTY) == Some(false) {
-                return Ok(());
-            }
-            self.versions.prune(versions_kept(current)).await
+            let first = match (current.flag(PRUNE_PROPERTY), self.first_own) {
+                (Some(false), _) => return Ok(()),
+                (Some(true), _) => 0,
+                // Another engine has created the table, and nobody has asked to delete its versions.
+                (None, Some(first)) => first,
+                (None, None) => {
+                    *self.first_own.insert(self.versions.first_with(has_position).await?)
+                }
+            };
+            self.versions.prune(first, versions_kept(current)).await
         })
     }
 }

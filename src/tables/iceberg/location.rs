@@ -1,16 +1,15 @@
 //! The table that a pipeline file names: by its URL, or by its name in a catalog.
 
 use super::Table;
-use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
+use super::catalog::{Catalog, NewTable};
 use super::directory::Directory;
+use super::properties::{self, Host, with_defaults};
 use super::rest::{Login, Rest, RestSettings};
-use super::retention::{AGE_PROPERTY, COUNT_AUTO, COUNT_PROPERTY, DAY_MS};
 use super::view::Access;
-use crate::commit::Instance;
-use crate::store::{Store, parse_url};
+use crate::commit::{CLOCK_TOLERANCE_MS, Instance, span};
+use crate::store::{Store, is_below, parse_url};
 use crate::types::{PartitionSpec, Schema};
 use purlin_connect::connect::{Error, Reply, Settings};
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -21,6 +20,16 @@ pub(crate) struct Location {
     place: Place,
     instance_credentials: bool,
     instance: Instance,
+}
+
+/// What a pipeline file says about a table's properties and upkeep.
+#[derive(Clone)]
+pub(crate) struct Policy {
+    /// For a new table.
+    pub(crate) properties: BTreeMap<String, String>,
+    pub(crate) maintains: bool,
+    /// Whether the snapshots of other engines expire. By default, they do if the table limits its history.
+    pub(crate) expires_history: Option<bool>,
 }
 
 #[derive(Clone)]
@@ -47,7 +56,7 @@ impl Location {
             (None, Some(rest)) => Place::Catalog(Arc::new(rest)),
             (Some(_), Some(_)) => {
                 return Err(settings
-                    .invalid("url", "does not go with `catalog`, which knows where the table is"));
+                    .invalid("url", "does not go with `catalog`; to choose the place of a new table there, use `location`"));
             }
             (None, None) => {
                 return Err(
@@ -61,6 +70,71 @@ impl Location {
 
     pub(crate) fn has_catalog(&self) -> bool {
         matches!(self.place, Place::Catalog(_))
+    }
+
+    fn host(&self, policy: &Policy) -> Host {
+        match &self.place {
+            Place::Directory(_) => Host::Directory,
+            Place::Catalog(rest) if rest.is_s3_tables() => Host::S3Tables,
+            Place::Catalog(_) => Host::Catalog { is_maintained_by_sink: policy.maintains },
+        }
+    }
+
+    /// Claims the table, and warns of what the settings or the table ask for in vain.
+    pub(crate) async fn claim(&self, table: &mut Table, policy: &Policy) -> Result<(), Error> {
+        table.set_expires_history(policy.expires_history);
+        table.claim().await?;
+        if self.host(policy) == Host::S3Tables {
+            table.remove_default_history().await?;
+        }
+        for line in self.unmet(table, policy) {
+            purlin_base::warn!("{line}");
+        }
+        Ok(())
+    }
+
+    /// What `check` says about a table that exists.
+    pub(crate) async fn review(
+        &self,
+        table: &Table,
+        policy: &Policy,
+    ) -> Result<Vec<String>, Error> {
+        let mut lines = self.unmet(table, policy);
+        let dropped = table.schema().dropped_paths();
+        if !dropped.is_empty() {
+            lines.push(format!("another engine has dropped the columns {dropped:?}, which the sink does not add again"));
+        }
+        if policy.maintains {
+            lines.extend(table.outlook(policy.expires_history).await?);
+        }
+        Ok(lines)
+    }
+
+    fn unmet(&self, table: &Table, policy: &Policy) -> Vec<String> {
+        let metadata = table.metadata();
+        let mut lines = properties::unmet(metadata, &policy.properties, self.host(policy));
+        let location = metadata.string("location");
+        if let Place::Catalog(rest) = &self.place
+            && rest
+                .location
+                .as_ref()
+                .is_some_and(|wanted| !is_below(&format!("{location}/data"), wanted))
+        {
+            lines.push(format!(
+                "`location` applies only to a new table; this one is in {}",
+                location.escape_debug()
+            ));
+        }
+        let now_ms = self.instance.now_ms();
+        let lead_ms = metadata.next_time_ms(now_ms).saturating_sub(now_ms);
+        if lead_ms > CLOCK_TOLERANCE_MS {
+            lines.push(format!(
+                "the table's last commit is dated {} ahead of this machine's clock, and new snapshots cannot be dated \
+                 earlier; they expire by this clock, but travel to them by id and not by time; check the clocks of all writers",
+                span(lead_ms)
+            ));
+        }
+        lines
     }
 
     fn open<'a>(
@@ -100,12 +174,12 @@ impl Location {
         pipeline: &str,
         schema: &Schema,
         spec: &PartitionSpec,
-        properties: &BTreeMap<String, String>,
+        policy: &Policy,
     ) -> Result<Table, Error> {
         let new = NewTable {
             schema: schema.clone(),
             spec: spec.clone(),
-            properties: with_defaults(properties),
+            properties: with_defaults(&policy.properties, self.host(policy)),
         };
         let table = self.open(pipeline, Some(&new)).await?;
         table.ok_or_else(|| Error::Outage(format!("table {self} was created, but cannot be found")))
@@ -144,17 +218,4 @@ impl Location {
             }
         }
     }
-}
-
-/// The properties of a new table.
-pub(super) fn with_defaults(given: &BTreeMap<String, String>) -> Value {
-    let mut all = json!({ AGE_PROPERTY: DAY_MS.to_string(), PRUNE_PROPERTY: "true", "write.parquet.compression-codec": "zstd" });
-    // An age that the user has chosen is not cut short.
-    if !given.contains_key(AGE_PROPERTY) {
-        all[COUNT_PROPERTY] = COUNT_AUTO.into();
-    }
-    for (key, value) in given {
-        all[key] = value.as_str().into();
-    }
-    all
 }

@@ -12,6 +12,9 @@ use std::sync::Arc;
 
 pub(super) const MAIN: &str = "main";
 
+/// In a snapshot's summary: the writer's time, if the table's history forced a much later timestamp.
+pub(super) const CLOCK_KEY: &str = "purlin.clock-ms";
+
 const CORRUPT: &str = "has corrupt metadata";
 
 #[derive(Debug, Deserialize)]
@@ -34,6 +37,11 @@ impl Snapshot {
         Self::read(&mut Cursor::new(text))
     }
 
+    /// See [`CLOCK_KEY`].
+    pub(super) fn clock_ms(&self) -> Option<i64> {
+        parsed(&self.text)["summary"][CLOCK_KEY].as_str()?.parse().ok()
+    }
+
     fn read(cursor: &mut Cursor<'_>) -> Option<Arc<Self>> {
         let (snapshot, text) = cursor.parse::<Self>()?;
         Some(Arc::new(Self { text: text.to_owned(), ..snapshot }))
@@ -48,9 +56,12 @@ pub(super) enum Update {
         schema: Value,
         last_column_id: i64,
     },
+    /// Returns to a schema that the table has.
+    CurrentSchema(i32),
     /// Adds a snapshot, and moves `main` to it.
     Snapshot(Arc<Snapshot>),
     Property(String, String),
+    RemoveProperty(&'static str),
     RemoveRef(String),
     RemoveSnapshots(BTreeSet<i64>),
 }
@@ -176,8 +187,9 @@ impl Metadata {
         self.properties[key].as_str()
     }
 
-    pub(super) fn property_names(&self) -> impl Iterator<Item = &String> {
-        self.properties.as_object().into_iter().flat_map(|properties| properties.keys())
+    pub(super) fn properties(&self) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.properties.as_object().into_iter().flatten();
+        all.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?)))
     }
 
     /// As in Iceberg for Java, any value but `true` means false.
@@ -252,14 +264,21 @@ impl Metadata {
     /// The time of the next commit. Readers refuse a history that goes back, and time travel needs distinct times.
     pub(super) fn next_time_ms(&self, now_ms: i64) -> i64 {
         let last_ms = self.current().map_or(0, |it| it.timestamp_ms.saturating_add(1));
-        now_ms.max(last_ms).max(self.number("last-updated-ms"))
+        now_ms.max(last_ms).max(self.updated_ms())
+    }
+
+    /// pyiceberg sets `last-updated-ms` by its own clock, even if the log is ahead of that.
+    fn updated_ms(&self) -> i64 {
+        let logged =
+            self.list("metadata-log").pop().and_then(|it| parsed(it)["timestamp-ms"].as_i64());
+        self.number("last-updated-ms").max(logged.unwrap_or(0))
     }
 
     /// Adds the file that holds this metadata to the log, which keeps `count` entries.
     pub(super) fn log_file(&mut self, url: &str, count: usize) {
         self.push(
             "metadata-log",
-            &json!({ "timestamp-ms": self.number("last-updated-ms"), "metadata-file": url }),
+            &json!({ "timestamp-ms": self.updated_ms(), "metadata-file": url }),
         );
         let log = self.list("metadata-log");
         let log = format!("[{}]", log[log.len().saturating_sub(count)..].join(","));
@@ -276,6 +295,7 @@ impl Metadata {
                     self.set("current-schema-id", &schema["schema-id"]);
                     self.set("last-column-id", last_column_id);
                 }
+                Update::CurrentSchema(id) => self.set("current-schema-id", id),
                 Update::Snapshot(snapshot) => {
                     time_ms = snapshot.timestamp_ms;
                     self.snapshots.push(Arc::clone(snapshot));
@@ -288,6 +308,9 @@ impl Metadata {
                     );
                 }
                 Update::Property(key, value) => self.properties[key] = value.as_str().into(),
+                Update::RemoveProperty(key) => {
+                    drop(self.properties.as_object_mut().map(|all| all.remove(*key)))
+                }
                 Update::RemoveRef(name) => {
                     drop(self.refs.as_object_mut().map(|refs| refs.remove(name)))
                 }
@@ -350,12 +373,14 @@ impl Metadata {
                     json!({ "action": "add-schema", "schema": schema, "last-column-id": last_column_id }),
                     json!({ "action": "set-current-schema", "schema-id": -1 }),
                 ]),
+                Update::CurrentSchema(id) => actions.push(json!({ "action": "set-current-schema", "schema-id": id })),
                 Update::Snapshot(snapshot) => {
                     let mut main = self.main_at(snapshot.id);
                     (main["action"], main["ref-name"]) = ("set-snapshot-ref".into(), MAIN.into());
                     actions.extend([json!({ "action": "add-snapshot", "snapshot": parsed(&snapshot.text) }), main]);
                 }
                 Update::Property(key, value) => actions.push(json!({ "action": "set-properties", "updates": { key: value } })),
+                Update::RemoveProperty(key) => actions.push(json!({ "action": "remove-properties", "removals": [key] })),
                 Update::RemoveRef(name) => actions.push(json!({ "action": "remove-snapshot-ref", "ref-name": name })),
                 Update::RemoveSnapshots(ids) => {
                     // Another writer could move a tag to one of these snapshots.

@@ -10,13 +10,16 @@ mod change;
 mod contents;
 mod cursor;
 mod directory;
+mod history;
 mod location;
 mod manifest;
 mod metadata;
 mod neighbours;
+mod properties;
 mod references;
 mod rest;
 mod retention;
+mod schemas;
 #[cfg(test)]
 mod simulation;
 mod summary;
@@ -27,8 +30,9 @@ mod view;
 
 pub(crate) use crate::commit::Outcome;
 pub(crate) use change::Change;
-pub(crate) use location::Location;
+pub(crate) use location::{Location, Policy};
 pub(crate) use manifest::LiveFile;
 pub(crate) use neighbours::Neighbour;
+pub(crate) use properties::codec;
 pub(crate) use retention::{COUNT_AUTO, COUNT_PROPERTY};
 pub(crate) use table::Table;

@@ -1,6 +1,6 @@
 //! The other pipelines that write to a table.
 
-use super::view::View;
+use super::view::{POSITION_PREFIX, View};
 use crate::commit::{Names, Position};
 
 pub(crate) struct Neighbour {
@@ -23,15 +23,14 @@ impl Neighbour {
 
 pub(super) fn of(view: &View) -> Vec<Neighbour> {
     let (metadata, access) = (view.metadata(), &view.access);
-    let neighbour = |key: &String| {
-        let pipeline =
-            key.strip_prefix("purlin.pipeline.").filter(|name| *name != access.pipeline)?;
-        let json = serde_json::from_str(metadata.property(key)?).unwrap_or_default();
+    let neighbour = |(key, value): (&str, &str)| {
+        let pipeline = key.strip_prefix(POSITION_PREFIX).filter(|name| *name != access.pipeline)?;
+        let json = serde_json::from_str(value).unwrap_or_default();
         Some(Neighbour {
             pipeline: pipeline.to_owned(),
             position: Position::from_json(&json).unwrap_or_default(),
             names: Names::new(pipeline, &metadata.string("table-uuid"), 0, &access.instance),
         })
     };
-    metadata.property_names().filter_map(neighbour).collect()
+    metadata.properties().filter_map(neighbour).collect()
 }

@@ -1,7 +1,7 @@
 //! Which snapshots, tags and branches have expired, by the retention policy of Iceberg's specification. Pure.
 
 use super::metadata::{MAIN, Metadata, Snapshot, Update};
-use crate::commit::Bug;
+use crate::commit::{Bug, CLOCK_TOLERANCE_MS};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
@@ -23,15 +23,36 @@ const AGE_MS: i64 = 5 * DAY_MS;
 /// Snapshots that one commit removes.
 pub(super) const EXPIRED_MAX: usize = 500;
 
+/// The times of the snapshots whose timestamps lie in the future, by id.
+///
+/// Timestamps never go back, so one writer with a clock that is ahead moves all later ones too. Such a
+/// snapshot is at least as old as its writer's own clock says, and as the snapshots after it.
+fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
+    let is_ahead = |time_ms: i64| time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS;
+    let mut ahead =
+        Vec::from_iter(metadata.snapshots().iter().filter(|it| is_ahead(it.timestamp_ms)));
+    ahead.sort_unstable_by_key(|snapshot| snapshot.sequence);
+    let (mut times, mut time_ms) = (BTreeMap::new(), i64::MAX);
+    for snapshot in ahead.into_iter().rev() {
+        time_ms = time_ms.min(snapshot.clock_ms().unwrap_or(snapshot.timestamp_ms));
+        times.insert(snapshot.id, time_ms);
+    }
+    times
+}
+
+/// Snapshots from the sequence number `kept_from` on stay, and then so do all tags and branches.
 /// No updates if nothing has expired.
-pub(super) fn expire(metadata: &Metadata, now_ms: i64) -> Vec<Update> {
+pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -> Vec<Update> {
     // A limit that cannot be read keeps everything.
     let limit = |key, default| {
         metadata.property(key).map_or(default, |text| {
             text.trim().parse().ok().filter(|it| *it >= 0).unwrap_or(i64::MAX)
         })
     };
-    let age_ms = |snapshot: &Snapshot| now_ms.saturating_sub(snapshot.timestamp_ms);
+    let corrected = corrected_times(metadata, now_ms);
+    let age_ms = |snapshot: &Snapshot| {
+        now_ms.saturating_sub(corrected.get(&snapshot.id).copied().unwrap_or(snapshot.timestamp_ms))
+    };
     let by_id: BTreeMap<i64, &Snapshot> =
         metadata.snapshots().iter().map(|it| (it.id, &**it)).collect();
     let table_age_ms = limit(AGE_PROPERTY, AGE_MS);
@@ -43,6 +64,7 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64) -> Vec<Update> {
         };
         let own = |key: &str, default| reference[key].as_i64().unwrap_or(default);
         if name != MAIN
+            && kept_from.is_none()
             && age_ms(head)
                 > own("max-ref-age-ms", limit("history.expire.max-ref-age-ms", i64::MAX))
         {
@@ -70,8 +92,10 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64) -> Vec<Update> {
             }
         }
     }
-    let is_kept =
-        |it: &Snapshot| reached.get(&it.id).copied().unwrap_or_else(|| age_ms(it) <= table_age_ms);
+    let is_kept = |it: &Snapshot| {
+        kept_from.is_some_and(|first| it.sequence >= first)
+            || reached.get(&it.id).copied().unwrap_or_else(|| age_ms(it) <= table_age_ms)
+    };
     let mut expired: Vec<_> =
         by_id.values().filter(|it| !is_kept(it)).map(|it| (it.sequence, it.id)).collect();
     expired.sort_unstable();
@@ -109,11 +133,11 @@ mod tests {
         for (properties, refs, kept) in cases {
             let mut metadata =
                 history(&format!(r#""properties":{{{properties}}},"refs":{{{refs}}}"#));
-            metadata.apply(&expire(&metadata, 10), 10);
+            metadata.apply(&expire(&metadata, 10, None), 10);
             let ids: Vec<i64> = metadata.snapshots().iter().map(|it| it.id).collect();
             assert_eq!(ids, kept, "{properties} {refs}");
             assert!(metadata.refs().all(|(_, it)| kept.iter().any(|id| it["snapshot-id"] == *id)));
-            assert!(expire(&metadata, 10).is_empty());
+            assert!(expire(&metadata, 10, None).is_empty());
         }
     }
 }

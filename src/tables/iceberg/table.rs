@@ -2,14 +2,17 @@
 
 use super::catalog::NewTable;
 use super::contents::{Formats, unwritable};
-use super::metadata::{Metadata, items};
+use super::history::{self, Custody};
+use super::metadata::{Metadata, Update};
 use super::neighbours::{self, Neighbour};
+use super::retention::{AGE_PROPERTY, COUNT_PROPERTY};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
-use super::view::{Access, View};
+use super::view::{Access, POSITION_PREFIX, View};
 use super::{Change, LiveFile};
+use super::{properties, schemas};
 use crate::commit::{Names, Outcome, Position, Proposal, drive, stopped};
-use crate::files::NameMapping;
+use crate::files::{Codec, NameMapping};
 use crate::store::Store;
 use crate::types::{PartitionSpec, Schema};
 use purlin_connect::connect::{Error, Reply};
@@ -38,19 +41,14 @@ struct Columns {
 impl Columns {
     fn of(metadata: &Metadata) -> Result<Self, Error> {
         let version = SchemaVersion::of(metadata);
-        let schema = Schema::from_json(&metadata.find("schemas", "schema-id", version.id));
         let spec = PartitionSpec::from_json(&metadata.find(
             "partition-specs",
             "spec-id",
             metadata.number("default-spec-id"),
         ));
-        let schemas = metadata.get("schemas");
-        let mut history: Vec<_> = items(&schemas).iter().collect();
-        history.sort_by_key(|json| json["schema-id"].as_i64());
-        let history = history.into_iter().filter_map(|json| Schema::from_json(json).ok());
         Ok(Self {
             version,
-            schema: schema.map_err(|it| unwritable(&it))?.with_former_names(history),
+            schema: schemas::current(metadata).map_err(|it| unwritable(&it))?,
             spec: spec.map_err(|it| unwritable(&it))?,
         })
     }
@@ -91,13 +89,15 @@ impl Table {
 
     /// Whether another pipeline has offsets in this table.
     pub(crate) fn has_other_pipelines(&self) -> bool {
-        let (metadata, own) = (self.view.metadata(), self.view.access.property());
-        let names = metadata.property_names();
-        names.filter(|name| name.starts_with("purlin.pipeline.") && **name != own).any(|name| {
-            let json = metadata.property(name).and_then(|text| serde_json::from_str(text).ok());
-            let position = json.as_ref().and_then(Position::from_json);
-            position.is_none_or(|position| !position.topics().is_empty())
-        })
+        let own = self.view.access.property();
+        let properties = self.view.metadata().properties();
+        properties.filter(|(name, _)| name.starts_with(POSITION_PREFIX) && *name != own).any(
+            |(_, text)| {
+                let json = serde_json::from_str(text).ok();
+                let position = json.as_ref().and_then(Position::from_json);
+                position.is_none_or(|position| !position.topics().is_empty())
+            },
+        )
     }
 
     /// New fields take ids above this one.
@@ -111,6 +111,45 @@ impl Table {
 
     pub(crate) fn store(&self) -> &Store {
         &self.view.access.store
+    }
+
+    pub(super) fn metadata(&self) -> &Metadata {
+        self.view.metadata()
+    }
+
+    /// What new files are compressed with.
+    pub(crate) fn codec(&self) -> Codec {
+        properties::codec(&|key| self.metadata().property(key)).unwrap_or_default()
+    }
+
+    pub(super) fn set_expires_history(&mut self, setting: Option<bool>) {
+        self.upkeep.set_expires_history(setting);
+    }
+
+    pub(super) async fn outlook(&self, setting: Option<bool>) -> Result<Option<String>, Error> {
+        history::outlook(&self.view, setting).await
+    }
+
+    /// The live files that some pipeline wrote. It reads the table again, and changes nothing.
+    pub(crate) async fn files_of_pipelines(&mut self) -> Result<Vec<Arc<LiveFile>>, Error> {
+        self.view.reload().await?;
+        let custody = Custody::of(&self.view, None);
+        Ok(self.files().filter(|file| custody.is_ours(&file.path)).cloned().collect())
+    }
+
+    /// Removes the limits that release 0.1.3 gave to every new table. After a failure, the next start tries again.
+    pub(super) async fn remove_default_history(&mut self) -> Result<(), Error> {
+        if !properties::has_default_history(self.metadata()) {
+            return Ok(());
+        }
+        match self.view.amend(&[AGE_PROPERTY, COUNT_PROPERTY].map(Update::RemoveProperty)).await {
+            Ok(true) => purlin_base::warn!(
+                "removed the property {AGE_PROPERTY}, so that the catalog expires snapshots"
+            ),
+            Ok(false) => {}
+            Err(error) => purlin_base::warn!("the property {AGE_PROPERTY} stays for now: {error}"),
+        }
+        self.refresh().await
     }
 
     pub(crate) fn names(&self) -> &Names {
@@ -159,7 +198,7 @@ impl Table {
     ///
     /// After an outage, the instance keeps its epoch: a snapshot for each retry would displace the
     /// history. If a commit from before the outage arrives late, the next one finds the position moved.
-    pub(crate) async fn claim(&mut self) -> Result<(), Error> {
+    pub(super) async fn claim(&mut self) -> Result<(), Error> {
         self.view.access.catalog.probe().await?;
         self.view.reload().await?;
         if !self.view.access.instance.holds(self.view.position()) {

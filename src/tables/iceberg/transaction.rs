@@ -3,10 +3,11 @@
 use super::Change;
 use super::contents::{Contents, Formats, READS_MAX, bins, corrupt, fetch};
 use super::manifest::{self, Group, Manifest, Writer};
-use super::metadata::{Metadata, Snapshot, Update};
+use super::metadata::{CLOCK_KEY, Metadata, Snapshot, Update};
+use super::schemas;
 use super::summary::{Totals, summary};
 use super::view::View;
-use crate::commit::{Attempt, Ledger, Names, Position};
+use crate::commit::{Attempt, CLOCK_TOLERANCE_MS, Ledger, Names, Position};
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
 use purlin_connect::connect::{Error, Reply};
@@ -50,6 +51,10 @@ pub(super) struct Transaction<'a> {
     /// The manifests of the new files, once they are stored.
     added: Vec<Arc<Manifest>>,
     written: Option<Written>,
+    /// The manifests and lists of all attempts.
+    stored: Vec<String>,
+    /// The sequence number of the last snapshot that was refused.
+    refused: Option<i64>,
 }
 
 impl<'a> Transaction<'a> {
@@ -67,6 +72,8 @@ impl<'a> Transaction<'a> {
             schema,
             added: Vec::new(),
             written: None,
+            stored: Vec::new(),
+            refused: None,
         }
     }
 
@@ -74,7 +81,7 @@ impl<'a> Transaction<'a> {
         self.written
     }
 
-    fn evolve(&self, schema: &Schema) -> Result<Update, Error> {
+    fn evolve(&self, schema: &Schema) -> Result<Vec<Update>, Error> {
         let metadata = self.view.metadata();
         // The ids of the new fields may now mean other columns, so the files are of no use.
         if SchemaVersion::of(metadata) != self.schema {
@@ -83,15 +90,7 @@ impl<'a> Transaction<'a> {
                 "another writer has changed the columns of {name}; writing the last rows again"
             )));
         }
-        let schemas = metadata.get("schemas");
-        let highest =
-            super::metadata::items(&schemas).iter().filter_map(|it| it["schema-id"].as_i64()).max();
-        let mut json = schema.to_json();
-        json["schema-id"] = (highest.unwrap_or(0) + 1).into();
-        Ok(Update::Schema {
-            schema: json,
-            last_column_id: self.schema.last_column_id.max(schema.highest_field_id().into()),
-        })
+        Ok(schemas::change_to(metadata, schema))
     }
 }
 
@@ -114,13 +113,14 @@ impl Ledger for Transaction<'_> {
             let (view, mut updates) = (&*self.view, Vec::new());
             let (access, mut metadata) = (&view.access, Cow::Borrowed(view.metadata()));
             if let Some(schema) = &self.change.schema {
-                updates.push(self.evolve(schema)?);
+                updates = self.evolve(schema)?;
                 metadata.to_mut().apply(&updates, 0);
             }
             let mut draft = Draft {
                 view,
                 metadata: &metadata,
                 formats: self.formats,
+                stored: &mut self.stored,
                 // A claim's files carry the epoch before it, so that the winner can delete those of failed claims.
                 names: view.names(view.position().epoch()),
                 id: to.commit(),
@@ -132,18 +132,24 @@ impl Ledger for Transaction<'_> {
                 self.added.iter().map(|it| Arc::new(it.at_sequence(draft.sequence))).collect()
             };
             let (snapshot, contents) = draft.finish(self.change, &self.added).await?;
+            let sequence = snapshot.sequence;
             updates.extend([
                 Update::Snapshot(snapshot),
                 Update::Property(access.property(), to.to_json().to_string()),
             ]);
             let result = Some((to.commit(), contents));
             self.written = Some(Written { position: to, schema: SchemaVersion::of(&metadata) });
-            Ok(if self.view.commit(&updates, result).await? {
-                Attempt::Committed
-            } else {
-                Attempt::Raced
-            })
+            let attempt = self.view.commit(&updates, result).await?;
+            // A commit to another branch takes the sequence number, which Java's catalogs call invalid.
+            let was_overtaken = matches!(attempt, Attempt::Refused(_))
+                && self.refused.replace(sequence).is_some_and(|earlier| earlier != sequence);
+            Ok(if was_overtaken { Attempt::Raced } else { attempt })
         })
+    }
+
+    fn discard(&mut self) -> Reply<'_, ()> {
+        self.stored.extend(self.change.added.iter().map(|file| file.path.clone()));
+        Box::pin(self.view.access.store.remove(&self.stored))
     }
 }
 
@@ -153,14 +159,17 @@ struct Draft<'a> {
     /// The base, with the new schema.
     metadata: &'a Metadata,
     formats: &'a mut Formats,
+    stored: &'a mut Vec<String>,
     names: Names,
     id: i64,
     sequence: i64,
 }
 
 impl Draft<'_> {
-    fn url(&self, name: &str) -> String {
-        format!("{}/{name}", self.view.manifest_directory())
+    fn new_url(&mut self, name: &str) -> String {
+        let url = format!("{}/{name}", self.view.manifest_directory());
+        self.stored.push(url.clone());
+        url
     }
 
     fn writer(&mut self, group: Group) -> Result<Writer, Error> {
@@ -172,8 +181,8 @@ impl Draft<'_> {
         ))
     }
 
-    async fn store(&self, writer: Writer) -> Result<Arc<Manifest>, Error> {
-        let url = self.url(&self.names.manifest());
+    async fn store(&mut self, writer: Writer) -> Result<Arc<Manifest>, Error> {
+        let url = self.new_url(&self.names.manifest());
         let (manifest, file) = writer.finish(&url);
         self.view.access.store.put(&url, file).await?;
         Ok(Arc::new(manifest))
@@ -240,8 +249,10 @@ impl Draft<'_> {
         };
         manifests.extend(base.manifests.iter().filter(stays).cloned());
 
-        let (list, parent) =
-            (self.url(&self.names.manifest_list(self.id)), self.metadata.current().map(|it| it.id));
+        let (list, parent) = (
+            self.new_url(&self.names.manifest_list(self.id)),
+            self.metadata.current().map(|it| it.id),
+        );
         self.view
             .access
             .store
@@ -254,14 +265,19 @@ impl Draft<'_> {
         let removed = Totals::of(
             &mut rewritten.iter().flat_map(|it| &it.files).filter(|it| paths.contains(&*it.path)),
         );
+        let now_ms = self.view.access.instance.now_ms();
+        let time_ms = self.metadata.next_time_ms(now_ms);
         let mut json = json!({
             "snapshot-id": self.id,
             "sequence-number": self.sequence,
-            "timestamp-ms": self.metadata.next_time_ms(self.view.access.instance.now_ms()),
+            "timestamp-ms": time_ms,
             "manifest-list": list,
             "schema-id": self.metadata.number("current-schema-id"),
             "summary": summary(change.is_rewrite, sum(added), removed, sum(&manifests)),
         });
+        if time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS {
+            json["summary"][CLOCK_KEY] = now_ms.to_string().into();
+        }
         if let Some(parent) = parent {
             json["parent-snapshot-id"] = parent.into();
         }

@@ -4,12 +4,12 @@
 //! - An earlier epoch of this pipeline wrote it, and after this epoch's claim no snapshot leads to it.
 
 use super::catalog::PRUNE_PROPERTY;
+use super::history::Custody;
 use super::metadata::Update;
 use super::references::References;
 use super::retention::{self, EXPIRED_MAX};
 use super::view::View;
 use crate::commit::{Names, Position, stopped};
-use crate::store::is_below;
 use purlin_connect::connect::Error;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +24,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub(super) struct Upkeep {
+    /// The setting `expire_history`.
+    expires_history: Option<bool>,
+    has_reported_kept: bool,
     references: References,
     /// The lists of the snapshots that this writer has tried to expire since it last deleted files.
     expired: BTreeSet<String>,
@@ -37,6 +40,10 @@ pub(super) struct Upkeep {
 }
 
 impl Upkeep {
+    pub(super) fn set_expires_history(&mut self, setting: Option<bool>) {
+        self.expires_history = setting;
+    }
+
     /// Returns whether there is more to do at once. Fails only if the writer cannot go on.
     pub(super) async fn step(
         &mut self,
@@ -112,8 +119,17 @@ impl Upkeep {
 
     /// Adds no snapshot, and leaves the position alone. After a failure, the next round tries again.
     async fn expire(&mut self, view: &mut View) -> Result<(), Error> {
-        let updates = retention::expire(view.metadata(), view.access.instance.now_ms());
-        let Some(Update::RemoveSnapshots(ids)) = updates.last() else { return Ok(()) };
+        let custody = Custody::of(view, self.expires_history);
+        let (kept_from, now_ms) =
+            (custody.kept_from(view.metadata()), view.access.instance.now_ms());
+        let updates = retention::expire(view.metadata(), now_ms, kept_from);
+        let Some(Update::RemoveSnapshots(ids)) = updates.last() else {
+            if kept_from.is_some() {
+                self.report_kept(view, now_ms);
+            }
+            return Ok(());
+        };
+        let foreign = custody.foreign(view.metadata()).filter(|it| ids.contains(&it.id)).count();
         let lists = view
             .metadata()
             .snapshots()
@@ -121,10 +137,27 @@ impl Upkeep {
             .filter(|it| ids.contains(&it.id))
             .map(|it| &it.manifest_list);
         self.expired.extend(lists.filter(|url| self.references.has(url)).cloned());
-        if self.tolerate(view.commit(&updates, None).await) != Some(true) {
+        if self.tolerate(view.amend(&updates).await) != Some(true) {
             view.reload().await?;
+        } else if foreign > 0 {
+            purlin_base::warn!(
+                "snapshots of other engines have expired from {}: {foreign}",
+                view.access.name
+            );
         }
         Ok(())
+    }
+
+    /// Says once that the history grows without a limit.
+    fn report_kept(&mut self, view: &View, now_ms: i64) {
+        if !self.has_reported_kept && !retention::expire(view.metadata(), now_ms, None).is_empty() {
+            self.has_reported_kept = true;
+            purlin_base::warn!(
+                "{} keeps all snapshots since the first of another engine, so its commits get slower; expire them \
+                 with that engine, or set `expire_history = true`, for which `purlin connect check` says what would go",
+                view.access.name
+            );
+        }
     }
 
     /// Returns `false` if more snapshots must be read first.
@@ -135,10 +168,12 @@ impl Upkeep {
         }
         let (location, expired, mut dead) =
             (view.location(), std::mem::take(&mut self.expired), Vec::new());
+        let custody = Custody::of(view, self.expires_history);
         for (list, mut files) in self.references.release(view.metadata()) {
-            // An engine that expires a snapshot may mean to keep its files, and imported ones have other users.
+            // An engine that expires a snapshot may mean to keep its files.
             files.retain(|url| {
-                names.label(url).is_some() || (expired.contains(&list) && is_below(url, &location))
+                names.label(url).is_some()
+                    || (expired.contains(&list) && custody.may_delete(url, &location))
             });
             dead.append(&mut files);
         }

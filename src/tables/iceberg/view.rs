@@ -1,11 +1,14 @@
 //! A writer's view of a table: the metadata that it last read or wrote, and what follows from that.
 
-use super::catalog::Catalog;
+use super::catalog::{Catalog, Verdict};
 use super::contents::Contents;
 use super::metadata::{Metadata, Update};
-use crate::commit::{Instance, Names, Position};
+use crate::commit::{Attempt, Instance, Names, Position};
 use crate::store::Store;
 use purlin_connect::connect::{Error, Reply};
+
+/// With a pipeline's name, this is the property that holds its position.
+pub(super) const POSITION_PREFIX: &str = "purlin.pipeline.";
 
 /// The way to a table, which may not exist.
 pub(super) struct Access {
@@ -32,7 +35,7 @@ impl Access {
     }
 
     pub(super) fn property(&self) -> String {
-        format!("purlin.pipeline.{}", self.pipeline)
+        format!("{POSITION_PREFIX}{}", self.pipeline)
     }
 
     fn position(&self, metadata: &Metadata) -> Result<Position, Error> {
@@ -135,20 +138,29 @@ impl View {
         })
     }
 
-    /// `result` has the id and the contents of the snapshot among `updates`. Returns `false` if there is a newer base.
+    /// `result` has the id and the contents of the snapshot among `updates`.
     pub(super) async fn commit(
         &mut self,
         updates: &[Update],
         result: Option<(i64, Contents)>,
-    ) -> Result<bool, Error> {
+    ) -> Result<Attempt, Error> {
         if std::mem::replace(&mut self.is_stale, true) {
-            return Ok(false);
+            return Ok(Attempt::Raced);
         }
         self.attempted = result;
-        let Some(metadata) = self.access.catalog.commit(&self.metadata, updates).await? else {
-            return Ok(false);
-        };
-        self.accept(metadata).await.map(|()| true)
+        match self.access.catalog.commit(&self.metadata, updates).await? {
+            Verdict::Accepted(metadata) => self.accept(metadata).await.map(|()| Attempt::Committed),
+            Verdict::Raced => Ok(Attempt::Raced),
+            Verdict::Refused(cause) => Ok(Attempt::Refused(cause)),
+        }
+    }
+
+    /// Makes one attempt at a commit without a snapshot. Unless that returns `true`, the view must be reloaded.
+    pub(super) async fn amend(&mut self, updates: &[Update]) -> Result<bool, Error> {
+        match self.commit(updates, None).await? {
+            Attempt::Refused(cause) => Err(Error::Fatal(cause)),
+            attempt => Ok(matches!(attempt, Attempt::Committed)),
+        }
     }
 
     async fn accept(&mut self, metadata: Metadata) -> Result<(), Error> {

@@ -83,7 +83,8 @@ impl Converter {
         spec: &PartitionSpec,
         key: Option<&Key>,
     ) -> Result<Self, Incompatible> {
-        let plan = Plan::new(layout.schema(), wanted.shape())?;
+        let schema = layout.schema().dropping_only(wanted);
+        let plan = Plan::new(&schema, wanted.shape())?;
         let mut partition = Vec::new();
         for field in &spec.fields {
             partition.push((field.clone(), source_of(field, layout)?));
@@ -104,7 +105,7 @@ impl Converter {
             partition,
             key: positions,
             tokens: Tokens::default(),
-            scratch: Scratch::default(),
+            scratch: Scratch::leaving_out(&schema.dropped_paths()),
             hasher: KeyHasher::default(),
             row: Row::default(),
         })

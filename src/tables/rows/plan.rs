@@ -14,6 +14,8 @@ pub(super) struct Plan {
     pub(super) reserved: Vec<(Reserved, Node)>,
     pub(super) root: Root,
     pub(super) label: Option<String>,
+    /// Whether another engine has dropped `_rest`, so that members without a column are left out.
+    pub(super) drops_rest: bool,
 }
 
 /// How a whole value relates to the columns.
@@ -48,6 +50,8 @@ pub(super) enum Form {
 pub(super) struct Members {
     pub(super) nodes: Vec<Node>,
     positions: HashMap<String, usize>,
+    /// The members whose columns another engine has dropped.
+    pub(super) dropped: Vec<String>,
 }
 
 impl Members {
@@ -77,6 +81,8 @@ impl Plan {
         });
         let record = wrapped.as_ref().or(shape);
         let (mut members, mut reserved, mut leaf) = (Members::default(), Vec::new(), 0);
+        members.dropped.clone_from(&schema.dropped);
+        let drops_rest = schema.dropped.iter().any(|name| name == Reserved::Rest.name());
         for field in &schema.fields {
             match Reserved::named(&field.name) {
                 None => members.push(field, member(field, record, "", &mut leaf)?),
@@ -98,7 +104,7 @@ impl Plan {
             (1, Some(_)) if shape.is_none() => Root::Either,
             _ => Root::Object,
         };
-        Ok(Self { members, reserved, root, label: label_of(record) })
+        Ok(Self { members, reserved, root, label: label_of(record), drops_rest })
     }
 }
 
@@ -162,7 +168,7 @@ fn node(
     };
     let form = match &field.kind {
         Type::Struct(fields) => {
-            let mut members = Members::default();
+            let mut members = Members { dropped: field.dropped().to_vec(), ..Members::default() };
             for field in fields {
                 members.push(field, member(field, bare, &path, leaf)?);
             }

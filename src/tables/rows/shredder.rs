@@ -36,6 +36,17 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
+    /// Starts with a warning if values of these fields will be left out.
+    pub(super) fn leaving_out(dropped: &[String]) -> Self {
+        let warning = format!(
+            "the values of {dropped:?} are left out, because another engine has dropped those columns; \
+             to keep them, add the columns again with that engine"
+        );
+        let mut scratch = Self::default();
+        scratch.warnings.extend((!dropped.is_empty()).then_some((usize::MAX, Some(warning))));
+        scratch
+    }
+
     pub(super) fn place(&self, leaf: usize) -> Option<Range<usize>> {
         self.places[leaf].clone()
     }
@@ -233,6 +244,8 @@ impl<'a> Shredder<'a> {
                     }
                     likely = position + 1;
                 }
+                None if self.plan.drops_rest
+                    || members.dropped.iter().any(|name| name == key.text()) => {}
                 None => self.undeclared(key, value, path)?,
             }
         }

@@ -51,7 +51,11 @@ impl Sample {
         let layout = Layout::new(&Schema::for_new_table(wanted)).expect("a layout");
         let key = Key::new(layout.schema(), key).expect("a key");
         let converter = Converter::new(&layout, wanted, &PartitionSpec::default(), Some(&key));
-        Self { writer: FileWriter::new(&layout), converter: converter.expect("compatible"), layout }
+        Self {
+            writer: FileWriter::new(&layout, crate::files::Codec::default()),
+            converter: converter.expect("compatible"),
+            layout,
+        }
     }
 
     /// Returns the key's hash.

@@ -1,20 +1,20 @@
 //! The `iceberg` sink.
 
 use super::alterations::Standing;
-use super::check;
 use super::mapper::{Mapper, has_own_schemas};
 use super::merge::Merger;
 use super::open_files::{Destination, OpenFiles};
 use super::options::{Options, parse_properties};
 use super::upsert::{self, Upserts};
-use crate::files::Content;
-use crate::iceberg::{Change, Location, Outcome, Table};
+use super::{check, rewrite};
+use crate::files::{Codec, Content};
+use crate::iceberg::{Change, Location, Outcome, Policy, Table};
 use crate::store::Store;
 use futures::future::BoxFuture;
 use purlin_connect::connect::events::Dialect;
 use purlin_connect::connect::{
-    Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Report, Settings,
-    Sink, SinkConnector, StoredTopics, WriteError,
+    Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Report, Rewrite,
+    Rewritten, Settings, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,11 +28,18 @@ pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector
     if index_bytes_max.is_some() && !options.is_upsert() {
         return Err(settings.invalid("max_index_bytes", "needs mode = \"upsert\""));
     }
+    let policy = Policy {
+        properties: parse_properties(settings)?,
+        maintains: settings.boolean("maintain")?.unwrap_or(true),
+        expires_history: settings.boolean("expire_history")?,
+    };
+    if policy.expires_history == Some(true) && !policy.maintains {
+        return Err(settings.invalid("expire_history", "does not go with maintain = false"));
+    }
     Ok(Box::new(Connector {
         location,
         options,
-        properties: parse_properties(settings)?,
-        maintains: settings.boolean("maintain")?.unwrap_or(true),
+        policy,
         index_bytes_max: index_bytes_max.unwrap_or(INDEX_BYTES_DEFAULT),
     }))
 }
@@ -41,8 +48,7 @@ pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Box<dyn SinkConnector
 struct Connector {
     location: Arc<Location>,
     options: Options,
-    properties: BTreeMap<String, String>,
-    maintains: bool,
+    policy: Policy,
     index_bytes_max: u64,
 }
 
@@ -78,11 +84,15 @@ impl SinkConnector for Connector {
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
         Box::pin(async move {
             let mut mapper = Mapper::open(&self.options, context).await?;
-            let state = match self.location.load(&context.pipeline).await? {
-                Some(table) => adopt(&mut mapper, &table).map(|()| "exists")?,
+            let table = self.location.load(&context.pipeline).await?;
+            let state = match &table {
+                Some(table) => adopt(&mut mapper, table).map(|()| "exists")?,
                 None => "will be created",
             };
             let mut lines = vec![format!("table {} {state}", self.location)];
+            if let Some(table) = &table {
+                lines.extend(self.location.review(table, &self.policy).await?);
+            }
             lines.extend(check::columns(&mut mapper, context, |_, _| Ok(())).await?);
             lines.push(check::query(&self.location.query()));
             Ok(lines)
@@ -126,6 +136,10 @@ impl SinkConnector for Connector {
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
         Box::pin(self.location.forget(&context.pipeline))
     }
+
+    fn rewrite<'a>(&'a self, context: &'a Context, request: Rewrite<'a>) -> Reply<'a, Rewritten> {
+        Box::pin(rewrite::table(&self.location, &self.policy, &context.pipeline, request))
+    }
 }
 
 impl Destination for Table {
@@ -135,6 +149,10 @@ impl Destination for Table {
 
     fn new_url(&self, label: &str) -> String {
         self.new_file(label)
+    }
+
+    fn codec(&self) -> Codec {
+        self.codec()
     }
 }
 
@@ -162,14 +180,13 @@ impl Writer {
     /// Creates the table, if its columns are known.
     async fn create(&mut self) -> Result<(), Error> {
         let Some(format) = self.mapper.format() else { return Ok(()) };
-        let Connector { location, properties, .. } = &self.settings;
-        let table =
-            location.create(&self.pipeline, format.schema(), &format.spec, properties).await?;
+        let Connector { location, policy, .. } = &self.settings;
+        let table = location.create(&self.pipeline, format.schema(), &format.spec, policy).await?;
         self.claim(table).await
     }
 
     async fn claim(&mut self, mut table: Table) -> Result<(), Error> {
-        table.claim().await?;
+        self.settings.location.claim(&mut table, &self.settings.policy).await?;
         table.adopt()?;
         adopt(&mut self.mapper, &table)?;
         if let Some(warning) = check::ignored_partitions(&self.mapper) {
@@ -327,7 +344,7 @@ impl Sink for Writer {
                 table.refresh().await?;
             }
             let mut has_more = false;
-            if self.settings.maintains {
+            if self.settings.policy.maintains {
                 // This adds a snapshot, so it waits for proof that the outage is over.
                 if has_committed || is_last {
                     table.abandon_orphans().await?;

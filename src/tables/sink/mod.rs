@@ -14,6 +14,7 @@ mod merge;
 mod open_files;
 mod options;
 mod parquet;
+mod rewrite;
 mod stored_file;
 mod upsert;
 

@@ -3,7 +3,7 @@
 use super::encoding::Encoding;
 use super::mapper::Format;
 use super::{FILE_BYTES, REQUESTS_MAX, fatal};
-use crate::files::{Content, DataFile, FileWriter};
+use crate::files::{Codec, Content, DataFile, FileWriter};
 use crate::rows::{Batch, Run};
 use crate::store::{Store, Upload};
 use crate::types::Partition;
@@ -35,6 +35,10 @@ pub(super) trait Destination: Sync {
     fn store(&self) -> &Store;
 
     fn new_url(&self, label: &str) -> String;
+
+    fn codec(&self) -> Codec {
+        Codec::default()
+    }
 }
 
 #[derive(Default)]
@@ -138,7 +142,7 @@ impl OpenFiles {
             None => {
                 let file = OpenFile::new(
                     to,
-                    FileWriter::new(&format.layout),
+                    FileWriter::new(&format.layout, to.codec()),
                     &format.label,
                     format.spec.id,
                 );

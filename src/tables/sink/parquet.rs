@@ -1,12 +1,12 @@
 //! The `parquet` sink: plain files in a directory for each partition.
 //!
-//! A file is staged under `_purlin/`, named by a commit, copied to its place, and then unstaged.
+//! A file is staged beside the journal, named by a commit, copied to its place, and then unstaged.
 //! That ends before the next commit, so only the last commit can have files left to publish.
 
 use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};
 use super::options::Options;
-use super::{REQUESTS_MAX, check, fatal};
+use super::{REQUESTS_MAX, check, fatal, rewrite};
 use crate::commit::{Instance, Journal, Position};
 use crate::rows::Row;
 use crate::store::{self, Store, file_name};
@@ -14,8 +14,8 @@ use crate::types::{PartitionSpec, Scalar, Schema};
 use futures::future::{BoxFuture, try_join_all};
 use purlin_connect::connect::events::Dialect;
 use purlin_connect::connect::{
-    Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Settings, Sink,
-    SinkConnector, StoredTopics, WriteError,
+    Advance, Bookmark, CommitInterval, Context, Error, Partition, Record, Reply, Rewrite,
+    Rewritten, Settings, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use serde_json::json;
 
@@ -139,8 +139,8 @@ impl SinkConnector for Connector {
         })
     }
 
-    fn external_state(&self, context: &Context) -> Option<String> {
-        Some(format!("offsets in {}/_purlin/{}", self.url, context.pipeline))
+    fn external_state(&self, _context: &Context) -> Option<String> {
+        Some(format!("offsets of the files in {}", self.url))
     }
 
     fn delete<'a>(&'a self, context: &'a Context) -> Reply<'a, ()> {
@@ -150,6 +150,16 @@ impl SinkConnector for Connector {
             }
             self.claim(context).await?;
             Journal::forget(&self.store, &self.url, &context.pipeline).await
+        })
+    }
+
+    fn rewrite<'a>(&'a self, context: &'a Context, request: Rewrite<'a>) -> Reply<'a, Rewritten> {
+        Box::pin(async move {
+            // The last commit of a run that was killed may have files left to publish.
+            if !request.is_dry_run && self.inspect(context).await?.is_some() {
+                self.claim(context).await?;
+            }
+            rewrite::folder(&self.store, &self.url, request).await
         })
     }
 }

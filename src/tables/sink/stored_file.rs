@@ -1,6 +1,7 @@
 //! Reads the files of a table, a row group at a time.
 
 use super::inventory::Item;
+use super::open_files::OpenFile;
 use crate::files::{Footer, NameMapping, read_position_deletes};
 use crate::iceberg::LiveFile;
 use crate::store::Store;
@@ -66,6 +67,28 @@ impl<'a> StoredFile<'a> {
             Some(start) => Ok(self.tail.slice(start as usize..(range.end - tail_start) as usize)),
             None => fetch(self.store, self.file, range).await,
         }
+    }
+
+    /// Appends the rows to `output`, except for those at the ascending positions `deleted`.
+    pub(super) async fn copy_to(
+        &self,
+        output: &mut OpenFile,
+        deleted: &[u64],
+    ) -> Result<(), Error> {
+        let expected = output.writer.rows() + self.file.rows - deleted.len() as u64;
+        for group in 0..self.footer.row_groups() {
+            output.make_room(self.footer.decoded_bytes(group)).await?;
+            let bytes = self.read(self.footer.range(group)).await?;
+            let copied = output.writer.copy(&self.footer, group, &bytes, deleted);
+            copied.map_err(|cause| unreadable(self.file, &cause))?;
+        }
+        if output.writer.rows() != expected {
+            return Err(unreadable(
+                self.file,
+                &"it has another number of rows than its manifest says",
+            ));
+        }
+        Ok(())
     }
 
     pub(super) async fn read_all(&self, ranges: Vec<Range<u64>>) -> Result<Vec<Bytes>, Error> {

@@ -73,6 +73,11 @@ pub(crate) fn file_name(url: &str) -> &str {
     url.rsplit_once('/').map_or(url, |(_, name)| name)
 }
 
+/// Whether `url` names a whole bucket, and so has nothing beside it.
+pub(crate) fn is_bucket(url: &str) -> bool {
+    split(url).1.is_empty()
+}
+
 /// Whether `url` is below `directory`, however each spells its scheme.
 pub(crate) fn is_below(url: &str, directory: &str) -> bool {
     let ((root, path), (other, prefix)) = (split(url), split(directory));
@@ -180,6 +185,13 @@ impl Store {
         let (bucket, name) = self.locate(url).await?;
         let found = Box::pin(bucket.head(name)).await.map_err(|it| failed("read", url, &it))?;
         Ok(found.map(|object| object.version))
+    }
+
+    /// `None` if the file does not exist.
+    pub(crate) async fn size(&self, url: &str) -> Result<Option<u64>, Error> {
+        let (bucket, name) = self.locate(url).await?;
+        let found = Box::pin(bucket.head(name)).await.map_err(|it| failed("read", url, &it))?;
+        Ok(found.map(|object| object.bytes))
     }
 
     pub(crate) async fn exists(&self, url: &str) -> Result<bool, Error> {

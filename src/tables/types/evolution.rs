@@ -5,7 +5,7 @@
 
 use super::wanted::check_names;
 use super::{Field, Incompatible, Reserved, Schema, Type, Wanted, path_of};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Schema {
     /// The wanted columns, followed by those for a record's position, key and headers.
@@ -24,7 +24,7 @@ impl Schema {
         last_column_id: i32,
     ) -> Result<Option<Self>, Incompatible> {
         let mut next = self.clone();
-        for column in wanted.fields() {
+        for column in wanted.fields().iter().filter(|column| !self.dropped.contains(&column.name)) {
             add(&mut next.fields, column, wanted.fields(), "").map_err(|conflict| {
                 let (source, advice) = if wanted.declares(&column.name) {
                     ("`columns`", "declare the table's type")
@@ -55,12 +55,21 @@ impl Schema {
     }
 
     /// Gives each field the names that it was the last to have in `history`, which is oldest first.
-    pub(crate) fn with_former_names(mut self, history: impl Iterator<Item = Self>) -> Self {
+    /// A name whose last holder is gone counts as dropped, unless that id is among `own_drops`.
+    pub(crate) fn with_former_names(
+        mut self,
+        history: impl Iterator<Item = Self>,
+        own_drops: &BTreeSet<i32>,
+    ) -> Self {
         let mut holders = Holders::new();
         history.for_each(|schema| note_holders(&schema.fields, -1, &mut holders));
         note_holders(&self.fields, -1, &mut holders);
         let mut names = BTreeMap::<_, Vec<_>>::new();
-        for ((_, name), id) in holders {
+        let live: BTreeSet<i32> = self.all_fields().map(|field| field.id).collect();
+        for ((parent, name), id) in holders {
+            if !live.contains(&id) && !own_drops.contains(&id) {
+                self.note_dropped(parent, &name);
+            }
             names.entry(id).or_default().extend(Reserved::named(&name).is_none().then_some(name));
         }
         set_former_names(&mut self.fields, &mut names);
@@ -123,7 +132,8 @@ fn unite(field: &mut Field, new: &Field, parent: &str) -> Result<(), Conflict> {
     let path = path_of(parent, &field.name);
     match (&mut field.kind, &new.kind) {
         (Type::Struct(fields), Type::Struct(added)) => {
-            added.iter().try_for_each(|new| add(fields, new, added, &path))?;
+            let mut kept = added.iter().filter(|new| !field.dropped.contains(&new.name));
+            kept.try_for_each(|new| add(fields, new, added, &path))?;
         }
         (Type::List(element), Type::List(new)) => unite(element, new, &path)?,
         // Iceberg allows no change of a map's keys.

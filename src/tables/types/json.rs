@@ -11,6 +11,7 @@ impl Schema {
             id: id_of(&json["schema-id"]).unwrap_or(0),
             fields: read_fields(json)?,
             identifier_field_ids: identifiers.filter_map(id_of).collect(),
+            dropped: Vec::new(),
         })
     }
 
@@ -42,6 +43,7 @@ fn read_fields(json: &Value) -> Result<Vec<Field>, String> {
             kind: read_type(&field["type"]).map_err(|cause| format!("column {name:?}: {cause}"))?,
             others: others.map(|(key, value)| (key.clone(), value.clone())).collect(),
             former_names: Vec::new(),
+            dropped: Vec::new(),
         });
     }
     Ok(fields)

@@ -1,5 +1,6 @@
 //! The types, schemas and partitions of Iceberg's format version 2. Nothing here does I/O.
 
+mod dropped;
 mod evolution;
 mod json;
 mod names;
@@ -66,6 +67,8 @@ pub(crate) struct Field {
     others: Vec<(String, serde_json::Value)>,
     /// Its names before another engine renamed it, which records may still use.
     former_names: Vec<String>,
+    /// The names of the fields that another engine has dropped from this struct.
+    dropped: Vec<String>,
 }
 
 /// One version of a table's columns.
@@ -74,6 +77,8 @@ pub(crate) struct Schema {
     pub(crate) id: i32,
     pub(crate) fields: Vec<Field>,
     pub(crate) identifier_field_ids: Vec<i32>,
+    /// The names of the columns that another engine has dropped.
+    pub(crate) dropped: Vec<String>,
 }
 
 impl Type {
@@ -131,6 +136,7 @@ impl Field {
             kind,
             others: Vec::new(),
             former_names: Vec::new(),
+            dropped: Vec::new(),
         }
     }
 

@@ -29,6 +29,12 @@ pub(super) struct Grants {
 }
 
 impl Grants {
+    /// Keeps only the settings that say where the store is.
+    pub(super) fn drop_credentials(&mut self) {
+        self.by_prefix = Value::Null;
+        self.config.retain(|key, _| key.ends_with(".endpoint") || key.ends_with(".region"));
+    }
+
     /// Half of the time that the first credential to expire has left.
     pub(super) fn renewal(&self, now_ms: i64) -> Duration {
         let specific = items(&self.by_prefix).iter().filter_map(|it| it["config"].as_object());

@@ -6,7 +6,7 @@ mod settings;
 
 pub(super) use settings::{Login, RestSettings};
 
-use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY};
+use super::catalog::{Catalog, NewTable, PRUNE_PROPERTY, Verdict};
 use super::cursor::Cursor;
 use super::metadata::{Metadata, Unchecked, Update, raw_members};
 use crate::commit::Instance;
@@ -62,7 +62,7 @@ impl Rest {
         instance_credentials: bool,
         instance: &Instance,
     ) -> Result<Self, Error> {
-        let session = Session::new(settings, instance_credentials)?;
+        let session = Session::new(settings, instance_credentials, instance)?;
         let query = settings
             .warehouse
             .as_ref()
@@ -133,7 +133,7 @@ impl Endpoint {
     }
 
     async fn load(&self) -> Result<Option<Response>, Error> {
-        let response = self.session.send(&self.table_url, None).await?;
+        let response = self.session.send_for_table(&self.table_url, None).await?;
         if response.status == StatusCode::NOT_FOUND && self.is_missing(&response.json()["error"]) {
             return Ok(None);
         }
@@ -149,6 +149,9 @@ impl Endpoint {
                 Grants { config: self.config.clone(), by_prefix: get("storage-credentials") };
             let config = get("config");
             grants.config.extend(members(&config));
+            if self.settings.vends == Some(false) {
+                grants.drop_credentials();
+            }
             if let Some(token) = config["token"].as_str() {
                 self.session.use_token(token);
             }
@@ -177,13 +180,14 @@ impl Endpoint {
             .map_err(|cause| Error::Fatal(format!("table {} {cause}", self.settings.name())))
     }
 
-    /// Creates the namespace with its parents, unless it exists.
-    async fn create_namespace(&self) -> Result<(), Error> {
+    /// Creates the namespace with its parents, unless it exists. Returns its location, if it has one.
+    async fn create_namespace(&self) -> Result<Option<String>, Error> {
         let url =
             self.tables_url.strip_suffix("/tables").expect("invariant: `connect` appends that");
         // A login that may not look may still create tables.
-        if self.session.send(url, None).await?.status != StatusCode::NOT_FOUND {
-            return Ok(());
+        let found = self.session.send(url, None).await?;
+        if found.status != StatusCode::NOT_FOUND {
+            return Ok(found.json()["properties"]["location"].as_str().map(str::to_owned));
         }
         let levels = &self.settings.namespace;
         for depth in 1..=levels.len() {
@@ -193,7 +197,7 @@ impl Endpoint {
                 response.accepted(&self.action("create the namespace of"))?;
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 
@@ -236,7 +240,7 @@ impl Catalog for Rest {
     fn create<'a>(&'a mut self, table: &'a NewTable) -> Reply<'a, ()> {
         Box::pin(async {
             let endpoint = &self.endpoint;
-            endpoint.create_namespace().await?;
+            let namespace_location = endpoint.create_namespace().await?;
             let mut body = json!({
                 "name": endpoint.settings.table,
                 "schema": table.schema.to_json(),
@@ -245,33 +249,53 @@ impl Catalog for Rest {
                 "stage-create": false,
             });
             body["properties"]["format-version"] = "2".into();
-            let response = endpoint.session.send(&endpoint.tables_url, Some(&body)).await?;
-            match (response.status, response.accepted(&endpoint.action("create"))) {
-                (StatusCode::CONFLICT, _) | (_, Ok(_)) => Ok(()),
-                (StatusCode::BAD_REQUEST, Err(error)) => Err(Error::Fatal(error.to_string())),
-                (_, Err(error)) => Err(error),
+            let settings = &endpoint.settings;
+            if let Some(location) = &settings.location {
+                body["location"] = location.as_str().into();
+            }
+            let mut response =
+                endpoint.session.send_for_table(&endpoint.tables_url, Some(&body)).await?;
+            // Glue chooses no location, but its databases may have one.
+            let is_placed = settings.location.is_some();
+            if let Some(parent) = namespace_location.filter(|_| response.is_refusal() && !is_placed)
+            {
+                body["location"] =
+                    format!("{}/{}", parent.trim_end_matches('/'), settings.table).into();
+                response =
+                    endpoint.session.send_for_table(&endpoint.tables_url, Some(&body)).await?;
+            }
+            if response.status == StatusCode::CONFLICT {
+                return Ok(());
+            }
+            let advice = if is_placed {
+                ""
+            } else {
+                "; if the catalog needs a location, as Glue does, set `location`"
+            };
+            match (response.is_refusal(), response.accepted(&endpoint.action("create"))) {
+                (true, Err(error)) => Err(Error::Fatal(format!("{error}{advice}"))),
+                (_, result) => result.map(drop),
             }
         })
     }
 
-    fn commit<'a>(
-        &'a mut self,
-        base: &'a Metadata,
-        updates: &'a [Update],
-    ) -> Reply<'a, Option<Metadata>> {
+    fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict> {
         Box::pin(async {
             let (endpoint, mut body) = (&self.endpoint, base.commit_request(updates));
             body["identifier"] = json!({ "namespace": endpoint.settings.namespace, "name": endpoint.settings.table });
             let response = endpoint.session.send(&endpoint.table_url, Some(&body)).await?;
             if response.status == StatusCode::CONFLICT {
-                return Ok(None);
+                return Ok(Verdict::Raced);
             }
-            let next = endpoint
-                .metadata(&response.accepted(&endpoint.action("commit to"))?, Some(base))?;
+            let next =
+                match (response.is_refusal(), response.accepted(&endpoint.action("commit to"))) {
+                    (true, Err(error)) => return Ok(Verdict::Refused(error.to_string())),
+                    (_, response) => endpoint.metadata(&response?, Some(base))?,
+                };
             if self.unlogged.len() < UNLOGGED_MAX {
                 self.unlogged.extend(unlogged(base, &next));
             }
-            Ok(Some(next))
+            Ok(Verdict::Accepted(next))
         })
     }
 

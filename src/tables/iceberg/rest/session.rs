@@ -1,12 +1,14 @@
 //! Requests to a REST catalog, with their login. No error holds a secret.
 
-use super::settings::{Login, RestSettings};
+use super::settings::{DELEGATION_HEADER, Login, RestSettings};
+use crate::commit::Instance;
 use crate::store::FILE_BYTES_MAX;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::HttpRequest;
+use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::env::sync::Mutex;
 use purlin_connect::connect::{Error, Reply, Secret, http_client};
-use reqwest::header::{CONTENT_TYPE, HeaderMap};
+use reqwest::header::{CONTENT_TYPE, DATE, HeaderMap};
 use reqwest::{Client, Method, RequestBuilder, StatusCode};
 use serde_json::Value;
 use std::sync::Arc;
@@ -22,7 +24,16 @@ const TOKEN_SECONDS_MAX: u64 = 86_400;
 /// Characters of a server's message that are shown.
 const MESSAGE_CHARS_MAX: usize = 400;
 
+/// A shorter value of a header is no secret, and hiding it would garble the server's message.
+const SECRET_BYTES_MIN: usize = 8;
+
+/// AWS sends a 400 for these causes, which pass.
+const PASSING_CAUSES: [&str; 4] = ["throttl", "rate exceeded", "expiredtoken", "requestexpired"];
+
 pub(super) struct Session {
+    instance: Instance,
+    /// As the setting `vended_credentials`, until a response has settled it.
+    vends: Mutex<Option<bool>>,
     settings: Arc<RestSettings>,
     client: Client,
     signer: Option<Signer>,
@@ -39,11 +50,21 @@ struct Signer {
 pub(super) struct Response {
     pub(super) status: StatusCode,
     pub(super) body: String,
+    /// The server's time.
+    date_ms: Option<i64>,
 }
 
 impl Response {
     pub(super) fn json(&self) -> Value {
         serde_json::from_str(&self.body).unwrap_or_default()
+    }
+
+    /// Whether the catalog calls the request itself invalid, so that repeating it is of no use.
+    pub(super) fn is_refusal(&self) -> bool {
+        matches!(self.status.as_u16(), 400 | 406 | 413 | 422) && {
+            let body = self.body.to_lowercase();
+            !PASSING_CAUSES.iter().any(|cause| body.contains(cause))
+        }
     }
 
     /// Fails unless the status is a success. `action` is as in "load table shop.orders".
@@ -82,6 +103,7 @@ impl Session {
     pub(super) fn new(
         settings: &Arc<RestSettings>,
         instance_credentials: bool,
+        instance: &Instance,
     ) -> Result<Self, Error> {
         let mut signer = None;
         if let Login::Sigv4 { service, region } = &settings.login {
@@ -93,17 +115,68 @@ impl Session {
             signer = Some(Signer { credentials, service: service.clone(), region });
         }
         let client = http_client::build(settings.ca_file.as_deref(), REQUEST_TIMEOUT)?;
-        Ok(Self { settings: Arc::clone(settings), client, signer, token: Mutex::new(None) })
+        Ok(Self {
+            instance: instance.clone(),
+            vends: Mutex::new(settings.vends),
+            settings: Arc::clone(settings),
+            client,
+            signer,
+            token: Mutex::new(None),
+        })
     }
 
-    /// A POST of `body`, or else a GET. It is repeated once if a new token may help.
+    /// A POST of `body`, or else a GET.
     pub(super) fn send<'a>(&'a self, url: &'a str, body: Option<&'a Value>) -> Reply<'a, Response> {
+        self.send_logged_in(url, body, false)
+    }
+
+    /// The same for a request that returns a table, and may ask for credentials to its files.
+    ///
+    /// A catalog that cannot issue any refuses the request, in words that differ between versions. So
+    /// the request is repeated without that wish, until the catalog has once granted it.
+    pub(super) async fn send_for_table(
+        &self,
+        url: &str,
+        body: Option<&Value>,
+    ) -> Result<Response, Error> {
+        let vends = *self.vends.lock();
+        let response = self.send_logged_in(url, body, vends != Some(false)).await?;
+        if vends.is_none() && response.status.is_success() {
+            *self.vends.lock() = Some(true);
+        }
+        if vends.is_some() || !response.is_refusal() {
+            return Ok(response);
+        }
+        let plain = self.send(url, body).await?;
+        if plain.status.is_success()
+            && let Err(error) = response.accepted("hand out credentials")
+        {
+            *self.vends.lock() = Some(false);
+            purlin_base::warn!(
+                "{error}; using those of the environment; to skip that request, set `vended_credentials = false`"
+            );
+        }
+        Ok(plain)
+    }
+
+    /// The request is repeated once if a new token may help.
+    fn send_logged_in<'a>(
+        &'a self,
+        url: &'a str,
+        body: Option<&'a Value>,
+        delegates: bool,
+    ) -> Reply<'a, Response> {
         Box::pin(async move {
-            let response = self.send_once(url, body).await?;
-            if matches!(response.status.as_u16(), 401 | 403 | 419)
-                && self.token.lock().take().is_some()
+            let token = self.token().await?;
+            let response = self.send_once(url, body, token.as_ref(), delegates).await?;
+            if !matches!(response.status.as_u16(), 401 | 403 | 419) {
+                return Ok(response);
+            }
+            let was_issued = self.token.lock().take().is_some();
+            let next = self.token().await?;
+            if was_issued || next.as_ref().map(Secret::expose) != token.as_ref().map(Secret::expose)
             {
-                return self.send_once(url, body).await;
+                return self.send_once(url, body, next.as_ref(), delegates).await;
             }
             Ok(response)
         })
@@ -117,32 +190,43 @@ impl Session {
         }
     }
 
-    async fn send_once(&self, url: &str, body: Option<&Value>) -> Result<Response, Error> {
+    async fn send_once(
+        &self,
+        url: &str,
+        body: Option<&Value>,
+        token: Option<&Secret>,
+        delegates: bool,
+    ) -> Result<Response, Error> {
         let method = if body.is_some() { Method::POST } else { Method::GET };
         let body = body.map(Value::to_string).unwrap_or_default();
-        let mut request = self.client.request(method.clone(), url);
-        request = request
-            .header(CONTENT_TYPE, "application/json")
-            .header("X-Iceberg-Access-Delegation", "vended-credentials");
-        let mut secret = self.token().await?;
-        if let Some(token) = &secret {
-            request = request.bearer_auth(token.expose());
-        }
+        let mut headers = self.settings.headers.current();
+        let mut secrets = secrets_in(&headers);
         if let Some(signer) = &self.signer {
-            let signed = signer.sign(method, url, body.clone()).await;
-            let headers = signed.map_err(|cause| {
+            let signed = signer.sign(method.clone(), url, headers, body.clone()).await;
+            headers = signed.map_err(|cause| {
                 Error::Outage(format!("cannot sign a request to the catalog: {cause}"))
             })?;
-            secret = headers
-                .get("x-amz-security-token")
-                .and_then(|it| it.to_str().ok())
-                .map(Secret::new);
-            request = request.headers(headers);
+            let session = headers.get("x-amz-security-token").and_then(|it| it.to_str().ok());
+            secrets.extend(session.map(Secret::new));
         }
-        let response = exchange(request.body(body), secret.as_ref().map(Secret::expose)).await;
-        response.map_err(|cause| {
+        let mut request = self.client.request(method, url).headers(headers);
+        request = request.header(CONTENT_TYPE, "application/json");
+        if delegates {
+            request = request.header(DELEGATION_HEADER, "vended-credentials");
+        }
+        if let Some(token) = token {
+            request = request.bearer_auth(token.expose());
+            secrets.push(token.clone());
+        }
+        // The time from before the request, so that no delay looks like a clock that is ahead.
+        let sent_ms = SystemClock.now().0;
+        let response = exchange(request.body(body), &secrets).await.map_err(|cause| {
             Error::Outage(format!("cannot reach the catalog {}: {cause}", self.settings.url))
-        })
+        })?;
+        if let Some(date_ms) = response.date_ms.filter(|_| response.status.is_success()) {
+            self.instance.note_lead(sent_ms - date_ms);
+        }
+        Ok(response)
     }
 
     async fn token(&self) -> Result<Option<Secret>, Error> {
@@ -153,9 +237,9 @@ impl Session {
         }
         match &self.settings.login {
             Login::None | Login::Sigv4 { .. } => Ok(None),
-            Login::Token(token) => Ok(Some(token.clone())),
+            Login::Token(token) => Ok(Some(Secret::new(token.current().expose().trim()))),
             Login::Client { credential, token_url, scope } => {
-                self.log_in(credential.expose(), token_url, scope).await.map(Some)
+                self.log_in(credential.current().expose(), token_url, scope).await.map(Some)
             }
         }
     }
@@ -170,12 +254,21 @@ impl Session {
         ];
         let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
-        let request =
-            self.client.post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        // Polaris needs its realm here too, but another server must not see the catalog's headers.
+        let origin = |url: &str| Url::parse(url).ok().map(|url| url.origin());
+        let is_catalog = origin(url) == origin(&self.settings.url);
+        let headers = if is_catalog { self.settings.headers.current() } else { HeaderMap::new() };
+        let mut secrets = secrets_in(&headers);
+        secrets.push(Secret::new(secret));
+        let request = self
+            .client
+            .post(url)
+            .headers(headers)
+            .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let failed = |cause: String| {
             Error::Outage(format!("cannot get a token for the catalog: {cause}; check `token_url`"))
         };
-        let response = exchange(request.body(form), Some(secret)).await.map_err(failed)?;
+        let response = exchange(request.body(form), &secrets).await.map_err(failed)?;
         if response.status == StatusCode::NOT_FOUND {
             return Err(failed(format!("HTTP {}", response.status)));
         }
@@ -191,18 +284,28 @@ impl Session {
     }
 }
 
-/// Servers quote the requests that they refuse, so `secret` is removed from a refusal.
-async fn exchange(request: RequestBuilder, secret: Option<&str>) -> Result<Response, String> {
+fn secrets_in(headers: &HeaderMap) -> Vec<Secret> {
+    let values = headers.values().filter_map(|value| value.to_str().ok());
+    values.filter(|value| value.len() >= SECRET_BYTES_MIN).map(Secret::new).collect()
+}
+
+/// Servers quote the requests that they refuse, so `secrets` are removed from a refusal.
+async fn exchange(request: RequestBuilder, secrets: &[Secret]) -> Result<Response, String> {
     let response = request.send().await.map_err(http_client::cause)?;
     let status = response.status();
+    let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
+    let date =
+        date.and_then(|date| jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok());
     let body =
         http_client::body(response, FILE_BYTES_MAX as usize).await.map_err(http_client::cause)?;
     let mut body = String::from_utf8(body).unwrap_or_default();
-    if let Some(secret) = secret.filter(|it| !it.is_empty() && !status.is_success()) {
+    for secret in
+        secrets.iter().map(Secret::expose).filter(|it| !it.is_empty() && !status.is_success())
+    {
         let json: Value = serde_json::from_str(&body).unwrap_or_default();
         body = redacted(json, secret).to_string();
     }
-    Ok(Response { status, body })
+    Ok(Response { status, body, date_ms: date.map(jiff::Timestamp::as_millisecond) })
 }
 
 fn redacted(json: Value, secret: &str) -> Value {
@@ -216,10 +319,18 @@ fn redacted(json: Value, secret: &str) -> Value {
 }
 
 impl Signer {
-    async fn sign(&self, method: Method, url: &str, body: String) -> Result<HeaderMap, String> {
+    /// Returns `headers` with those of the signature.
+    async fn sign(
+        &self,
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        body: String,
+    ) -> Result<HeaderMap, String> {
         let credential = self.credentials.get_credential().await.map_err(|it| it.to_string())?;
         let mut request = HttpRequest::new(body.into());
         *request.method_mut() = method;
+        *request.headers_mut() = headers;
         *request.uri_mut() = Url::parse(url)
             .ok()
             .and_then(|url| url.as_str().parse().ok())

@@ -1,8 +1,14 @@
 //! The keys of a sink that name a REST catalog's table, and its login.
 
-use purlin_connect::connect::{Error, Secret, Settings};
+use crate::store::parse_url;
+use purlin_connect::connect::http_client::Headers;
+use purlin_connect::connect::{Error, LiveSecret, Settings};
 use std::path::PathBuf;
 use url::Url;
+
+pub(super) const DELEGATION_HEADER: &str = "x-iceberg-access-delegation";
+
+const RESERVED_HEADERS: [&str; 4] = ["content-length", "content-type", "host", "transfer-encoding"];
 
 pub(in crate::iceberg) struct RestSettings {
     /// Without `/v1`, and without a final slash.
@@ -13,14 +19,19 @@ pub(in crate::iceberg) struct RestSettings {
     pub(super) prefix: Option<String>,
     pub(super) ca_file: Option<PathBuf>,
     pub(in crate::iceberg) login: Login,
+    /// Where a new table goes.
+    pub(in crate::iceberg) location: Option<String>,
+    pub(super) headers: Headers,
+    /// Whether to ask for credentials to the files. By default, it asks until the catalog refuses that.
+    pub(super) vends: Option<bool>,
 }
 
 pub(in crate::iceberg) enum Login {
     None,
-    Token(Secret),
+    Token(LiveSecret),
     /// The client credentials grant of OAuth 2.
     Client {
-        credential: Secret,
+        credential: LiveSecret,
         token_url: String,
         scope: String,
     },
@@ -42,6 +53,36 @@ pub(super) fn http_url(text: &str) -> Result<Url, &'static str> {
 fn catalog_url(text: &str) -> Result<Url, &'static str> {
     let url = Some(http_url(text)?).filter(|url| url.query().is_none() && url.fragment().is_none());
     url.ok_or("must have no `?` or `#`; a warehouse goes into `warehouse`")
+}
+
+/// Azure's catalogs need the account in the URL, which the standard form of a store's URL drops.
+fn table_location(text: &str) -> Result<String, &'static str> {
+    let text = text.trim().trim_end_matches('/');
+    let is_azure = ["abfs://", "abfss://", "wasb://", "wasbs://"]
+        .iter()
+        .any(|scheme| text.starts_with(scheme));
+    if is_azure && !text.contains(|letter: char| letter.is_control() || "?#".contains(letter)) {
+        return Ok(text.to_owned());
+    }
+    parse_url(text).map_err(
+        |_| "must be the URL of the table's own directory, such as \"s3://lake/shop/orders\"",
+    )
+}
+
+/// Fails on a header that another setting decides.
+fn check_headers(settings: &Settings<'_>, headers: &Headers, login: &Login) -> Result<(), Error> {
+    let headers = headers.current();
+    if headers.contains_key(DELEGATION_HEADER) {
+        return Err(settings.invalid(
+            "headers",
+            format!("must leave {DELEGATION_HEADER} to `vended_credentials`"),
+        ));
+    }
+    if headers.contains_key("authorization") && !matches!(login, Login::None) {
+        return Err(settings
+            .invalid("headers", "must leave authorization to `token`, `credential` or `sigv4`"));
+    }
+    Ok(())
 }
 
 fn identifier(text: &str) -> Result<(Vec<String>, String), &'static str> {
@@ -84,10 +125,14 @@ impl RestSettings {
         let (catalog, table) =
             (settings.parsed("catalog", catalog_url)?, settings.parsed("table", identifier)?);
         let (warehouse, prefix) = (settings.string("warehouse")?, settings.string("prefix")?);
-        let (token, credential) = (settings.secret("token")?, settings.secret("credential")?);
+        let (token, credential) =
+            (settings.live_secret("token")?, settings.live_secret("credential")?);
         let (token_url, scope) =
             (settings.parsed("token_url", http_url)?, settings.string("scope")?);
         let (sigv4, ca_file) = (signing_name(settings)?, settings.path("ca_file")?);
+        let location = settings.parsed("location", table_location)?;
+        let headers = Headers::parse(settings, &RESERVED_HEADERS)?;
+        let vends = settings.boolean("vended_credentials")?;
         let Some(catalog) = catalog else {
             let example = "catalog = \"https://catalog.example.com\", because it has keys that only a catalog takes";
             return if settings.used() == used {
@@ -105,11 +150,12 @@ impl RestSettings {
         let login = match (token, credential, sigv4) {
             (None, None, None) => Login::None,
             (Some(token), None, None) => {
-                let token = token.expose().trim();
-                if token.is_empty() || !token.bytes().all(|it| it.is_ascii_graphic()) {
+                let first = token.current();
+                let word = first.expose().trim();
+                if word.is_empty() || !word.bytes().all(|it| it.is_ascii_graphic()) {
                     return Err(settings.invalid("token", "must be one word, without `Bearer`"));
                 }
-                Login::Token(Secret::new(token))
+                Login::Token(token)
             }
             (None, Some(credential), None) => Login::Client {
                 credential,
@@ -130,7 +176,26 @@ impl RestSettings {
                     .invalid("catalog", "takes only one of `token`, `credential` and `sigv4`"));
             }
         };
-        Ok(Some(Self { url, namespace, table, warehouse, prefix, ca_file, login }))
+        check_headers(settings, &headers, &login)?;
+        Ok(Some(Self {
+            url,
+            namespace,
+            table,
+            warehouse,
+            prefix,
+            ca_file,
+            login,
+            location,
+            headers,
+            vends,
+        }))
+    }
+
+    /// Whether the table is in Amazon S3 Tables, reached directly or through Glue.
+    pub(in crate::iceberg) fn is_s3_tables(&self) -> bool {
+        let warehouse = self.warehouse.as_deref().unwrap_or_default();
+        (warehouse.starts_with("arn:") && warehouse.contains(":s3tables:"))
+            || warehouse.contains("s3tablescatalog/")
     }
 
     /// As in `shop.orders`.
@@ -164,6 +229,16 @@ mod tests {
             (base.replace("a.b.c", "c"), "NAMESPACE.TABLE"),
             (base.replace("//", "//me:hunter2@"), "must not hold a login"),
             (format!("{base}scope = 'all'"), "needs `credential`"),
+            (format!("{base}location = 'lake/orders'"), "the table's own directory"),
+            (format!("{base}headers = {{ Host = 'hunter2' }}"), "must leave host"),
+            (
+                format!("{base}headers = {{ X-Iceberg-Access-Delegation = 'x' }}"),
+                "`vended_credentials`",
+            ),
+            (
+                format!("{base}token = 'a'\nheaders = {{ Authorization = 'hunter2' }}"),
+                "leave authorization",
+            ),
             (format!("{base}sigv4 = 'true'"), "must be true, or"),
             (format!("{base}token = 'Bearer hunter2'"), "one word"),
             (format!("{base}token = 'hunter2'\nsigv4 = true"), "only one of"),

@@ -7,8 +7,8 @@ use super::{FOREIGN, PIPELINE, Run};
 use crate::commit::{Instance, Journal, Position};
 use crate::files::{Content, DataFile, Metrics};
 use crate::iceberg::catalog::NewTable;
-use crate::iceberg::location::with_defaults;
 use crate::iceberg::metadata::items;
+use crate::iceberg::properties::{Host, with_defaults};
 use crate::iceberg::retention::COUNT_PROPERTY;
 use crate::iceberg::{Change, Outcome, Table};
 use crate::types::{Field, PartitionSpec, Schema, Type};
@@ -90,7 +90,10 @@ impl Run {
                 ..Schema::default()
             },
             spec: PartitionSpec { id: 0, fields: Vec::new() },
-            properties: with_defaults(&short.map(|(key, value)| (key.into(), value.into())).into()),
+            properties: with_defaults(
+                &short.map(|(key, value)| (key.into(), value.into())).into(),
+                Host::Directory,
+            ),
         };
         let mut table =
             Table::open(self.world.access(pipeline, instance), Some(&new)).await?.expect("created");

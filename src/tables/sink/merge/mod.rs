@@ -57,11 +57,7 @@ impl Merger {
         if replaced.is_empty() {
             return Ok(!jobs.is_empty());
         }
-        let mut removed = inventory.spent_deletes(&replaced);
-        // A rollback could bring back a data file that needs these deletes.
-        let exclusive = !removed.is_empty();
-        removed.extend(replaced.iter().map(|path| (*path).to_owned()));
-        let change = Change { added, removed, is_rewrite: true, exclusive, ..Change::default() };
+        let change = replacement(&inventory, &replaced, added);
         match table.try_rewrite(&change).await? {
             Ok(Outcome::Done) => self.conflicts = 0,
             Ok(Outcome::Conflict) => self.conflicts += 1,
@@ -118,8 +114,21 @@ impl Merger {
     }
 }
 
+/// The change that puts `added` in place of the data files `replaced`, and of their deletes.
+pub(super) fn replacement(
+    inventory: &Inventory,
+    replaced: &BTreeSet<&str>,
+    added: Vec<DataFile>,
+) -> Change {
+    let mut removed = inventory.spent_deletes(replaced);
+    // A rollback could bring back a data file that needs these deletes.
+    let exclusive = !removed.is_empty();
+    removed.extend(replaced.iter().map(|path| (*path).to_owned()));
+    Change { added, removed, is_rewrite: true, exclusive, ..Change::default() }
+}
+
 /// Uploads one merged file by itself, so that its failure spares the others.
-async fn store(output: OpenFile, first: &Item) -> Result<Vec<DataFile>, Error> {
+pub(super) async fn store(output: OpenFile, first: &Item) -> Result<Vec<DataFile>, Error> {
     let mut files = OpenFiles::default();
     if output.writer.rows() > 0 {
         files.add(output, first.file.partition.clone()).await?;
@@ -128,7 +137,11 @@ async fn store(output: OpenFile, first: &Item) -> Result<Vec<DataFile>, Error> {
 }
 
 /// Appends the remaining rows of a file to `output`, which takes the columns of its first input.
-async fn copy(table: &Table, item: &Item, output: &mut Option<OpenFile>) -> Result<(), Error> {
+pub(super) async fn copy(
+    table: &Table,
+    item: &Item,
+    output: &mut Option<OpenFile>,
+) -> Result<(), Error> {
     let file = &*item.file;
     let input = StoredFile::open(table.store(), file).await?;
     let deleted = deleted_rows(table.store(), item).await?;
@@ -140,18 +153,13 @@ async fn copy(table: &Table, item: &Item, output: &mut Option<OpenFile>) -> Resu
             let layout = Layout::new(&schema).map_err(|cause| unreadable(file, &cause))?;
             let label =
                 table.names().label(&file.path).map_or_else(|| label_of(&schema), str::to_owned);
-            output.insert(OpenFile::new(table, FileWriter::new(&layout), &label, file.spec_id))
+            output.insert(OpenFile::new(
+                table,
+                FileWriter::new(&layout, table.codec()),
+                &label,
+                file.spec_id,
+            ))
         }
     };
-    let expected = output.writer.rows() + file.rows - deleted.len() as u64;
-    for group in 0..input.footer.row_groups() {
-        output.make_room(input.footer.decoded_bytes(group)).await?;
-        let bytes = input.read(input.footer.range(group)).await?;
-        let copied = output.writer.copy(&input.footer, group, &bytes, &deleted);
-        copied.map_err(|cause| unreadable(file, &cause))?;
-    }
-    if output.writer.rows() != expected {
-        return Err(unreadable(file, &"it has another number of rows than its manifest says"));
-    }
-    Ok(())
+    input.copy_to(output, &deleted).await
 }

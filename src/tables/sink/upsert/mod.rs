@@ -196,7 +196,8 @@ impl Upserts {
                 continue;
             }
             let (bytes, metrics) =
-                write_position_deletes(&[(&data.path, &positions)]).map_err(fatal)?;
+                write_position_deletes(&[(&data.path, &positions)], table.codec())
+                    .map_err(fatal)?;
             let url = table.new_url("deletes");
             let deletes = DataFile {
                 content: Content::PositionDeletes,

@@ -1,0 +1,55 @@
+//! `purlin connect rewrite`.
+
+use crate::cli::connect::ClusterArgs;
+use crate::cli::failure::Failure;
+use crate::cli::progress::StatusLine;
+use crate::cli::text::{bytes_for_people, counted};
+use crate::connect::{self, Rewrite, Rewritten};
+use std::path::PathBuf;
+
+/// Flags of `connect rewrite`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Stop the pipeline first. Its rows and its position stay the same.\n\n\
+    Examples:\n  \
+    purlin connect rewrite lake.toml --dry-run\n  \
+    purlin connect rewrite lake.toml")]
+pub(in crate::cli) struct RewriteArgs {
+    /// The file of a pipeline whose sink is `iceberg` or `parquet`
+    file: PathBuf,
+    /// Only count the files
+    #[arg(long)]
+    dry_run: bool,
+    /// Also if an instance has reported in the last 20 seconds
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+pub(super) async fn run(args: RewriteArgs) -> Result<(), Failure> {
+    let pipeline = super::load(&args.file)?;
+    let cluster = args.cluster.connect.cluster().await?;
+    let text = |done: &Rewritten| {
+        format!(
+            "{} {} of {} ({})",
+            if args.dry_run { "would rewrite" } else { "rewrote" },
+            done.files,
+            counted(done.examined as usize, "file"),
+            bytes_for_people(done.bytes)
+        )
+    };
+    let line = StatusLine::new();
+    let request = Rewrite { is_dry_run: args.dry_run, progress: &|done| line.show(&text(done)) };
+    let result = connect::rewrite(&cluster, &pipeline, args.force, request).await;
+    line.finish();
+    let done = result?;
+    args.cluster.output.done(&done, &text(&done))?;
+    if done.left == 0 {
+        return Ok(());
+    }
+    Err(Failure::plain(format!(
+        "{} cannot be rewritten by this pipeline; run the command for the table's other pipelines, and \
+         compact files that have equality deletes with the engine that wrote those",
+        counted(done.left as usize, "file")
+    )))
+}

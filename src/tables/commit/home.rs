@@ -1,0 +1,50 @@
+//! Where the `parquet` sink keeps its journal and its staged files.
+//!
+//! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside the
+//! folder, in `FOLDER.purlin/PIPELINE`. Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it
+//! also goes if the other place cannot be used.
+//!
+//! Whoever creates `v1.json` inside the folder decides. If that file is empty, it is a *marker*, and the
+//! journal is beside the folder. The marker is created after that journal, and is deleted with the
+//! folder. Release 0.1.3 refuses it, instead of writing every row again.
+
+use super::Instance;
+use crate::store::{Store, is_bucket};
+use bytes::Bytes;
+use purlin_connect::connect::Error;
+
+/// The places of one pipeline's journal.
+pub(super) struct Homes {
+    pub(super) inside: String,
+    /// `None` for a whole bucket.
+    pub(super) beside: Option<String>,
+}
+
+impl Homes {
+    pub(super) fn new(url: &str, pipeline: &str) -> Self {
+        Self {
+            inside: format!("{url}/_purlin/{pipeline}"),
+            beside: (!is_bucket(url)).then(|| format!("{url}.purlin/{pipeline}")),
+        }
+    }
+
+    pub(super) fn marker(&self) -> String {
+        format!("{}/v1.json", self.inside)
+    }
+
+    /// Tests that a file can be staged in `home`, and published from there. The rights may end at
+    /// the folder, or it may be a mount point.
+    pub(super) async fn probe(
+        &self,
+        home: &str,
+        store: &Store,
+        instance: &Instance,
+    ) -> Result<(), Error> {
+        let name = format!("probe-{:016x}", instance.new_id());
+        let urls = [format!("{home}/{name}"), format!("{}/{name}-copy", self.inside)];
+        store.put(&urls[0], Bytes::new()).await?;
+        let copied = store.copy(&urls[0], &urls[1]).await;
+        let removed = store.remove(&urls).await;
+        copied.and(removed)
+    }
+}

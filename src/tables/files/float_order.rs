@@ -1,0 +1,54 @@
+//! Keeps the footer of a file with floats readable by older readers.
+//!
+//! The library always declares `IEEE_754_TOTAL_ORDER` for floats, and Polars 1.42 and DataFusion 50
+//! refuse a file with that order. So it is replaced with the type-defined order, and the statistics
+//! follow that order's rules.
+
+use super::Error;
+use parquet::file::statistics::{Statistics, ValueStatistics};
+
+/// The members of Thrift's union `ColumnOrder`: a field's header, and the ends of two structs.
+const TYPE_DEFINED: [u8; 3] = [0x1c, 0, 0];
+const TOTAL: [u8; 3] = [0x2c, 0, 0];
+
+/// The end of the footer's struct, the footer's length, and `PAR1`.
+const TRAILER_BYTES: usize = 1 + 4 + 4;
+
+/// Changes the orders in `tail`, the end of a file with so many leaves. They are the footer's last field.
+pub(super) fn declare_type_defined(tail: &mut [u8], leaves: usize) -> Result<(), Error> {
+    let unexpected = || Error("a footer has an unexpected form; this is a bug in Purlin".into());
+    let end = tail.len().checked_sub(TRAILER_BYTES).ok_or_else(unexpected)?;
+    let start = end.checked_sub(leaves * TOTAL.len()).ok_or_else(unexpected)?;
+    for order in tail[start..end].chunks_exact_mut(TOTAL.len()) {
+        if *order != TOTAL && *order != TYPE_DEFINED {
+            return Err(unexpected());
+        }
+        order.copy_from_slice(&TYPE_DEFINED);
+    }
+    Ok(())
+}
+
+/// The statistics of a chunk under the type-defined order, or `None` if it has no floats.
+pub(super) fn type_defined(statistics: &Statistics) -> Option<Statistics> {
+    match statistics {
+        Statistics::Float(values) => Some(Statistics::Float(bounded(values, -0.0, 0.0))),
+        Statistics::Double(values) => Some(Statistics::Double(bounded(values, -0.0, 0.0))),
+        _ => None,
+    }
+}
+
+/// Readers disagree on where a NaN sorts, so a chunk with one has no bounds. A bound of zero covers both zeros.
+fn bounded<T: Copy + PartialEq>(
+    values: &ValueStatistics<T>,
+    negative_zero: T,
+    positive_zero: T,
+) -> ValueStatistics<T> {
+    let has_no_nan = values.nan_count_opt() == Some(0);
+    let bound = |value: Option<&T>, zero: T| {
+        value.filter(|_| has_no_nan).map(|value| if *value == zero { zero } else { *value })
+    };
+    let min = bound(values.min_opt(), negative_zero);
+    let max = bound(values.max_opt(), positive_zero);
+    ValueStatistics::new(min, max, None, values.null_count_opt(), false)
+        .with_nan_count(values.nan_count_opt())
+}

@@ -1,0 +1,99 @@
+//! Whose history a table has, and whether upkeep may expire it.
+//!
+//! The snapshots of other engines stay unless the user has handed them over, by the setting
+//! `expire_history` or by giving the table a limit for its history. Until then, every snapshot after
+//! one of theirs stays too, because time travel cannot cross a gap.
+
+use super::metadata::{Metadata, Snapshot, Update};
+use super::references::References;
+use super::retention::{self, AGE_PROPERTY, COUNT_PROPERTY};
+use super::view::{POSITION_PREFIX, View};
+use crate::commit::Names;
+use crate::store::is_below;
+use purlin_connect::connect::Error;
+
+/// What upkeep may delete from one version of a table.
+pub(super) struct Custody {
+    /// Of every pipeline that has written to the table.
+    pipelines: Vec<Names>,
+    is_handed_over: bool,
+}
+
+impl Custody {
+    /// `setting` is the value of `expire_history`.
+    pub(super) fn of(view: &View, setting: Option<bool>) -> Self {
+        let metadata = view.metadata();
+        let table = metadata.string("table-uuid");
+        let names = metadata.properties().filter_map(|(key, _)| key.strip_prefix(POSITION_PREFIX));
+        let has_limit =
+            [AGE_PROPERTY, COUNT_PROPERTY].iter().any(|key| metadata.property(key).is_some());
+        Self {
+            pipelines: names
+                .map(|name| Names::new(name, &table, 0, &view.access.instance))
+                .collect(),
+            is_handed_over: setting.unwrap_or(has_limit),
+        }
+    }
+
+    /// Whether a pipeline wrote the file.
+    pub(super) fn is_ours(&self, url: &str) -> bool {
+        self.pipelines.iter().any(|names| names.label(url).is_some())
+    }
+
+    /// Whether a file may be deleted once expiry has removed the last snapshot that led to it.
+    /// Imported files, which are elsewhere, have other users.
+    pub(super) fn may_delete(&self, url: &str, location: &str) -> bool {
+        is_below(url, location) && (self.is_handed_over || self.is_ours(url))
+    }
+
+    pub(super) fn foreign<'a>(
+        &'a self,
+        metadata: &'a Metadata,
+    ) -> impl Iterator<Item = &'a Snapshot> {
+        let snapshots = metadata.snapshots().iter().map(|snapshot| &**snapshot);
+        snapshots.filter(|snapshot| !self.is_ours(&snapshot.manifest_list))
+    }
+
+    /// The sequence number from which on every snapshot stays.
+    pub(super) fn kept_from(&self, metadata: &Metadata) -> Option<i64> {
+        if self.is_handed_over {
+            return None;
+        }
+        self.foreign(metadata).map(|snapshot| snapshot.sequence).min()
+    }
+}
+
+/// What `check` says about the snapshots of other engines, if there are any.
+pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Result<Option<String>, Error> {
+    let (custody, before) = (Custody::of(view, setting), view.metadata());
+    let foreign = custody.foreign(before).count();
+    if foreign == 0 || before.flag("gc.enabled") == Some(false) {
+        return Ok(None);
+    }
+    let (mut after, now_ms) = (before.clone(), view.access.instance.now_ms());
+    loop {
+        let updates: Vec<Update> = retention::expire(&after, now_ms, None);
+        if updates.is_empty() {
+            break;
+        }
+        after.apply(&updates, now_ms);
+    }
+    let expired = foreign - custody.foreign(&after).count();
+    let mut files = 0;
+    if expired > 0 {
+        let (mut references, location) = (References::default(), view.location());
+        while !references.follow(&view.access.store, before).await? {}
+        let dead = references.release(&after).into_iter().flat_map(|(_, files)| files);
+        files = dead.filter(|url| is_below(url, &location) && !url.ends_with(".avro")).count();
+    }
+    let loss = format!("expire {expired} of them now, and delete {files} data files");
+    Ok(Some(if custody.is_handed_over {
+        format!(
+            "snapshots of other engines: {foreign}; upkeep will {loss}; to keep them, set `expire_history = false`"
+        )
+    } else {
+        format!(
+            "snapshots of other engines: {foreign}; they stay, and so do all later ones; `expire_history = true` would {loss}"
+        )
+    }))
+}

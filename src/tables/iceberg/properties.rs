@@ -1,0 +1,113 @@
+//! The properties of a new table, and what the sink makes of those that a table has. Pure.
+
+use super::catalog::PRUNE_PROPERTY;
+use super::metadata::Metadata;
+use super::retention::{AGE_PROPERTY, COUNT_AUTO, COUNT_PROPERTY, DAY_MS};
+use crate::files::Codec;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const CODEC_PROPERTY: &str = "write.parquet.compression-codec";
+const LEVEL_PROPERTY: &str = "write.parquet.compression-level";
+
+/// With one of these, S3 Tables expires none of a table's snapshots.
+const BLOCK_S3_TABLES: [&str; 2] = [AGE_PROPERTY, "history.expire.min-snapshots-to-keep"];
+
+/// The starts of the properties that ask for files other than those that the sink writes.
+const IGNORED: [&str; 5] = [
+    "write.parquet.",
+    "write.delete.parquet.",
+    "write.metadata.metrics.",
+    "write.target-file-size-bytes",
+    "write.delete.target-file-size-bytes",
+];
+
+/// Who keeps a table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Host {
+    Directory,
+    Catalog { is_maintained_by_sink: bool },
+    S3Tables,
+}
+
+/// The properties of a new table.
+pub(super) fn with_defaults(given: &BTreeMap<String, String>, host: Host) -> Value {
+    let mut all = json!({ PRUNE_PROPERTY: "true" });
+    // A catalog has its own default, and Unity refuses some properties of Parquet.
+    if host == Host::Directory {
+        all[CODEC_PROPERTY] = "zstd".into();
+    }
+    let has_own_history =
+        matches!(host, Host::Directory | Host::Catalog { is_maintained_by_sink: true });
+    // An age that the user has chosen is not cut short.
+    if has_own_history && !given.contains_key(AGE_PROPERTY) {
+        all[AGE_PROPERTY] = DAY_MS.to_string().into();
+        all[COUNT_PROPERTY] = COUNT_AUTO.into();
+    }
+    for (key, value) in given {
+        all[key] = value.as_str().into();
+    }
+    all
+}
+
+/// Whether the limits of the history are those that the sink sets unasked.
+pub(super) fn has_default_history(metadata: &Metadata) -> bool {
+    metadata.property(AGE_PROPERTY) == Some(&DAY_MS.to_string())
+        && metadata.property(COUNT_PROPERTY) == Some(COUNT_AUTO)
+}
+
+/// The codec that properties ask for. An error has the property, and continues a sentence that starts with it.
+pub(crate) fn codec<'a>(
+    property: &dyn Fn(&str) -> Option<&'a str>,
+) -> Result<Codec, (&'static str, &'static str)> {
+    let named = property(CODEC_PROPERTY).map_or(Ok(Codec::default()), Codec::named);
+    let codec = named.map_err(|rule| (CODEC_PROPERTY, rule))?;
+    let leveled = property(LEVEL_PROPERTY).map_or(Ok(codec), |level| codec.at_level(level));
+    leveled.map_err(|rule| (LEVEL_PROPERTY, rule))
+}
+
+/// What is asked for and does not happen, by the setting `properties` (`given`) or by the table's own.
+pub(super) fn unmet(
+    metadata: &Metadata,
+    given: &BTreeMap<String, String>,
+    host: Host,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    let differing = given.iter().filter(|(key, value)| metadata.property(key) != Some(value));
+    let differing = Vec::from_iter(differing.map(|(key, _)| key));
+    if !differing.is_empty() {
+        lines.push(format!(
+            "`properties` applies only when the table is created, and this one differs in {differing:?}; change those with another engine"
+        ));
+    }
+    if let Err((key, rule)) = codec(&|key| metadata.property(key)) {
+        lines.push(format!("the files get zstd, because the table's property {key} {rule}"));
+    }
+    let ignored = metadata.properties().filter(|(key, value)| is_ignored(key, value));
+    let ignored = Vec::from_iter(ignored.map(|(key, _)| key));
+    if !ignored.is_empty() {
+        lines.push(format!("the sink's files do not follow the table's properties {ignored:?}"));
+    }
+    let blocking = BLOCK_S3_TABLES.into_iter().find(|key| metadata.property(key).is_some());
+    match blocking.filter(|_| host == Host::S3Tables) {
+        Some(key) if has_default_history(metadata) => lines.push(format!(
+            "S3 Tables expires no snapshots while the table has the property {key}, which a run removes"
+        )),
+        Some(key) => lines.push(format!(
+            "S3 Tables expires no snapshots while the table has the property {key}; remove it with another engine"
+        )),
+        None => {}
+    }
+    lines
+}
+
+fn is_ignored(key: &str, value: &str) -> bool {
+    match key {
+        CODEC_PROPERTY | LEVEL_PROPERTY => false,
+        "write.format.default" | "write.delete.format.default" => {
+            !value.eq_ignore_ascii_case("parquet")
+        }
+        "write.object-storage.enabled" => value.eq_ignore_ascii_case("true"),
+        _ => IGNORED.iter().any(|start| key.starts_with(start)),
+    }
+}

@@ -1,0 +1,91 @@
+//! A table's list of schemas: what it says about the current one, and how a commit changes it. Pure.
+
+use super::metadata::{Metadata, Update, items};
+use crate::types::Schema;
+use std::collections::BTreeSet;
+
+/// The ids of the columns that pipelines have dropped to follow their sources, as a JSON array.
+/// Unlike those that other engines have dropped, such a column may return.
+const OWN_DROPS_PROPERTY: &str = "purlin.dropped-column-ids";
+
+/// Oldest first.
+fn history(metadata: &Metadata) -> Vec<Schema> {
+    let schemas = metadata.get("schemas");
+    let mut all =
+        Vec::from_iter(items(&schemas).iter().filter_map(|it| Schema::from_json(it).ok()));
+    all.sort_by_key(|schema| schema.id);
+    all
+}
+
+fn own_drops(metadata: &Metadata) -> BTreeSet<i32> {
+    serde_json::from_str(metadata.property(OWN_DROPS_PROPERTY).unwrap_or("[]")).unwrap_or_default()
+}
+
+/// The current schema, with the names that were renamed or dropped.
+pub(super) fn current(metadata: &Metadata) -> Result<Schema, String> {
+    let json = metadata.find("schemas", "schema-id", metadata.number("current-schema-id"));
+    let history = history(metadata).into_iter();
+    Ok(Schema::from_json(&json)?.with_former_names(history, &own_drops(metadata)))
+}
+
+/// The updates that make `next` the current schema.
+pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
+    let (history, mut json) = (history(metadata), next.to_json());
+    // Java's catalogs ignore a schema that they have, and then refuse to make "the added one" current.
+    let same =
+        history.iter().find(|old| Schema { id: next.id, ..(*old).clone() }.to_json() == json);
+    let mut updates = vec![match same {
+        Some(old) => Update::CurrentSchema(old.id),
+        None => {
+            let schemas = metadata.get("schemas");
+            let highest = items(&schemas).iter().filter_map(|it| it["schema-id"].as_i64()).max();
+            json["schema-id"] = (highest.unwrap_or(0) + 1).into();
+            let last_column_id =
+                metadata.number("last-column-id").max(next.highest_field_id().into());
+            Update::Schema { schema: json, last_column_id }
+        }
+    }];
+    let before = history.iter().find(|it| i64::from(it.id) == metadata.number("current-schema-id"));
+    let ids = before.iter().flat_map(|schema| &schema.fields).map(|field| field.id);
+    let mut dropped = BTreeSet::from_iter(ids.filter(|id| next.field(*id).is_none()));
+    if !dropped.is_empty() {
+        dropped.append(&mut own_drops(metadata));
+        let list = serde_json::json!(dropped).to_string();
+        updates.push(Update::Property(OWN_DROPS_PROPERTY.to_owned(), list));
+    }
+    updates
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::iceberg::catalog::NewTable;
+    use crate::types::{Field, PartitionSpec, Type, Wanted};
+
+    #[test]
+    fn a_column_that_a_pipeline_has_dropped_may_return() {
+        let wanted = |names: &[&str]| {
+            let fields = Vec::from_iter(names.iter().map(|name| Field::new(name, Type::Long)));
+            Wanted::new(&fields, None).expect("valid")
+        };
+        let first = Schema::for_new_table(&wanted(&["a"]));
+        let spec = PartitionSpec::default();
+        let table = NewTable { schema: first.clone(), spec, properties: serde_json::json!({}) };
+        let mut metadata =
+            Metadata::parse(&table.first_metadata("u", "l", 0), None).expect("valid");
+        let with_b = |metadata: &Metadata| {
+            let last = metadata.number("last-column-id") as i32;
+            current(metadata).expect("valid").evolved(&wanted(&["a", "b"]), last).expect("fits")
+        };
+        for _ in 0..2 {
+            metadata.apply(&change_to(&metadata, &with_b(&metadata).expect("added")), 0);
+            let updates = change_to(&metadata, &first);
+            assert!(matches!(updates[0], Update::CurrentSchema(id) if id == first.id));
+            metadata.apply(&updates, 0);
+        }
+        metadata.apply(&change_to(&metadata, &with_b(&metadata).expect("added")), 0);
+        // Another engine drops it.
+        metadata.apply(&[Update::CurrentSchema(first.id)], 0);
+        assert_eq!(with_b(&metadata), None);
+    }
+}

@@ -1,0 +1,183 @@
+//! Writes the files of release 0.1.3 again, whose order of floats older readers refuse.
+//!
+//! A table gets new files by commits that keep its rows. A folder's files are replaced under their
+//! names, each atomically. Either can be interrupted at any time, and continues when it is run again.
+
+use super::inventory::Inventory;
+use super::open_files::{Destination, OpenFile, OpenFiles};
+use super::stored_file::{StoredFile, unreadable};
+use super::{FILE_BYTES, REQUESTS_MAX, merge};
+use crate::files::{Content, FileWriter, Layout};
+use crate::iceberg::{LiveFile, Location, Outcome, Policy, Table};
+use crate::store::{Store, file_name};
+use futures::future::try_join_all;
+use purlin_connect::connect::{Error, Rewrite, Rewritten};
+use std::collections::BTreeSet;
+
+/// Files that one commit replaces.
+const FILES_MAX: usize = 100;
+
+/// Commits in a row that may lose to other writers.
+const CONFLICTS_MAX: u32 = 10;
+
+pub(super) async fn table(
+    location: &Location,
+    policy: &Policy,
+    pipeline: &str,
+    request: Rewrite<'_>,
+) -> Result<Rewritten, Error> {
+    // A topic without records may have no table yet, and must not hold up the pipeline's others.
+    let Some(mut table) = location.load(pipeline).await? else {
+        purlin_base::warn!("table {location} does not exist");
+        return Ok(Rewritten::default());
+    };
+    let (mut done, mut outdated) = (Rewritten::default(), BTreeSet::new());
+    let mut files = table.files_of_pipelines().await?;
+    files.retain(|file| file.content == Content::Data);
+    for batch in files.chunks(REQUESTS_MAX) {
+        let opened =
+            try_join_all(batch.iter().map(|file| StoredFile::open(table.store(), file))).await?;
+        let found = batch.iter().zip(opened).filter(|(_, stored)| stored.footer.has_total_order());
+        outdated.extend(found.map(|(file, _)| file.path.clone()));
+        done.examined += batch.len() as u64;
+        (request.progress)(&done);
+    }
+    // A file's name says whose rows it has, so only its own pipeline may write it again.
+    let inventory = Inventory::of(&table);
+    let items = inventory.data.iter().filter(|item| outdated.contains(&item.file.path));
+    let items =
+        items.filter(|item| item.is_readable() && table.names().label(&item.file.path).is_some());
+    let own = Vec::from_iter(items.map(|item| &item.file));
+    if request.is_dry_run {
+        done.files = own.len() as u64;
+        done.bytes = own.iter().map(|file| file.bytes).sum();
+        done.left = outdated.len() as u64 - done.files;
+        return Ok(done);
+    }
+    if !own.is_empty() {
+        location.claim(&mut table, policy).await?;
+        replace_all(&mut table, &outdated, &mut done, request).await?;
+    }
+    done.left = table.files().filter(|file| outdated.contains(&file.path)).count() as u64;
+    Ok(done)
+}
+
+async fn replace_all(
+    table: &mut Table,
+    outdated: &BTreeSet<String>,
+    done: &mut Rewritten,
+    request: Rewrite<'_>,
+) -> Result<(), Error> {
+    let mut conflicts = 0;
+    while conflicts < CONFLICTS_MAX {
+        let inventory = Inventory::of(table);
+        let (mut added, mut replaced, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
+        for item in &inventory.data {
+            let path = item.file.path.as_str();
+            if bytes >= FILE_BYTES || replaced.len() >= FILES_MAX {
+                break;
+            }
+            if !outdated.contains(path)
+                || !item.is_readable()
+                || table.names().label(path).is_none()
+            {
+                continue;
+            }
+            let mut output = None;
+            merge::copy(table, item, &mut output).await?;
+            if let Some(output) = output {
+                added.extend(merge::store(output, item).await?);
+            }
+            replaced.insert(path);
+            bytes += item.file.bytes;
+        }
+        if replaced.is_empty() {
+            return Ok(());
+        }
+        if table.commit(&merge::replacement(&inventory, &replaced, added)).await?
+            == Outcome::Conflict
+        {
+            conflicts += 1;
+            continue;
+        }
+        conflicts = 0;
+        done.files += replaced.len() as u64;
+        done.bytes += bytes;
+        (request.progress)(done);
+    }
+    Err(Error::Outage("other writers keep changing the table; run the command again".to_owned()))
+}
+
+/// The place of a file that replaces another.
+struct InPlace<'a> {
+    store: &'a Store,
+    url: &'a str,
+}
+
+impl Destination for InPlace<'_> {
+    fn store(&self) -> &Store {
+        self.store
+    }
+
+    fn new_url(&self, _label: &str) -> String {
+        self.url.to_owned()
+    }
+}
+
+pub(super) async fn folder(
+    store: &Store,
+    url: &str,
+    request: Rewrite<'_>,
+) -> Result<Rewritten, Error> {
+    // The files of an Iceberg table below the folder must keep the sizes that its manifests have.
+    let is_data = |file: &str| file.ends_with(".parquet") && !file[url.len()..].contains("/data/");
+    let urls = store.list(url, &is_data).await?;
+    if urls.is_empty() {
+        purlin_base::warn!("{url} has no Parquet files");
+    }
+    let mut done = Rewritten::default();
+    for path in urls {
+        let Some(bytes) = store.size(&path).await?.filter(|bytes| *bytes > 0) else { continue };
+        let file = LiveFile {
+            path,
+            content: Content::Data,
+            is_parquet: true,
+            spec_id: 0,
+            partition: Vec::new(),
+            rows: 0,
+            bytes,
+            sequence: 0,
+            targets: None,
+        };
+        done.examined += 1;
+        if replace(store, file, request.is_dry_run).await? {
+            done.files += 1;
+            done.bytes += bytes;
+        }
+        (request.progress)(&done);
+    }
+    Ok(done)
+}
+
+/// Returns whether the file is an outdated one of Purlin's.
+async fn replace(store: &Store, mut file: LiveFile, is_dry_run: bool) -> Result<bool, Error> {
+    let footer = StoredFile::open(store, &file).await?.footer;
+    let Some(schema) = footer.schema().ok().filter(|_| footer.has_total_order()) else {
+        return Ok(false);
+    };
+    let layout = Layout::new(&schema).map_err(|cause| unreadable(&file, &cause))?;
+    if is_dry_run {
+        return Ok(true);
+    }
+    file.rows = (0..footer.row_groups()).map(|group| footer.rows(group)).sum();
+    let name = file_name(&file.path);
+    let directory = file.path[..file.path.len() - name.len()].trim_end_matches('/');
+    // An interrupted run leaves a part of the new file.
+    store.remove_unfinished(directory, &|unfinished| unfinished == name).await?;
+    let place = InPlace { store, url: &file.path };
+    let mut output = OpenFile::new(&place, FileWriter::new(&layout, place.codec()), "", 0);
+    StoredFile::open(store, &file).await?.copy_to(&mut output, &[]).await?;
+    let mut files = OpenFiles::default();
+    files.add(output, Vec::new()).await?;
+    files.finish().await.map(|_| true)
+}
