@@ -10,8 +10,8 @@ use crate::env::shutdown::{self, Trigger};
 use crate::env::{rng, spawn};
 use crate::node;
 use crate::torture::{
-    Bounds, Chore, Error, Extras, FaultKind, FileSystem, Options, Own, Routine, Scenario, Target,
-    Verdict, Who, Workload, check, history, network, page, report, run_with,
+    Bounds, Chore, Error, Extras, FaultKind, FileSystem, Options, Own, ProxyKind, Routine,
+    Scenario, Target, Verdict, Who, Workload, check, history, network, page, report, run_with,
 };
 use crate::types::text::shell_word;
 use clap::ValueEnum as _;
@@ -154,6 +154,9 @@ pub(super) struct TortureArgs {
     /// Add writers and readers on the HTTP port, and workers with `share` or `--faults routine`
     #[arg(long, conflicts_with = "cluster", help_heading = "Load")]
     http: bool,
+    /// Send half of the HTTP requests through this program, with its default settings
+    #[arg(long, value_enum, value_name = "PROGRAM", requires = "http", help_heading = "Load")]
+    proxy: Option<ProxyKind>,
     /// The workloads [default: all but state, share and pipelined]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names(),
           help_heading = "Load")]
@@ -591,6 +594,10 @@ impl TortureArgs {
             path.canonicalize()
                 .map_err(|error| Failure::Usage(format!("--binary {}: {error}", path.display())))
         };
+        if let Some(proxy) = self.proxy.filter(|proxy| proxy.program().is_none()) {
+            let text = format!("--proxy needs {} on the PATH; install its package", proxy.name());
+            return Err(Failure::Usage(text));
+        }
         let routine = self.routine();
         let rotates = routine.as_ref().is_some_and(|it| it.chores.contains(&Chore::Certificates));
         Ok(Extras {
@@ -598,6 +605,7 @@ impl TortureArgs {
             has_txn: has_txn && routine.is_none(),
             has_share: has_share || self.http && routine.is_some(),
             has_http: self.http,
+            proxy: self.proxy,
             routine,
             has_state,
             has_pipelined,

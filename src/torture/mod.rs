@@ -45,7 +45,7 @@ pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
 pub use page::page;
 pub use routine::{Chore, Routine};
-pub use site::Error as SiteError;
+pub use site::{Error as SiteError, ProxyKind};
 pub use workload::Workload;
 
 use crate::client::{Address, Error as ClientError};
@@ -173,6 +173,8 @@ pub struct Extras {
     pub has_share: bool,
     /// Whether the run's own nodes have an HTTP port, with writers, readers and workers.
     pub has_http: bool,
+    /// The proxy through which half of their requests go.
+    pub proxy: Option<ProxyKind>,
     /// The program that the nodes run, instead of this one.
     pub binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
@@ -255,9 +257,9 @@ async fn run_unboxed(
     share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
     let tiering = extras.is_tiered.then(|| Tiering::draw(options.seed));
     tiering.iter().for_each(|tiering| tell(&format!("{tiering:?}")));
-    let urls = site.as_ref().filter(|_| extras.has_http).map(Site::http_urls);
+    let client = |site: &Site| http::Client::new(site.http_urls(), site.proxy_url(), &security);
     let load = Load {
-        http: urls.map(|urls| Http::new(http::Client::new(urls, &security))),
+        http: site.as_ref().filter(|_| extras.has_http).map(client).map(Http::new),
         tiering,
         state,
         share,
@@ -424,6 +426,7 @@ fn site_plan(
         is_direct: extras.routine.is_some(),
         are_peers_direct: extras.routine.as_ref().is_some_and(|routine| !routine.has_lag()),
         has_http: extras.has_http,
+        proxy: extras.proxy,
         has_bucket: extras.is_tiered,
         has_delays: extras.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),

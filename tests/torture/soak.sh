@@ -35,6 +35,8 @@ plans=(
     "pipelined|--workload pipelined --faults moves,drain,kill --nodes 4 --interval 1"
     "share|--workload share --nodes 3"
     "http|--http --workload txn,share --nodes 3"
+    "http, HAProxy|--http --proxy haproxy --workload queue,share --nodes 3"
+    "http, nginx|--http --proxy nginx --workload queue,share --nodes 3"
     "share, composed|--workload share --faults swarm --nodes 3"
     "state|--workload state --faults swarm --nodes 3"
     "state, composed|--workload state --faults composed --nodes 4"
@@ -48,6 +50,8 @@ mapfile -t plans < <(printf '%s\n' "${plans[@]}" | grep -E "^[^|]*(${PURLIN_ONLY
 needed=(ip=iproute2 nft=nftables)
 [[ ${plans[*]} != *"--file-system ext4"* ]] || needed+=(mkfs.ext4=e2fsprogs)
 [[ ${plans[*]} != *"--file-system xfs"* ]] || needed+=(mkfs.xfs=xfsprogs)
+[[ ${plans[*]} != *"--proxy haproxy"* ]] || needed+=(haproxy=haproxy)
+[[ ${plans[*]} != *"--proxy nginx"* ]] || needed+=(nginx=nginx)
 for program in "${needed[@]}"; do
     command -v "${program%%=*}" >/dev/null ||
         { echo "${program%%=*} is missing: apt-get install ${program##*=}" >&2 && exit 2; }

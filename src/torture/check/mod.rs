@@ -17,6 +17,7 @@ mod cycles;
 mod events;
 mod graph;
 mod groups;
+pub(super) mod http;
 mod log;
 mod lost;
 mod order;
@@ -230,6 +231,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
         *verdict.injected.entry(fault.name.clone()).or_default() += 1;
     }
     let covered = [state::check(ops, &mut verdict), share::check(ops, &mut verdict)].concat();
+    http::check(ops, &mut verdict);
     let was_all_read = service::check_doubts(ops, &mut verdict);
     verdict.unchecked = scope::unchecked(ops, was_all_read);
     log::check(&records, &mut verdict);

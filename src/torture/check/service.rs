@@ -1,5 +1,6 @@
 //! After everything is mended, the cluster serves: every process runs, every partition takes writes.
 
+use super::http::HTTP;
 use super::routine::ROUTINE;
 use super::share::SHARE;
 use super::starvation::{Overdue, Starvation};
@@ -101,7 +102,7 @@ pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
         && ![
             UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE, NOTE,
-            CPU_WAIT,
+            CPU_WAIT, HTTP,
         ]
         .contains(&fault.name.as_str())
 }

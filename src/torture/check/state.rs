@@ -298,7 +298,11 @@ impl Replay {
 
 /// How often the run reached each rare state, for people. Empty if it counts none.
 pub fn rare_states(ops: &[Op]) -> String {
-    let workloads = [(STATE, &EXPECTED[..]), (share::SHARE, &share::EXPECTED[..])];
+    let workloads = [
+        (STATE, &EXPECTED[..]),
+        (share::SHARE, &share::EXPECTED[..]),
+        (super::http::HTTP, &super::http::EXPECTED[..]),
+    ];
     let expected = workloads.into_iter().filter(|(name, _)| marks(ops, name).next().is_some());
     let mut counts: BTreeMap<&str, usize> =
         expected.flat_map(|(_, states)| states).map(|name| (*name, 0)).collect();

@@ -10,11 +10,13 @@
 mod bucket;
 mod links;
 mod process;
+mod proxy;
 mod secure;
 
 pub(super) use bucket::access_key;
 pub(super) use links::Links;
 pub(super) use process::{Node, State};
+pub use proxy::ProxyKind;
 pub(super) use secure::Secrets;
 
 use super::check::NOT_STOPPED;
@@ -24,6 +26,7 @@ use super::relay::Relays;
 use super::s3;
 use super::workload::Recorder;
 use super::workload::state::FOLDERS;
+use proxy::Proxy;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -63,6 +66,8 @@ pub(super) struct Plan {
     /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
     pub(super) has_bucket: bool,
     pub(super) has_http: bool,
+    /// What stands in front of the HTTP ports.
+    pub(super) proxy: Option<ProxyKind>,
     /// Arguments of every node.
     pub(super) settings: Vec<String>,
     /// Variables of every node.
@@ -89,6 +94,7 @@ pub(super) struct Site {
     pub(super) links: Links,
     pub(super) bucket: Option<std::sync::Arc<s3::Server>>,
     disks: Vec<PowerDisk>,
+    proxy: Option<Proxy>,
     plan: Plan,
 }
 
@@ -104,9 +110,15 @@ impl Site {
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
         };
         let bucket = plan.has_bucket.then(s3::Server::start).transpose()?.map(Into::into);
-        let mut site = Self { nodes: Vec::new(), links, bucket, disks: Vec::new(), plan };
+        let mut site =
+            Self { nodes: Vec::new(), links, bucket, disks: Vec::new(), proxy: None, plan };
         for number in 1..=site.plan.nodes {
             site.add(number).await?;
+        }
+        if let Some(kind) = site.plan.proxy {
+            let nodes = Vec::from_iter((1..=site.plan.nodes).map(|at| site.http_address(at)));
+            let has_tls = site.plan.secrets.is_some();
+            site.proxy = Some(Proxy::start(kind, &site.plan.folder, &nodes, has_tls).await?);
         }
         Ok(site)
     }
@@ -206,11 +218,17 @@ impl Site {
     /// The HTTP port of every place, including the spare one.
     pub(super) fn http_urls(&self) -> Vec<String> {
         let scheme = if self.plan.secrets.is_some() { "https" } else { "http" };
-        let url = |number| {
-            let (home, [.., port], relay) = self.links.place(number, self.plan.is_direct);
-            format!("{scheme}://{}:{port}", relay.unwrap_or(home))
-        };
+        let url = |number| format!("{scheme}://{}", self.http_address(number));
         (1..=self.plan.nodes + 1).map(url).collect()
+    }
+
+    fn http_address(&self, number: usize) -> String {
+        let (home, [.., port], relay) = self.links.place(number, self.plan.is_direct);
+        format!("{}:{port}", relay.unwrap_or(home))
+    }
+
+    pub(super) fn proxy_url(&self) -> Option<String> {
+        self.proxy.as_ref().map(Proxy::url)
     }
 
     /// The numbers of all nodes.
@@ -354,7 +372,11 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
             fs::remove_file(entry.path())?;
             continue;
         }
-        if FOLDERS.iter().chain([&bucket::FOLDER]).any(|name| entry.file_name() == *name) {
+        if FOLDERS
+            .iter()
+            .chain([&bucket::FOLDER, &proxy::FOLDER])
+            .any(|name| entry.file_name() == *name)
+        {
             fs::remove_dir_all(entry.path())?;
             continue;
         }

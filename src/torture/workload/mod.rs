@@ -8,7 +8,7 @@
 //! | `queue` | records are sent and read, by readers that choose their partitions |
 //! | `idempotent` | batches are sent again that were stored before |
 //! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
-//! | `http` | records are posted and read through the HTTP port of any node |
+//! | `http` | records are posted and read through the HTTP port of any node; a topic grows under a v2 consumer |
 //! | `applications` | the well-behaved clients of a routine run |
 //! | `pairs` | its topics with other replication factors and minimum ISRs |
 //! | `canary` | records that only a wrong clock or a changed default expires |
@@ -235,6 +235,11 @@ impl World {
             self.create(admin, self.topic(number), self.load.partitions, &configs).await?;
         }
         self.make_pair_topics(admin).await?;
+        if self.load.http.is_some() {
+            let mut configs = KEEPS_ALL.to_vec();
+            configs.extend(self.can_spare_one().then_some(("min.insync.replicas", "2")));
+            self.create(admin, self.growing_topic(), 1, &configs).await?;
+        }
         if self.load.workloads.contains(&Workload::Compact) {
             let configs = [
                 ("cleanup.policy", "compact"),
@@ -386,6 +391,10 @@ impl World {
 
     fn compact_topic(&self) -> String {
         format!("{}-compact", self.name)
+    }
+
+    fn growing_topic(&self) -> String {
+        format!("{}-growing", self.name)
     }
 
     fn settings_topic(&self) -> String {

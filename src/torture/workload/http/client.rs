@@ -1,6 +1,8 @@
-//! An HTTP client behind a load balancer that gives each request to the next node.
+//! An HTTP client behind a load balancer that gives each request to the next node. If the run has
+//! a real proxy, every second request goes through that.
 
-use crate::client::Security;
+use crate::client::{self, Security};
+use crate::env::rng::Seeded;
 use crate::env::sync::Mutex;
 use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
@@ -12,18 +14,33 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// For a whole response. It also cuts streams at an arbitrary byte.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 
+/// A client that abandons a request does so within this many milliseconds.
+const ABANDON_MS_MAX: u64 = 60;
+
 #[derive(Debug, Clone, thiserror::Error)]
 pub(in crate::torture) enum Failure {
-    /// No response, 429 or 503. The request may have taken effect.
+    /// 429 or 503. The request may have taken effect.
     #[error("{0}")]
     Retriable(String),
-    /// Any other status than 200, with its body.
+    /// No whole response. The request may have taken effect, or may do so later.
+    #[error("{0}")]
+    Unanswered(String),
+    /// The same, because the client hung up on purpose.
+    #[error("the client abandoned the request")]
+    Abandoned,
+    /// Any other status than 200 or 204, with its body.
     #[error("status {0}: {1}")]
     Refused(u16, String),
 }
 
 impl From<reqwest::Error> for Failure {
     fn from(error: reqwest::Error) -> Self {
+        Self::Unanswered(error.to_string())
+    }
+}
+
+impl From<client::Error> for Failure {
+    fn from(error: client::Error) -> Self {
         Self::Retriable(error.to_string())
     }
 }
@@ -31,15 +48,24 @@ impl From<reqwest::Error> for Failure {
 #[derive(Debug)]
 pub(in crate::torture) struct Client {
     urls: Vec<String>,
+    proxy: Option<String>,
     turn: AtomicUsize,
     login: Option<(String, String)>,
     connections: Mutex<reqwest::Client>,
 }
 
 impl Client {
-    pub(in crate::torture) fn new(urls: Vec<String>, security: &Security) -> Self {
+    pub(in crate::torture) fn new(
+        mut urls: Vec<String>,
+        proxy: Option<String>,
+        security: &Security,
+    ) -> Self {
         let login = property(security, "sasl.username").zip(property(security, "sasl.password"));
-        Self { urls, turn: AtomicUsize::new(0), login, connections: Mutex::new(pool(security)) }
+        if let Some(proxy) = &proxy {
+            urls = urls.into_iter().flat_map(|node| [proxy.clone(), node]).collect();
+        }
+        let connections = Mutex::new(pool(security));
+        Self { urls, proxy, turn: AtomicUsize::new(0), login, connections }
     }
 
     /// Adopts the CAs of a rotation.
@@ -54,9 +80,20 @@ impl Client {
         path: &str,
         complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
     ) -> Result<Response, Failure> {
+        self.send(method, &format!("v1/{path}"), complete).await
+    }
+
+    /// As [`Self::open`], for `/PATH`.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
+    ) -> Result<Response, Failure> {
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         for turn in first..first + self.urls.len() {
-            let url = format!("{}/v1/{path}", self.urls[turn % self.urls.len()]);
+            let base = &self.urls[turn % self.urls.len()];
+            let url = format!("{base}/{path}");
             let mut request = self.connections.lock().request(method.clone(), url);
             if let Some((user, password)) = &self.login {
                 request = request.basic_auth(user, Some(password));
@@ -66,7 +103,12 @@ impl Client {
                 result => result?,
             };
             return match response.status() {
-                StatusCode::OK => Ok(response),
+                StatusCode::OK | StatusCode::NO_CONTENT => Ok(response),
+                status @ (StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT)
+                    if self.proxy.as_ref() == Some(base) =>
+                {
+                    Err(Failure::Unanswered(format!("the proxy responded with {status}")))
+                }
                 StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                     Err(Failure::Retriable(response.text().await?))
                 }
@@ -83,8 +125,28 @@ impl Client {
         path: &str,
         complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
     ) -> Result<Value, Failure> {
-        parse(&self.open(method, path, complete).await?.text().await?)
+        self.parse_body(&self.open(method, path, complete).await?.text().await?)
     }
+
+    /// nginx asks in HTTP/1.0, where a body without a length seems whole if its node dies.
+    pub(super) fn parse_body(&self, text: &str) -> Result<Value, Failure> {
+        serde_json::from_str(text).map_err(|error| match error.is_eof() && self.proxy.is_some() {
+            true => Failure::Unanswered("the response was truncated".to_owned()),
+            false => Failure::Refused(200, text.to_owned()),
+        })
+    }
+}
+
+/// Hangs up on a few requests, at any point of their way.
+pub(super) async fn abandon_some<T>(
+    chance: &mut Seeded,
+    request: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    if !chance.chance(8) {
+        return request.await;
+    }
+    let patience = Duration::from_millis(chance.below(ABANDON_MS_MAX) >> chance.below(5));
+    tokio::time::timeout(patience, request).await.unwrap_or(Err(Failure::Abandoned))
 }
 
 pub(super) fn parse(text: &str) -> Result<Value, Failure> {

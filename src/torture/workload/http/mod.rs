@@ -1,6 +1,10 @@
-//! Writers and readers on the HTTP port. They share the keys and the checks of `queue`.
+//! Writers and readers on the HTTP port. They share the keys and the checks of `queue`, except for
+//! those of `growing` and `consumer`.
 
 mod client;
+mod consumer;
+mod cursor;
+mod growing;
 mod reader;
 mod writer;
 
@@ -9,9 +13,13 @@ pub(in crate::torture) use client::{Client, Failure};
 use super::{REST, World};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
+use crate::torture::check::REACHED;
 use crate::torture::check::routine::Event;
 use crate::torture::history::{Key, LogOffset};
-use reader::{Mode, Reader};
+use consumer::Consumer;
+use cursor::Mode;
+use growing::Growing;
+use reader::Reader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,6 +27,9 @@ use tokio::task::JoinHandle;
 
 /// Shorter waits are left out of the history.
 const WAIT_NOTED: Duration = Duration::from_secs(1);
+
+/// How long a reader may stand still after the last fault.
+const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// What the HTTP processes of a run share.
 #[derive(Debug)]
@@ -47,15 +58,25 @@ impl Http {
                 running.push(spawn::spawn("torture http reader", reader.live()));
             }
         }
+        let growing = Growing::new(world.clone(), self.clone());
+        for mode in [Mode::Pages, Mode::Events] {
+            running.push(spawn::spawn("torture slow reader", growing.clone().read(mode)));
+        }
+        running.push(spawn::spawn("torture v2 consumer", Consumer::new(growing.clone()).live()));
+        running.push(spawn::spawn("torture growth", growing.grow()));
         running
     }
 }
 
 /// Rests after a failure. Every request of a run is valid, so a refusal is an anomaly.
 pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
-    if let Failure::Refused(..) = failure {
-        let (role, text) = (role.to_owned(), failure.to_string());
-        world.observe(&Event::Error { role, retriable: false, text });
+    match failure {
+        Failure::Refused(..) => {
+            let (role, text) = (role.to_owned(), failure.to_string());
+            world.observe(&Event::Error { role, retriable: false, text });
+        }
+        Failure::Abandoned => world.recorder.fault(REACHED, "HTTP request abandoned", true),
+        Failure::Retriable(_) | Failure::Unanswered(_) => {}
     }
     tokio::time::sleep(REST).await;
 }

@@ -1,6 +1,8 @@
 //! Posts records to several partitions, and retries at other nodes with the same `Idempotency-Key`.
 
+use super::client::abandon_some;
 use super::{Failure, Http, World, note_wait, rest_after};
+use crate::env::rng::Seeded;
 use crate::torture::check::REACHED;
 use crate::torture::history::{Action, Key, Kind, LogOffset, Step, Value};
 use reqwest::Method;
@@ -42,9 +44,14 @@ impl Post {
         offsets.collect::<Option<_>>().ok_or_else(|| Failure::Refused(200, reply.to_string()))
     }
 
-    async fn deliver(&self, world: &World, http: &Http) -> Result<Vec<LogOffset>, Failure> {
+    async fn deliver(
+        &self,
+        world: &World,
+        http: &Http,
+        chance: &mut Seeded,
+    ) -> Result<Vec<LogOffset>, Failure> {
         loop {
-            let result = self.send(world, http).await;
+            let result = abandon_some(chance, self.send(world, http)).await;
             note_wait(world, ROLE, self.begun);
             let Err(failure) = &result else { return result };
             rest_after(world, ROLE, failure).await;
@@ -87,7 +94,7 @@ pub(super) async fn live(world: Arc<World>, http: Arc<Http>, keys: Vec<Key>) {
         let records = drawn.map(|key| (key, world.next_value(key))).collect();
         let post = Post { records, has_key: chance.chance(70), begun: Instant::now() };
         world.recorder.note(process, Kind::Invoke, post.action(&[]), None);
-        match post.deliver(&world, &http).await {
+        match post.deliver(&world, &http, &mut chance).await {
             Ok(offsets) => {
                 world.recorder.end(process, post.action(&offsets), None);
                 let mut written = http.written.lock();

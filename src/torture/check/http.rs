@@ -1,0 +1,183 @@
+//! Judges the HTTP clients of the growing topic. Its offsets have no gaps, and nothing expires.
+
+use super::state::marks;
+use super::{Anomaly, Verdict};
+use crate::torture::history::Op;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name of a mark whose text is an [`Event`].
+pub(in crate::torture) const HTTP: &str = "http";
+
+/// Rare states that are listed even if a run never reaches them.
+pub(super) const EXPECTED: [&str; 5] = [
+    "HTTP request abandoned",
+    "partitions added",
+    "read slowly",
+    "v2 poll abandoned",
+    "v2 response cut",
+];
+
+/// The next offset in each partition.
+pub(in crate::torture) type Offsets = BTreeMap<i32, i64>;
+
+/// A record. Each value is written once.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(in crate::torture) struct Row {
+    pub(in crate::torture) partition: i32,
+    pub(in crate::torture) offset: i64,
+    pub(in crate::torture) value: u64,
+}
+
+/// What a client has learnt.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::torture) enum Event {
+    /// A write with an `Idempotency-Key` was acknowledged.
+    Written(Vec<Row>),
+    /// A reader that began at the start of the topic has moved its cursor.
+    Read { reader: u32, rows: Vec<Row> },
+    /// The v2 consumer has received a whole response.
+    Delivered(Vec<Row>),
+    /// Its group has committed these offsets.
+    Committed(Offsets),
+}
+
+/// Each fact has the index of the entry that first showed it.
+#[derive(Default)]
+struct Judge {
+    values: BTreeMap<(i32, i64), (u64, u64)>,
+    places: BTreeMap<u64, ((i32, i64), u64)>,
+    /// The next offset of each reader and partition.
+    cursors: BTreeMap<(u32, i32), i64>,
+    /// The first offset of each partition that the v2 consumer has not received.
+    undelivered: Offsets,
+}
+
+impl Judge {
+    fn observe(&mut self, entry: u64, event: Event, verdict: &mut Verdict) {
+        match event {
+            Event::Written(rows) => {
+                verdict.totals.acknowledged += rows.len() as u64;
+                rows.iter().for_each(|row| self.compare(entry, row, verdict));
+            }
+            Event::Read { reader, rows } => {
+                verdict.totals.read += rows.len() as u64;
+                for row in &rows {
+                    self.compare(entry, row, verdict);
+                    self.follow(entry, reader, row, verdict);
+                }
+            }
+            Event::Delivered(rows) => {
+                verdict.totals.read += rows.len() as u64;
+                for row in &rows {
+                    self.compare(entry, row, verdict);
+                    let next = self.undelivered.entry(row.partition).or_default();
+                    *next += i64::from(*next == row.offset);
+                }
+            }
+            Event::Committed(offsets) => self.check_commits(entry, offsets, verdict),
+        }
+    }
+
+    /// All clients must see one value at each offset, and each value at one offset.
+    fn compare(&mut self, entry: u64, row: &Row, verdict: &mut Verdict) {
+        let Row { partition, offset, value } = *row;
+        let (other, first) = *self.values.entry((partition, offset)).or_insert((value, entry));
+        if other != value {
+            verdict.found(Anomaly::InconsistentOffsets, &[first, entry], || {
+                format!("{} had the values {other} and {value}", name(partition, offset))
+            });
+        }
+        let (place, first) = *self.places.entry(value).or_insert(((partition, offset), entry));
+        if place != (partition, offset) {
+            verdict.found(Anomaly::Duplicate, &[first, entry], || {
+                let other = name(place.0, place.1);
+                format!("value {value} is at {other}, and at {}", name(partition, offset))
+            });
+        }
+    }
+
+    fn follow(&mut self, entry: u64, reader: u32, row: &Row, verdict: &mut Verdict) {
+        let next = self.cursors.insert((reader, row.partition), row.offset + 1).unwrap_or(0);
+        if row.offset != next {
+            let anomaly =
+                if row.offset > next { Anomaly::PollSkip } else { Anomaly::NonmonotonicPoll };
+            verdict.found(anomaly, &[entry], || {
+                let place = name(row.partition, row.offset);
+                format!("reader {reader} got {place}, where its next offset was {next}")
+            });
+        }
+    }
+
+    fn check_commits(&mut self, entry: u64, offsets: Offsets, verdict: &mut Verdict) {
+        for (partition, committed) in offsets {
+            let next = self.undelivered.entry(partition).or_default();
+            if committed > *next {
+                let missed = name(partition, std::mem::replace(next, committed));
+                verdict.found(Anomaly::Unhandled, &[entry], || {
+                    format!("the v2 consumer committed {committed}, but never got {missed}")
+                });
+            }
+        }
+    }
+}
+
+fn name(partition: i32, offset: i64) -> String {
+    format!("offset {offset} of the growing topic's partition {partition}")
+}
+
+/// Judges the entries, and adds them to the totals.
+pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
+    let mut judge = Judge::default();
+    for (op, text) in marks(ops, HTTP) {
+        verdict.totals.ops += 1;
+        match serde_json::from_str(text) {
+            Ok(event) => judge.observe(op.index, event, verdict),
+            Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(offsets: &[i64]) -> Vec<Row> {
+        let row = |offset: &i64| Row { partition: 1, offset: *offset, value: *offset as u64 };
+        offsets.iter().map(row).collect()
+    }
+
+    fn found(events: impl IntoIterator<Item = Event>) -> Vec<Anomaly> {
+        let mut judge = Judge::default();
+        let mut verdict = Verdict::default();
+        events.into_iter().for_each(|event| judge.observe(0, event, &mut verdict));
+        verdict.counts.into_keys().collect()
+    }
+
+    #[test]
+    fn a_v2_consumer_may_get_records_again_but_commits_only_what_it_got() {
+        let got = |offsets| Event::Delivered(rows(offsets));
+        let commit = |offset| Event::Committed([(1, offset)].into());
+        assert_eq!(found([commit(0), got(&[0, 1]), commit(1), got(&[1, 2]), commit(3)]), []);
+        assert_eq!(found([got(&[0]), got(&[2]), commit(3)]), [Anomaly::Unhandled]);
+        assert_eq!(found([got(&[0]), commit(2), got(&[1])]), [Anomaly::Unhandled]);
+    }
+
+    #[test]
+    fn a_cursor_reads_a_new_partition_from_its_start_and_each_record_once() {
+        let read = |reader, offsets| Event::Read { reader, rows: rows(offsets) };
+        assert_eq!(found([read(1, &[0, 1]), read(2, &[0]), read(1, &[2])]), []);
+        assert_eq!(found([read(1, &[1])]), [Anomaly::PollSkip]);
+        assert_eq!(found([read(1, &[0, 1]), read(1, &[1])]), [Anomaly::NonmonotonicPoll]);
+    }
+
+    #[test]
+    fn a_retry_that_went_to_a_new_partition_is_a_duplicate() {
+        let written = Event::Written(rows(&[0]));
+        let got = |partition, value| Event::Delivered(vec![Row { partition, offset: 0, value }]);
+        assert_eq!(found([written.clone(), got(1, 0)]), []);
+        assert_eq!(found([written.clone(), got(0, 0)]), [Anomaly::Duplicate]);
+        assert_eq!(found([written, got(1, 7)]), [Anomaly::InconsistentOffsets]);
+    }
+}

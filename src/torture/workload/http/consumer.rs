@@ -1,0 +1,300 @@
+//! A consumer of Confluent's v2 API that commits automatically. It also times the writes to its topic.
+//!
+//! A node counts a response as delivered once it has written it, which a proxy or a socket's buffer
+//! allows without the client. So the consumer does only what must be safe:
+//! - After a poll without a response, it never uses that instance again. The instance keeps its
+//!   partitions for minutes, so the successor gets a new group, with the commits of the old one.
+//! - It abandons a poll and keeps the instance only while there is nothing to read. The next
+//!   record is written after a newer poll has begun.
+
+use super::growing::{Growing, Progress, advance, rows};
+use super::{Failure, REST, rest_after};
+use crate::client::Admin;
+use crate::env::rng::Seeded;
+use crate::torture::check::http::{Event, Offsets, Row};
+use crate::torture::check::injection;
+use crate::types::Offset;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use reqwest::{Method, RequestBuilder, Response};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+const ROLE: &str = "v2 consumer";
+
+const POLL_MS: u64 = 300;
+
+/// An abandoned poll would wait this long, unless a newer one ends it.
+const ABANDONED_POLL_MS: u64 = 4_000;
+
+/// How long a poll may take to reach its instance.
+const ARRIVAL_MAX: Duration = Duration::from_millis(1_500);
+
+/// How long the writes wait for the consumer before a poll that is to be abandoned.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+
+pub(super) struct Consumer {
+    run: Arc<Growing>,
+    admin: Option<Admin>,
+    chance: Seeded,
+    steps: u64,
+    /// The number of its group.
+    group: u32,
+    /// The path of the instance.
+    instance: Option<String>,
+    is_subscribed: bool,
+    /// Whether the instance may count a response as delivered that never arrived.
+    is_in_doubt: bool,
+    /// The offset after the last received record of each partition.
+    received: Offsets,
+    /// The commits that were last seen.
+    committed: Offsets,
+    progress: Progress,
+}
+
+impl Consumer {
+    pub(super) fn new(run: Arc<Growing>) -> Self {
+        Self {
+            chance: run.world.chance(run.world.new_process()),
+            run,
+            admin: None,
+            steps: 0,
+            group: 0,
+            instance: None,
+            is_subscribed: false,
+            is_in_doubt: false,
+            received: Offsets::new(),
+            committed: Offsets::new(),
+            progress: Progress::default(),
+        }
+    }
+
+    pub(super) async fn live(mut self) {
+        let run = self.run.clone();
+        while !(run.world.is_over() && self.has_passed_all()) {
+            if let Err(failure) = self.step().await {
+                rest_after(&run.world, ROLE, &failure).await;
+            }
+            if self.progress.is_stalled(&run.world, ROLE, &self.received) {
+                break;
+            }
+        }
+        // The last response is committed by the next poll. A failure only leaves that unchecked.
+        if self.instance.is_some() && !self.is_in_doubt {
+            let polled = self.poll(1).await;
+            let _ = self.take(polled);
+        }
+        let _ = self.observe().await;
+    }
+
+    /// A record that was committed without being delivered never comes, and the judge reports it.
+    fn has_passed_all(&self) -> bool {
+        let mut next = self.received.clone();
+        for (partition, committed) in &self.committed {
+            let offset = next.entry(*partition).or_default();
+            *offset = (*offset).max(*committed);
+        }
+        self.run.is_read(&next)
+    }
+
+    async fn step(&mut self) -> Result<(), Failure> {
+        if self.is_in_doubt {
+            self.change_group().await?;
+        }
+        if !self.is_subscribed {
+            self.subscribe().await?;
+        }
+        let mut chance = Seeded::new(self.chance.below(u64::MAX));
+        let (polled, ()) = tokio::join!(self.poll(POLL_MS), self.run.write(&mut chance));
+        self.take(polled)?;
+        self.observe().await?;
+        // By turns, so that even a short run has both.
+        self.steps += 1;
+        match self.steps {
+            step if step % 48 == 4 => self.cut_response().await,
+            step if step % 4 == 1 => self.abandon_poll().await,
+            _ => {
+                sleep(REST).await;
+                Ok(())
+            }
+        }
+    }
+
+    fn group_name(&self, number: u32) -> String {
+        format!("{}-v2-{number}", self.run.world.name())
+    }
+
+    async fn post(&self, path: &str, body: &Value) -> Result<Response, Failure> {
+        let complete = |request: RequestBuilder| {
+            request.header("Content-Type", "application/vnd.kafka.v2+json").body(body.to_string())
+        };
+        self.run.http.client.send(Method::POST, path, &complete).await
+    }
+
+    async fn subscribe(&mut self) -> Result<(), Failure> {
+        let instance = match self.instance.clone() {
+            Some(instance) => instance,
+            None => {
+                let group = format!("consumers/{}", self.group_name(self.group));
+                let settings = json!({ "auto.offset.reset": "earliest" });
+                let text = self.post(&group, &settings).await?.text().await?;
+                let reply = self.run.http.client.parse_body(&text)?;
+                let name = reply["instance_id"].as_str().ok_or(Failure::Refused(200, text))?;
+                self.instance.insert(format!("{group}/instances/{name}")).clone()
+            }
+        };
+        let topics = json!({ "topics": [self.run.topic] });
+        let result = self.post(&format!("{instance}/subscription"), &topics).await;
+        self.is_subscribed = result.is_ok();
+        result.map(drop).map_err(|failure| self.forget_if_gone(failure))
+    }
+
+    /// An instance ends when its coordinator moves. Its successor continues at the group's commit.
+    fn forget_if_gone(&mut self, failure: Failure) -> Failure {
+        match failure {
+            Failure::Refused(404, text) if text.contains("40403") => {
+                (self.instance, self.is_subscribed) = (None, false);
+                self.run.reached("v2 instance gone");
+                Failure::Retriable(text)
+            }
+            failure => failure,
+        }
+    }
+
+    async fn open_poll(&self, wait_ms: u64) -> Result<Response, Failure> {
+        let instance = self.instance.as_deref().unwrap_or_default();
+        let path = format!("{instance}/records?timeout={wait_ms}");
+        self.run.http.client.send(Method::GET, &path, &|request| request).await
+    }
+
+    async fn poll(&self, wait_ms: u64) -> Result<Vec<Row>, Failure> {
+        let text = self.open_poll(wait_ms).await?.text().await?;
+        let reply = self.run.http.client.parse_body(&text)?;
+        let records = reply.as_array().ok_or(Failure::Refused(200, text))?;
+        rows(records, |record| STANDARD.decode(record["value"].as_str()?).ok())
+    }
+
+    fn take(&mut self, polled: Result<Vec<Row>, Failure>) -> Result<(), Failure> {
+        self.is_in_doubt |= matches!(polled, Err(Failure::Unanswered(_)));
+        let rows = polled.map_err(|failure| self.forget_if_gone(failure))?;
+        if !rows.is_empty() {
+            advance(&mut self.received, &rows);
+            self.run.note(&Event::Delivered(rows));
+            self.progress = Progress::default();
+        }
+        Ok(())
+    }
+
+    async fn admin(&mut self) -> Result<&Admin, Failure> {
+        let admin = match self.admin.take() {
+            Some(admin) => admin,
+            None => self.run.world.admin("torture-v2").await?,
+        };
+        Ok(self.admin.insert(admin))
+    }
+
+    /// Reads the group's commits, for the judge.
+    async fn observe(&mut self) -> Result<(), Failure> {
+        let group = self.group_name(self.group);
+        let committed = commits_of(self.admin().await?, &group).await?;
+        if committed != self.committed {
+            self.run.note(&Event::Committed(committed.clone()));
+            self.committed = committed;
+        }
+        Ok(())
+    }
+
+    async fn change_group(&mut self) -> Result<(), Failure> {
+        self.observe().await?;
+        let topic = &self.run.topic;
+        let offsets = self.committed.iter().map(|(at, next)| ((topic.clone(), *at), Offset(*next)));
+        let offsets = offsets.collect();
+        let successor = self.group_name(self.group + 1);
+        if !self.committed.is_empty() {
+            self.admin().await?.commit(&successor, &offsets).await?;
+        }
+        self.group += 1;
+        (self.instance, self.is_subscribed, self.is_in_doubt) = (None, false, false);
+        Ok(())
+    }
+
+    /// Dies after the head of a response. Nothing of it may be committed.
+    async fn cut_response(&mut self) -> Result<(), Failure> {
+        self.run.write(&mut self.chance).await;
+        self.is_in_doubt = true;
+        self.open_poll(POLL_MS).await.map_err(|failure| self.forget_if_gone(failure))?;
+        self.run.reached("v2 response cut");
+        Ok(())
+    }
+
+    async fn catch_up(&mut self) -> Result<(), Failure> {
+        let deadline = Instant::now() + CATCH_UP_MAX;
+        while !self.run.is_read(&self.received) && Instant::now() < deadline {
+            let polled = self.poll(POLL_MS).await;
+            self.take(polled)?;
+        }
+        self.observe().await
+    }
+
+    /// Dies during a poll, and polls again as its own successor.
+    async fn abandon_poll(&mut self) -> Result<(), Failure> {
+        self.catch_up().await?;
+        let is_behind = |committed: &Offsets| {
+            self.received.iter().any(|(partition, next)| committed.get(partition) < Some(next))
+        };
+        let Some(admin) = &self.admin else { return Ok(()) };
+        if !self.run.is_quiet(&self.received) || !is_behind(&self.committed) {
+            return Ok(());
+        }
+        // The poll commits the previous response, which shows that it has arrived.
+        let arrival = async {
+            let group = self.group_name(self.group);
+            let deadline = Instant::now() + ARRIVAL_MAX;
+            while Instant::now() < deadline {
+                sleep(REST / 4).await;
+                if commits_of(admin, &group).await.is_ok_and(|committed| !is_behind(&committed)) {
+                    return Ok(());
+                }
+            }
+            Err(Failure::Unanswered("an abandoned poll may still arrive".to_owned()))
+        };
+        let ended = tokio::select! {
+            polled = self.poll(ABANDONED_POLL_MS) => Some(polled),
+            arrival = arrival => arrival.err().map(Err),
+        };
+        match ended {
+            Some(polled) => self.take(polled),
+            None => self.succeed_abandoned_poll().await,
+        }
+    }
+
+    async fn succeed_abandoned_poll(&mut self) -> Result<(), Failure> {
+        self.run.reached("v2 poll abandoned");
+        let mut chance = Seeded::new(self.chance.below(u64::MAX));
+        let polled = {
+            let mut newer = std::pin::pin!(self.poll(1));
+            match timeout(ARRIVAL_MAX, &mut newer).await {
+                Ok(polled) => polled,
+                // Without faults it has arrived, and waits behind the abandoned one.
+                Err(_) if !self.has_seen_faults() => {
+                    tokio::join!(newer, self.run.write(&mut chance)).0
+                }
+                Err(_) => newer.await,
+            }
+        };
+        // A refusal may have come from another node, so the abandoned poll may still wait.
+        self.is_in_doubt |= polled.is_err();
+        self.take(polled)
+    }
+
+    fn has_seen_faults(&self) -> bool {
+        self.run.world.recorder.look(|ops| ops.iter().any(|op| injection(op).is_some()))
+    }
+}
+
+async fn commits_of(admin: &Admin, group: &str) -> Result<Offsets, Failure> {
+    let committed = admin.committed(group).await?.into_iter();
+    Ok(committed.map(|((_, partition), commit)| (partition, commit.offset.0)).collect())
+}

@@ -1,0 +1,120 @@
+//! A position in a topic, which moves from node to node. Some of its requests are abandoned.
+
+use super::client::{abandon_some, parse};
+use super::{Client, Failure};
+use crate::env::rng::Seeded;
+use reqwest::{Method, RequestBuilder, Response};
+use serde_json::Value;
+use std::time::Duration;
+
+/// A page or a stream ends after a random number of records, up to this one.
+const RECORDS_MAX: u64 = 1_000;
+
+/// The time for a whole response that is read slowly.
+const SLOW_RESPONSE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Mode {
+    Pages,
+    Events,
+}
+
+/// Starts at the beginning of its topic.
+pub(super) struct Cursor {
+    path: String,
+    mode: Mode,
+    after: Option<String>,
+    /// What it has passed, and its owner has yet to take.
+    records: Vec<Value>,
+    bytes_per_second: Option<u32>,
+}
+
+impl Cursor {
+    pub(super) fn new(topic: &str, mode: Mode) -> Self {
+        let path = format!("topics/{topic}/records");
+        Self { path, mode, after: None, records: Vec::new(), bytes_per_second: None }
+    }
+
+    /// `None` reads at full speed.
+    pub(super) fn set_pace(&mut self, bytes_per_second: Option<u32>) {
+        self.bytes_per_second = bytes_per_second;
+    }
+
+    /// Makes one request. The records before a failure count, since the cursor has passed them.
+    pub(super) async fn read(
+        &mut self,
+        client: &Client,
+        chance: &mut Seeded,
+    ) -> (Vec<Value>, Option<Failure>) {
+        let limit = 1 + chance.below(RECORDS_MAX);
+        let result = match self.mode {
+            Mode::Pages => abandon_some(chance, self.read_page(client, limit)).await,
+            Mode::Events => abandon_some(chance, self.read_events(client, limit)).await,
+        };
+        (std::mem::take(&mut self.records), result.err())
+    }
+
+    async fn read_page(&mut self, client: &Client, limit: u64) -> Result<(), Failure> {
+        let start = match &self.after {
+            Some(after) => format!("after={after}"),
+            None => "offset=earliest".to_owned(),
+        };
+        let path = format!("{}?{start}&limit={limit}&wait=1s", self.path);
+        let mut response = client.open(Method::GET, &path, &|get| self.allow_time(get)).await?;
+        let mut text = String::new();
+        while self.receive(&mut response, &mut text).await? {}
+        let page = client.parse_body(&text)?;
+        self.after = page["after"].as_str().map(str::to_owned);
+        self.records.extend(page["records"].as_array().into_iter().flatten().cloned());
+        Ok(())
+    }
+
+    /// Reconnects as a browser does: to the same URL, with the id of the last whole event.
+    async fn read_events(&mut self, client: &Client, limit: u64) -> Result<(), Failure> {
+        let headers = |request: RequestBuilder| {
+            let request = self.allow_time(request).header("Accept", "text/event-stream");
+            self.after.iter().fold(request, |request, id| request.header("Last-Event-ID", id))
+        };
+        let path = format!("{}?offset=earliest", self.path);
+        let mut response = client.open(Method::GET, &path, &headers).await?;
+        let (mut text, mut count) = (String::new(), 0);
+        while self.receive(&mut response, &mut text).await? {
+            let whole = text.rfind("\n\n").map_or(0, |at| at + 2);
+            for event in text[..whole].split_terminator("\n\n") {
+                self.take_event(event)?;
+                count += 1;
+                if count == limit {
+                    return Ok(());
+                }
+            }
+            text.drain(..whole);
+        }
+        Ok(())
+    }
+
+    fn allow_time(&self, request: RequestBuilder) -> RequestBuilder {
+        if self.bytes_per_second.is_some() { request.timeout(SLOW_RESPONSE_MAX) } else { request }
+    }
+
+    /// Adds the next part of the body to `text`. Returns false at its end.
+    async fn receive(&self, response: &mut Response, text: &mut String) -> Result<bool, Failure> {
+        let Some(chunk) = response.chunk().await? else { return Ok(false) };
+        // All of it is ASCII.
+        text.push_str(&String::from_utf8_lossy(&chunk));
+        if let Some(rate) = self.bytes_per_second {
+            tokio::time::sleep(Duration::from_secs(chunk.len() as u64) / rate).await;
+        }
+        Ok(true)
+    }
+
+    fn take_event(&mut self, event: &str) -> Result<(), Failure> {
+        let field = |name| event.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
+        if let Some(id) = field("id:") {
+            self.after = Some(id.to_owned());
+        }
+        if let (None, Some(data)) = (field("event:"), field("data:")) {
+            self.records.push(parse(data)?);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! A topic that gains partitions throughout the run, with a writer and slow readers.
+//!
+//! It lies outside the keys of the history, whose number is fixed. `check::http` judges its events.
+
+use super::client::abandon_some;
+use super::cursor::{Cursor, Mode};
+use super::{Failure, Http, REST, STALL_MAX, World, rest_after};
+use crate::env::rng::Seeded;
+use crate::env::sync::Mutex;
+use crate::torture::check::http::{Event, HTTP, Offsets, Row};
+use crate::torture::check::{REACHED, UNREADABLE};
+use crate::torture::history::Process;
+use reqwest::{Method, RequestBuilder};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const WRITER: &str = "writer of the growing topic";
+const READER: &str = "slow HTTP reader";
+
+const PARTITIONS_MAX: i32 = 16;
+const RECORDS_MAX: u64 = 6;
+
+/// Of the few values that make a backlog larger than the buffers of sockets.
+const PADDING_BYTES: usize = 24 * 1024;
+
+/// The slowest of a reader's paces, in bytes a second. The others are its multiples.
+const PACE_MIN: u32 = 50_000;
+
+/// Half of the time for which nodes remember an `Idempotency-Key`.
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+pub(super) struct Growing {
+    pub(super) world: Arc<World>,
+    pub(super) http: Arc<Http>,
+    pub(super) topic: String,
+    /// The offset after the last acknowledged record of each partition.
+    ends: Mutex<Offsets>,
+    next_value: AtomicU64,
+    /// Whether a write was given up, and so may be stored at any time.
+    has_unknown_write: AtomicBool,
+}
+
+impl Growing {
+    pub(super) fn new(world: Arc<World>, http: Arc<Http>) -> Arc<Self> {
+        Arc::new(Self {
+            topic: world.growing_topic(),
+            world,
+            http,
+            ends: Mutex::default(),
+            next_value: AtomicU64::new(1),
+            has_unknown_write: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn note(&self, event: &Event) {
+        self.world.recorder.aside(HTTP, event);
+    }
+
+    pub(super) fn reached(&self, state: &str) {
+        self.world.recorder.fault(REACHED, state, true);
+    }
+
+    /// Whether a reader at these offsets has all acknowledged records.
+    pub(super) fn is_read(&self, next: &Offsets) -> bool {
+        self.ends.lock().iter().all(|(partition, end)| next.get(partition) >= Some(end))
+    }
+
+    /// Whether such a reader gets no record before the next write.
+    pub(super) fn is_quiet(&self, next: &Offsets) -> bool {
+        self.is_read(next) && !self.has_unknown_write.load(Ordering::Relaxed)
+    }
+
+    /// Adds a partition at ever longer intervals, so that short and long runs both see some.
+    pub(super) async fn grow(self: Arc<Self>) {
+        for count in 2..=PARTITIONS_MAX {
+            let due = Instant::now() + Duration::from_secs((count - 1).pow(2) as u64);
+            while Instant::now() < due {
+                if self.world.is_over() {
+                    return;
+                }
+                tokio::time::sleep(REST).await;
+            }
+            // After a failure, the next step adds this partition too.
+            if let Ok(admin) = self.world.admin("torture-growth").await
+                && admin.add_partitions(&self.topic, count).await.is_ok()
+            {
+                self.reached("partitions added");
+            }
+        }
+    }
+
+    /// Posts a few records until they are acknowledged. The node chooses their partitions, which
+    /// must stay the same in a retry, even if the topic has grown.
+    pub(super) async fn write(&self, chance: &mut Seeded) {
+        let count = 1 + chance.below(RECORDS_MAX);
+        let first = self.next_value.fetch_add(count, Ordering::Relaxed);
+        let line = |value: u64| {
+            let padding = " ".repeat(if chance.chance(4) { PADDING_BYTES } else { 0 });
+            let key = chance.chance(70).then(|| chance.below(1_000).to_string());
+            format!("{}\n", json!({ "key": key, "value": format!("{value}{padding}") }))
+        };
+        let body: String = (first..first + count).map(line).collect();
+        let path = format!("topics/{}/records?input=jsonl", self.topic);
+        let complete =
+            |request: RequestBuilder| request.header("Idempotency-Key", first).body(body.clone());
+        let begun = Instant::now();
+        while !self.world.is_over() && begun.elapsed() < RETRY_MAX {
+            let call = self.http.client.call(Method::POST, &path, &complete);
+            match abandon_some(chance, call).await.and_then(|reply| written(&reply, first, count)) {
+                Ok(rows) => {
+                    advance(&mut self.ends.lock(), &rows);
+                    return self.note(&Event::Written(rows));
+                }
+                Err(failure) => rest_after(&self.world, WRITER, &failure).await,
+            }
+        }
+        self.has_unknown_write.store(true, Ordering::Relaxed);
+    }
+
+    /// Reads slowly until the run is over, and then quickly to the end. Now and then it starts
+    /// again as a new reader, to have a backlog.
+    pub(super) async fn read(self: Arc<Self>, mode: Mode) {
+        loop {
+            let process = self.world.new_process();
+            let Process::Client(reader) = process else { return };
+            if !self.follow(reader, mode, &mut self.world.chance(process)).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether to start again.
+    async fn follow(&self, reader: u32, mode: Mode, chance: &mut Seeded) -> bool {
+        let mut cursor = Cursor::new(&self.topic, mode);
+        let mut next = Offsets::new();
+        let mut progress = Progress::default();
+        while !(self.world.is_over() && self.is_read(&next)) {
+            let pace = PACE_MIN * (1 + chance.below(8) as u32);
+            cursor.set_pace((!self.world.is_over()).then_some(pace));
+            let (records, failure) = cursor.read(&self.http.client, chance).await;
+            let text_of = |record: &Value| record["value"].as_str().map(Vec::from);
+            let failure = match rows(&records, text_of) {
+                Ok(rows) if rows.is_empty() => failure,
+                Ok(rows) => {
+                    advance(&mut next, &rows);
+                    self.note(&Event::Read { reader, rows });
+                    self.reached("read slowly");
+                    progress = Progress::default();
+                    failure
+                }
+                Err(failure) => Some(failure),
+            };
+            match failure {
+                Some(failure) => rest_after(&self.world, READER, &failure).await,
+                None => tokio::time::sleep(REST).await,
+            }
+            if progress.is_stalled(&self.world, READER, &next) {
+                break;
+            }
+            if !self.world.is_over() && self.is_read(&next) && chance.chance(2) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Since when a reader has stood still, counted from the end of the last fault.
+#[derive(Default)]
+pub(super) struct Progress {
+    since: Option<Instant>,
+}
+
+impl Progress {
+    /// Reports a reader that has stood still for too long.
+    pub(super) fn is_stalled(&mut self, world: &World, role: &str, next: &Offsets) -> bool {
+        let is_stalled =
+            world.is_over() && self.since.get_or_insert_with(Instant::now).elapsed() > STALL_MAX;
+        if is_stalled {
+            world.recorder.fault(UNREADABLE, format!("the {role} stays at {next:?}"), true);
+        }
+        is_stalled
+    }
+}
+
+/// Moves `next` past the records.
+pub(super) fn advance(next: &mut Offsets, rows: &[Row]) {
+    for row in rows {
+        let offset = next.entry(row.partition).or_default();
+        *offset = (*offset).max(row.offset + 1);
+    }
+}
+
+/// The records of a response. `text_of` gives the bytes of a record's value.
+pub(super) fn rows(
+    records: &[Value],
+    text_of: impl Fn(&Value) -> Option<Vec<u8>>,
+) -> Result<Vec<Row>, Failure> {
+    let parse = |record: &Value| {
+        row(record, String::from_utf8(text_of(record)?).ok()?.trim_end().parse().ok()?)
+    };
+    let refused = |record: &Value| Failure::Refused(200, record.to_string());
+    records.iter().map(|record| parse(record).ok_or_else(|| refused(record))).collect()
+}
+
+fn written(reply: &Value, first: u64, count: u64) -> Result<Vec<Row>, Failure> {
+    let rows = (0..count).map(|index| row(&reply["offsets"][index as usize], first + index));
+    rows.collect::<Option<_>>().ok_or_else(|| Failure::Refused(200, reply.to_string()))
+}
+
+fn row(place: &Value, value: u64) -> Option<Row> {
+    let partition = place["partition"].as_i64()?.try_into().ok()?;
+    Some(Row { partition, offset: place["offset"].as_i64()?, value })
+}
