@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. docs/operating/MONITORING.md has a runbook entry for each.
-# They expect one scrape job per cluster, with "purlin" in its name.
+# They expect one scrape job per cluster, with "purlin" in its name, and the job "pipelines".
 
 groups:
   - name: purlin
@@ -314,3 +314,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports {{ $labels.code }}"
           runbook: docs/operating/MONITORING.md#purlinnodeunhealthy
+
+      - alert: PurlinPipelineBadRecords
+        expr: purlin_connect_consecutive_bad_records >= 10
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} has made dead letters of {{ $value }} records in a row"
+          runbook: docs/operating/MONITORING.md#purlinpipelinebadrecords
+
+      - alert: PurlinPipelinePaused
+        expr: purlin_connect_paused == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} is paused after a run of bad records"
+          runbook: docs/operating/MONITORING.md#purlinpipelinepaused
+
+      - alert: PurlinPipelineDown
+        expr: up{job="pipelines"} == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The pipeline at {{ $labels.instance }} cannot be scraped"
+          runbook: docs/operating/MONITORING.md#purlinpipelinedown

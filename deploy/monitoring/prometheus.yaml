@@ -18,3 +18,8 @@ scrape_configs:
       ca_file: purlin-ca.pem
     static_configs:
       - targets: [node1:9644, node2:9644, node3:9644]
+
+  # The address of each `purlin connect run --metrics`.
+  - job_name: pipelines
+    static_configs:
+      - targets: []

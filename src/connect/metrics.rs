@@ -53,6 +53,12 @@ fn page(pipeline: &str, report: &Report) -> String {
         "Records that wait for the sink's next commit",
         status.uncommitted,
     );
+    let bad_run = status.bad_runs.longest().map_or(0, |(_, length)| length);
+    gauge(
+        "consecutive_bad_records",
+        "Dead letters since the last good record of their source",
+        bad_run,
+    );
     let seconds = |ms: Option<i64>| ms.and_then(|ms| u64::try_from(ms / 1000).ok());
     if let Some(at) = seconds(status.last_commit_ms) {
         gauge("last_commit_timestamp_seconds", "When records were last committed", at);
@@ -65,6 +71,11 @@ fn page(pipeline: &str, report: &Report) -> String {
     }
     if let Some(stuck) = &status.stuck {
         gauge("stuck_records", "Records that are being retried at a webhook", stuck.records);
+        gauge(
+            "paused",
+            "1 while a webhook's bad records wait because of `max_consecutive`",
+            stuck.is_paused.into(),
+        );
     }
     if let Some(lag) = status.lag {
         gauge(&format!("lag_{}", status.lag_unit()), "Input that is not read yet", lag);

@@ -4,6 +4,7 @@
 //! or sink. Apart from the cluster's own schema registry, only standard Kafka APIs are used, so any
 //! compatible cluster works.
 
+mod bad_runs;
 pub mod columns;
 mod connector;
 mod error;
@@ -30,6 +31,7 @@ mod store;
 mod topics;
 mod webhook;
 
+pub use bad_runs::BadRuns;
 pub use connector::{
     Advance, Basis, Bookmark, CommitInterval, Context, Partition, Reply, Rewrite, Rewritten, Sink,
     SinkConnector, StoredTopics, WriteError,
@@ -47,7 +49,7 @@ pub use manage::rewrite;
 pub use metrics::serve as serve_metrics;
 pub use pipeline::Pipeline;
 pub use pipeline::check_name;
-pub use record::{KeyHistory, Origin, Record, WriterSchema};
+pub use record::{FaultStage, KeyHistory, Origin, Record, WriterSchema};
 pub use registry::{Parse, Sinks};
 pub use report::Report;
 pub use report::State;

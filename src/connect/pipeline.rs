@@ -29,6 +29,8 @@ pub struct Pipeline {
     pub(super) transform: Option<jq::Program>,
     pub(super) schemas: Schemas,
     pub(super) dead_letter: Option<String>,
+    /// The most records in a row that become dead letters.
+    pub(super) bad_run_max: Option<u64>,
     pub(super) record_bytes_max: usize,
     pub(super) commit_interval: Duration,
 }
@@ -154,11 +156,14 @@ impl Pipeline {
         if let Some(csv) = csv {
             schemas.read_rows(csv, transform.as_ref());
         }
+        let dead_letter = dead_letter.map(|table| parse_dead_letter(table, &route)).transpose()?;
+        let (dead_letter, bad_run_max) = dead_letter.unzip();
         Ok(Self {
             name,
             schemas,
             transform,
-            dead_letter: dead_letter.map(|table| parse_dead_letter(table, &route)).transpose()?,
+            dead_letter,
+            bad_run_max: bad_run_max.flatten(),
             route,
             record_bytes_max: record_bytes_max
                 .map_or(limits::RECORD_BYTES_DEFAULT, |bytes| bytes as usize),
@@ -333,15 +338,22 @@ fn parse_topic_sink(settings: &mut Settings<'_>) -> Result<TopicSink, Error> {
     Ok(TopicSink { topic, partitions: partitions.map(|count| count as i32) })
 }
 
-fn parse_dead_letter(mut settings: Settings<'_>, route: &Route) -> Result<String, Error> {
+/// Returns the topic, and the most dead letters in a row.
+fn parse_dead_letter(
+    mut settings: Settings<'_>,
+    route: &Route,
+) -> Result<(String, Option<u64>), Error> {
     let topic = settings.string("topic")?;
+    let run_max = settings.integer("max_consecutive", 1..=i64::MAX as u64)?;
     settings.finish()?;
     let topic = topic.ok_or_else(|| settings.missing("topic", "topic = \"rejected\""))?;
     check_topic(&settings, "topic", &topic)?;
     if route.topics().contains(&topic) || route.topic_sink().is_some_and(|to| to.topic == topic) {
         return Err(settings.invalid("topic", "must differ from the source and the sink"));
     }
-    Ok(topic)
+    // A keyed copy that skips a run of changes differs from its source.
+    let is_keyed = matches!(route, Route::Export(_, sink) if sink.is_keyed());
+    Ok((topic, run_max.or(is_keyed.then_some(limits::KEYED_BAD_RUN_DEFAULT))))
 }
 
 fn check_topic(settings: &Settings<'_>, key: &str, topic: &str) -> Result<(), Error> {

@@ -33,6 +33,8 @@ pub struct Record {
     pub result: u32,
     /// Why it is a bad record. The value then holds as much as is available.
     pub fault: Option<Box<str>>,
+    /// Where it became bad, if it has.
+    pub fault_stage: FaultStage,
     /// Whether it goes to every partition of the topic, as an event about all keys must.
     pub broadcast: bool,
     /// Whether its topic has other partitions, whose records may overtake it.
@@ -48,6 +50,17 @@ pub enum KeyHistory {
     Replaced(Box<Option<Bytes>>),
     /// It is a result of the filter `tombstone_key`.
     Mapped,
+}
+
+/// Where a record became bad, which decides whether it continues a run of bad records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultStage {
+    /// After the filter, or in a pipeline without one.
+    Output,
+    /// In the filter, or before it.
+    Filter,
+    /// The same, but the filter has dropped a record since the last bad one.
+    FilterAfterDrop,
 }
 
 /// The schema that a key or value was written with.
@@ -75,6 +88,7 @@ impl Record {
             origin,
             result: 0,
             fault: None,
+            fault_stage: FaultStage::Output,
             broadcast: false,
             has_siblings: false,
         }

@@ -1,10 +1,11 @@
 //! What a running instance tells about itself: to the terminal, the metrics and the state topic.
 
+use super::bad_runs::BadRuns;
 use super::error::Error;
 use super::record::Record;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::sync::Mutex;
-use crate::limits::connect::CAUSE_CHARS_MAX;
+use crate::limits::connect::{BAD_RUN_WARNED, CAUSE_CHARS_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -82,8 +83,12 @@ impl Work {
 pub struct Stuck {
     /// Their number.
     pub records: u64,
-    /// Whether so many records have gathered behind them that the instance reads no more.
+    /// Whether so many records have gathered behind them that some partition is not read.
     pub blocks_reading: bool,
+    /// The first few such partitions. Empty if the instance reads none at all.
+    pub full_partitions: Vec<String>,
+    /// Whether some of them are bad, and wait because of `max_consecutive`.
+    pub is_paused: bool,
     /// The first few.
     pub oldest: Vec<StuckRecord>,
 }
@@ -141,6 +146,9 @@ pub struct Status {
     /// `None` unless the sink is a webhook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stuck: Option<Stuck>,
+    /// The dead letters since the last good record, also those of an earlier run.
+    #[serde(skip_serializing_if = "BadRuns::is_empty")]
+    pub bad_runs: BadRuns,
     /// The last outage or failure.
     pub last_error: Option<String>,
     /// When that was, in milliseconds since 1970.
@@ -155,6 +163,11 @@ impl Status {
         self.state == State::Failed && self.last_error == Some(Error::Fenced.to_string())
     }
 
+    /// The source and the length of a run of bad records that deserves a warning.
+    pub fn long_bad_run(&self) -> Option<(&str, u64)> {
+        self.bad_runs.longest().filter(|(_, length)| *length >= BAD_RUN_WARNED)
+    }
+
     /// The unit of `lag`.
     pub fn lag_unit(&self) -> &'static str {
         if self.topics.is_empty() { "bytes" } else { "records" }
@@ -165,6 +178,8 @@ impl Status {
 #[derive(Debug, Default)]
 pub struct Report {
     status: Mutex<Status>,
+    /// Those of the status, with the records since the last commit.
+    runs: Mutex<BadRuns>,
     help: Mutex<BTreeMap<&'static str, &'static str>>,
     unfinished: Mutex<Vec<String>>,
 }
@@ -227,7 +242,24 @@ impl Report {
         change(&mut self.status.lock());
     }
 
+    pub(super) fn with_runs<T>(&self, act: impl FnOnce(&mut BadRuns) -> T) -> T {
+        act(&mut self.runs.lock())
+    }
+
+    /// The records that were counted in runs will not be read again.
+    pub(super) fn commit_runs(&self) {
+        let runs = self.runs.lock().clone();
+        self.update(|status| status.bad_runs = runs);
+    }
+
+    /// The records since the last commit will be read again, and must not count twice.
+    pub(super) fn rewind_runs(&self) {
+        let runs = self.status.lock().bad_runs.clone();
+        *self.runs.lock() = runs;
+    }
+
     pub(super) fn committed(&self, counts: Counts) {
+        self.commit_runs();
         self.update(|status| {
             status.commits += 1;
             if counts.read > 0 || counts.written > 0 {

@@ -136,3 +136,17 @@ tests:
               summary: Mirror a is over 5 minutes behind its source
               runbook: docs/operating/MONITORING.md#purlinmirrorlagging
       - { eval_time: 22m, alertname: PurlinMirrorLagging }
+
+  - name: scattered bad records raise no alert, and a run does
+    interval: 1m
+    input_series:
+      - { series: 'purlin_connect_consecutive_bad_records{job="pipelines", pipeline="scattered"}', values: 9 0 9 9 9 }
+      - { series: 'purlin_connect_consecutive_bad_records{job="pipelines", pipeline="broken"}', values: 0 5 10 20 30 }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: PurlinPipelineBadRecords
+        exp_alerts:
+          - exp_labels: { job: pipelines, pipeline: broken, severity: warning }
+            exp_annotations:
+              summary: Pipeline broken has made dead letters of 30 records in a row
+              runbook: docs/operating/MONITORING.md#purlinpipelinebadrecords

@@ -1,17 +1,19 @@
 """A real Prometheus scrapes a secure cluster with the files in deploy/monitoring.
 
-Every dashboard query must return data, and alerts must fire for a full disk, a dead node, a lost quorum and a total
-outage. Only addresses, intervals and the rules' waiting times are changed. The full disk is a tmpfs in a mount namespace, which
+Every dashboard query must return data, and alerts must fire for a broken pipeline, a full disk, a dead node, a lost
+quorum and a total outage. Only addresses, intervals and the rules' waiting times are changed. The full disk is a tmpfs in a mount namespace, which
 needs root or unprivileged user namespaces.
 """
 
 import atexit
+import http.server
 import json
 import os
 import pathlib
 import re
 import socket
 import subprocess
+import threading
 import time
 import urllib.parse
 
@@ -24,11 +26,12 @@ VARIABLES = {"$job": "purlin", "$instance": ".*", "$__rate_interval": "5m"}
 
 
 class Prometheus:
-    def __init__(self, work, targets):
+    def __init__(self, work, targets, pipeline):
         yaml = YAML(typ="safe")
         config, rules = yaml.load(FILES / "prometheus.yaml"), yaml.load(FILES / "alerts.yaml")
         config["global"] = {"scrape_interval": "2s", "evaluation_interval": "1s"}
         config["scrape_configs"][0]["static_configs"] = [{"targets": targets}]
+        config["scrape_configs"][1]["static_configs"] = [{"targets": [pipeline]}]
         self.rules = rules["groups"][0]["rules"]
         for rule in self.rules:
             # Alerts that wait for many minutes keep their time, and stay pending.
@@ -63,7 +66,7 @@ class Prometheus:
         print(f"monitoring: {alert} fires")
 
     def expect_silence(self):
-        eventually("no alert fires", lambda: len(self.query("up == 1")) == 3 and not self.firing())
+        eventually("no alert fires", lambda: len(self.query("up == 1")) == 4 and not self.firing())
 
 
 def start_cluster(work):
@@ -79,6 +82,31 @@ def start_cluster(work):
         nodes.append(Node(f"node {number}", ["node", *how, "--data-dir", folder, *ports], work / f"{number}.log", environment,
                           small if number == 3 else ()))
     return nodes
+
+
+class Receiver(http.server.BaseHTTPRequestHandler):
+    """Of a webhook."""
+
+    status = 400
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response(self.status)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+def start_webhook(work, *connection):
+    server = http.server.HTTPServer(("127.0.0.1", 0), Receiver)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    (work / "hook.toml").write_text(
+        f"name = 'hook'\n[source]\ntype = 'topic'\ntopic = 'events'\n[sink]\ntype = 'http'\nconcurrency = 4\n"
+        f"url = 'http://127.0.0.1:{server.server_port}'\nsecret = 'whsec_{'A' * 32}'\n"
+        "[dead_letter]\ntopic = 'refused'\nmax_consecutive = 10\n"
+    )
+    return Node("a webhook", ["connect", "run", work / "hook.toml", "--metrics", "127.0.0.1:0", *connection], work / "hook.log")
 
 
 def use(run, bootstrap):
@@ -131,13 +159,20 @@ def main(work):
     source = Node("a mirror's source", ["node", "init", "--data-dir", work / "source", *ports], work / "source.log")
     purlin("topic", "create", "mirrored", "-b", source.ready["kafka"])
     run(f"mirror create standby --from {source.ready['kafka']}")
-    prometheus = Prometheus(work, targets)
+    run("topic create events -p 1 -r 3")
+    webhook = start_webhook(work, "-b", bootstrap, *login)
+    prometheus = Prometheus(work, targets, webhook.ready["metrics"])
     use(run, bootstrap)
     prometheus.expect_silence()
     # A quantile needs an increase between two scrapes.
     eventually("a scraped request", lambda: prometheus.query('purlin_request_duration_seconds_count{api="Produce"}'))
     run("produce orders", given="later\n")
-    print("monitoring: three targets are up, and no alert fires")
+    print("monitoring: all targets are up, and no alert fires")
+
+    run("produce events", given="refused\n" * 12)
+    prometheus.expect("PurlinPipelineBadRecords", webhook.ready["metrics"])
+    prometheus.expect("PurlinPipelinePaused", webhook.ready["metrics"])
+    Receiver.status = 200
 
     filler = pathlib.Path(f"/proc/{nodes[2].process.pid}/root{work}/disk/filler")
     with open(filler, "wb") as file:
@@ -160,7 +195,9 @@ def main(work):
     run("topic delete late")
     prometheus.expect_silence()
 
+    webhook.process.kill()
     nodes[2].process.kill()
+    prometheus.expect("PurlinPipelineDown", webhook.ready["metrics"])
     prometheus.expect("PurlinNodeDown", targets[2])
     prometheus.expect("PurlinBrokerMissing")
     eventually("the quorum holds", lambda: ("PurlinQuorumLost", None) not in prometheus.firing())
@@ -169,7 +206,7 @@ def main(work):
     assert ("PurlinClusterDown", None) not in prometheus.firing()
     nodes[0].process.kill()
     prometheus.expect("PurlinClusterDown")
-    for process in (prometheus.process, source.process, *(node.process for node in nodes)):
+    for process in (prometheus.process, source.process, webhook.process, *(node.process for node in nodes)):
         process.kill()
         process.wait()
 

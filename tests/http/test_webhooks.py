@@ -71,10 +71,11 @@ class Hook(ThreadingHTTPServer):
         self.released = threading.Event()
         self.configure()
 
-    def configure(self, more: str = "", secret: str = SECRET, dead_letters: bool = False) -> None:
+    def configure(self, more: str = "", secret: str = SECRET, dead_letters: bool = False, run_max: int = 0) -> None:
         self.file.write_text(
             f"name = '{self.name}'\n[source]\ntype = 'topic'\ntopic = '{self.name}'\n[sink]\ntype = 'http'\n"
             f"url = '{self.url}'\nsecret = '{secret}'\n{more}\n" + f"[dead_letter]\ntopic = '{self.name}-bad'\n" * dead_letters
+            + f"max_consecutive = {run_max}\n" * bool(run_max)
         )
 
     def produce(self, *values: str) -> None:
@@ -102,8 +103,18 @@ class Hook(ThreadingHTTPServer):
     def stuck(self) -> dict:
         return self.describe()["statuses"][0].get("stuck", {})
 
+    def described(self) -> str:
+        return self.cluster.run("connect", "describe", self.name).stdout
+
+    def dead(self) -> list[str]:
+        return [letter["value"] for letter in self.cluster.consume(f"{self.name}-bad")]
+
     def offset(self) -> int | None:
         return eventually(lambda: self.describe()["partitions"])[0]["offset"]
+
+
+def gauge(address: str, name: str) -> int:
+    return int(re.findall(rf"^purlin_connect_{name}\S* (\d+)", httpx.get(f"http://{address}/metrics").text, re.MULTILINE)[0])
 
 
 @pytest.fixture
@@ -262,17 +273,108 @@ def test_the_manual_prints_what_it_shows(hook: Hook, tmp_path: Path) -> None:
         assert pipeline.end() == 0
 
 
-def test_other_keys_pass_a_stuck_one_only_within_the_window(hook: Hook) -> None:
+def test_a_full_buffer_stops_only_the_partition_of_the_stuck_record(hook: Hook) -> None:
     hook.respond = lambda post: 200 if post.body != "a0" or hook.released.is_set() else 500
-    hook.produce("a0")
-    hook.cluster.run("produce", hook.name, input=("b" * 1_000_000 + "\n") * 36)
-    with hook.spawn("--exit-at-end") as pipeline:
-        eventually(lambda: len(hook.accepted()) >= 34)
-        eventually(lambda: "1 record; reading is paused" in hook.cluster.run("connect", "describe", hook.name).stdout)
-        assert not hook.offset() and len(hook.accepted()) == 34
+    hook.cluster.create_topic(hook.name, partitions=2)
+    hook.cluster.produce(hook.name, [{"key": "a", "value": "a0"}], "-p", 0)
+    large = [f"b{number:03}".ljust(250_000) for number in range(144)]
+    hook.cluster.run("produce", hook.name, "-p", 0, input="\n".join(large) + "\n")
+    with hook.spawn() as pipeline:
+        eventually(lambda: hook.stuck().get("blocks_reading") and len(hook.accepted()) == 135)
+        others = [f"c{number}" for number in range(20)]
+        hook.cluster.produce(hook.name, [{"key": "c", "value": value} for value in others], "-p", 1)
+        eventually(lambda: hook.accepted("c") == others, "the other partition", seconds=30)
+        assert f"1 record; reading is paused where the buffer is full: {hook.name}-0\n" in hook.described()
+        assert not hook.offset() and len(hook.accepted("b")) == 135
         hook.released.set()
-        assert pipeline.wait(90) == 0
-    assert len(hook.accepted()) == hook.offset() == 37
+        eventually(lambda: hook.offset() == 145)
+        assert pipeline.end() == 0
+    assert sorted(hook.accepted("b")) == large and hook.accepted("a") == ["a0"]
+
+
+def test_a_backlog_beyond_the_buffer_arrives_once_and_in_order_through_a_stop(hook: Hook) -> None:
+    hook.cluster.create_topic(hook.name, partitions=3)
+    hook.configure("[transform]\njq = 'select(.n % 3 > 0) | .key + (.n | tostring) + (\" \" * 100000)'\noutput = 'text'")
+    for partition, key in enumerate("abc"):
+        records = [{"key": key, "value": json.dumps({"key": key, "n": number})} for number in range(510)]
+        hook.cluster.produce(hook.name, records, "-p", partition)
+    hook.respond = lambda post: 200 if len(hook.posts) < 20 or hook.released.is_set() else 503
+    with hook.spawn() as first:
+        eventually(lambda: hook.stuck().get("blocks_reading"))
+        assert first.end() == 0
+    read = hook.describe()["statuses"][0]["counts"]["read"]
+    hook.released.set()
+    hook.run()
+    for key in "abc":
+        assert [body.strip() for body in hook.accepted(key)] == [f"{key}{number}" for number in range(510) if number % 3]
+    assert hook.describe()["lag"] == 0 and read + hook.describe()["statuses"][0]["counts"]["read"] == 1530
+
+
+def test_a_receiver_that_refuses_everything_is_reported_until_it_accepts_a_record(hook: Hook) -> None:
+    hook.respond = lambda post: 200 if post.body.startswith("a-good") else 400
+    hook.configure(dead_letters=True)
+    hook.produce(*(["a-bad"] * 9 + ["a-good"]) * 2, *["a-bad"] * 9)
+    metrics = f"127.0.0.1:{free_port()}"
+    with hook.spawn("--metrics", metrics) as pipeline:
+        eventually(lambda: hook.offset() == 29)
+        assert "in a row" not in pipeline.output + hook.described()
+        hook.produce(*["a-bad"] * 6)
+        eventually(lambda: re.search(f"bad records: +15 in a row, of {hook.name}\n", hook.described()), "describe", seconds=30)
+        assert re.search(r"10 records of \S+ in a row became dead letters.* 400 Bad Request: a reason.*max_consecutive", pipeline.output)
+        assert "in a row" in hook.describe()["last_error"] and "a reason" not in json.dumps(hook.describe())
+        assert (gauge(metrics, "consecutive_bad_records"), gauge(metrics, "paused")) == (15, 0)
+        hook.produce("a-good")
+        eventually(lambda: "bad records:" not in hook.described() and not gauge(metrics, "consecutive_bad_records"))
+
+
+@pytest.mark.parametrize("status", [400, 500])
+def test_a_run_of_bad_records_pauses_until_the_receiver_recovers_also_after_a_restart(hook: Hook, status: int) -> None:
+    hook.respond = lambda _: 200 if hook.released.is_set() else status
+    hook.configure("attempts = 1" * (status == 500), dead_letters=True, run_max=5)
+    values = [f"{key}{number}" for number in range(10) for key in "abcdefgh"]
+    hook.produce(*values)
+    with hook.spawn() as first:
+        first.wait_for("paused after 5 bad records in a row")
+        eventually(lambda: f"5 in a row, of {hook.name}; paused until the receiver accepts a record" in hook.described())
+        assert hook.describe()["state"] == "retrying" and "a reason" not in json.dumps(hook.describe())
+        hook.configure("attempts = 1" * (status == 500) + "\nconcurrency = 4", dead_letters=True, run_max=5)
+        first.end(signal.SIGKILL)
+    dead = hook.dead()
+    assert len(dead) == 5
+    assert "raise max_consecutive" in hook.run(status=1)
+    metrics = f"127.0.0.1:{free_port()}"
+    with hook.spawn("--metrics", metrics) as second:
+        second.wait_for("paused after 5")
+        eventually(lambda: gauge(metrics, "paused"))
+        hook.released.set()
+        eventually(lambda: hook.offset() == len(values) and hook.describe()["state"] == "running")
+        assert not gauge(metrics, "paused") and not gauge(metrics, "consecutive_bad_records")
+    assert hook.dead() == dead and set(hook.accepted() + dead) == set(values)
+    assert all(hook.accepted(key) == sorted(hook.accepted(key)) for key in "abcdefgh")
+
+
+def test_a_filter_that_fails_on_everything_pauses_too_and_a_higher_limit_goes_on(hook: Hook) -> None:
+    hook.configure("[transform]\njq = '.'", dead_letters=True, run_max=3)
+    hook.produce(*["not JSON"] * 8)
+    with hook.spawn() as pipeline:
+        pipeline.wait_for("paused after 3")
+        assert pipeline.end() == 0
+    assert (len(hook.dead()), hook.offset()) == (3, 3)
+    hook.configure("[transform]\njq = '.'", dead_letters=True, run_max=8)
+    assert "5 dead letters" in hook.run()
+
+
+def test_statuses_can_mean_done_bad_retry_and_stop(hook: Hook) -> None:
+    hook.respond = lambda post: 200 if post.body == "400" and len(hook.tries("400")) > 1 or hook.released.is_set() else int(post.body)
+    hook.configure("statuses = { 409 = 'done', 4xx = 'bad', 400 = 'retry', 410 = 'stop' }", dead_letters=True)
+    hook.produce("409", "404", "400", "422", "410", "403")
+    assert re.search("at offset 4: .* 410 Gone", hook.run(status=1))
+    assert [post.body for post in hook.posts] == ["409", "404", "400", "400", "422", "410"]
+    assert (hook.dead(), hook.offset()) == (["404", "422"], 4)
+    assert hook.describe()["state"] == "failed" and "410 Gone" in hook.describe()["last_error"]
+    hook.released.set()
+    hook.run()
+    assert hook.accepted() == ["400", "410", "403"]
 
 
 @pytest.mark.full
@@ -386,6 +488,10 @@ def test_bad_settings_are_named_without_their_values(hook: Hook) -> None:
         (valid.replace("secret", "secrets"), "did you mean `secret`"),
         (valid + "headers = { Webhook-Id = 'hunter2' }", "must leave webhook-id"),
         (valid + "timeout = '0s'", "at least 1ms"),
+        (valid + "statuses = { 4o9 = 'done' }", "must name statuses from 200 to 599"),
+        (valid + "statuses = { 409 = 'hunter2' }", 'must give each status "done"'),
+        (valid + "statuses = [409]", "`statuses` in [sink] must be a table"),
+        (valid + "[dead_letter]\ntopic = 'bad'\nmax_consecutive = 0", "must be a whole number from 1"),
     ):
         hook.file.write_text(text)
         error = hook.cluster.run("connect", "check", "--offline", hook.file, status=2).stderr

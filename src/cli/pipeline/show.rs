@@ -3,7 +3,7 @@
 use crate::cli::failure::Failure;
 use crate::cli::output::{printable, table};
 use crate::cli::text::counted;
-use crate::connect::{Deleted, Description, Status};
+use crate::connect::{Deleted, Description, Status, Stuck};
 use serde_json::json;
 
 pub(super) fn description(description: &Description) -> Result<String, Failure> {
@@ -23,10 +23,18 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     let stuck = || statuses.iter().filter_map(|status| status.stuck.as_ref());
     let stuck_records = stuck().map(|stuck| stuck.records).fold(0, u64::saturating_add);
     if stuck_records > 0 {
-        let is_blocked = stuck().any(|stuck| stuck.blocks_reading);
-        let effect =
-            if is_blocked { "; reading is paused, because the buffer is full" } else { "" };
-        field("stuck", &(counted(stuck_records as usize, "record") + effect));
+        field("stuck", &(counted(stuck_records as usize, "record") + &blockage(stuck())));
+    }
+    // An instance that has ended may have been followed by one that delivers.
+    let current = statuses.iter().filter(|status| status.state == summary.state);
+    let is_paused = stuck().any(|stuck| stuck.is_paused);
+    let run = current.filter_map(|status| match is_paused {
+        true => status.bad_runs.longest(),
+        false => status.long_bad_run(),
+    });
+    if let Some((source, length)) = run.max_by_key(|(_, length)| *length) {
+        let effect = if is_paused { "; paused until the receiver accepts a record" } else { "" };
+        field("bad records", &format!("{length} in a row, of {source}{effect}"));
     }
     if let Some(latest) = statuses.first() {
         latest.external_state.iter().for_each(|state| field("also stores", state));
@@ -58,6 +66,20 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
         tables.push(table(&["key", "position"], &rows.collect::<Vec<_>>())?);
     }
     Ok(format!("{text}\n{}", tables.join("\n")))
+}
+
+/// What stuck records keep from being read, as the end of their line.
+fn blockage<'a>(stuck: impl Iterator<Item = &'a Stuck>) -> String {
+    let blocking: Vec<&Stuck> = stuck.filter(|stuck| stuck.blocks_reading).collect();
+    if blocking.is_empty() {
+        return String::new();
+    }
+    if blocking.iter().any(|stuck| stuck.full_partitions.is_empty()) {
+        return "; reading is paused, because the buffer is full".to_owned();
+    }
+    let names: Vec<String> =
+        blocking.iter().map(|stuck| stuck.full_partitions.join(", ")).collect();
+    format!("; reading is paused where the buffer is full: {}", names.join(", "))
 }
 
 fn instance(status: &Status) -> serde_json::Value {

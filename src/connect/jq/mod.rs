@@ -9,7 +9,7 @@ pub use worker::serve as serve_jq;
 
 use super::error::Error;
 use super::events;
-use super::record::{KeyHistory, Record};
+use super::record::{FaultStage, KeyHistory, Record};
 use super::settings::Settings;
 use crate::jq::frame;
 use crate::jq::process::{Ended, Process};
@@ -85,11 +85,19 @@ pub(super) struct Transform {
     process: Option<Process>,
     /// So many records are sent one by one, because one of them ended the process.
     suspects: usize,
+    /// The stage of the next record that fails.
+    next_fault: FaultStage,
 }
 
 impl Transform {
     pub(super) fn new(program: Program, record_bytes_max: usize) -> Self {
-        Self { program, record_bytes_max, process: None, suspects: 0 }
+        Self {
+            program,
+            record_bytes_max,
+            process: None,
+            suspects: 0,
+            next_fault: FaultStage::Filter,
+        }
     }
 
     fn start(&self) -> Result<Process, Error> {
@@ -132,7 +140,7 @@ impl Transform {
             }
         };
         self.suspects = self.suspects.saturating_sub(1);
-        decode(frame::Fields::new(response), input, &self.program)
+        decode(frame::Fields::new(response), input, &self.program, &mut self.next_fault)
             .ok_or_else(|| Error::Fatal("the jq process sent a malformed response".to_owned()))
     }
 }
@@ -163,6 +171,7 @@ fn decode(
     mut response: frame::Fields,
     input: &mut VecDeque<Record>,
     program: &Program,
+    next_fault: &mut FaultStage,
 ) -> Option<Vec<Record>> {
     let mut output = Vec::new();
     while let Some(tag) = response.tag() {
@@ -184,7 +193,11 @@ fn decode(
                 output.push(Record { key, key_history, value, ..source.clone() });
                 source.result += 1;
             }
-            worker::DONE => drop(input.pop_front()?),
+            worker::DONE => {
+                if input.pop_front()?.result == 0 {
+                    *next_fault = FaultStage::FilterAfterDrop;
+                }
+            }
             worker::UNCHANGED => output.push(input.pop_front()?),
             worker::FAILED => {
                 let cause = String::from_utf8_lossy(&response.field()??).into();
@@ -199,6 +212,11 @@ fn decode(
                 );
             }
             _ => return None,
+        }
+        if let (worker::UNCHANGED | worker::FAILED, Some(last)) = (tag, output.last_mut())
+            && last.fault.is_some()
+        {
+            last.fault_stage = std::mem::replace(next_fault, FaultStage::Filter);
         }
     }
     Some(output)

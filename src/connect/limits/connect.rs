@@ -78,6 +78,12 @@ pub(crate) const STATUS_KEPT_MS: i64 = 3_600_000;
 /// Characters of a stored error, or of a dead letter's cause.
 pub(crate) const CAUSE_CHARS_MAX: usize = 1_000;
 
+/// Bad records in a row from which the log and `describe` warn.
+pub(crate) const BAD_RUN_WARNED: u64 = 10;
+
+/// Dead letters in a row of a keyed sink, unless `max_consecutive` is set.
+pub(crate) const KEYED_BAD_RUN_DEFAULT: u64 = 100;
+
 /// Instances of one pipeline on one host.
 pub(crate) const INSTANCES_PER_HOST_MAX: usize = 1_000;
 

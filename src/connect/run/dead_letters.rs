@@ -6,6 +6,7 @@
 use super::Attempt;
 use super::reader::{Offsets, Reader};
 use super::writer::{Writer, verify_dead_letters};
+use crate::connect::connector::{Advance, Sink, WriteError};
 use crate::connect::error::Error;
 use crate::connect::record::{Origin, Record};
 use crate::connect::topics;
@@ -93,4 +94,25 @@ impl<'a> DeadLetters<'a> {
     pub(super) async fn close(self) {
         self.writer.close().await;
     }
+}
+
+/// Writes the records that are not bad. The indexes of an error refer to all of `records`.
+pub(super) async fn write_good(
+    sink: &mut dyn Sink,
+    records: &[Record],
+    advances: &[Advance],
+) -> Result<(), WriteError> {
+    if records.iter().all(|record| record.fault.is_none()) {
+        return sink.write(records, advances).await;
+    }
+    let good = records.iter().enumerate().filter(|(_, record)| record.fault.is_none());
+    let (indexes, good): (Vec<usize>, Vec<Record>) =
+        good.map(|(index, record)| (index, record.clone())).unzip();
+    sink.write(&good, advances).await.map_err(|error| match error {
+        WriteError::Rejected(rejected) => WriteError::Rejected(
+            rejected.into_iter().map(|(index, cause)| (indexes[index], cause)).collect(),
+        ),
+        WriteError::Stopped(index, error) => WriteError::Stopped(indexes[index], error),
+        WriteError::Failed(error) => WriteError::Failed(error),
+    })
 }

@@ -5,14 +5,14 @@
 
 mod keyed;
 
-use super::dead_letters::{DeadLetters, Sent};
+use super::dead_letters::{DeadLetters, Sent, write_good};
 use super::forks::{self, Proof, Spot};
 use super::lineage::{Forebear, Lineage};
 use super::order::KeyOrder;
 use super::reader::{self, Mode, Offsets, Reader};
 use super::status::Rivals;
 use super::superseded::Superseded;
-use super::{Attempt, start, stop_at, stop_at_fault};
+use super::{Attempt, start, stop_at};
 use crate::client::Cluster;
 use crate::connect::connector::{
     Advance, Basis, Context, Partition, Sink, SinkConnector, WriteError,
@@ -451,18 +451,12 @@ impl Export<'_> {
         let mut stop = None;
         let advances = loop {
             self.superseded.remove_from(&mut output);
-            if let Some(dead_letters) = &mut self.dead_letters {
-                let bad: Vec<Record> = output.extract_if(.., |one| one.fault.is_some()).collect();
-                work.counts.dead_letters += bad.len() as u64;
-                dead_letters.send(bad, &self.reader).await?;
-            } else {
-                stop = stop_at_fault(&mut output, input).or(stop);
-            }
+            stop = self.attempt.runner.stop_at_fault(&mut output, input).or(stop);
             let advances = self.advances(positions, input);
             if advances[..] == *self.pending.as_ref().map_or(&[][..], |pending| &pending.advances) {
                 return stop.map_or(Ok(()), Err);
             }
-            match self.sink.write(&output, &advances).await {
+            match write_good(&mut *self.sink, &output, &advances).await {
                 Ok(()) => break advances,
                 Err(error) if self.superseded.excuses(&self.attempt, &output, &error).await? => {}
                 Err(WriteError::Failed(error)) => {
@@ -482,6 +476,14 @@ impl Export<'_> {
                 }
             }
         };
+        // Only now is it known that no run of bad records is too long.
+        if let Some(dead_letters) = &mut self.dead_letters {
+            self.attempt.runner.count_runs(&output);
+            let bad: Vec<Record> = output.extract_if(.., |one| one.fault.is_some()).collect();
+            work.counts.dead_letters += bad.len() as u64;
+            // The sink holds this write, so it must not commit without the dead letters.
+            dead_letters.send(bad, &self.reader).await.inspect_err(|_| self.pending = None)?;
+        }
         for Advance { partition, to, .. } in &advances {
             if let Some(claim) = self.claim_of(partition) {
                 claim.next = *to;

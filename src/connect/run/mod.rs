@@ -6,6 +6,7 @@
 //! - Every attempt starts from the stored position.
 //! - A bad record is never skipped: it is a dead letter, or the position stays before it.
 
+mod bad_records;
 mod copy;
 mod dead_letters;
 mod export;
@@ -72,6 +73,8 @@ pub struct Runner {
     cluster: OnceCell<Arc<Cluster>>,
     /// A webhook has a last commit to make even while some of its requests are being retried.
     is_posting: Cell<bool>,
+    /// When the log may next warn of a run of bad records.
+    run_warning_due: Cell<tokio::time::Instant>,
 }
 
 /// What a connector learns about `pipeline`.
@@ -120,6 +123,7 @@ impl Runner {
             instance,
             cluster: OnceCell::new(),
             is_posting: Cell::new(false),
+            run_warning_due: Cell::new(tokio::time::Instant::now()),
         })
     }
 
@@ -213,6 +217,11 @@ impl Runner {
             store::prepare(cluster).await?;
             *reporter = Some(Reporter::start(cluster.clone(), self.context.clone()));
         }
+        if let Some(reporter) = reporter.as_ref().filter(|_| self.pipeline.dead_letter.is_some()) {
+            // This also inherits the runs of bad records.
+            reporter.rivals().await;
+            self.context.report.rewind_runs();
+        }
         let steps = Steps::open(&self.pipeline, cluster).await?;
         let attempt = Attempt { runner: self, cluster, steps };
         if let Route::Copy(from, _) | Route::Post(from, _) = &self.pipeline.route {
@@ -261,14 +270,6 @@ impl Attempt<'_> {
     fn client_id(&self) -> String {
         format!("{}@{}", store::client_name(&self.runner.pipeline.name), self.runner.instance.name)
     }
-}
-
-/// Stops before the first bad record of `output`, and returns its error.
-fn stop_at_fault(output: &mut Vec<Record>, input: &mut VecDeque<Record>) -> Option<Error> {
-    let bad = output.iter().position(|record| record.fault.is_some())?;
-    let error = output[bad].to_error();
-    stop_at(bad, output, input);
-    Some(error)
 }
 
 /// Moves a record of `output` back to `input`, with everything after it and the other results of

@@ -1,8 +1,13 @@
 //! From topics to a webhook, at least once. The group's offsets decide where to read, and stay at
 //! the first unfinished record of each partition.
 //!
-//! A failed request is retried here, without ending the attempt, so that other keys go on.
+//! A failed request is retried here, without ending the attempt, so that other keys go on. A
+//! partition that has used up its part of the window is suspended, so that other partitions go on.
+//!
+//! Past `max_consecutive`, a bad record counts as a failed request. That pauses the pipeline as an
+//! outage does, until the receiver accepts a record.
 
+use super::bad_records::too_many;
 use super::dead_letters::{DeadLetters, Sent};
 use super::reader::{self, Mode, Reader};
 use super::{Attempt, Task};
@@ -10,12 +15,13 @@ use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::{Origin, Record};
 use crate::connect::report::{State, Stuck, StuckRecord, Work, shorten};
-use crate::connect::webhook::{Endpoint, Schedule, Verdict, Webhook, Window};
+use crate::connect::webhook::{Endpoint, Place, Schedule, Verdict, Webhook, Window};
 use crate::env::spawn;
 use crate::limits::connect as limits;
+use crate::types::Offset;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -26,7 +32,7 @@ const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
 /// The time between two warnings of failed requests.
 const WARNING_GAP: Duration = Duration::from_secs(10);
 
-/// Stuck records that the status names.
+/// Stuck records, and full partitions, that the status names.
 const STUCK_NAMED_MAX: usize = 10;
 
 pub(super) async fn run(
@@ -36,11 +42,16 @@ pub(super) async fn run(
     sent: &mut Sent,
 ) -> Result<(), Error> {
     let runner = attempt.runner;
+    let endpoint = Arc::new(Endpoint::new(webhook)?);
+    let dead_letters = DeadLetters::open(&attempt, sent).await?;
+    let reader = Reader::open(&attempt, source, Mode::Shared).await?;
+    let partitions = source.topics.iter().map(|topic| reader.partition_count(topic) as usize).sum();
     let mut poster = Poster {
-        endpoint: Arc::new(Endpoint::new(webhook)?),
-        dead_letters: DeadLetters::open(&attempt, sent).await?,
-        reader: Reader::open(&attempt, source, Mode::Shared).await?,
-        held: Held::new(webhook),
+        endpoint,
+        dead_letters,
+        reader,
+        partitions,
+        held: Held::new(webhook, partitions),
         began: Instant::now(),
         warning_due: Instant::now(),
         attempt,
@@ -59,37 +70,87 @@ pub(super) async fn run(
 
 /// The records that were read, and are not committed.
 struct Held {
-    /// The rest of one batch, which has yet to pass the steps.
+    /// One batch, which has yet to pass the steps.
     input: VecDeque<Record>,
     window: Window,
     /// Each gives its record's number in the window.
     requests: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
     schedule: Schedule,
-    /// Tombstones, and records for which jq had no result.
-    skipped: u64,
+    /// The partitions that are not read, because the window takes no more of them.
+    suspended: BTreeSet<Place>,
+    /// The bad records that wait because of `max_consecutive`.
+    paused: BTreeSet<u64>,
 }
 
 impl Held {
-    fn new(webhook: &Webhook) -> Self {
+    fn new(webhook: &Webhook, partitions: usize) -> Self {
         Self {
             input: VecDeque::new(),
-            window: Window::new(webhook.concurrency == 1),
+            window: Window::new(webhook.concurrency == 1, partitions),
             requests: FuturesUnordered::new(),
             schedule: Schedule::new(webhook.concurrency),
-            skipped: 0,
+            suspended: BTreeSet::new(),
+            paused: BTreeSet::new(),
         }
+    }
+
+    /// Failing records may stay for long, so the partitions behind them must not wait.
+    fn wants_records(&self, slots: usize) -> bool {
+        let is_busy = self.window.has_backlog(slots) && self.schedule.failing().is_empty();
+        !is_busy && !self.window.is_full()
+    }
+
+    /// Adds results to the window. Returns the offset of the first that it refuses. `uncounted` has
+    /// the offsets of their batch that the window has yet to learn of.
+    fn push(
+        &mut self,
+        place: &Place,
+        output: Vec<Record>,
+        uncounted: &mut &[Offset],
+    ) -> Option<Offset> {
+        for record in output {
+            // The results of one record stay together.
+            if record.result == 0 {
+                let offset = offset_of(&record);
+                if !self.window.takes(place) {
+                    return Some(offset);
+                }
+                self.window.skip(place, uncounted.partition_point(|at| *at < offset));
+                *uncounted = &uncounted[uncounted.partition_point(|at| *at <= offset)..];
+            }
+            self.window.push(record);
+        }
+        None
     }
 
     fn stuck(&mut self) -> Stuck {
         let failing = self.schedule.failing();
-        let blocks_reading = !failing.is_empty() && self.window.is_full();
+        self.paused.retain(|number| failing.contains_key(number));
+        let is_full = self.window.is_full();
+        let blocks_reading = !failing.is_empty() && (is_full || !self.suspended.is_empty());
+        let named = self.suspended.iter().filter(|_| blocks_reading && !is_full);
+        let full_partitions =
+            named.take(STUCK_NAMED_MAX).map(|(topic, index)| format!("{topic}-{index}"));
         let oldest = failing.iter().take(STUCK_NAMED_MAX).map(|(number, failing)| StuckRecord {
             record: self.window.record(*number).origin.to_string(),
             attempts: failing.failures,
             cause: failing.cause.clone(),
         });
-        Stuck { records: failing.len() as u64, blocks_reading, oldest: oldest.collect() }
+        Stuck {
+            records: failing.len() as u64,
+            blocks_reading,
+            full_partitions: full_partitions.collect(),
+            is_paused: !self.paused.is_empty(),
+            oldest: oldest.collect(),
+        }
     }
+}
+
+fn offset_of(record: &Record) -> Offset {
+    let Origin::Topic { offset, .. } = record.origin else {
+        unreachable!("a webhook's source is a topic")
+    };
+    Offset(offset)
 }
 
 struct Poster<'a> {
@@ -98,6 +159,8 @@ struct Poster<'a> {
     endpoint: Arc<Endpoint>,
     reader: Reader,
     dead_letters: Option<DeadLetters<'a>>,
+    /// Of all source topics.
+    partitions: usize,
     held: Held,
     /// The schedule's times count from here.
     began: Instant,
@@ -114,9 +177,9 @@ impl Poster<'_> {
             self.forget_if_lost();
             self.admit().await?;
             self.start().await?;
-            let may_read = !is_at_end && !self.held.window.is_full();
-            let is_stalled =
-                self.held.window.is_finished() && (!may_read || self.reader.is_at_end());
+            let may_read = !is_at_end && self.held.wants_records(self.webhook.concurrency);
+            let is_stalled = self.held.window.is_finished()
+                && (!may_read || !self.held.suspended.is_empty() || self.reader.is_at_end());
             let is_revoking = if is_stalled || Instant::now() >= due {
                 self.commit().await?;
                 is_at_end = self.reader.tend().await?;
@@ -147,40 +210,57 @@ impl Poster<'_> {
         Ok(())
     }
 
-    /// Moves records from the input to the window, until that is full.
+    /// Moves the input to the window. What that does not take is read again later.
     async fn admit(&mut self) -> Result<(), Error> {
-        let Held { input, window, skipped, .. } = &mut self.held;
-        while let Some(first) = input.front().filter(|_| !window.is_full()).cloned() {
-            let before = input.len();
-            // A step that fails has dropped records, which the last commit must not pass.
-            let output = self.attempt.steps.process(input).await;
-            let mut output = output.inspect_err(|_| input.push_front(first))?;
-            output.retain(|record| record.value.is_some() || record.fault.is_some());
-            let kept = output.iter().filter(|record| record.result == 0).count();
-            *skipped += (before - input.len() - kept) as u64;
-            output.into_iter().for_each(|record| window.push(record));
+        let first = self.held.input.front().and_then(|record| record.origin.partition());
+        let Some(place) = first.map(|(topic, index)| (topic.clone(), index)) else { return Ok(()) };
+        let offsets: Vec<Offset> = self.held.input.iter().map(offset_of).collect();
+        let (mut uncounted, mut rest, mut result) = (&offsets[..], None, Ok(()));
+        // The steps keep state about the input, so they get all of it, even after a refusal.
+        while let Some(next) = self.held.input.front().map(offset_of) {
+            match self.attempt.steps.process(&mut self.held.input).await {
+                Ok(_) if rest.is_some() => {}
+                Ok(mut output) => {
+                    output.retain(|record| record.value.is_some() || record.fault.is_some());
+                    rest = self.held.push(&place, output, &mut uncounted);
+                }
+                // A step that fails has dropped records, which the last commit must not pass.
+                Err(error) => {
+                    self.held.input.clear();
+                    (rest, result) = (rest.or(Some(next)), Err(error));
+                }
+            }
         }
-        Ok(())
+        let skipped = uncounted.partition_point(|at| rest.is_none_or(|rest| *at < rest));
+        self.held.window.skip(&place, skipped);
+        if let Some(offset) = rest {
+            self.reader.suspend(&place, offset);
+            self.held.suspended.insert(place);
+        }
+        result
     }
 
     /// Starts as many records as may be in flight.
     async fn start(&mut self) -> Result<(), Error> {
         loop {
-            let (mut bad, now) = (Vec::new(), self.began.elapsed());
-            while (bad.is_empty() || self.dead_letters.is_some())
+            let (mut bad, mut stop, now) = (Vec::new(), Ok(()), self.began.elapsed());
+            while stop.is_ok()
+                && (bad.is_empty() || self.dead_letters.is_some())
                 && let Some(number) = self.held.schedule.start(&mut self.held.window, now)
             {
-                if self.held.window.record(number).fault.is_some() {
-                    self.held.schedule.remove(number);
-                    bad.push(number);
-                } else {
+                if self.held.window.record(number).fault.is_none() {
                     self.request(number);
+                    continue;
+                }
+                match self.may_reject(number, "it is too large, or fails in [decode] or jq", true) {
+                    Ok(is_rejected) => bad.extend(is_rejected.then_some(number)),
+                    Err(error) => stop = Err(error),
                 }
             }
             if bad.is_empty() {
-                return Ok(());
+                return stop;
             }
-            self.reject(&bad).await?;
+            self.reject(&bad).await.and(stop)?;
         }
     }
 
@@ -205,37 +285,83 @@ impl Poster<'_> {
     }
 
     async fn settle(&mut self, number: u64, verdict: Verdict) -> Result<(), Error> {
-        let report = &self.attempt.runner.context.report;
+        let runner = self.attempt.runner;
         let Held { schedule, window, .. } = &mut self.held;
         let (now, is_throttled) = (self.began.elapsed(), matches!(verdict, Verdict::Throttled(..)));
-        let fault = match verdict {
+        let (cause, fault, is_in_flight) = match verdict {
             Verdict::Done => {
                 schedule.succeeded(number, now);
+                runner.count_runs([&*window.record(number)]);
                 window.finish(number);
                 return Ok(());
             }
-            Verdict::Bad(cause) => cause,
+            Verdict::Stop(cause) => {
+                schedule.remove(number);
+                return Err(Error::Fatal(format!("{}: {cause}", window.record(number).origin)));
+            }
+            Verdict::Bad { cause, quote } => (cause.clone(), cause + &quote, true),
             Verdict::Outage(cause, wait) | Verdict::Throttled(cause, wait) => {
                 let made = schedule.failed(number, shorten(&cause), wait, is_throttled, now);
-                if self.webhook.attempts != Some(made) {
-                    let cause = format!("{}: {cause}", window.record(number).origin);
-                    report.failed(State::Retrying, &cause);
-                    if Instant::now() >= self.warning_due {
-                        purlin_base::warn!(
-                            "{cause}; records to retry: {}",
-                            schedule.failing().len()
-                        );
-                        self.warning_due = Instant::now() + WARNING_GAP;
-                    }
+                let Some(attempts) = self.webhook.attempts.filter(|attempts| made >= *attempts)
+                else {
+                    self.report_failure(number, &cause);
                     return Ok(());
-                }
-                report.set_last_error(&cause);
-                format!("attempt {made} of {made} failed: {cause}")
+                };
+                runner.context.report.set_last_error(&cause);
+                let fault = format!("attempt {made} of {attempts} failed: {cause}");
+                (cause, fault, false)
             }
         };
-        schedule.remove(number);
-        window.record(number).fault = Some(fault.into());
-        self.reject(&[number]).await
+        self.held.window.record(number).fault = Some(fault.into());
+        if self.may_reject(number, &cause, is_in_flight)? {
+            return self.reject(&[number]).await;
+        }
+        // Its retry asks the receiver again.
+        self.held.window.record(number).fault = None;
+        Ok(())
+    }
+
+    /// Decides whether a bad record is finished, or waits for a retry because its run is too long.
+    /// `cause` quotes no record. One that is not in flight has its retry planned already.
+    fn may_reject(&mut self, number: u64, cause: &str, is_in_flight: bool) -> Result<bool, Error> {
+        let runner = self.attempt.runner;
+        let Held { schedule, window, paused, .. } = &mut self.held;
+        let record = &*window.record(number);
+        let Some(max) = runner.exceeded_limit(record) else {
+            schedule.remove(number);
+            if self.dead_letters.is_some() {
+                runner.count_runs([record]);
+            }
+            return Ok(true);
+        };
+        // A run that is meant to end might wait for ever.
+        if runner.options.exit_at_end {
+            schedule.remove(number);
+            return Err(too_many(record, max));
+        }
+        if is_in_flight {
+            schedule.failed(number, shorten(cause), Duration::ZERO, false, self.began.elapsed());
+        }
+        // The start of a pause is always logged.
+        if paused.insert(number) && paused.len() == 1 {
+            self.warning_due = Instant::now();
+        }
+        let cause = format!(
+            "{cause}; paused after {max} bad records in a row, until the receiver accepts one; to \
+             make more dead letters, raise max_consecutive in [dead_letter]"
+        );
+        self.report_failure(number, &cause);
+        Ok(false)
+    }
+
+    /// Tells of a record that will be retried.
+    fn report_failure(&mut self, number: u64, cause: &str) {
+        let cause = format!("{}: {cause}", self.held.window.record(number).origin);
+        self.attempt.runner.context.report.failed(State::Retrying, &cause);
+        if Instant::now() >= self.warning_due {
+            purlin_base::warn!("{cause}; records to retry: {}", self.held.schedule.failing().len());
+            self.warning_due = Instant::now() + WARNING_GAP;
+        }
     }
 
     /// Finishes bad records as dead letters, or else fails at the first.
@@ -287,7 +413,9 @@ impl Poster<'_> {
     }
 
     fn forget(&mut self) {
-        self.held = Held::new(self.webhook);
+        let Held { suspended, .. } =
+            std::mem::replace(&mut self.held, Held::new(self.webhook, self.partitions));
+        suspended.iter().for_each(|place| self.reader.resume(place));
         self.attempt.runner.context.report.update(|status| status.stuck = Some(Stuck::default()));
         self.reader.rewind();
     }
@@ -295,7 +423,6 @@ impl Poster<'_> {
     async fn commit(&mut self) -> Result<(), Error> {
         let report = &self.attempt.runner.context.report;
         let mut work = Work::default();
-        work.counts.read = std::mem::take(&mut self.held.skipped);
         let mut unfinished = self.held.window.retire(|record| {
             work.counts.read += u64::from(record.result == 0);
             match record.fault {
@@ -303,6 +430,7 @@ impl Poster<'_> {
                 None => work.add_written(record),
             }
         });
+        work.counts.read += self.held.window.take_skipped();
         for ((topic, partition), offset) in reader::first_offsets(&self.held.input) {
             unfinished.entry((topic.into(), partition)).or_insert(offset);
         }
@@ -317,6 +445,11 @@ impl Poster<'_> {
                 }
                 dead_letters.committed(&offsets, &self.reader);
             }
+        }
+        report.commit_runs();
+        let Held { suspended, window, .. } = &mut self.held;
+        for place in suspended.extract_if(.., |place| window.wants(place)) {
+            self.reader.resume(&place);
         }
         let stuck = self.held.stuck();
         let is_failing = stuck.records > 0;

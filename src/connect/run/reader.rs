@@ -367,6 +367,21 @@ impl Reader {
         Ok(self.member().idle()?)
     }
 
+    /// Moves back to `offset` in a partition, and reads no more of it until [`Self::resume`].
+    pub(super) fn suspend(&mut self, (topic, partition): &(Arc<str>, i32), offset: Offset) {
+        self.member().seek(topic, *partition, offset);
+        self.member().stop_at(topic, *partition, offset);
+    }
+
+    /// Reads on in a partition that was suspended, if this member still has it.
+    pub(super) fn resume(&mut self, (topic, partition): &(Arc<str>, i32)) {
+        self.member().stop_at(topic, *partition, Offset(i64::MAX));
+        // A fetch may have ended meanwhile, whose records were dropped.
+        if let Some(offset) = self.positions().get(&(topic.to_string(), *partition)) {
+            self.member().seek(topic, *partition, *offset);
+        }
+    }
+
     /// Whether a partition with unfinished records was taken away.
     pub(super) fn has_lost_progress(&mut self) -> bool {
         self.member().has_lost_progress()

@@ -106,11 +106,21 @@ impl Shared {
         stored.is_ok_and(|stored| stored.statuses.keys().any(|name| *name != own))
     }
 
-    /// Keeps the pipeline's last commit and this instance's last error, and removes old instances.
+    /// Keeps the pipeline's last commit, its runs of bad records and this instance's last error.
+    /// Removes old instances.
     async fn inherit(&self) -> Result<Rivals, Error> {
         let Context { pipeline, report, .. } = &self.context;
         let (own, mut rivals) = (report.status(), Rivals::default());
-        for (name, old) in store::load(&self.cluster, pipeline, View::Statuses).await?.statuses {
+        let statuses = store::load(&self.cluster, pipeline, View::Statuses).await?.statuses;
+        // Otherwise each restart would turn as many records into dead letters again.
+        let alike =
+            statuses.values().filter(|old| old.source == own.source && old.sink == own.sink);
+        if let Some(last) = alike.max_by_key(|old| (old.instance == own.instance, old.updated_ms))
+            && own.commits == 0
+        {
+            report.update(|status| status.bad_runs.clone_from(&last.bad_runs));
+        }
+        for (name, old) in statuses {
             let is_recent = old.updated_ms >= own.updated_ms - limits::STATUS_STALE_MS;
             rivals.exist |= is_recent && (old.state.is_alive() || old.is_fenced());
             rivals.fenced_ms = rivals.fenced_ms.max(old.is_fenced().then_some(old.updated_ms));

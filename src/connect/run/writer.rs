@@ -1,6 +1,6 @@
 //! Writes records and dead letters to topics, in transactions.
 
-use super::{Attempt, best_effort, stop_at_fault};
+use super::{Attempt, best_effort};
 use crate::client::partitioner::Partitioner;
 use crate::client::{
     Cluster, GroupOffsets, ProducerOptions, ProducerRecord, TransactionOptions,
@@ -128,9 +128,8 @@ impl Writer {
         while !input.is_empty() && stop.is_none() {
             let mut output = attempt.steps.process(input).await?;
             targets.admit(attempt.cluster, &mut output).await?;
-            if self.dead_letters.is_none() {
-                stop = stop_at_fault(&mut output, input);
-            }
+            stop = attempt.runner.stop_at_fault(&mut output, input);
+            attempt.runner.count_runs(&output);
             for record in output {
                 if record.fault.is_some() {
                     self.send_dead_letter(record).await?;

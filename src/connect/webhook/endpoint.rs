@@ -1,6 +1,7 @@
 //! One request to a webhook, and what its response means.
 
 use super::Webhook;
+use super::statuses::Meaning;
 use crate::connect::error::Error;
 use crate::connect::http_client;
 use crate::env::clock::{Clock as _, SystemClock};
@@ -22,8 +23,13 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The outcome of one request.
 pub(in crate::connect) enum Verdict {
     Done,
-    /// The record is bad. The cause may quote it.
-    Bad(String),
+    /// The record is bad. Only `quote`, which continues the cause, may show parts of it.
+    Bad {
+        cause: String,
+        quote: String,
+    },
+    /// The pipeline must stop. The cause quotes no record.
+    Stop(String),
     /// The cause quotes no record, and the next request must wait at least that long.
     Outage(String, Duration),
     /// An outage that the receiver calls its rate limit.
@@ -79,20 +85,30 @@ impl Endpoint {
         let body =
             tokio::time::timeout(BODY_WAIT, http_client::body(response, BODY_BYTES_MAX)).await;
         let cause = |more: &str| format!("{} responded with {status}{more}", self.webhook.origin());
-        match status.as_u16() {
-            200..=299 => Verdict::Done,
-            400 | 413 | 415 | 422 => {
+        match (self.webhook.statuses.meaning(status.as_u16()), status.as_u16()) {
+            (Meaning::Done, _) => Verdict::Done,
+            (Meaning::Bad, _) => {
                 let body = body.ok().and_then(Result::ok).unwrap_or_default();
                 let text = String::from_utf8_lossy(body.trim_ascii());
-                let quoted: String = text.chars().take(QUOTED_CHARS_MAX).collect();
-                Verdict::Bad(cause(if quoted.is_empty() { "" } else { ": " }) + &quoted)
+                let colon = if text.is_empty() { "" } else { ": " };
+                let quote = colon.chars().chain(text.chars().take(QUOTED_CHARS_MAX)).collect();
+                Verdict::Bad { cause: cause(""), quote }
             }
-            300..=399 => {
+            (Meaning::Stop, _) => Verdict::Stop(cause(
+                ", which `statuses` makes a stop; correct `url` or the receiver, and run the pipeline again",
+            )),
+            (Meaning::Retry, 300..=399) => {
                 Verdict::Outage(cause("; redirects are not followed, so correct `url`"), wait)
             }
-            401 | 403 => Verdict::Outage(cause("; check `secret` and `headers`"), wait),
-            429 => Verdict::Throttled(cause(""), wait),
-            _ => Verdict::Outage(cause(""), wait),
+            (Meaning::Retry, 401 | 403) => {
+                Verdict::Outage(cause("; check `secret` and `headers`"), wait)
+            }
+            (Meaning::Retry, 409 | 410) => Verdict::Outage(
+                cause("; if a retry cannot help, give it a meaning in `statuses`"),
+                wait,
+            ),
+            (Meaning::Retry, 429) => Verdict::Throttled(cause(""), wait),
+            (Meaning::Retry, _) => Verdict::Outage(cause(""), wait),
         }
     }
 

@@ -6,11 +6,12 @@
 mod endpoint;
 mod schedule;
 mod signature;
+mod statuses;
 mod window;
 
 pub(super) use endpoint::{Endpoint, Verdict};
 pub(super) use schedule::Schedule;
-pub(super) use window::Window;
+pub(super) use window::{Place, Window};
 
 use super::error::Error;
 use super::http_client::Headers;
@@ -18,6 +19,7 @@ use super::settings::Settings;
 use reqwest::Url;
 use reqwest::header::HeaderMap;
 use signature::Signer;
+use statuses::Statuses;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -39,6 +41,7 @@ pub(super) struct Webhook {
     headers: HeaderMap,
     ca_file: Option<PathBuf>,
     timeout: Duration,
+    statuses: Statuses,
     /// The most requests in flight.
     pub(super) concurrency: usize,
     /// A record is bad after so many failed requests.
@@ -53,6 +56,7 @@ impl Webhook {
         let timeout = settings.duration("timeout")?.unwrap_or(TIMEOUT_DEFAULT);
         let concurrency = settings.integer("concurrency", 1..=CONCURRENCY_MAX)?;
         let attempts = settings.integer("attempts", 1..=u32::MAX.into())?;
+        let statuses = Statuses::parse(settings)?;
         settings.finish()?;
         let url =
             url.ok_or_else(|| settings.missing("url", "url = \"https://shop.example/hook\""))?;
@@ -68,7 +72,7 @@ impl Webhook {
             return Err(settings.invalid("ca_file", "needs a url that starts with https://"));
         }
         let concurrency = concurrency.unwrap_or(CONCURRENCY_DEFAULT) as usize;
-        Ok(Self { url, signer, headers, ca_file, timeout, concurrency, attempts })
+        Ok(Self { url, signer, headers, ca_file, timeout, statuses, concurrency, attempts })
     }
 
     /// Scheme, host and port. The rest of a webhook's URL is often a secret.

@@ -4,6 +4,8 @@
 //! - A record starts only once all earlier ones with its key have finished.
 //! - A record leaves only once it and all earlier ones of its partition have finished. So the
 //!   window's size also bounds what a crash repeats.
+//! - Partitions that cannot move on do not take the memory of the others. Each can have its part of
+//!   [`RESERVED_BYTES`], so only records that are larger than those parts can fill the window.
 
 use crate::connect::record::{Origin, Record};
 use crate::types::Offset;
@@ -11,17 +13,36 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The memory of the records at which it is full.
-const BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Below this memory of all records, any partition may add more.
+const OPEN_BYTES: usize = 32 * 1024 * 1024;
 
-/// The numbers and offsets of a partition's records.
-type Pending = VecDeque<(u64, Offset)>;
+/// Beyond that, a partition may take a quarter of what is left of this,
+const SHARED_BYTES: usize = 2 * OPEN_BYTES;
+
+/// or else its equal part of this.
+const RESERVED_BYTES: usize = OPEN_BYTES;
+
+/// At this memory, no partition adds more.
+const BYTES_MAX: usize = 4 * OPEN_BYTES;
+
+/// A topic and a partition.
+pub(in crate::connect) type Place = (Arc<str>, i32);
+
+/// The records of a partition.
+#[derive(Default)]
+struct Pending {
+    /// Their numbers and offsets.
+    queue: VecDeque<(u64, Offset)>,
+    bytes: usize,
+}
 
 /// Records are numbered in the order in which they come.
 #[derive(Default)]
 pub(in crate::connect) struct Window {
     records: BTreeMap<u64, Record>,
-    partitions: BTreeMap<(Arc<str>, i32), Pending>,
+    partitions: BTreeMap<Place, Pending>,
+    /// Each partition's part of [`RESERVED_BYTES`].
+    reserved_bytes: usize,
     /// The unfinished records of each key. The first is ready, or has started.
     keys: BTreeMap<Option<Bytes>, VecDeque<u64>>,
     /// Whether the records without a key count as having the same one.
@@ -32,17 +53,49 @@ pub(in crate::connect) struct Window {
     finished: BTreeSet<u64>,
     /// Those that a closed window does not start.
     withheld: BTreeSet<u64>,
+    /// How many skipped records follow each record, so that a commit passes them only with it.
+    skipped_after: BTreeMap<u64, u64>,
+    /// Skipped records that a commit may pass.
+    skipped: u64,
     next: u64,
     bytes: usize,
 }
 
 impl Window {
-    pub(in crate::connect) fn new(orders_keyless: bool) -> Self {
-        Self { orders_keyless, ..Self::default() }
+    pub(in crate::connect) fn new(orders_keyless: bool, partitions: usize) -> Self {
+        Self {
+            orders_keyless,
+            reserved_bytes: RESERVED_BYTES / partitions.max(1),
+            ..Self::default()
+        }
     }
 
+    /// Whether no partition may add records.
     pub(in crate::connect) fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
+    }
+
+    /// Whether it has a backlog that keeps `slots` requests busy, so that reading can wait.
+    pub(in crate::connect) fn has_backlog(&self, slots: usize) -> bool {
+        self.bytes >= OPEN_BYTES && self.ready.len() >= slots
+    }
+
+    /// Whether the partition may add a record.
+    pub(in crate::connect) fn takes(&self, place: &Place) -> bool {
+        !self.is_full() && (self.bytes < OPEN_BYTES || self.bytes_of(place) < self.allowance())
+    }
+
+    /// Whether a partition that was refused has so much room again that a fetch is worth it.
+    pub(in crate::connect) fn wants(&self, place: &Place) -> bool {
+        self.bytes <= OPEN_BYTES / 2 || self.bytes_of(place) <= self.allowance() / 2
+    }
+
+    fn bytes_of(&self, place: &Place) -> usize {
+        self.partitions.get(place).map_or(0, |pending| pending.bytes)
+    }
+
+    fn allowance(&self) -> usize {
+        self.reserved_bytes.max(SHARED_BYTES.saturating_sub(self.bytes) / 4)
     }
 
     pub(in crate::connect) fn is_empty(&self) -> bool {
@@ -56,7 +109,7 @@ impl Window {
 
     /// Whether a finished record lies behind an unfinished one, so that a stop would repeat it.
     pub(in crate::connect) fn has_overtaken(&self) -> bool {
-        self.partitions.values().any(|queue| {
+        self.partitions.values().any(|Pending { queue, .. }| {
             let finished = queue.iter().map(|(number, _)| self.finished.contains(number));
             finished.skip_while(|it| *it).any(|it| it)
         })
@@ -69,10 +122,9 @@ impl Window {
             unreachable!("a webhook's source is a topic")
         };
         let number = self.next;
-        self.partitions
-            .entry((topic.clone(), *partition))
-            .or_default()
-            .push_back((number, Offset(*offset)));
+        let pending = self.partitions.entry((topic.clone(), *partition)).or_default();
+        pending.queue.push_back((number, Offset(*offset)));
+        pending.bytes += record.memory();
         let is_first = (record.key.is_none() && !self.orders_keyless) || {
             let queue = self.keys.entry(record.key.clone()).or_default();
             queue.push_back(number);
@@ -81,6 +133,20 @@ impl Window {
         self.ready.extend(is_first.then_some(number));
         (self.next, self.bytes) = (number + 1, self.bytes + record.memory());
         self.records.insert(number, record);
+    }
+
+    /// Counts records that are not sent: tombstones, and those for which jq had no result.
+    pub(in crate::connect) fn skip(&mut self, place: &Place, count: usize) {
+        match self.partitions.get(place).and_then(|pending| pending.queue.back()) {
+            _ if count == 0 => {}
+            Some((last, _)) => *self.skipped_after.entry(*last).or_default() += count as u64,
+            None => self.skipped += count as u64,
+        }
+    }
+
+    /// The skipped records that a commit may pass since the last call.
+    pub(in crate::connect) fn take_skipped(&mut self) -> u64 {
+        std::mem::take(&mut self.skipped)
     }
 
     /// Starts the oldest record that may be sent.
@@ -119,7 +185,7 @@ impl Window {
 
     /// Starts only the records that others have overtaken, so that a commit can pass all that was sent.
     pub(in crate::connect) fn close(&mut self) {
-        for queue in self.partitions.values() {
+        for Pending { queue, .. } in self.partitions.values() {
             let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
             let rest = queue.range(last.map_or(0, |last| last + 1)..).map(|(number, _)| *number);
             // The results of one record share its offset.
@@ -133,21 +199,23 @@ impl Window {
     pub(in crate::connect) fn retire(
         &mut self,
         mut leave: impl FnMut(&Record),
-    ) -> BTreeMap<(Arc<str>, i32), Offset> {
+    ) -> BTreeMap<Place, Offset> {
         let mut unfinished = BTreeMap::new();
-        for (place, queue) in &mut self.partitions {
+        for (place, Pending { queue, bytes }) in &mut self.partitions {
             while let Some(number) =
                 queue.front().and_then(|(number, _)| self.finished.take(number))
             {
                 queue.pop_front();
                 self.started.remove(&number);
+                self.skipped += self.skipped_after.remove(&number).unwrap_or(0);
                 let record = self.records.remove(&number).expect("invariant: it leaves once");
                 self.bytes -= record.memory();
+                *bytes -= record.memory();
                 leave(&record);
             }
             unfinished.extend(queue.front().map(|(_, offset)| (place.clone(), *offset)));
         }
-        self.partitions.retain(|_, queue| !queue.is_empty());
+        self.partitions.retain(|_, pending| !pending.queue.is_empty());
         unfinished
     }
 }
@@ -214,18 +282,22 @@ mod tests {
     }
 
     #[test]
-    fn only_the_partition_of_a_slow_record_fills_the_window() {
-        let mut window = Window::default();
-        window.push(record(1, 0, 1));
-        assert_eq!(window.start(), Some(0));
-        for (number, key, is_full) in [(1, 2, false), (2, 3, true)] {
-            window.push(record(key, number, BYTES_MAX));
-            assert_eq!(window.start(), Some(number));
-            window.finish(number);
-            window.retire(|_| ());
-            assert_eq!(window.is_full(), is_full);
+    fn stuck_partitions_leave_room_for_the_others_within_the_bound() {
+        let mut window = Window::new(false, 100);
+        let place = |partition| (Arc::from("t"), partition);
+        for partition in 0..100 {
+            assert!(window.takes(&place(partition)) && window.wants(&place(partition)));
+            let before = window.bytes;
+            while window.takes(&place(partition)) {
+                let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };
+                window.push(Record::new(None, Some(vec![0; 50_000].into()), origin));
+            }
+            assert!(window.bytes - before >= RESERVED_BYTES / 100);
+            assert!(!window.wants(&place(0)) && !window.is_full());
         }
-        window.finish(0);
-        assert!(window.retire(|_| ()).is_empty() && !window.is_full());
+        while let Some(number) = window.start() {
+            window.finish(number);
+        }
+        assert!(window.retire(|_| ()).is_empty() && window.wants(&place(0)));
     }
 }

@@ -1,0 +1,81 @@
+//! What every route does about bad records: it warns of a run of them, and lets none grow too long.
+
+use super::{Runner, stop_at};
+use crate::connect::bad_runs::source_of;
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::connect::report::shorten;
+use crate::limits::connect as limits;
+use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time between two warnings of runs.
+const WARNING_GAP: Duration = Duration::from_secs(10);
+
+impl Runner {
+    /// Stops before the first record of `output` that may not become a dead letter, and returns
+    /// its error. A run that is too long is left whole, so that a corrected pipeline delivers it.
+    pub(super) fn stop_at_fault(
+        &self,
+        output: &mut Vec<Record>,
+        input: &mut VecDeque<Record>,
+    ) -> Option<Error> {
+        let (index, error) = if self.pipeline.dead_letter.is_none() {
+            let index = output.iter().position(|record| record.fault.is_some())?;
+            (index, output[index].to_error())
+        } else {
+            let max = self.pipeline.bad_run_max?;
+            let index = self.context.report.with_runs(|runs| runs.first_excess(output, max))?;
+            (index, too_many(&output[index], max))
+        };
+        stop_at(index, output, input);
+        Some(error)
+    }
+
+    /// The limit that keeps this record from becoming a dead letter now, if it is bad.
+    pub(super) fn exceeded_limit(&self, record: &Record) -> Option<u64> {
+        let exceeds = |max| self.context.report.with_runs(|runs| runs.would_exceed(record, max));
+        self.pipeline.bad_run_max.filter(|max| exceeds(*max))
+    }
+
+    /// Counts records that the sink has accepted, or that are dead letters, in their order.
+    pub(super) fn count_runs<'a>(&self, records: impl IntoIterator<Item = &'a Record>) {
+        let report = &self.context.report;
+        let longest = report.with_runs(|runs| {
+            let lengths = records.into_iter().map(|record| (runs.add(record), record));
+            lengths.max_by_key(|(length, _)| *length)
+        });
+        let Some((length, last)) = longest.filter(|(length, _)| *length >= limits::BAD_RUN_WARNED)
+        else {
+            return;
+        };
+        let (source, origin) = (source_of(&last.origin), &last.origin);
+        let news =
+            format!("{length} records of {source} in a row became dead letters, up to {origin}");
+        report.set_last_error(&format!("{news}; their header purlin.error has the cause"));
+        if Instant::now() >= self.run_warning_due.get() {
+            self.run_warning_due.set(Instant::now() + WARNING_GAP);
+            let advice = match self.pipeline.bad_run_max {
+                Some(_) => "",
+                None => "; to limit such runs, set max_consecutive in [dead_letter]",
+            };
+            purlin_base::warn!("{news}: {}{advice}", cause_of(last));
+        }
+    }
+}
+
+/// The error of a run that is too long. It is stored, so only the log gets the record's cause.
+pub(super) fn too_many(record: &Record, max: u64) -> Error {
+    let (source, origin) = (source_of(&record.origin), &record.origin);
+    purlin_base::warn!("bad record in {origin}: {}", cause_of(record));
+    Error::Fatal(format!(
+        "more than {max} records of {source} in a row are bad; stopped before {origin}, whose \
+         cause is in the instance's output; correct the pipeline or its sink, or raise \
+         max_consecutive in [dead_letter] to make them dead letters"
+    ))
+}
+
+fn cause_of(record: &Record) -> String {
+    shorten(record.fault.as_deref().unwrap_or_default())
+}
