@@ -31,8 +31,8 @@ use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
 use super::{handover, membership};
-use crate::env::running::RunningInstant;
 use crate::env::pulse;
+use crate::env::running::RunningInstant;
 use crate::env::spawn::{self, AbortOnDrop};
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,

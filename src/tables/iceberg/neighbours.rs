@@ -7,13 +7,15 @@ pub(crate) struct Neighbour {
     pub(crate) pipeline: String,
     /// It has no topics before its first commit, and after `connect delete`.
     pub(crate) position: Position,
+    /// False for a position that a later release has stored.
+    is_readable: bool,
     names: Names,
 }
 
 impl Neighbour {
     /// Whether its offsets are stored, so that it may come back to its rows.
     pub(crate) fn is_active(&self) -> bool {
-        !self.position.topics().is_empty()
+        !self.is_readable || !self.position.topics().is_empty()
     }
 
     pub(crate) fn has_written(&self, url: &str) -> bool {
@@ -26,9 +28,11 @@ pub(super) fn of(view: &View) -> Vec<Neighbour> {
     let neighbour = |(key, value): (&str, &str)| {
         let pipeline = key.strip_prefix(POSITION_PREFIX).filter(|name| *name != access.pipeline)?;
         let json = serde_json::from_str(value).unwrap_or_default();
+        let position = Position::from_json(&json);
         Some(Neighbour {
             pipeline: pipeline.to_owned(),
-            position: Position::from_json(&json).unwrap_or_default(),
+            is_readable: position.is_some(),
+            position: position.unwrap_or_default(),
             names: Names::new(pipeline, &metadata.string("table-uuid"), 0, &access.instance),
         })
     };

@@ -8,7 +8,7 @@ use super::neighbours::{self, Neighbour};
 use super::retention::{AGE_PROPERTY, COUNT_PROPERTY};
 use super::transaction::{SchemaVersion, Transaction};
 use super::upkeep::Upkeep;
-use super::view::{Access, POSITION_PREFIX, View};
+use super::view::{Access, View};
 use super::{Change, LiveFile};
 use super::{properties, schemas};
 use crate::commit::{Names, Outcome, Position, Proposal, drive, stopped};
@@ -89,15 +89,7 @@ impl Table {
 
     /// Whether another pipeline has offsets in this table.
     pub(crate) fn has_other_pipelines(&self) -> bool {
-        let own = self.view.access.property();
-        let properties = self.view.metadata().properties();
-        properties.filter(|(name, _)| name.starts_with(POSITION_PREFIX) && *name != own).any(
-            |(_, text)| {
-                let json = serde_json::from_str(text).ok();
-                let position = json.as_ref().and_then(Position::from_json);
-                position.is_none_or(|position| !position.topics().is_empty())
-            },
-        )
+        self.neighbours().iter().any(Neighbour::is_active)
     }
 
     /// New fields take ids above this one.
