@@ -21,6 +21,7 @@ def test_behind_haproxy_no_abandoned_request_loses_a_record(tmp_path: Path) -> N
     said = torture(tmp_path, "--proxy haproxy --nodes 1 --faults none --time 10")
     for state in RARE_STATES:
         assert re.search(rf"^ *[1-9]\d*  {state}$", said, re.MULTILINE), said
+    assert not re.search("^not checked.*unhandled", said, re.MULTILINE), said
 
 
 @pytest.mark.parametrize("program", ["nginx", pytest.param("haproxy", marks=pytest.mark.full)])

@@ -4,7 +4,7 @@ use super::state::marks;
 use super::{Anomaly, Verdict};
 use crate::torture::history::Op;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of a mark whose text is an [`Event`].
 pub(in crate::torture) const HTTP: &str = "http";
@@ -52,6 +52,8 @@ struct Judge {
     cursors: BTreeMap<(u32, i32), i64>,
     /// The first offset of each partition that the v2 consumer has not received.
     undelivered: Offsets,
+    /// The anomalies that the entries so far could have shown.
+    covered: BTreeSet<Anomaly>,
 }
 
 impl Judge {
@@ -84,6 +86,9 @@ impl Judge {
     fn compare(&mut self, entry: u64, row: &Row, verdict: &mut Verdict) {
         let Row { partition, offset, value } = *row;
         let (other, first) = *self.values.entry((partition, offset)).or_insert((value, entry));
+        if first != entry {
+            self.covered.extend([Anomaly::InconsistentOffsets, Anomaly::Duplicate]);
+        }
         if other != value {
             verdict.found(Anomaly::InconsistentOffsets, &[first, entry], || {
                 format!("{} had the values {other} and {value}", name(partition, offset))
@@ -99,6 +104,7 @@ impl Judge {
     }
 
     fn follow(&mut self, entry: u64, reader: u32, row: &Row, verdict: &mut Verdict) {
+        self.covered.extend([Anomaly::PollSkip, Anomaly::NonmonotonicPoll]);
         let next = self.cursors.insert((reader, row.partition), row.offset + 1).unwrap_or(0);
         if row.offset != next {
             let anomaly =
@@ -112,6 +118,7 @@ impl Judge {
 
     fn check_commits(&mut self, entry: u64, offsets: Offsets, verdict: &mut Verdict) {
         for (partition, committed) in offsets {
+            self.covered.extend((committed > 0).then_some(Anomaly::Unhandled));
             let next = self.undelivered.entry(partition).or_default();
             if committed > *next {
                 let missed = name(partition, std::mem::replace(next, committed));
@@ -127,8 +134,8 @@ fn name(partition: i32, offset: i64) -> String {
     format!("offset {offset} of the growing topic's partition {partition}")
 }
 
-/// Judges the entries, and adds them to the totals.
-pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
+/// Judges the entries, and adds them to the totals. Returns the anomalies that it looked for.
+pub(super) fn check(ops: &[Op], verdict: &mut Verdict) -> BTreeSet<Anomaly> {
     let mut judge = Judge::default();
     for (op, text) in marks(ops, HTTP) {
         verdict.totals.ops += 1;
@@ -137,6 +144,7 @@ pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
             Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
         }
     }
+    judge.covered
 }
 
 #[cfg(test)]

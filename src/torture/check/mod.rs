@@ -230,8 +230,8 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     for fault in ops.iter().filter_map(service::injection) {
         *verdict.injected.entry(fault.name.clone()).or_default() += 1;
     }
-    let covered = [state::check(ops, &mut verdict), share::check(ops, &mut verdict)].concat();
-    http::check(ops, &mut verdict);
+    let mut covered = [state::check(ops, &mut verdict), share::check(ops, &mut verdict)].concat();
+    covered.extend(http::check(ops, &mut verdict));
     let was_all_read = service::check_doubts(ops, &mut verdict);
     verdict.unchecked = scope::unchecked(ops, was_all_read);
     log::check(&records, &mut verdict);
