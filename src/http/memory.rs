@@ -11,6 +11,7 @@
 //!   waits for memory, so one body can always finish.
 //! - Small bodies are charged when they are whole, and never wait for a slow upload.
 //! - Responses get shorter as unsent output nears half of their pool, so slow readers leave room for others.
+//! - A write never asks for memory that unsent output holds, unless that leaves almost none.
 
 use crate::Error;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use purlin_base::env::budget::{Budget, Lease};
 use purlin_base::types::memory::{MemoryBudget, Pool};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long a request waits for memory before it gets 429, unless it has the deadline of a body.
 const WAIT_MAX: Duration = Duration::from_secs(25);
@@ -32,6 +33,9 @@ pub(crate) const SMALL_BYTES: usize = 32 * 1024;
 
 /// A response may always have this much.
 const OUTPUT_BYTES_MIN: usize = 64 * 1024;
+
+/// How often a waiting write looks whether unsent output has taken what it waits for.
+const ROOM_CHECK: Duration = Duration::from_millis(100);
 
 /// A reservation that is larger than its pool takes the whole pool.
 #[derive(Debug)]
@@ -104,7 +108,7 @@ impl Memory {
             arrived: Budget::new(bodies / 8 * 3),
             reserve: Budget::new(bodies / 8 * 3),
             responses: Budget::new(responses),
-            unsent: Budget::new(responses / 2),
+            unsent: Budget::new(responses),
             refused_bodies: AtomicU64::new(0),
             refused_responses: AtomicU64::new(0),
         }
@@ -163,6 +167,31 @@ impl Memory {
         take(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
     }
 
+    /// Pays for the parsed records of a write, from the pool of responses. A large write takes all that
+    /// unsent output leaves. It would otherwise wait for the slowest reader, and every read behind it.
+    pub(crate) async fn for_records(&self, bytes: usize) -> Result<Lease, Error> {
+        if let Some(lease) = self.responses.try_take(bytes) {
+            return Ok(lease);
+        }
+        let wanted = || bytes.min(self.unsent.left().max(self.responses.bytes() / 8));
+        let wait = async {
+            loop {
+                let asked = wanted();
+                let shrunk = async {
+                    while wanted() >= asked {
+                        sleep(ROOM_CHECK).await;
+                    }
+                };
+                tokio::select! {
+                    biased;
+                    lease = self.responses.take(asked) => return lease,
+                    () = shrunk => {}
+                }
+            }
+        };
+        Box::pin(timeout(WAIT_MAX, wait)).await.map_err(|_| self.refuse_response())
+    }
+
     /// Counts a request that has waited too long for the pool of responses.
     pub(crate) fn refuse_response(&self) -> Error {
         refusal(&self.refused_responses)
@@ -175,7 +204,8 @@ impl Memory {
 
     /// The size at which a response should now end, if it can leave records for the next one.
     pub(crate) fn output_bytes_max(&self) -> usize {
-        (self.unsent.left() / 2).max(OUTPUT_BYTES_MIN)
+        let room = (self.unsent.bytes() / 2).saturating_sub(self.unsent.held());
+        (room / 2).max(OUTPUT_BYTES_MIN)
     }
 
     /// Keeps enough of a lease of [`Self::for_response`] for `output`, until that is sent.

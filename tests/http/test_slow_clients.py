@@ -106,6 +106,18 @@ def test_60_readers_at_50_kb_a_second_all_finish(medium: Cluster, name: str, cou
     assert [metric(medium, series) for series in TROUBLE] == [0, 0, 0]
 
 
+def test_a_large_write_does_not_wait_for_a_slow_reader(tmp_path) -> None:
+    with Cluster(tmp_path, settings={"purlin.memory.bytes": 128 * MIB}) as cluster:
+        fill(cluster, "t", 100, 10_000)
+        with closing(connect(cluster.node(1))) as reader:
+            reader.request("GET", "/v1/topics/t/records?offset=earliest")
+            page = reader.getresponse()
+            # These records count as more than the whole pool of responses.
+            assert len(places(post(cluster, "t", "a\n" * 30_000, input="lines"))) == 30_000
+            assert [metric(cluster, series) for series in TROUBLE] == [0, 0, 0]
+            assert len(json.load(page)["records"]) == 100
+
+
 @pytest.mark.parametrize("seconds", [4, pytest.param(30, marks=pytest.mark.full)])
 def test_200_slow_clients_finish_in_a_cgroup_of_256_mib(tmp_path, seconds: int) -> None:
     with MemoryGroup(256 * MIB) as group, Cluster(tmp_path, wrapper=group.wrapper) as cluster, ThreadPoolExecutor(200) as pool:

@@ -66,7 +66,7 @@ impl Records {
         let bytes = bytes.min(WEIGHT_MAX) + count * RECORD_OVERHEAD_BYTES;
         if bytes > UNPAID_BYTES_MAX {
             // From another pool than the body's, so that no two requests wait for each other.
-            self.payment = Payment(Some(Arc::new(memory.for_response(bytes).await?)));
+            self.payment = Payment(Some(Arc::new(memory.for_records(bytes).await?)));
         }
         self.list.reserve_exact(count);
         Ok(())
