@@ -114,6 +114,18 @@ def test_a_response_that_is_not_read_is_not_committed(single: Cluster, name: str
     consumer.call("DELETE", "")
 
 
+def test_a_commit_during_a_slow_response_neither_takes_nor_repeats_its_records(single: Cluster, name: str) -> None:
+    consumer, node = reader(single, name)
+    fill(single, name)
+    with begin(node.http, f"GET {consumer.path}/records?timeout=30000") as slow:
+        response = head(slow)
+        assert consumer.call("POST", "offsets")[0]["offset"] == 0
+        assert len(json.load(response)) == COUNT
+    assert consumer.call("POST", "offsets")[0]["offset"] == COUNT
+    assert consumer.call("GET", "records?timeout=0") == []
+    consumer.call("DELETE", "")
+
+
 @pytest.mark.parametrize("program", ["nginx", "haproxy"])
 def test_complete_responses_count_behind_a_proxy(single: Cluster, name: str, program: str) -> None:
     consumer, _ = reader(single, name)

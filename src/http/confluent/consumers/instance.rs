@@ -362,6 +362,22 @@ impl Instance {
         self.unconfirmed.clear();
     }
 
+    /// Serves a commit as if the poll that began at `starts` were undone, and then restores that poll.
+    pub(super) async fn serve_before_poll(
+        &mut self,
+        caller: &Caller,
+        command: Command,
+        starts: Vec<Place>,
+    ) -> Result<Response, Error> {
+        let ends: Vec<Place> = self.positions.places().cloned().collect();
+        let unconfirmed = std::mem::take(&mut self.unconfirmed);
+        self.undo_poll(starts);
+        let result = self.serve(caller, command).await;
+        ends.into_iter().for_each(|place| self.positions.set(place));
+        self.unconfirmed = unconfirmed;
+        result
+    }
+
     /// Leaves a position that is gone to `auto.offset.reset`. A new topic is the group's to assign.
     fn forget(&mut self, caller: &Caller, lost: &Place) {
         let is_same =

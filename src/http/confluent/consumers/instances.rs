@@ -1,7 +1,7 @@
 //! The instances on this node, and the task of each.
 //!
 //! Invariant: an instance has at most one poll, which waits or whose response is in flight. No other
-//! request moves or commits a position until that response is delivered, or the poll is undone.
+//! request moves a position or commits its records until that response is delivered, or the poll is undone.
 
 use super::instance::Instance;
 use super::records;
@@ -31,7 +31,8 @@ const IDLE_MAX: Duration = Duration::from_secs(300);
 /// Once the coordinator has moved, no request reaches an instance, and its successor needs its partitions.
 const COORDINATOR_CHECK: Duration = Duration::from_secs(3);
 
-/// How long a request waits for the response to the last poll to be delivered. After it, the records come again.
+/// How long a request waits for the response to the last poll to be delivered. After it, a commit
+/// leaves out its records, and any other request makes them come again.
 const DELIVERY_WAIT: Duration = Duration::from_secs(5);
 
 /// Delays the response to a poll that another has ended. Two threads that poll one instance would
@@ -169,13 +170,20 @@ impl Task {
         let mut last = None;
         while let Some(request) = self.next_request().await {
             if self.in_flight.is_some() && !request.command.only_looks() {
-                let arrived = timeout(DELIVERY_WAIT, arrival(&mut self.in_flight)).await;
-                self.settle(arrived == Ok(true));
+                match timeout(DELIVERY_WAIT, arrival(&mut self.in_flight)).await {
+                    // A slow client may commit on a timer, and would get the same records for ever.
+                    Err(_) if matches!(request.command, Command::Commit(_)) => {}
+                    arrived => self.settle(arrived == Ok(true)),
+                }
             }
             let Request { caller, command, reply } = *request;
-            match command {
-                Command::Poll(_) => self.poll(&caller, command, reply).await,
-                Command::Delete => {
+            match (&command, &self.in_flight) {
+                (Command::Poll(_), _) => self.poll(&caller, command, reply).await,
+                (Command::Commit(_), Some(InFlight { starts, .. })) => {
+                    let served = self.instance.serve_before_poll(&caller, command, starts.clone());
+                    _ = reply.send(Outcome::Served(served.boxed().await));
+                }
+                (Command::Delete, _) => {
                     last = Some((reply, self.instance.serve(&caller, command).boxed().await));
                     break;
                 }
