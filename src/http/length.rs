@@ -8,7 +8,7 @@ use axum::http::{StatusCode, Version, header};
 use purlin_net::http::NoLength;
 use std::time::Duration;
 
-/// How long a write waits for a body that its client sends apart from the head.
+/// How long a request waits for a body that its client sends apart from the head.
 const STRAY_WAIT: Duration = Duration::from_millis(200);
 
 fn length_required() -> Error {
@@ -16,12 +16,13 @@ fn length_required() -> Error {
     Error::new(StatusCode::LENGTH_REQUIRED, "length_required", "the body has no length", next)
 }
 
-/// Fails if a body without a length has arrived by now.
-pub(crate) fn refuse_stray_bytes(call: &Call) -> Result<(), Error> {
-    match call.head().extensions.get().is_some_and(NoLength::has_stray_bytes) {
-        true => Err(length_required()),
-        false => Ok(()),
+/// Fails if a body without a length follows the head.
+pub(crate) async fn refuse_stray_bytes(call: &Call) -> Result<(), Error> {
+    let Some(request) = call.head().extensions.get::<NoLength>() else { return Ok(()) };
+    if !request.has_stray_bytes() {
+        Box::pin(tokio::time::sleep(STRAY_WAIT)).await;
     }
+    if request.has_stray_bytes() { Err(length_required()) } else { Ok(()) }
 }
 
 /// For a request whose body is stored: also fails if one without a length may be on its way.
@@ -37,6 +38,5 @@ pub(crate) async fn require(call: &Call) -> Result<(), Error> {
     if describes_body || head.version == Version::HTTP_10 {
         return Err(length_required());
     }
-    Box::pin(tokio::time::sleep(STRAY_WAIT)).await;
-    refuse_stray_bytes(call)
+    refuse_stray_bytes(call).await
 }

@@ -57,7 +57,8 @@ def test_named_headers_are_copied_but_never_credentials(single: Cluster, name: s
     for trace in ("first", "retry"):
         sent = [("Traceparent", trace), ("x-github-event", "push"), ("x-github-event", "ping"), ("x-author", "ann"), ("Idempotency-Key", "k")]
         assert places(send(single, name, sent, copy_header=wanted)) == [(0, 0)]
-    for secret in ("Authorization", "proxy-authorization", "COOKIE", "X-Api-Key", "x-forwarded-access-token", "Cf-Access-Jwt-Assertion"):
+    for secret in ("Authorization", "proxy-authorization", "COOKIE", "X-Api-Key", "x-forwarded-access-token", "Cf-Access-Jwt-Assertion",
+                   "X-Auth-Key", "X-Access-Key", "X-Functions-Key", "Private-Key"):
         assert "credential" in refusal(send(single, name, {}, copy_header=f"traceparent,{secret}"), 400)
     assert "not a header's name" in refusal(send(single, name, {}, copy_header="x-*:"), 400)
     assert headers_of(single, name) == [[("X-GitHub-Event", "ping"), ("X-GitHub-Event", "push"), ("traceparent", "first"), ("x-author", "ann")]]
@@ -86,9 +87,11 @@ def test_a_body_without_a_length_is_refused(single: Cluster, name: str) -> None:
     assert raw(single, f"{start} HTTP/1.0\r\n\r\n21.5") == 411
     assert raw(single, f"{start} HTTP/1.1\r\n\r\n21.5") == 411
     assert raw(single, f"{start} HTTP/1.1\r\n\r\n", "21.5\r\n") == 411
+    assert raw(single, f"{start} HTTP/1.1\r\n\r\n21.5\r\n\r\n") == 411
     assert raw(single, f"{start} HTTP/1.1\r\nContent-Type: text/plain\r\n\r\n") == 411
     consumer = Instance(single.nodes, name)
     assert raw(single, f'POST {consumer.path}/offsets HTTP/1.0\r\n\r\n{{"offsets":[]}}') == 411
+    assert raw(single, f"POST {consumer.path}/offsets HTTP/1.1\r\n\r\n", '{"offsets":[]}') == 411
     assert values(single, name) == {}
     # What `curl -X POST` sends, also through nginx, and the two ways to have a length.
     assert raw(single, f"POST {consumer.path}/offsets HTTP/1.0\r\nContent-Type: application/json\r\n\r\n") == 200
@@ -96,6 +99,13 @@ def test_a_body_without_a_length_is_refused(single: Cluster, name: str) -> None:
     assert raw(single, f"{start} HTTP/1.0\r\nContent-Length: 0\r\nContent-Type: text/plain\r\n\r\n") == 200
     assert raw(single, f"{start} HTTP/1.1\r\nTransfer-Encoding: chunked\r\nContent-Type: x/y\r\n\r\n4\r\n21.5\r\n0\r\n\r\n") == 200
     assert list(values(single, name).values()) == [b"", b"", b"21.5"]
+    # A proxy uses its connection again, here with the line's end that old clients send after a body.
+    with socket.create_connection(tuple(single.node(1).http.split(":")), 90) as link:
+        for request in (f"{start} HTTP/1.1\r\nContent-Length: 4\r\n\r\na\n\nb", f"\r\n{start} HTTP/1.1\r\n\r\n", f"{start} HTTP/1.1\n\n"):
+            link.sendall(request.encode())
+            response = HTTPResponse(link)
+            response.begin()
+            assert response.status == 200 and response.read()
     consumer.call("DELETE", "")
 
 

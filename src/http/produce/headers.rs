@@ -11,16 +11,20 @@ use purlin_base::protocol::records::Header;
 pub(super) const COPY: &str = "copy_header";
 
 /// A header with one of these in its name carries a login, of the client or from a proxy.
-const CREDENTIALS: [&str; 13] = [
+const CREDENTIALS: [&str; 17] = [
+    "accesskey",
     "apikey",
     "assertion",
     "authentication",
+    "authkey",
     "authorization",
     "cookie",
     "credential",
+    "functionskey",
     "jwt",
     "oidc",
     "passw",
+    "privatekey",
     "secret",
     "session",
     "subscriptionkey",

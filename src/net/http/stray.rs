@@ -3,20 +3,42 @@
 //! Such a request has no body, so hyper takes them for the start of the next request, and its
 //! handler would never learn that the client has sent more.
 
+use crate::env::sync::Mutex;
 use axum::extract::Request;
 use axum::http::{Method, header};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-/// The last four bytes that a connection has received.
+/// Where the bytes end that a connection has received since it last sent any.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum End {
+    #[default]
+    InLine,
+    AfterLine,
+    /// After the empty line that ends a head, and any further ones.
+    AfterHead,
+    Beyond,
+}
+
 #[derive(Clone, Default)]
-pub(super) struct Tail(Arc<AtomicU32>);
+pub(super) struct Tail(Arc<Mutex<End>>);
 
 impl Tail {
     pub(super) fn note(&self, received: &[u8]) {
-        let last = &received[received.len().saturating_sub(4)..];
-        let shift = |tail: u32, byte: &u8| (tail << 8) | u32::from(*byte);
-        self.0.store(last.iter().fold(self.0.load(Relaxed), shift), Relaxed);
+        let mut end = self.0.lock();
+        for byte in received {
+            *end = match (*end, byte) {
+                (End::Beyond, _) => return,
+                (End::InLine, b'\n') | (End::AfterLine, b'\r') => End::AfterLine,
+                (End::AfterLine, b'\n') | (End::AfterHead, b'\r' | b'\n') => End::AfterHead,
+                (End::AfterHead, _) => End::Beyond,
+                _ => End::InLine,
+            };
+        }
+    }
+
+    /// What follows a response is the next request.
+    pub(super) fn note_response(&self) {
+        *self.0.lock() = End::default();
     }
 
     pub(super) fn mark(&self, request: &mut Request) {
@@ -35,9 +57,10 @@ impl Tail {
 pub struct NoLength(Tail);
 
 impl NoLength {
-    /// Whether the connection has by now received more than the empty line that ends a head.
+    /// Whether the connection has by now received more than this request's head. Among pipelined
+    /// requests that cannot be told, so it counts as true.
     pub fn has_stray_bytes(&self) -> bool {
-        let Self(Tail(tail)) = self;
-        !matches!(tail.load(Relaxed).to_be_bytes(), [.., b'\n', b'\n'] | [_, b'\n', b'\r', b'\n'])
+        let Self(Tail(end)) = self;
+        *end.lock() != End::AfterHead
     }
 }

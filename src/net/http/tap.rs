@@ -93,6 +93,7 @@ impl AsyncWrite for Tap<'_> {
             return self.poll_eviction(context).map(Err);
         }
         self.stall = None;
+        self.tail.note_response();
         self.activity.note();
         written
     }

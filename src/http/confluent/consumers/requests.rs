@@ -24,7 +24,7 @@ pub(super) type Partition = (Arc<str>, i32);
 
 pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
     // Without its body, `POST offsets` would commit everything.
-    crate::length::refuse_stray_bytes(call)?;
+    crate::length::refuse_stray_bytes(call).await?;
     Some(call.body().await?).filter(|body| body.len() <= BODY_BYTES_MAX).ok_or_else(|| {
         Error::too_large(format!("a consumer's request may have {BODY_BYTES_MAX} bytes"))
     })
