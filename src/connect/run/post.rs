@@ -448,9 +448,13 @@ impl Poster<'_> {
         }
         report.commit_runs();
         let Held { suspended, window, .. } = &mut self.held;
-        for place in suspended.extract_if(.., |place| window.wants(place)) {
-            self.reader.resume(&place);
-        }
+        suspended.retain(|place| {
+            let is_wanted = window.wants(place);
+            if is_wanted {
+                self.reader.resume(place);
+            }
+            !is_wanted
+        });
         let stuck = self.held.stuck();
         let is_failing = stuck.records > 0;
         report.update(|status| (status.sink_failing, status.stuck) = (is_failing, Some(stuck)));
