@@ -44,7 +44,7 @@ impl Fanout {
         let is_template = |text: &str| {
             [TABLE_PLACEHOLDER, TOPIC_PLACEHOLDER].iter().any(|mark| text.contains(mark))
         };
-        let Some((key, template)) = named.filter(|(_, text)| is_template(text)) else {
+        let Some((key, _)) = named.filter(|(_, text)| is_template(text)) else {
             return Ok(None);
         };
         if topics.len() > limits::TOPICS_MAX {
@@ -54,13 +54,19 @@ impl Fanout {
         }
         let (mut branches, mut names) = (BTreeMap::new(), BTreeMap::new());
         for topic in topics {
-            // Catalogs and file systems may ignore case.
-            if let Some(other) = names.insert(expand(template, topic).to_lowercase(), topic) {
-                let cause = format!(
-                    "gives topics {other} and {topic} the same table; write {TOPIC_PLACEHOLDER} for \
-                     a topic's whole name, or use two pipelines"
-                );
-                return Err(settings.invalid(key, cause));
+            // In a shared location, a catalog's upkeep takes the files of other tables for orphans.
+            for (key, text) in PLACES.into_iter().filter_map(|key| Some((key, settings.peek(key)?)))
+            {
+                // Catalogs and file systems may ignore case.
+                if let Some(other) = names.insert((key, expand(text, topic).to_lowercase()), topic)
+                {
+                    let place = if key == "location" { "directory" } else { "table" };
+                    let cause = format!(
+                        "gives topics {other} and {topic} the same {place}; write {TOPIC_PLACEHOLDER} for \
+                         a topic's whole name, or use two pipelines"
+                    );
+                    return Err(settings.invalid(key, cause));
+                }
             }
             let mut own = settings.rewritten(&PLACES, |text| expand(text, topic));
             own.string("type")?;

@@ -431,6 +431,7 @@ def test_a_table_in_a_catalog_returns_to_earlier_columns(shop, lake):
 
 @pytest.mark.parametrize(("source", "sink", "cause"), [
     ('type = "topic"\ntopics = ["a.t", "b.t"]', 'type = "iceberg"\nurl = "file:///lake/{table}"', "topics a.t and b.t the same table"),
+    ('type = "topic"\ntopics = ["a", "b"]', 'type = "iceberg"\ncatalog = "http://127.0.0.1:1"\ntable = "s.{table}"\nlocation = "file:///lake"', "the same directory"),
     ('type = "topic"\ntopic = "t"', 'type = "iceberg"\nurl = "file:///lake/{table}"\ncolums = {}', "did you mean `columns`"),
     ('type = "postgres"\nurl = "postgres://u@127.0.0.1/d"\ntable = "t"\nschemas = true', 'type = "topic"\ntopic = "t"\n[transform]\njq = ".after"', "cannot be used with [transform]"),
 ])
