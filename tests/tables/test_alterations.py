@@ -223,6 +223,37 @@ def test_declared_columns_follow_every_alteration_with_their_own_advice(shop):
         shop.assert_in_lake(table, only=columns)
 
 
+def test_a_pipeline_under_a_new_name_follows_alterations(shop):
+    shop.create(["tenanted", "key_renamed", "retyped"], "schemas = true")
+    for role in ("former", "lake"):
+        shop.add_lake(f'{DECODE}\n[dead_letter]\ntopic = "{shop.name}-bad"', role=role)
+        shop.run(role)
+    shop.source.sql("".join(f"{ALTERATIONS[table][0].format(t=table)};" for table in shop.tables))
+    shop.run("capture")
+    shop.run("lake")
+    shop.assert_in_lake()
+
+
+def test_a_new_key_stops_a_table_that_has_rows_of_another_source(shop):
+    def ids():
+        return [row["id"] for row in shop.readers.sql(f"select id from iceberg_scan('{shop.folder}/both') order by id")]
+
+    shop.create(["east", "west"], "schemas = true")
+    shop.source.sql("UPDATE west SET id = id + 9")
+    shop.run("capture")
+    for table in ("west", "east"):
+        sink = f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/both"\nmode = "upsert"\n{DECODE}\n[dead_letter]\ntopic = "{shop.name}-bad"'
+        shop.add_sink(table, sink, [table])
+        shop.run(table)
+    shop.source.sql(ALTERATIONS["tenanted"][0].format(t="east"))
+    shop.run("capture")
+    assert "the key is now (tenant, id)" in shop.run("east", 1).stderr
+    # The rows of a deleted pipeline stay, and have no tenant.
+    shop.cluster.run("connect", "delete", shop.folder / "west")
+    assert 'altered column "tenant"' in shop.run("east", 1).stderr
+    assert ids() == list(range(1, 19))
+
+
 def test_a_renamed_column_stops_a_table_with_declared_columns(shop):
     shop.create(["stock"])
     shop.add_sink("lake", f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/stock"\nmode = "upsert"\n{KEY}\n{COLUMNS}')

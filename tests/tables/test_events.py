@@ -240,6 +240,24 @@ def test_pipelines_that_share_a_topic_and_a_table_truncate_their_own_files(sink:
     assert keyed.rows() == []
 
 
+def test_a_merge_takes_over_no_row_of_another_pipeline(sink: Sink, postgres: Postgres) -> None:
+    keyed, only = Keyed(sink, postgres, "iceberg"), """[transform]\njq = 'select(.source.table == "{}")'"""
+    keyed.create(id="long")
+    keyed.configure(only.format("a"))
+    other = keyed.neighbour(sink.name, only.format("b"))
+    keyed.send((None, change("c", "a", id=1)), (None, change("c", "b", id=2)))
+    sink.run()
+    other.sink.run()
+    table = sink.table()
+    table.overwrite(table.scan().to_arrow())
+    # Half of the compacted file goes, which asks for its rewrite.
+    keyed.send((None, change("d", "a", id=1)))
+    sink.run()
+    keyed.send((None, change("t", "a")))
+    assert f"those of pipeline {other.sink.name}" in sink.run(status=1)
+    assert keyed.rows() == ["2"]
+
+
 def test_a_truncation_deletes_what_the_pipeline_wrote_under_a_former_name(keyed: Keyed) -> None:
     keyed.create(id="long")
     keyed.send((None, change("c", id=1)))

@@ -18,6 +18,12 @@ impl Neighbour {
         !self.is_readable || !self.position.topics().is_empty()
     }
 
+    /// False for a pipeline of these topics under a former name.
+    pub(super) fn reads_beyond(&self, topics: &[String]) -> bool {
+        let mut own = self.position.topics().into_values().flatten();
+        !self.is_readable || own.any(|topic| !topics.contains(&topic))
+    }
+
     pub(crate) fn has_written(&self, url: &str) -> bool {
         self.names.label(url).is_some()
     }

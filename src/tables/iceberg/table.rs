@@ -87,9 +87,9 @@ impl Table {
         &self.columns.schema
     }
 
-    /// Whether another pipeline has offsets in this table.
-    pub(crate) fn has_other_pipelines(&self) -> bool {
-        self.neighbours().iter().any(Neighbour::is_active)
+    /// Whether another pipeline has offsets in this table for a topic that is not among `topics`.
+    pub(crate) fn has_other_sources(&self, topics: &[String]) -> bool {
+        self.neighbours().iter().any(|other| other.reads_beyond(topics))
     }
 
     /// New fields take ids above this one.

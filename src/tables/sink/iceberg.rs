@@ -105,6 +105,7 @@ impl SinkConnector for Connector {
                 mapper: Mapper::open(&self.options, context).await?,
                 settings: self.clone(),
                 pipeline: context.pipeline.clone(),
+                topics: context.topics.clone(),
                 report: context.report.clone(),
                 table: None,
                 unstored: BTreeMap::new(),
@@ -163,6 +164,7 @@ fn adopt(mapper: &mut Mapper, table: &Table) -> Result<(), Error> {
 struct Writer {
     settings: Connector,
     pipeline: String,
+    topics: Vec<String>,
     report: Arc<Report>,
     mapper: Mapper,
     /// `None` until a record tells the columns of a new table.
@@ -221,7 +223,7 @@ impl Writer {
         }
         let upserts = self.upserts.as_ref();
         let is_obsolete = |record: &Record| upserts.is_some_and(|own| own.is_obsolete(record));
-        let is_shared = self.table.as_ref().is_some_and(Table::has_other_pipelines);
+        let is_shared = self.table.as_ref().is_some_and(|it| it.has_other_sources(&self.topics));
         self.mapper.prepare_for(records, Standing { is_obsolete: &is_obsolete, is_shared }).await?;
         let (Some(table), Some(format)) = (&self.table, self.mapper.format().cloned()) else {
             return Ok(());

@@ -183,7 +183,11 @@ impl Mapper {
             return self.draft_for(&sources, None).await;
         }
         let truncations = self.check_alterations(records).await?;
-        let reload = Reload::latest(records, truncations, standing).filter(|_| !standing.is_shared);
+        let mut reload = Reload::latest(records, truncations, standing);
+        if let Some(Reload { index, .. }) = reload.take_if(|_| standing.is_shared) {
+            self.require_same_key(&self.wanted[&records[index].value_schema])
+                .map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
+        }
         if reload.is_some() {
             self.set_draft(None);
         }
@@ -201,6 +205,24 @@ impl Mapper {
         });
         let reload = reload.as_ref().map(|reload| (reload, &records[reload.index].value_schema));
         self.draft_for(&sources, reload).await
+    }
+
+    /// A table that has other sources keeps its key, under which all later events would be bad.
+    fn require_same_key(&self, wanted: &Wanted) -> Result<(), String> {
+        let follows = self.options.follows_key() && wanted.is_described();
+        let Some(format) = self.format().filter(|_| follows) else { return Ok(()) };
+        let (stored, key) = (format.key_columns(), wanted.key());
+        if stored.len() == key.len()
+            && key.iter().all(|name| stored.iter().any(|field| field.has_name(name)))
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "the source table was altered: the key is now ({}), but the rows of other pipelines have \
+             the key ({}); give this pipeline a table of its own, which gets all rows",
+            key.join(", "),
+            format.schema().key().join(", ")
+        ))
     }
 
     /// Stops where the settings contradict an altered source table. Returns its truncations.

@@ -81,17 +81,17 @@ impl Merger {
     ) -> Vec<Vec<&'a Item>> {
         let (mut groups, mut items, mut candidates) = (BTreeMap::new(), Vec::new(), Vec::new());
         // A truncation may need a file's name to tell whose rows it has.
-        let mut neighbours = table.neighbours();
-        neighbours.retain(Neighbour::is_active);
+        let is_shared = table.neighbours().iter().any(Neighbour::is_active);
         for item in &inventory.data {
             let file = &*item.file;
+            let label = table.names().label(&file.path);
             if !item.is_readable()
-                || neighbours.iter().any(|other| other.has_written(&file.path))
+                || (is_shared && label.is_none())
                 || self.failed.contains_key(&file.path)
             {
                 continue;
             }
-            let group = table.names().label(&file.path).map(|label| {
+            let group = label.map(|label| {
                 *groups.entry((label, file.spec_id, &file.partition)).or_insert(items.len())
             });
             let deleted_rows = upserts.map_or(0, |upserts| upserts.deleted_rows(&file.path));

@@ -177,6 +177,9 @@ impl Upserts {
                 return Ok(Vec::new());
             };
             by_file = Box::pin(sharing.own_rows(&self.index)).await?;
+            if let Some(next) = &change.schema {
+                sharing.require_fit(next, &self.index, &by_file)?;
+            }
         }
         change.removed.clear();
         for row in self.pending.rows.keys().flat_map(|hash| self.index.find(*hash)) {

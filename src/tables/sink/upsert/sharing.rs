@@ -8,7 +8,7 @@ use super::index::{Index, IndexedFile};
 use crate::commit::Position;
 use crate::iceberg::{Neighbour, Table};
 use crate::sink::stored_file::{StoredFile, unreadable};
-use crate::types::{Field, Reserved};
+use crate::types::{Field, Reserved, Schema};
 use purlin_connect::connect::{Advance, Error, Origin, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,6 +67,32 @@ impl<'a> Sharing<'a> {
             by_file.extend((!positions.is_empty()).then_some((number, positions)));
         }
         Ok(by_file)
+    }
+
+    /// Fails if rows outlast the deletion of `own`, and would lose a column or their key under `next`.
+    pub(super) fn require_fit(
+        &self,
+        next: &Schema,
+        index: &Index,
+        own: &BTreeMap<u32, Vec<u64>>,
+    ) -> Result<(), Error> {
+        let stored = self.table.schema();
+        let is_key = |schema: &Schema, id: i32| schema.identifier_field_ids.contains(&id);
+        let altered = stored.fields.iter().chain(&next.fields).find(|field| {
+            next.field(field.id).is_none() || is_key(stored, field.id) != is_key(next, field.id)
+        });
+        let has_rest = index.files().any(|(number, indexed)| {
+            let gone = indexed.deleted.len() + own.get(&number).map_or(0, Vec::len);
+            (gone as u64) < indexed.file.rows
+        });
+        match altered.filter(|_| has_rest) {
+            Some(column) => Err(Error::Fatal(format!(
+                "the source has altered column {:?}, but the table also has rows that this pipeline did \
+                 not write; delete those with another engine, or write to a new table, which gets all rows",
+                column.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     async fn own_rows_in(&self, index: &Index, indexed: &IndexedFile) -> Result<Vec<u64>, Error> {
