@@ -61,6 +61,17 @@ def test_history_stays_unless_the_user_asks(sink: Sink, properties: dict[str, st
         assert len(set(sink.path.glob("metadata/v*.json")) - versions) == 2
 
 
+@pytest.mark.filterwarnings("ignore:Delete operation did not match")
+def test_check_does_not_need_the_files_of_old_snapshots(sink: Sink) -> None:
+    create_foreign(sink, {})
+    for id in range(3):
+        sink.table().overwrite(pa.table({"id": [id]}))
+    shift(sink, -30)
+    sink.table().io.delete(sink.table().snapshots()[0].manifest_list)
+    sink.configure()
+    assert "cannot be counted" in sink.check()
+
+
 def test_an_empty_table_of_another_engine_has_only_the_history_of_pipelines(sink: Sink) -> None:
     create_foreign(sink, {})
     other = Sink(sink.cluster, sink.readers, f"{sink.name}-b", sink.file.parent)

@@ -64,11 +64,11 @@ impl Custody {
 }
 
 /// What `check` says about the snapshots of other engines, if there are any.
-pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Result<Option<String>, Error> {
+pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Option<String> {
     let (custody, before) = (Custody::of(view, setting), view.metadata());
     let foreign = custody.foreign(before).count();
     if foreign == 0 || before.flag("gc.enabled") == Some(false) {
-        return Ok(None);
+        return None;
     }
     let (mut after, now_ms) = (before.clone(), view.access.instance.now_ms());
     loop {
@@ -79,15 +79,13 @@ pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Result<Option
         after.apply(&updates, now_ms);
     }
     let expired = foreign - custody.foreign(&after).count();
-    let mut files = 0;
-    if expired > 0 {
-        let (mut references, location) = (References::default(), view.location());
-        while !references.follow(&view.access.store, before).await? {}
-        let dead = references.release(&after).into_iter().flat_map(|(_, files)| files);
-        files = dead.filter(|url| is_below(url, &location) && !url.ends_with(".avro")).count();
-    }
-    let loss = format!("expire {expired} of them now, and delete {files} data files");
-    Ok(Some(if custody.is_handed_over {
+    // A run works without the files of old snapshots, so `check` does too.
+    let files = match if expired > 0 { dead_files(view, &after).await } else { Ok(0) } {
+        Ok(count) => format!("{count} data files"),
+        Err(error) => format!("data files that cannot be counted ({error})"),
+    };
+    let loss = format!("expire {expired} of them now, and delete {files}");
+    Some(if custody.is_handed_over {
         format!(
             "snapshots of other engines: {foreign}; upkeep will {loss}; to keep them, set `expire_history = false`"
         )
@@ -95,5 +93,13 @@ pub(super) async fn outlook(view: &View, setting: Option<bool>) -> Result<Option
         format!(
             "snapshots of other engines: {foreign}; they stay, and so do all later ones; `expire_history = true` would {loss}"
         )
-    }))
+    })
+}
+
+/// The number of data files that go if the table keeps only the snapshots of `after`.
+async fn dead_files(view: &View, after: &Metadata) -> Result<usize, Error> {
+    let (mut references, location) = (References::default(), view.location());
+    while !references.follow(&view.access.store, view.metadata()).await? {}
+    let dead = references.release(after).into_iter().flat_map(|(_, files)| files);
+    Ok(dead.filter(|url| is_below(url, &location) && !url.ends_with(".avro")).count())
 }

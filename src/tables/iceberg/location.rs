@@ -94,20 +94,16 @@ impl Location {
     }
 
     /// What `check` says about a table that exists.
-    pub(crate) async fn review(
-        &self,
-        table: &Table,
-        policy: &Policy,
-    ) -> Result<Vec<String>, Error> {
+    pub(crate) async fn review(&self, table: &Table, policy: &Policy) -> Vec<String> {
         let mut lines = self.unmet(table, policy);
         let dropped = table.schema().dropped_paths();
         if !dropped.is_empty() {
             lines.push(format!("another engine has dropped the columns {dropped:?}, which the sink does not add again"));
         }
         if policy.maintains {
-            lines.extend(table.outlook(policy.expires_history).await?);
+            lines.extend(table.outlook(policy.expires_history).await);
         }
-        Ok(lines)
+        lines
     }
 
     fn unmet(&self, table: &Table, policy: &Policy) -> Vec<String> {

@@ -118,7 +118,7 @@ impl Table {
         self.upkeep.set_expires_history(setting);
     }
 
-    pub(super) async fn outlook(&self, setting: Option<bool>) -> Result<Option<String>, Error> {
+    pub(super) async fn outlook(&self, setting: Option<bool>) -> Option<String> {
         history::outlook(&self.view, setting).await
     }
 

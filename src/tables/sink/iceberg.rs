@@ -91,7 +91,7 @@ impl SinkConnector for Connector {
             };
             let mut lines = vec![format!("table {} {state}", self.location)];
             if let Some(table) = &table {
-                lines.extend(self.location.review(table, &self.policy).await?);
+                lines.extend(self.location.review(table, &self.policy).await);
             }
             lines.extend(check::columns(&mut mapper, context, |_, _| Ok(())).await?);
             lines.push(check::query(&self.location.query()));
