@@ -55,6 +55,10 @@ def live(sink: Sink) -> list[Path]:
     return [Path(it.file_path.removeprefix("file://")) for it in sink.files()]
 
 
+def beside(sink: Sink) -> Path:
+    return sink.path.with_name(f"_{sink.path.name}.purlin")
+
+
 def outdate(sink: Sink) -> None:
     """Gives `x`, the second leaf, the order that release 0.1.3 wrote. The orders end the footer, with three bytes each."""
     for path in live(sink):
@@ -156,9 +160,21 @@ def test_a_pipeline_rewrites_only_its_own_files_of_a_table(sink: Sink) -> None:
         each.send([{"id": id, "x": 1}])
         each.run()
     outdate(sink)
-    assert "1 file cannot be rewritten" in sink.cluster.run("connect", "rewrite", sink.file, status=1).stderr
+    said = sink.cluster.run("connect", "rewrite", sink.file, status=1).stderr
+    assert "1 file cannot be rewritten" in said and f"pipeline {other.name} wrote" in said
     assert "rewrote 1 of 2 files" in sink.cluster.run("connect", "rewrite", other.file).stdout
     assert sink.ids() == [0, 1]
+
+
+def test_a_damaged_file_keeps_no_other_from_its_rewrite(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(DOUBLES, "parquet")
+    sink.send([{"id": 1, "x": 1}])
+    sink.run()
+    outdate(sink)
+    (sink.path / "cut.parquet").write_text("PAR1")
+    done = sink.cluster.run("connect", "rewrite", sink.file, status=1)
+    assert "rewrote 1 of 2 files" in done.stdout and "cut.parquet" in done.stderr
 
 
 @pytest.mark.parametrize("kind", ["iceberg", "parquet"])
@@ -206,14 +222,38 @@ def test_the_offsets_beside_a_folder_share_its_fate(sink: Sink) -> None:
     sink.run()
     assert sink.ids() == [1, 2], "a deleted folder is filled again"
 
-    beside = sink.path.with_suffix(".purlin")
+    offsets = beside(sink)
     sink.path = sink.path.rename(sink.path.with_name("moved"))
     sink.configure(kind="parquet")
     assert "move that too" in sink.run(status=1)
-    beside.rename(sink.path.with_suffix(".purlin"))
+    offsets.rename(beside(sink))
     sink.send_ids([3])
     sink.run()
     assert sink.ids() == [1, 2, 3]
+
+
+def test_readers_of_the_parent_folder_skip_the_offsets(sink: Sink) -> None:
+    sink.path /= "region=eu"
+    sink.create_topic()
+    sink.configure(kind="parquet")
+    sink.send_ids([1])
+    sink.run()
+    assert parquet.read_table(sink.path.parent)["region"].to_pylist() == ["eu"]
+
+
+def test_a_folder_that_has_lost_its_empty_file_repeats_no_row(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure(kind="parquet")
+    sink.send_ids([1])
+    sink.run()
+    [marker] = (it for it in sink.path.rglob("*") if it.is_file() and not it.stat().st_size)
+    marker.unlink()
+    sink.send_ids([2])
+    assert f"{marker} is missing" in sink.run(status=1)
+    marker.parent.mkdir(parents=True, exist_ok=True)
+    marker.touch()
+    sink.run()
+    assert sink.ids() == [1, 2]
 
 
 def test_a_folder_with_its_offsets_inside_goes_on(sink: Sink) -> None:
@@ -223,10 +263,10 @@ def test_a_folder_with_its_offsets_inside_goes_on(sink: Sink) -> None:
     sink.send_ids([1])
     sink.run()
     shutil.rmtree(sink.path / "_purlin")
-    sink.path.with_suffix(".purlin").rename(sink.path / "_purlin")
+    beside(sink).rename(sink.path / "_purlin")
     sink.send_ids([2])
     assert "WARN" not in sink.run()
-    assert sink.ids() == [1, 2] and not sink.path.with_suffix(".purlin").exists()
+    assert sink.ids() == [1, 2] and not beside(sink).exists()
 
 
 def test_the_offsets_go_inside_if_the_rights_end_at_the_folder(sink: Sink, seaweed) -> None:

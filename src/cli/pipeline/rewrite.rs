@@ -48,8 +48,7 @@ pub(super) async fn run(args: RewriteArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::plain(format!(
-        "{} cannot be rewritten by this pipeline; run the command for the table's other pipelines, and \
-         compact files that have equality deletes with the engine that wrote those",
+        "{} cannot be rewritten by this pipeline; see the warnings above",
         counted(done.left as usize, "file")
     )))
 }

@@ -1,8 +1,8 @@
 //! Where the `parquet` sink keeps its journal and its staged files.
 //!
 //! Polars takes every file below a folder for data, unless it is empty. So a new journal is beside the
-//! folder, in `FOLDER.purlin/PIPELINE`. Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it
-//! also goes if the other place cannot be used.
+//! folder, in `_FOLDER.purlin/PIPELINE`, which other readers of the parent skip for its underscore.
+//! Release 0.1.3 kept it in `FOLDER/_purlin/PIPELINE`, where it also goes if the other place cannot be used.
 //!
 //! Whoever creates `v1.json` inside the folder decides. If that file is empty, it is a *marker*, and the
 //! journal is beside the folder. The marker is created after that journal, and is deleted with the
@@ -22,9 +22,10 @@ pub(super) struct Homes {
 
 impl Homes {
     pub(super) fn new(url: &str, pipeline: &str) -> Self {
+        let place = url.rsplit_once('/').filter(|_| !is_bucket(url));
         Self {
             inside: format!("{url}/_purlin/{pipeline}"),
-            beside: (!is_bucket(url)).then(|| format!("{url}.purlin/{pipeline}")),
+            beside: place.map(|(parent, name)| format!("{parent}/_{name}.purlin/{pipeline}")),
         }
     }
 

@@ -113,7 +113,7 @@ impl Journal {
                     return Ok(journal);
                 }
             }
-            Self::at(store, beside, pipeline, &instance.sibling()).found(&homes).await?;
+            Self::at(store, beside, pipeline, &instance.sibling()).found(url, pipeline).await?;
         }
         Err(Error::Outage(format!("other instances are starting to write to {url}")))
     }
@@ -121,14 +121,25 @@ impl Journal {
     /// Starts this journal afresh, since one without a marker is that of a deleted folder, and creates the marker.
     ///
     /// The base is read before the look for the marker. So the restart fails if another instance has claimed since.
-    async fn found(mut self, homes: &Homes) -> Result<(), Error> {
+    async fn found(mut self, url: &str, pipeline: &str) -> Result<(), Error> {
+        let marker = Homes::new(url, pipeline).marker();
         self.reload().await?;
-        if self.store.exists(&homes.marker()).await? {
+        if self.store.exists(&marker).await? {
             return Ok(());
+        }
+        // Clean-ups and copies drop empty files, which must not repeat every row.
+        let names = Names::new(pipeline, &self.id, 0, &self.instance);
+        let is_own = |file: &str| names.label(file).is_some();
+        if !self.position.topics().is_empty() && !self.store.list(url, &is_own).await?.is_empty() {
+            return Err(Error::Fatal(format!(
+                "{marker} is missing, but {url} has files of this pipeline; create it as an empty file to \
+                 continue after them, or delete {} to write the whole topic again",
+                self.directory()
+            )));
         }
         if matches!(self.attempt(self.instance.restart(&self.position)).await?, Attempt::Committed)
         {
-            self.store.create(&homes.marker(), Bytes::new()).await?;
+            self.store.create(&marker, Bytes::new()).await?;
         }
         Ok(())
     }

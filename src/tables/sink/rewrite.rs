@@ -48,6 +48,7 @@ pub(super) async fn table(
     let items =
         items.filter(|item| item.is_readable() && table.names().label(&item.file.path).is_some());
     let own = Vec::from_iter(items.map(|item| &item.file));
+    explain_rest(&table, &inventory, &outdated);
     if request.is_dry_run {
         done.files = own.len() as u64;
         done.bytes = own.iter().map(|file| file.bytes).sum();
@@ -60,6 +61,23 @@ pub(super) async fn table(
     }
     done.left = table.files().filter(|file| outdated.contains(&file.path)).count() as u64;
     Ok(done)
+}
+
+/// Warns of the outdated files that this pipeline cannot rewrite.
+fn explain_rest(table: &Table, inventory: &Inventory, outdated: &BTreeSet<String>) {
+    for other in table.neighbours() {
+        if outdated.iter().any(|path| other.has_written(path)) {
+            purlin_base::warn!(
+                "pipeline {0} wrote some of the files; run the command on a file with name = \"{0}\" too",
+                other.pipeline
+            );
+        }
+    }
+    if inventory.data.iter().any(|item| !item.is_readable() && outdated.contains(&item.file.path)) {
+        purlin_base::warn!(
+            "some files have deletes that the sink cannot apply; compact them with the engine that wrote those"
+        );
+    }
 }
 
 async fn replace_all(
@@ -150,9 +168,15 @@ pub(super) async fn folder(
             targets: None,
         };
         done.examined += 1;
-        if replace(store, file, request.is_dry_run).await? {
-            done.files += 1;
-            done.bytes += bytes;
+        match replace(store, file, request.is_dry_run).await {
+            Ok(true) => (done.files, done.bytes) = (done.files + 1, done.bytes + bytes),
+            Ok(false) => {}
+            // One damaged file must not keep the others from their repair.
+            Err(Error::Fatal(cause)) => {
+                purlin_base::warn!("{cause}");
+                done.left += 1;
+            }
+            Err(error) => return Err(error),
         }
         (request.progress)(&done);
     }
