@@ -483,3 +483,20 @@ def test_check_passes_over_a_sample_that_a_new_copy_replaces(shop):
     assert "no row is good" in shop.cluster.run("connect", "check", shop.folder / "mirror", status=1).stdout
     shop.alter("ALTER TABLE {t} RENAME price TO cost")
     shop.cluster.run("connect", "check", shop.folder / "mirror")
+
+
+@pytest.mark.parametrize("settings", ["", "schemas = true"])
+def test_rows_in_an_added_partition_wait_for_an_earlier_truncation(shop, settings):
+    shop.create(["stock"], settings)
+    shop.alter("TRUNCATE {t}; INSERT INTO {t} SELECT n, 'a', 1, repeat('n', 999) FROM generate_series(1, 3000) n")
+    shop.alter("TRUNCATE {t}")
+    shop.cluster.run("topic", "alter", shop.topic("stock"), "-p", 4)
+    # As on Kafka.
+    shop.cluster.run("topic", "alter", shop.topic("stock"), "-c", "purlin.former.ends=x", "-c", "purlin.former.partitions=x")
+    shop.alter("INSERT INTO {t} SELECT generate_series(5001, 5040)")
+    shop.add_mirror(DECODE if settings else "")
+    shop.add_lake(DECODE if settings else f"{KEY}\n{COLUMNS}")
+    shop.run("mirror")
+    shop.assert_mirrored()
+    shop.run("lake")
+    shop.assert_in_lake()

@@ -1,12 +1,13 @@
 //! Compares the events of one row by their place in the source's stream.
 
+use super::truncations::unframed;
 use super::{Action, Arrival, Event, Object};
 use crate::connect::record::Record;
 use std::cmp::Ordering;
 
 /// What a record does to its row, and its place if it is an event, or the result of a transformed one.
 pub(in crate::connect) fn sequence_of(record: &Record) -> (Action, Option<Sequence>) {
-    let value = record.value.as_deref().and_then(|value| Object::parse(value).ok());
+    let value = record.value.as_deref().and_then(|value| Object::parse(unframed(value)).ok());
     let event = value.as_ref().and_then(|value| Event::of(value).ok().flatten());
     let plain = if record.value.is_some() { Action::Upsert } else { Action::Delete };
     let action = event.as_ref().map_or(plain, |event| event.action);

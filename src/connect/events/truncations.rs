@@ -173,11 +173,13 @@ fn would_delete(rows: &str) -> String {
 pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
     let value = record.value.as_deref().filter(|_| Name::in_header(record).is_some());
     let value = value.filter(|value| memchr::memmem::find(value, br#""op":"t""#).is_some());
-    // The source may have put a schema's id before the JSON.
-    let value =
-        value.map(|value| if let [0, _, _, _, _, json @ ..] = value { json } else { value });
-    let event = value.and_then(|value| Event::of(&Object::parse(value).ok()?).ok()?);
+    let event = value.and_then(|value| Event::of(&Object::parse(unframed(value)).ok()?).ok()?);
     event.is_some_and(|event| event.action == Action::Truncate)
+}
+
+/// The source may have put a schema's id before the JSON.
+pub(super) fn unframed(value: &[u8]) -> &[u8] {
+    if let [0, _, _, _, _, json @ ..] = value { json } else { value }
 }
 
 /// Copies the place of an event to a header, before a transform replaces the value.

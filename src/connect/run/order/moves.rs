@@ -40,6 +40,14 @@ pub(super) struct Sighting {
     pub(super) deletes: bool,
 }
 
+impl Sighting {
+    /// By their sequences, or else their timestamps.
+    pub(super) fn follows(self, other: Self) -> bool {
+        let by_sequence = self.sequence.zip(other.sequence).and_then(|(a, b)| a.order(b));
+        by_sequence.unwrap_or_else(|| self.timestamp_ms.cmp(&other.timestamp_ms)).is_gt()
+    }
+}
+
 /// A key's records in one partition.
 #[derive(Debug, Clone, Copy)]
 struct Run {

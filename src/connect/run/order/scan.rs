@@ -2,9 +2,13 @@
 //!
 //! Such a key has a record outside its *home*, the partition that a hash of the key gives. So a survey
 //! only hashes keys, and just the keys that it has found displaced are compared.
+//!
+//! A truncation concerns every key. It is in each partition that its writer knew, so only the rows of
+//! partitions that were added later could overtake it.
 
 use super::super::Attempt;
 use super::super::reader::{self, Reader};
+use super::gates::Gates;
 use super::moves::{Identity, Moves, Rules, Runs, Sighting};
 use crate::client::partitioner::{Partitioner, murmur2};
 use crate::client::{Consumer, ConsumerOptions, StartAt};
@@ -13,7 +17,7 @@ use crate::connect::events::{self, Action, TABLE_HEADER, is_truncation_copy};
 use crate::connect::record::{Origin, Record};
 use crate::limits::connect as limits;
 use crate::types::Offset;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +27,9 @@ const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32
 
 /// The size of the filter of displaced keys.
 const FILTER_WORDS: usize = 1 << 17;
+
+/// The tables whose truncations one survey keeps. A source has far fewer.
+const TRUNCATED_MAX: usize = 1 << 14;
 
 /// How soon a scan notices a shutdown, or a change in its group.
 const SLICE: Duration = Duration::from_millis(100);
@@ -57,6 +64,19 @@ pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usi
     home.is_some_and(|home| home.0 as usize != place(record).0) && !is_truncation_copy(record)
 }
 
+fn sighting(record: &Record) -> (Action, Sighting) {
+    let ((partition, offset), (action, sequence)) = (place(record), events::sequence_of(record));
+    let (timestamp_ms, deletes) = (record.timestamp_ms, action == Action::Delete);
+    (action, Sighting { partition, offset, timestamp_ms, sequence, deletes })
+}
+
+/// A table's truncations in a survey.
+struct Truncated {
+    /// The last one in the first partition that has any.
+    last: Sighting,
+    partitions: BTreeSet<usize>,
+}
+
 /// What the hashes of some records tell.
 #[derive(Default)]
 pub(super) struct Survey {
@@ -68,6 +88,8 @@ pub(super) struct Survey {
     suspects: Vec<u64>,
     /// The earliest timestamp of their displaced records.
     pub(super) since_ms: Option<i64>,
+    /// By source table.
+    truncated: BTreeMap<Box<[u8]>, Truncated>,
 }
 
 impl Survey {
@@ -82,7 +104,33 @@ impl Survey {
         !self.suspects.is_empty()
     }
 
+    /// Whether records in these ranges could overtake a truncation.
+    pub(super) fn has_partial_truncation(&self, ranges: &[Range<Offset>]) -> bool {
+        let mut filled = ranges.iter().enumerate().filter(|(_, range)| !range.is_empty());
+        filled.any(|(partition, _)| !self.truncations_outside(partition).is_empty())
+    }
+
+    /// By table, the last truncation, unless this partition has one too.
+    fn truncations_outside(&self, partition: usize) -> BTreeMap<&[u8], Sighting> {
+        let all = self.truncated.iter().filter(|(_, it)| !it.partitions.contains(&partition));
+        all.map(|(table, truncated)| (&**table, truncated.last)).collect()
+    }
+
+    fn add_truncation(&mut self, table: &[u8], copy: Sighting) {
+        if self.truncated.len() < TRUNCATED_MAX || self.truncated.contains_key(table) {
+            let first = || Truncated { last: copy, partitions: BTreeSet::new() };
+            let truncated = self.truncated.entry(table.into()).or_insert_with(first);
+            truncated.partitions.insert(copy.partition);
+            if copy.partition <= truncated.last.partition {
+                truncated.last = copy;
+            }
+        }
+    }
+
     fn add(&mut self, record: &Record, current: Partitioner, count: usize) {
+        if let Some(table) = table(record).filter(|_| is_truncation_copy(record)) {
+            self.add_truncation(table, sighting(record).1);
+        }
         let mut is_suspect = record.key.is_none() && table(record).is_some();
         self.has_keyless |= is_suspect;
         for (partitioner, displaced) in PARTITIONERS.into_iter().zip(&mut self.displaced) {
@@ -157,6 +205,41 @@ impl Scanner<'_, '_> {
         Ok(Some(moves))
     }
 
+    /// Has each table's events wait for an earlier truncation that their partition lacks.
+    pub(super) async fn follow_truncations(
+        &mut self,
+        ranges: &[Range<Offset>],
+        survey: &Survey,
+        gates: &mut Gates,
+    ) -> Result<Option<()>, Error> {
+        for (partition, range) in ranges.iter().enumerate() {
+            let mut awaited = survey.truncations_outside(partition);
+            if awaited.is_empty() || range.is_empty() {
+                continue;
+            }
+            let mut alone = vec![Offset::ZERO..Offset::ZERO; partition];
+            alone.push(range.clone());
+            let mut consumer = self.open(&alone).await?;
+            while !awaited.is_empty() && !consumer.is_finished() {
+                let Some(batch) = self.next(&mut consumer).await? else { break };
+                for record in &batch {
+                    if let Some(table) = table(record)
+                        && let Some(&truncation) = awaited.get(table)
+                        && sighting(record).1.follows(truncation)
+                    {
+                        let passed = truncation.offset.next();
+                        gates.add(partition, place(record).1, truncation.partition, passed);
+                        awaited.remove(table);
+                    }
+                }
+            }
+            if !awaited.is_empty() && !consumer.is_finished() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(()))
+    }
+
     /// Adds the records of one batch that would reach the sink.
     async fn note(
         &mut self,
@@ -171,10 +254,8 @@ impl Scanner<'_, '_> {
             for record in self.attempt.steps.process(&mut batch).await? {
                 let (partition, offset) = place(&record);
                 let Some(key) = keys.remove(&offset) else { continue };
-                let (action, sequence) = events::sequence_of(&record);
+                let (action, sighting) = sighting(&record);
                 if record.fault.is_none() && action != Action::Truncate {
-                    let (timestamp_ms, deletes) = (record.timestamp_ms, action == Action::Delete);
-                    let sighting = Sighting { partition, offset, timestamp_ms, sequence, deletes };
                     runs.add(key, sighting, offset < positions[partition]);
                 }
             }

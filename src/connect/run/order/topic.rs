@@ -278,7 +278,8 @@ impl TopicOrder {
         };
         let (partitioner, fits) = survey.best(self.partitioner);
         self.partitioner = partitioner;
-        Ok(fits && !(survey.has_keyless && self.growths.has_grown()))
+        let may_have_moved = survey.has_keyless && self.growths.has_grown();
+        Ok(fits && !may_have_moved && !survey.has_partial_truncation(&ranges))
     }
 
     /// `None` if this instance has nothing to read, or if a partition cannot be scanned now.
@@ -342,8 +343,12 @@ impl TopicOrder {
                 Some(found) => moves = found,
                 None => return Ok(None),
             }
-            self.settle(scanner.topic, &mut moves, from)?;
         }
+        if scanner.follow_truncations(&up_to_ends(from), &survey, &mut moves.gates).await?.is_none()
+        {
+            return Ok(None);
+        }
+        self.settle(scanner.topic, &mut moves, from)?;
         let (partitioner, fits) = survey.best(self.partitioner);
         if !fits && era.ends.is_none() {
             self.vigilant_until = Instant::now() + VIGILANCE;
