@@ -500,3 +500,19 @@ def test_rows_in_an_added_partition_wait_for_an_earlier_truncation(shop, setting
     shop.assert_mirrored()
     shop.run("lake")
     shop.assert_in_lake()
+
+
+@pytest.mark.parametrize(("setting", "kept"), [("deletes = false", "1,99"), ('truncate_where = "id < 99"', "99"), ("", "99")])
+def test_advice_deletes_only_what_the_truncation_would(shop, setting, kept):
+    shop.create(["stock"])
+    topic = shop.cluster.create_topic(f"{shop.name}.other.stock")
+    shop.cluster.produce(topic, [{"value": '{"id":99}'}])
+    shop.write("other", f'type = "topic"\ntopic = "{topic}"', f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock"')
+    shop.add_mirror(setting)
+    shop.run("other")
+    shop.run("mirror")
+    shop.alter("DELETE FROM {t} WHERE id = 1; ALTER TABLE {t} ALTER price TYPE numeric(10,4)")
+    shop.copy.sql(re.search(r"once you run: (.*;)", shop.run("mirror", 1).stderr)[1])
+    shop.add_mirror(setting or 'truncate_where = "id < 99"')
+    shop.run("mirror")
+    assert shop.copy.sql("SELECT string_agg(id::text, ',' ORDER BY id) FROM stock WHERE id IN (1, 99)").strip() == kept

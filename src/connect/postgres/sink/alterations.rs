@@ -2,7 +2,6 @@
 
 use super::changes::{Cell, Change};
 use crate::connect::columns::Alteration;
-use crate::connect::connector::WriteError;
 use crate::connect::error::Error;
 use crate::connect::events::Object;
 use crate::connect::postgres::catalog::{Table, list, quote};
@@ -29,14 +28,22 @@ struct Repair {
     needs_empty_table: bool,
 }
 
-/// Fails at the first record whose alteration its table lacks. `table_of` gives a record's table.
+/// A record whose alteration its table lacks.
+pub(super) struct Misfit<'a> {
+    pub(super) index: usize,
+    pub(super) table: &'a Table,
+    is_truncation: bool,
+    repair: Repair,
+}
+
+/// Finds the first record whose alteration its table lacks. `table_of` gives a record's table.
 /// With `transforms`, only rows tell which columns arrive.
 pub(super) async fn check<'a>(
     client: &Client,
     records: &[Record],
     table_of: impl Fn(usize) -> Option<&'a Table>,
     transforms: bool,
-) -> Result<(), WriteError> {
+) -> Result<Option<Misfit<'a>>, Error> {
     const QUERY: &str = "
         SELECT attname::text, format_type(atttypid, atttypmod), attgenerated <> '',
             (SELECT conname::text FROM pg_constraint WHERE conrelid = $1 AND contype = 'p')
@@ -54,10 +61,10 @@ pub(super) async fn check<'a>(
         repair.follow_types(&alteration, &targets);
         repair.follow_key(&alteration, &key, rows.first().and_then(|row| row.get(3)));
         if !repair.causes.is_empty() {
-            return Err(WriteError::Stopped(index, repair.into_error(table, row.is_none())));
+            return Ok(Some(Misfit { index, table, is_truncation: row.is_none(), repair }));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 impl Repair {
@@ -135,17 +142,23 @@ impl Repair {
             .push(format!("ADD PRIMARY KEY ({})", list(new.iter().map(|part| quote(part)))));
         self.needs_empty_table = true;
     }
+}
 
-    /// At a truncation, the old rows are about to go anyway.
-    fn into_error(self, table: &Table, is_truncation: bool) -> Error {
+impl Misfit<'_> {
+    /// `truncated` selects the rows that a truncation is about to delete anyway, if there are any.
+    pub(super) fn into_error(self, truncated: Option<&str>) -> Error {
+        let Self { table, is_truncation, repair, .. } = self;
         let sql = table.sql();
-        let delete =
-            (is_truncation && self.needs_empty_table).then(|| format!("DELETE FROM {sql}"));
-        let alter = self.clauses.iter().map(|clause| format!("ALTER TABLE {sql} {clause}"));
+        let delete = truncated.filter(|_| is_truncation && repair.needs_empty_table);
+        let delete = delete.map(|condition| match condition {
+            "true" => format!("DELETE FROM {sql}"),
+            _ => format!("DELETE FROM {sql} WHERE {condition}"),
+        });
+        let alter = repair.clauses.iter().map(|clause| format!("ALTER TABLE {sql} {clause}"));
         Error::Fatal(format!(
             "the source of table {} was altered: {}; its rows follow again once you run: {};",
             table.label(),
-            self.causes.join(", and "),
+            repair.causes.join(", and "),
             Vec::from_iter(delete.into_iter().chain(alter)).join("; ")
         ))
     }

@@ -265,7 +265,16 @@ impl Writer {
         self.decoder.prefer_namesake(records, &mut sources);
         if self.settings.mode == Mode::Upsert {
             let table_of = |index: usize| self.decoder.copy_for(&records[index], &sources);
-            alterations::check(&self.connection, records, table_of, self.transforms).await?;
+            let misfit = alterations::check(&self.connection, records, table_of, self.transforms);
+            if let Some(misfit) = misfit.await? {
+                let truncated = match &self.settings.truncate_where {
+                    _ if !self.settings.deletes => None,
+                    Some(condition) => Some(condition.as_str()),
+                    None if self.state.is_shared(&self.connection, misfit.table).await? => None,
+                    None => Some("true"),
+                };
+                return Err(WriteError::Stopped(misfit.index, misfit.into_error(truncated)));
+            }
         }
         for (index, record) in records.iter().enumerate() {
             match self.decoder.decode(index, record, &mut sources) {

@@ -245,6 +245,16 @@ impl State {
         inserted.or_cannot("write table purlin_truncations").map(drop)
     }
 
+    /// Whether another pipeline has written to the table.
+    pub(super) async fn is_shared(&self, client: &Client, table: &Table) -> Result<bool, Error> {
+        const QUERY: &str = "
+            SELECT FROM (SELECT pipeline, target FROM purlin_sources
+                UNION SELECT pipeline, target FROM purlin_truncations) writer
+            JOIN purlin_offsets USING (pipeline) WHERE pipeline <> $1 AND target = $2 LIMIT 1";
+        let other = client.query_opt(QUERY, &[&self.pipeline, &table.sql()]).await;
+        Ok(other.or_cannot("read table purlin_truncations")?.is_some())
+    }
+
     /// Fails if a truncation of the whole table would delete the rows of another pipeline. One that
     /// copies the same records and has not reached it, such as this one under a former name, has
     /// only rows that must go.
