@@ -110,6 +110,11 @@ pub(crate) trait Source: Send {
     /// whenever it has caught up, and may wait for data in the call after that. The future is dropped
     /// only together with the source.
     fn read(&mut self) -> Reply<'_, Batch>;
+
+    /// The tables that get their topics at once, since one sink may wait for all of those.
+    fn described_tables(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Records and the positions after them. Both are committed in one transaction.
@@ -283,6 +288,11 @@ pub trait Sink: Send {
         records: &'a [Record],
         advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>>;
+
+    /// Whether its next commit passes this record, although the write was cut short before it.
+    fn has_passed(&self, _record: &Record) -> bool {
+        false
+    }
 
     /// Whether to commit now, without waiting for `commit_interval`. A sink that always says so
     /// gets one write for each commit.

@@ -9,7 +9,7 @@ use super::connector::{
 use super::error::Error;
 use super::events::Dialect;
 use super::pipeline::TABLE_PLACEHOLDER;
-use super::record::Record;
+use super::record::{Origin, Record};
 use super::registry::Parse;
 use super::report::Report;
 use super::settings::Settings;
@@ -329,6 +329,13 @@ impl Sink for Outlets {
             self.bytes += records.iter().map(Record::bytes).sum::<usize>();
             Ok(())
         })
+    }
+
+    fn has_passed(&self, record: &Record) -> bool {
+        let Origin::Topic { topic, partition, offset } = &record.origin else { return false };
+        let mut advances = self.outlets[self.place(topic)].advances.iter();
+        // A partition's own advance precedes those of its ancestors.
+        advances.find(|it| it.partition.index == *partition).is_some_and(|it| *offset < it.to.0)
     }
 
     fn wants_commit(&self) -> bool {

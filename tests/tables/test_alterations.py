@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import shutil
 from pathlib import Path
@@ -485,6 +486,16 @@ def test_check_passes_over_a_sample_that_a_new_copy_replaces(shop):
     shop.cluster.run("connect", "check", shop.folder / "mirror")
 
 
+def test_an_empty_table_holds_up_no_other(shop):
+    shop.create(["stock", "empty"], "schemas = true", "CREATE TABLE {t} (id int PRIMARY KEY);")
+    shop.add_lake()
+    for table in shop.tables:
+        shop.source.sql(f"INSERT INTO {table} VALUES (1)")
+        shop.run("capture")
+        shop.run("lake")
+        shop.assert_in_lake(table)
+
+
 @pytest.mark.parametrize("settings", ["", "schemas = true"])
 def test_rows_in_an_added_partition_wait_for_an_earlier_truncation(shop, settings):
     shop.create(["stock"], settings)
@@ -516,3 +527,17 @@ def test_advice_deletes_only_what_the_truncation_would(shop, setting, kept):
     shop.add_mirror(setting or 'truncate_where = "id < 99"')
     shop.run("mirror")
     assert shop.copy.sql("SELECT string_agg(id::text, ',' ORDER BY id) FROM stock WHERE id IN (1, 99)").strip() == kept
+
+
+def test_a_table_that_stops_the_pipeline_loses_no_dead_letter_of_another(shop):
+    shop.tables = ["a", "b"]
+    first, second = (shop.cluster.create_topic(shop.topic(table)) for table in shop.tables)
+    # The bad record of the first topic needs a later fetch, so it follows the run in the second.
+    shop.cluster.produce(first, ({"key": os.urandom(200_000).hex(), "value": json.dumps({"id": id})} for id in [*range(8), "bad"]))
+    shop.cluster.produce(second, [{"value": '{"id":"bad"}'}] * 3)
+    sink = f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/tables/{{table}}"\ncolumns = {{ id = "long" }}\n[dead_letter]\ntopic = "{shop.name}-bad"\n'
+    for limit, status in ((2, 1), (9, 0)):
+        shop.add_sink("lake", f"{sink}max_consecutive = {limit}")
+        (shop.folder / "lake").write_text((shop.folder / "lake").read_text().replace("100ms", "60s"))
+        shop.run("lake", status)
+    assert len(shop.cluster.consume(f"{shop.name}-bad")) == 4

@@ -454,6 +454,9 @@ impl Export<'_> {
             stop = self.attempt.runner.stop_at_fault(&mut output, input).or(stop);
             let advances = self.advances(positions, input);
             if advances[..] == *self.pending.as_ref().map_or(&[][..], |pending| &pending.advances) {
+                if stop.is_some() && self.pending.is_some() {
+                    self.send_dead_letters(Vec::new(), input).await?;
+                }
                 return stop.map_or(Ok(()), Err);
             }
             match write_good(&mut *self.sink, &output, &advances).await {
@@ -477,12 +480,10 @@ impl Export<'_> {
             }
         };
         // Only now is it known that no run of bad records is too long.
-        if let Some(dead_letters) = &mut self.dead_letters {
+        if self.dead_letters.is_some() {
             self.attempt.runner.count_runs(&output);
             let bad: Vec<Record> = output.extract_if(.., |one| one.fault.is_some()).collect();
-            work.counts.dead_letters += bad.len() as u64;
-            // The sink holds this write, so it must not commit without the dead letters.
-            dead_letters.send(bad, &self.reader).await.inspect_err(|_| self.pending = None)?;
+            work.counts.dead_letters += self.send_dead_letters(bad, input).await?;
         }
         for Advance { partition, to, .. } in &advances {
             if let Some(claim) = self.claim_of(partition) {
@@ -498,6 +499,21 @@ impl Export<'_> {
             self.report.update(|status| status.uncommitted = work.counts.written);
         }
         stop.map_or(Ok(()), Err)
+    }
+
+    /// Sends `bad`, and those bad records of `unwritten` that the sink has passed. Returns their number.
+    async fn send_dead_letters(
+        &mut self,
+        mut bad: Vec<Record>,
+        unwritten: &VecDeque<Record>,
+    ) -> Result<u64, Error> {
+        let Some(dead_letters) = &mut self.dead_letters else { return Ok(0) };
+        let is_passed = |one: &&Record| one.fault.is_some() && self.sink.has_passed(one);
+        bad.extend(unwritten.iter().filter(is_passed).cloned());
+        let count = bad.len() as u64;
+        // The sink holds this write, so it must not commit without the dead letters.
+        dead_letters.send(bad, &self.reader).await.inspect_err(|_| self.pending = None)?;
+        Ok(count)
     }
 
     /// Commits the pending writes, if there are any.

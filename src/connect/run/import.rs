@@ -78,7 +78,7 @@ pub(super) async fn run(
 async fn run_as_owner(
     attempt: Attempt<'_>,
     connector: &dyn SourceConnector,
-    targets: Targets<'_>,
+    mut targets: Targets<'_>,
     writer: &mut Writer,
     ownership: &mut Ownership,
 ) -> Result<(), Error> {
@@ -92,6 +92,9 @@ async fn run_as_owner(
     let (committed, positions) = watch::channel(stored.positions);
     let context = Context { registry: Some(attempt.steps.registry()), ..context.clone() };
     let source = connector.open(&context, positions).await?;
+    for table in source.described_tables() {
+        targets.prepare(cluster, &table).await?;
+    }
     let (sender, batches) = mpsc::channel(limits::READ_AHEAD_BATCHES);
     let _reader = Task::start("connect-source", read_ahead(source, sender));
     let (token, changes) = (ownership.token.as_str(), PositionChanges::new());

@@ -261,6 +261,18 @@ impl<'a> Targets<'a> {
         Ok(Self { sink, fixed, by_table: HashMap::new(), counted_at: Instant::now() })
     }
 
+    /// Opens a table's topic before its first record.
+    pub(super) async fn prepare(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        table: &str,
+    ) -> Result<(), Error> {
+        if self.fixed.is_none() {
+            self.add_table(cluster, table).await?;
+        }
+        Ok(())
+    }
+
     /// Takes up added partitions. Keyed sinks expect that of a producer soon after the addition.
     async fn recount(&mut self, cluster: &Cluster) {
         let names = self.fixed.iter().chain(self.by_table.values()).map(|topic| &*topic.name);

@@ -373,6 +373,10 @@ impl Source for Reader {
     fn read(&mut self) -> Reply<'_, Batch> {
         Box::pin(self.next_batch())
     }
+
+    fn described_tables(&self) -> Vec<String> {
+        self.scope.tables.iter().filter(|_| self.settings.schemas).map(Table::label).collect()
+    }
 }
 
 impl Reader {
