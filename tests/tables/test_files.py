@@ -106,10 +106,15 @@ def test_the_codec_of_the_table_is_obeyed(sink: Sink, older: OlderReaders, asked
     assert len(sink.readers.all(sink.path, columns=["id"])) == 6
 
 
-def test_properties_that_are_not_obeyed_are_reported(sink: Sink) -> None:
+def test_a_codec_that_is_not_written_is_reported_and_stops_nothing(sink: Sink) -> None:
     sink.create_topic()
     sink.configure(ID + 'properties = { "write.parquet.compression-codec" = "brotli" }')
-    assert "must be zstd, snappy" in sink.check(status=2)
+    sink.send_ids([1])
+    assert "must be zstd, snappy" in sink.run() and sink.ids() == [1]
+
+
+def test_properties_that_are_not_obeyed_are_reported(sink: Sink) -> None:
+    sink.create_topic()
     sink.configure()
     assert "WARN" not in sink.run()
     sink.configure(ID + 'properties = { "write.parquet.compression-codec" = "snappy" }')

@@ -33,6 +33,5 @@ pub(crate) use change::Change;
 pub(crate) use location::{Location, Policy};
 pub(crate) use manifest::LiveFile;
 pub(crate) use neighbours::Neighbour;
-pub(crate) use properties::codec;
 pub(crate) use retention::{COUNT_AUTO, COUNT_PROPERTY};
 pub(crate) use table::Table;

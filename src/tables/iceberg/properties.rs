@@ -57,7 +57,7 @@ pub(super) fn has_default_history(metadata: &Metadata) -> bool {
 }
 
 /// The codec that properties ask for. An error has the property, and continues a sentence that starts with it.
-pub(crate) fn codec<'a>(
+pub(super) fn codec<'a>(
     property: &dyn Fn(&str) -> Option<&'a str>,
 ) -> Result<Codec, (&'static str, &'static str)> {
     let named = property(CODEC_PROPERTY).map_or(Ok(Codec::default()), Codec::named);

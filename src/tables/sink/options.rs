@@ -1,6 +1,6 @@
 //! The settings that decide a table's columns, partitions and keys.
 
-use crate::iceberg::{COUNT_AUTO, COUNT_PROPERTY, codec};
+use crate::iceberg::{COUNT_AUTO, COUNT_PROPERTY};
 use crate::types::{Field, PartitionBy, Reserved, Schema, Transform, Wanted};
 use purlin_connect::connect::events::Dialect;
 use purlin_connect::connect::{Error, Settings};
@@ -145,8 +145,5 @@ pub(super) fn parse_properties(
         };
         return Err(settings.invalid("properties", format!("has {name:?}, which {rule}")));
     }
-    codec(&|key| properties.get(key).map(String::as_str)).map_err(|(name, rule)| {
-        settings.invalid("properties", format!("has {name:?}, which {rule}"))
-    })?;
     Ok(properties)
 }
