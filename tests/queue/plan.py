@@ -113,8 +113,8 @@ class Plan:
             # Kubernetes takes both cores, and starved pods would lose their controller.
             step("box", needs=("build", "box-tools"), after=("test",), root=True, alone=True, limit=1200),
             script("console", needs=("build", "console-tools"), load=BUSY_LOAD, group="busy"),
-            script("http", needs=("build", "http-tools")),
-            script("tables", needs=("build", "tables-tools")),
+            script("http", needs=("build", "http-tools"), limit=1800),
+            script("tables", needs=("build", "tables-tools"), limit=2700),
             step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
             step("peers", needs=("build", "clients-tools"), after=("test", "downloads"), load=BUSY_LOAD, group="busy", limit=1200),

@@ -147,7 +147,8 @@ class Shop:
     def assert_in_lake(self, *tables: str, reader: str = "duckdb", only=None) -> None:
         """With `only`, just these columns are declared."""
         for table in tables or self.tables:
-            path, rows = self.folder / "tables" / table, self.rows(self.source, table)
+            # One version for all readers, since a running pipeline may change the columns meanwhile.
+            path, rows = self.readers.load(self.folder / "tables" / table).metadata_location, self.rows(self.source, table)
             columns = [name for name in self.readers.load(path).schema().column_names if not name.startswith("_") and "." not in name]
             assert not rows or (sorted(columns) == sorted(only or rows[0]) and set(columns) <= set(rows[0])), table
             assert getattr(self.readers, reader)(path, columns=columns) == self.readers.normal(path, rows, columns), table
