@@ -3,7 +3,7 @@
 //! The WAL has no record of the values that `ALTER TABLE` changes, so the source copies an altered
 //! table again, after a truncation. A sink needs no history to follow that:
 //!
-//! - Events between the alteration and the copy have [`SUPERSEDED_HEADER`], and are left out.
+//! - Events between the alteration and the copy have `SUPERSEDED_HEADER`, and are left out.
 //! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
 //! - A registered schema holds the [`Description`] of the table that its events come from.
 
