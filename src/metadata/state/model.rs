@@ -414,6 +414,7 @@ impl State {
 
     /// `purlin.http.confluent.bytes.enable`, whose default depends on the cluster's age.
     #[must_use]
+    #[doc(hidden)]
     pub fn has_confluent_bytes(&self) -> bool {
         let cluster = crate::settings::Only(self.configs(&ConfigResource::BrokerDefault));
         let given = crate::settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.get(&cluster);
