@@ -72,7 +72,8 @@ fn what_was_acknowledged_survives_kill_nine_once_and_in_order() {
     let sent = load.stop();
     println!("{kills} kills, {:.1} s", started.elapsed().as_secs_f64());
     assert!(errors.is_empty(), "librdkafka gave up on records: {errors:?}");
-    assert!(sent.iter().all(|sent| sent.is_acknowledged()), "each record has one place");
+    let open = sent.iter().find(|sent| !sent.is_acknowledged());
+    assert!(open.is_none(), "of {} records, one has no place: {open:?}", sent.len());
     let end = read_all(broker.bootstrap(), TOPIC, PARTITIONS);
     History { sent, end, ..History::default() }.assert_faultless("kill -9");
 }

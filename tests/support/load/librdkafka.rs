@@ -1,7 +1,7 @@
 //! librdkafka as the client of a load.
 
 use super::{Client, Plan, READ_STALL_LIMIT, Shared, Watch, note, send_by_plan, value_of, whole};
-use crate::history::{Id, Outcome, Reading};
+use crate::history::{Id, Reading};
 use crate::wait::Wait;
 use rdkafka::admin::AdminClient;
 use rdkafka::client::{ClientContext, DefaultClientContext};
@@ -101,7 +101,8 @@ fn hand_over(
                 std::thread::sleep(Duration::from_millis(2));
             }
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
-                whole(&shared.sent)[place].outcome = Outcome::Failed;
+                // The load has ended before this record, its last, was sent.
+                whole(&shared.sent).truncate(place);
                 return;
             }
             Err((error, _)) => panic!("librdkafka refuses record {id}: {error}"),
