@@ -2,11 +2,14 @@
 
 use crate::connect::error::Error;
 use crate::security::tls::{self, Anchor, TrustStore};
+use aws_lc_rs::digest;
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::sync::Arc;
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::tls::ChannelBinding;
+use tokio_rustls::TlsConnector;
+use x509_parser::oid_registry as oids;
 
 /// The value of `sslmode`, from the weakest to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +45,7 @@ pub(super) fn connector(
     mode: Mode,
     root_file: Option<&str>,
     is_direct: bool,
-) -> Result<MakeRustlsConnect, Error> {
+) -> Result<TlsConnector, Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let anchor =
         if mode >= Mode::VerifyCa { Anchor::Trusted(roots(root_file)?) } else { Anchor::Any };
@@ -55,7 +58,24 @@ pub(super) fn connector(
     if is_direct {
         config.alpn_protocols = vec![b"postgresql".to_vec()];
     }
-    Ok(MakeRustlsConnect::new(config))
+    Ok(Arc::new(config).into())
+}
+
+/// Ties the login to the server's certificate: RFC 5929's `tls-server-end-point`.
+pub(super) fn channel_binding(certificate: &[u8]) -> Option<ChannelBinding> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    // The hash of the certificate's signature, but SHA-256 for a weaker one.
+    let hashes = [
+        (oids::OID_PKCS1_SHA1WITHRSA, &digest::SHA256),
+        (oids::OID_PKCS1_SHA256WITHRSA, &digest::SHA256),
+        (oids::OID_SIG_ECDSA_WITH_SHA256, &digest::SHA256),
+        (oids::OID_PKCS1_SHA384WITHRSA, &digest::SHA384),
+        (oids::OID_SIG_ECDSA_WITH_SHA384, &digest::SHA384),
+        (oids::OID_PKCS1_SHA512WITHRSA, &digest::SHA512),
+        (oids::OID_SIG_ECDSA_WITH_SHA512, &digest::SHA512),
+    ];
+    let (_, hash) = hashes.iter().find(|(oid, _)| *oid == parsed.signature_algorithm.algorithm)?;
+    Some(ChannelBinding::tls_server_end_point(digest::digest(hash, certificate).as_ref().to_vec()))
 }
 
 fn roots(file: Option<&str>) -> Result<TrustStore, Error> {

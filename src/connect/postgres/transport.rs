@@ -8,6 +8,7 @@ use crate::connect::error::Error;
 use crate::env::sync::Mutex;
 use crate::limits::postgres as limits;
 use bytes::{Buf as _, Bytes};
+use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -18,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use tokio::net::TcpStream;
 use tokio_postgres::Config;
 use tokio_postgres::config::{SslMode, SslNegotiation};
-use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
+use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
 /// The message that asks a server for TLS: its length, and a magic number.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
@@ -84,12 +85,14 @@ impl Transport {
         }
         let mut config = config.clone();
         let (io, binding) = if has_tls {
-            let mut connector =
+            let connector =
                 tls::connector(endpoint.mode, endpoint.root_file.as_deref(), is_direct)?;
-            let Ok(handshake) =
-                MakeTlsConnect::<TcpStream>::make_tls_connect(&mut connector, &endpoint.host);
-            let stream = handshake.connect(socket).await.map_err(failed)?;
-            let binding = stream.channel_binding();
+            let name = ServerName::try_from(endpoint.host.clone())
+                .map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidInput, error)))?;
+            let stream = Box::pin(connector.connect(name, socket)).await.map_err(failed)?;
+            let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            let binding = certificate.and_then(|der| tls::channel_binding(der));
+            let binding = binding.unwrap_or_else(ChannelBinding::none);
             // "Direct" makes the login call `Established` without asking the server again.
             config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
             (Box::new(stream) as Box<dyn Io>, Some(binding))

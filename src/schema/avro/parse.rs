@@ -1,7 +1,4 @@
 //! Reads Avro schemas into a table of types.
-//!
-//! `apache-avro` checks each named definition alone, without the types nested in it. That gives
-//! its errors a line, and keeps its copying of nested types from multiplying.
 
 use super::encode::{Encoder, Notation};
 use super::logical;
@@ -11,9 +8,8 @@ use super::model::{
 use crate::limits::schema::MESSAGES_MAX;
 use crate::limits::schema::NAME_BYTES_MAX;
 use crate::schema::document::{self, Node, Value};
-use crate::schema::error::{Error, cause, quoted};
+use crate::schema::error::{Error, quoted};
 use crate::schema::text::position;
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Collects the types of a schema's references, and then its own.
@@ -148,14 +144,8 @@ impl Parser {
         Ok(self.push(Type::Union(branches)))
     }
 
-    /// Reserves the name of `node` for the next type. `shallow` is the definition without its name
-    /// and without nested types.
-    fn define(
-        &mut self,
-        node: &Node,
-        enclosing: &str,
-        mut shallow: serde_json::Value,
-    ) -> Result<Name, Fault> {
+    /// Reserves the name of `node` for the next type.
+    fn define(&mut self, node: &Node, enclosing: &str) -> Result<Name, Fault> {
         text(node, "name", "a record, enum or fixed")?;
         let (namespace, short) = defined_name(node, enclosing);
         let full = full_name((namespace, short));
@@ -165,13 +155,9 @@ impl Parser {
         if PRIMITIVES.contains(&full.as_str()) {
             return Err((node.at, format!("{} is the name of a primitive type", quoted(&full))));
         }
-        if self.strict {
-            if apache_avro::schema::Name::new(full.as_str()).is_err() {
-                let at = node.get("name").unwrap_or(node).at;
-                return Err((at, format!("invalid name {}; {NAME_RULE}", quoted(&full))));
-            }
-            shallow["name"] = full.as_str().into();
-            apache_avro::Schema::parse(shallow).map_err(|error| (node.at, cause(&error)))?;
+        if self.strict && !is_full_name(&full) {
+            let at = node.get("name").unwrap_or(node).at;
+            return Err((at, format!("invalid name {}; {NAME_RULE}", quoted(&full))));
         }
         // Two references may each hold a copy of a type that they share.
         if self.names.insert(full.clone(), self.avro.types.len()) >= Some(self.first) {
@@ -187,17 +173,19 @@ impl Parser {
         let list = member(node, "fields", "a record")?;
         let nodes = list.as_array().ok_or((list.at, "\"fields\" must be an array".to_owned()))?;
         let mut index = BTreeMap::new();
-        let mut shallow = Vec::new();
         for field in nodes {
             let name = text(field, "name", "a field")?;
             if index.insert(name.to_owned(), index.len()).is_some() {
                 return Err((field.at, format!("the record has two fields {}", quoted(name))));
             }
-            shallow.push(json!({"name": name, "type": "null"}));
+            if self.strict && !is_name(name) {
+                return Err((
+                    field.at,
+                    format!("invalid field name {}; {NAME_RULE}", quoted(name)),
+                ));
+            }
         }
-        let name = self
-            .define(node, enclosing, json!({"type": "record", "fields": shallow}))
-            .map_err(|fault| invalid_field(nodes).filter(|_| self.strict).unwrap_or(fault))?;
+        let name = self.define(node, enclosing)?;
         let id = self.push(Type::Record { name, fields: Vec::new(), index });
         let namespace = defined_name(node, enclosing).0;
         let mut parsed = Vec::new();
@@ -236,12 +224,14 @@ impl Parser {
         let symbols = strings(node, "symbols")?;
         let index: BTreeMap<String, usize> = symbols.iter().cloned().zip(0..).collect();
         let default = node.get("default").and_then(Node::as_str);
-        let mut shallow = json!({"type": "enum", "symbols": symbols});
-        if let Some(default) = default {
-            shallow["default"] = default.into();
-        }
-        let name = self.define(node, enclosing, shallow)?;
+        let name = self.define(node, enclosing)?;
         let has_default = default.is_some_and(|symbol| index.contains_key(symbol));
+        if self.strict {
+            check_symbols(&symbols, &index).map_err(|cause| (node.at, cause))?;
+            if let Some(default) = default.filter(|_| !has_default) {
+                return Err((node.at, format!("the default {} is not a symbol", quoted(default))));
+            }
+        }
         Ok(self.push(Type::Enum { name, symbols, index, has_default }))
     }
 
@@ -252,7 +242,7 @@ impl Parser {
             .filter(|size| (0..=i32::MAX.into()).contains(size))
             .ok_or_else(|| (size.at, format!("{} is not a size in bytes", size.describe())))?
             as usize;
-        let name = self.define(node, enclosing, json!({"type": "fixed", "size": size}))?;
+        let name = self.define(node, enclosing)?;
         Ok(self.push(Type::Fixed { name, size, meaning: logical::binary(node, Some(size)) }))
     }
 
@@ -277,13 +267,27 @@ fn is_keyword(name: &str) -> bool {
     PRIMITIVES.contains(&name) || ["array", "map", "enum", "record", "fixed"].contains(&name)
 }
 
-/// The first field whose name is invalid, for the line of a message.
-fn invalid_field(fields: &[Node]) -> Option<Fault> {
-    fields.iter().find_map(|field| {
-        let name = field.get("name")?.as_str()?;
-        (name.contains('.') || apache_avro::schema::Name::new(name).is_err())
-            .then(|| (field.at, format!("invalid field name {}; {NAME_RULE}", quoted(name))))
-    })
+fn is_name(name: &str) -> bool {
+    name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+/// A leading dot stands for the empty namespace.
+fn is_full_name(name: &str) -> bool {
+    name.split('.').all(is_name) || name.strip_prefix('.').is_some_and(is_name)
+}
+
+/// `index` has the last place of each symbol.
+fn check_symbols(symbols: &[String], index: &BTreeMap<String, usize>) -> Result<(), String> {
+    for (place, symbol) in symbols.iter().enumerate() {
+        if !is_name(symbol) {
+            return Err(format!("invalid symbol {}; {NAME_RULE}", quoted(symbol)));
+        }
+        if index.get(symbol) != Some(&place) {
+            return Err(format!("the enum has {} twice", quoted(symbol)));
+        }
+    }
+    Ok(())
 }
 
 fn member<'a>(node: &'a Node, key: &str, owner: &str) -> Result<&'a Node, Fault> {
