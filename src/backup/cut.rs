@@ -6,6 +6,7 @@
 use super::format::{Partition, Snapshot, Topic};
 use super::identity::saved_id;
 use super::inventory::{INVENTORY, Kind};
+use super::key_bytes::KeyBytes;
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter};
 use crate::client::bulk::{Bound, Configs, Described, Offsets, Resource, offset_of};
@@ -125,7 +126,10 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
     let (mut snapshot, mut listed) = (Snapshot { taken_ms, ..Default::default() }, Vec::new());
     for kind in INVENTORY {
         match kind {
-            Kind::Settings => snapshot.configs = session.resource_configs().await?,
+            Kind::Settings => {
+                snapshot.configs = session.resource_configs().await?;
+                snapshot.key_bytes = KeyBytes::in_force(session).await?;
+            }
             Kind::Groups => {
                 listed = session.list_groups().await?;
                 snapshot.groups = session.read_groups(&listed).await?;

@@ -4,6 +4,7 @@
 
 use super::Error;
 use super::access::{self, Access};
+use super::key_bytes::KeyBytes;
 use super::schemas;
 use crate::client::bulk::{
     Configs, Group, GroupOffset, ResourceConfigs, ShareGroup, SharePartition,
@@ -77,6 +78,8 @@ pub(super) struct Snapshot {
     /// Extensions that a reader must know.
     pub(super) requires: Vec<String>,
     pub(super) configs: Vec<ResourceConfigs>,
+    #[serde(default)]
+    pub(super) key_bytes: KeyBytes,
     pub(super) topics: Vec<Topic>,
     pub(super) groups: Vec<Group>,
     #[serde(default, skip_serializing_if = "Access::is_empty")]

@@ -1,7 +1,7 @@
 //! Comparing a snapshot with the target cluster, without changing it.
 
 use super::format::{Snapshot, Topic};
-use super::{Error, RestoreOptions, Session};
+use super::{Error, RestoreOptions, Session, key_bytes};
 use crate::client::bulk::{
     Bound, Change, Configs, Offsets, Resource, concurrently, is_share_group, offset_of,
 };
@@ -162,8 +162,15 @@ impl<'a> Job<'a> {
             survey.loading.iter().map(|(topic, _)| self.release(topic)).collect();
         session.alter(&releases, true).await?;
         let mut warnings = Vec::new();
-        let configs = self.config_changes(&mut warnings).await?;
+        let mut configs = self.config_changes(&mut warnings).await?;
         session.alter(&configs, true).await?;
+        if let Some(change) = key_bytes::plan(self, &mut warnings).await? {
+            // A request may name a resource only once.
+            match configs.iter_mut().find(|other| other.resource == change.resource) {
+                Some(other) => other.values.extend(change.values),
+                None => configs.push(change),
+            }
+        }
         let access = session.plan_access(&self.snapshot.access, &mut warnings).await?;
         session.plan_groups(&self.snapshot.access, &configs, &mut warnings).await?;
         Ok(Plan { survey, target_cluster: target.id, brokers, configs, access, warnings })

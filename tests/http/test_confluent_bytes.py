@@ -134,6 +134,29 @@ def test_an_upgraded_cluster_keeps_its_bytes_until_the_setting_changes(upgraded:
     eventually(lambda: key_of_a_write() == '"müller"')
 
 
+def test_a_restore_keeps_the_keys_of_an_upgraded_cluster(upgraded: Cluster, tmp_path) -> None:
+    def keys_after_a_write(cluster: Cluster) -> set[str]:
+        eventually(lambda: places(produce(cluster, "keys", "json", r'{"key":"m\u00fcller"}')))
+        return {record["key"] for record in cluster.consume("keys")}
+
+    def restore(target: Cluster, backup: str) -> str:
+        return target.run("cluster", "restore", tmp_path / backup, "--topic", "keys", "--without-access").stderr
+
+    upgraded.create_topic("keys")
+    keys = keys_after_a_write(upgraded)
+    upgraded.run("cluster", "backup", tmp_path / "old", "--topic", "keys")
+    with Cluster(tmp_path / "empty") as empty:
+        assert SETTING not in restore(empty, "old")
+        assert keys_after_a_write(empty) == keys
+    with Cluster(tmp_path / "used") as used:
+        used.create_topic("other")
+        assert f"the source had {SETTING}=false" in restore(used, "old")
+        assert '"müller"' in keys_after_a_write(used)
+        used.run("cluster", "backup", tmp_path / "new", "--topic", "keys")
+        used.run("topic", "delete", "keys")
+        assert SETTING not in restore(used, "new")
+
+
 def test_the_spellings_of_a_key_share_a_partition_and_native_keys_stay(single: Cluster, name: str) -> None:
     single.create_topic(name, 6)
     keys = [r'"m\u00fcller"', '"müller"', r'"eu\/shop"', '"eu/shop"', r'"a\u0026b"', '"a&b"']

@@ -8,6 +8,7 @@ use super::parts;
 use super::point::{Point, PointTopic, positions};
 use crate::backup::Error;
 use crate::backup::access::{Access, MEMBERSHIPS};
+use crate::backup::key_bytes::KeyBytes;
 use crate::bucket::Bucket;
 use crate::client::bulk::{
     Configs, Group, GroupOffset, Resource, ResourceConfigs, ShareGroup, SharePartition,
@@ -37,6 +38,8 @@ pub struct Catalog {
     pub deleted: BTreeSet<String>,
     pub schemas: Vec<serde_json::Value>,
     pub(super) configs: Vec<ResourceConfigs>,
+    #[serde(default)]
+    pub(super) key_bytes: KeyBytes,
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
     pub(super) access: Access,
@@ -117,6 +120,12 @@ impl Catalog {
     /// Takes the users, memberships, ACLs and quotas.
     pub fn set_access(&mut self, rules: &Rules) {
         self.access = Access::of_rules(rules);
+    }
+
+    /// Takes `purlin.http.confluent.bytes.enable`, as it is in force.
+    #[doc(hidden)]
+    pub fn set_confluent_bytes(&mut self, is_enabled: bool) {
+        self.key_bytes = KeyBytes::of(is_enabled);
     }
 
     pub fn add_configs(&mut self, resource: Resource, name: &str, values: Configs) {

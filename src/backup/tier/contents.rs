@@ -10,6 +10,7 @@ use super::point::{Point, Replaying};
 use super::undo::{Missing, Undo};
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
+use crate::backup::key_bytes::KeyBytes;
 use crate::backup::plan::{has_flag, listed};
 use crate::backup::{Error, Meter, RestoreOptions};
 use crate::client::bulk::concurrently;
@@ -359,6 +360,7 @@ impl<'a> Contents<'a> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {
             configs,
+            key_bytes,
             groups,
             share_groups,
             access,
@@ -378,6 +380,7 @@ impl<'a> Contents<'a> {
             taken_ms: self.last_write,
             topics: self.topics.iter().map(|(id, facts)| self.topic(*id, facts)).collect(),
             configs,
+            key_bytes: if self.catalog.is_some() { key_bytes } else { KeyBytes::Unknown },
             groups,
             share_groups,
             access,

@@ -89,6 +89,7 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
         values.retain(|key, _| shown.iter().any(|it| it.name == key && !it.sensitive));
     }
     catalog.add_configs(Resource::Cluster, "", values);
+    catalog.set_confluent_bytes(state.has_confluent_bytes());
     for named in state.named_resources() {
         let resource = match named {
             Named::Group(_) => Resource::Group,

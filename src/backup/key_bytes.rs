@@ -1,0 +1,88 @@
+//! Keeps the keys of Confluent's HTTP routes in their partitions after a restore.
+//!
+//! The default of `purlin.http.confluent.bytes.enable` depends on a cluster's age. So a snapshot has the
+//! value in force, besides the configs that are set.
+
+use super::plan::Job;
+use super::{Error, Session};
+use crate::client::bulk::{Change, Resource, described};
+use crate::client::requests::none_if;
+use crate::protocol::ErrorCode;
+use crate::settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS};
+use serde::{Deserialize, Serialize};
+
+const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum KeyBytes {
+    /// As they were sent. Releases before 0.1.4 had no other.
+    #[default]
+    Native,
+    Confluent,
+    /// The cluster has no such routes, or the user may not read its settings.
+    Unknown,
+}
+
+impl KeyBytes {
+    pub(super) fn of(is_enabled: bool) -> Self {
+        if is_enabled { Self::Confluent } else { Self::Native }
+    }
+
+    /// Those of the session's cluster.
+    pub(super) async fn in_force(session: &Session<'_>) -> Result<Self, Error> {
+        let describe = async || {
+            let brokers = session.admin.describe_cluster().await?.brokers;
+            let Some(node) = brokers.first().map(|broker| broker.id) else {
+                return Ok(Default::default());
+            };
+            // Every release with these routes has the second.
+            let keys = [SETTING, HTTP_IDEMPOTENCY_MS.name];
+            let request = Resource::Cluster.request(&[&node.to_string()], Some(&keys));
+            described(Resource::Cluster, session.call(node, &request).await?)
+        };
+        let found = session.retrying(Some(&[]), describe).await;
+        let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
+        let values = found.into_values().next().unwrap_or_default().effective;
+        Ok(match values.get(SETTING) {
+            Some(value) => Self::of(value.trim().eq_ignore_ascii_case("true")),
+            None if values.is_empty() => Self::Unknown,
+            None => Self::Native,
+        })
+    }
+}
+
+/// The change that gives the target the source's bytes. A target with keys of its own gets a warning.
+pub(super) async fn plan(
+    job: &Job<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Change>, Error> {
+    let (session, snapshot) = (job.session, job.snapshot);
+    let is_saved = snapshot.configs.iter().any(|saved| saved.values.contains_key(SETTING));
+    if is_saved || snapshot.key_bytes == KeyBytes::Unknown {
+        return Ok(None);
+    }
+    if [snapshot.key_bytes, KeyBytes::Unknown].contains(&KeyBytes::in_force(session).await?) {
+        return Ok(None);
+    }
+    let value = (snapshot.key_bytes == KeyBytes::Confluent).to_string();
+    let values = vec![(SETTING.to_owned(), Some(value.clone()))];
+    let change = Change { resource: Resource::Cluster, name: String::new(), values };
+    let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
+    let is_restored = |name: &str| snapshot.topics.iter().any(|topic| topic.name == name);
+    let is_new = target.topics.values().all(|topic| topic.internal || is_restored(&topic.name));
+    let is_set =
+        session.describe(Resource::Cluster, &[""], None, |it| it.own.contains_key(SETTING));
+    // The user may lack the right, or the target the setting.
+    if is_new
+        && !is_set.await?.into_values().any(|is_set| is_set)
+        && session.alter(std::slice::from_ref(&change), true).await.is_ok()
+    {
+        return Ok(Some(change));
+    }
+    warnings.push(format!(
+        "the source had {SETTING}={value}, so keys that are written through Confluent's HTTP routes \
+         can go to other partitions here"
+    ));
+    Ok(None)
+}
