@@ -11,6 +11,7 @@ from urllib.parse import parse_qsl
 import pytest
 from lakes import Lake, places
 from pages import section
+from purlin_cluster import eventually
 from servers import Proxy, Request, Response
 from test_logins import refusal
 
@@ -226,6 +227,24 @@ def test_a_refused_commit_stops_the_run_and_leaves_no_files(lake: Lake, refused:
     lake.configure(settings)
     lake.run()
     assert lake.ids() == list(range(5 if settings else 6))
+
+
+@pytest.mark.parametrize("status", [403, 429])
+def test_a_denied_commit_is_retried_and_leaves_no_files(lake: Lake, status: int) -> None:
+    is_denied = True
+
+    def deny(request: Request) -> Response:
+        return refusal(status, "not now") if is_denied and b"added-records" in request.body else request.forward()
+
+    lake.send()
+    with Proxy(lake.catalog.uri, deny) as proxy:
+        # Upkeep would delete them too, once commits work again.
+        lake.configure("maintain = false", proxy.url)
+        with lake.spawn() as pipeline:
+            eventually(lambda: pipeline.output.count("retrying") >= 2)
+            is_denied = False
+            eventually(lambda: lake.offset() == 1)
+    assert not lake.audit() and lake.ids() == [0]
 
 
 @pytest.mark.parametrize("case", ["once", "throttled", "committed", "late"])

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -237,6 +238,37 @@ def test_the_offsets_beside_a_folder_share_its_fate(sink: Sink) -> None:
     assert sink.ids() == [1, 2, 3]
 
 
+@pytest.mark.parametrize(("restored", "cause", "waived"), [("folder", "older", [1, 3]), ("offsets", "newer", [1, 2, 2, 3])])
+def test_a_folder_and_its_offsets_from_different_times_stop_the_sink(sink: Sink, tmp_path: Path, restored: str, cause: str, waived) -> None:
+    sink.create_topic()
+    sink.configure(kind="parquet")
+    sink.send_ids([1])
+    sink.run()
+    places = {"folder": sink.path, "offsets": beside(sink)}
+    for name, path in places.items():
+        shutil.copytree(path, tmp_path / "backup" / name)
+
+    def restore(name: str) -> None:
+        shutil.rmtree(places[name])
+        shutil.copytree(tmp_path / "backup" / name, places[name])
+
+    sink.send_ids([2])
+    sink.run()
+    restore(restored)
+    sink.send_ids([3])
+    error = sink.run(status=1)
+    assert f"is {cause} than its offsets" in error
+    *old, new = (Path(url) for url in re.findall(r"file://(\S+)", error.split("regardless")[-1]))
+    old[0].rename(new) if old else new.touch()
+    sink.run()
+    assert sink.ids() == waived
+
+    for name in places:
+        restore(name)
+    sink.run()
+    assert sink.ids() == [1, 2, 3]
+
+
 def test_readers_of_the_parent_folder_skip_the_offsets(sink: Sink) -> None:
     sink.path /= "region=eu"
     sink.create_topic()
@@ -251,7 +283,7 @@ def test_a_folder_that_has_lost_its_empty_file_repeats_no_row(sink: Sink) -> Non
     sink.configure(kind="parquet")
     sink.send_ids([1])
     sink.run()
-    [marker] = (it for it in sink.path.rglob("*") if it.is_file() and not it.stat().st_size)
+    [marker] = sink.path.rglob("v1.json")
     marker.unlink()
     sink.send_ids([2])
     assert f"{marker} is missing" in sink.run(status=1)

@@ -15,6 +15,7 @@ from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 from pyiceberg.types import LongType, NestedField, StringType
 from servers import Proxy, Request, Response
 from sinks import DAY_MS, ID, OtherEngine, Sink
+from test_commits import intercepted
 
 AGE = "history.expire.max-snapshot-age-ms"
 
@@ -145,3 +146,21 @@ def test_a_clock_that_is_ahead_of_the_catalog_expires_nothing(lake: Lake) -> Non
         lake.configure(catalog_url=proxy.url)
         assert "400 days ahead of the catalog" in lake.run()
     assert len(lake.table().snapshots()) == 3
+
+
+@places("bucket")
+def test_a_clock_that_is_ahead_of_the_store_expires_nothing(lake: Lake) -> None:
+    def set_back(request: Request) -> Response:
+        response = request.forward()
+        if "last-modified" in response.headers:
+            response.headers["last-modified"] = formatdate(time.time() - 400 * DAY_MS / 1000, usegmt=True)
+        return response
+
+    lake.send()
+    # By the pipeline's own clock, the snapshots of the first run are too old in the second.
+    with intercepted(lake, set_back, f'properties = {{ "{AGE}" = "3600000" }}'):
+        assert "400 days ahead of the store" in lake.run()
+        lake.send()
+        lake.run()
+    snapshots = lake.table().snapshots()
+    assert len(snapshots) == 4 and snapshots[-1].timestamp_ms < time.time() * 1000 - 399 * DAY_MS

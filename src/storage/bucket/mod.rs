@@ -149,9 +149,19 @@ impl Bucket {
 
     /// `None` if there is no such object.
     pub async fn head(&self, name: &str) -> io::Result<Option<Object>> {
+        Ok(self.meta(name).await?.map(|meta| self.object(meta)))
+    }
+
+    /// When the object was written, by the store's clock. `None` if there is no such object.
+    #[doc(hidden)]
+    pub async fn modified_ms(&self, name: &str) -> io::Result<Option<i64>> {
+        Ok(self.meta(name).await?.map(|meta| meta.last_modified.timestamp_millis()))
+    }
+
+    async fn meta(&self, name: &str) -> io::Result<Option<ObjectMeta>> {
         match waits::noted(self.store().head(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            found => found.map(|meta| Some(self.object(meta))).map_err(|it| self.explain(it)),
+            found => found.map(Some).map_err(|it| self.explain(it)),
         }
     }
 

@@ -40,6 +40,8 @@ pub(crate) enum Attempt {
     Inapplicable,
     /// The destination calls the commit invalid, for this cause.
     Refused(String),
+    /// The destination has not applied it, for a cause that may pass, such as a missing right.
+    Denied(String),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,11 +53,17 @@ pub(crate) enum Outcome {
 
 pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
     let (mut races, mut failures, mut refusals) = (0, 0, 0);
-    let mut refusal = None;
+    let (mut refusal, mut denial, mut denials) = (None, None, 0);
     while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
         // This follows a reload, since a gateway's own retry can be refused after its first try has committed.
         if let Some(cause) = refusal.take().filter(|_: &String| refusals > REFUSALS_MAX) {
-            return Err(give_up(ledger, &cause, failures > 0).await);
+            let cause = give_up(ledger, &cause, failures > 0).await;
+            return Err(Error::Fatal(format!(
+                "{cause}; remove the cause, and run the pipeline again"
+            )));
+        }
+        if let Some(cause) = denial.take().filter(|_: &String| denials > REFUSALS_MAX) {
+            return Err(Error::Outage(give_up(ledger, &cause, failures > 0).await));
         }
         match ledger.attempt(to).await {
             Ok(Attempt::Committed) => break,
@@ -70,6 +78,10 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
                 tokio::time::sleep(BACKOFF * refusals).await;
                 (refusals, refusal) = (refusals + 1, Some(cause));
             }
+            Ok(Attempt::Denied(cause)) => {
+                tokio::time::sleep(BACKOFF * denials).await;
+                (denials, denial) = (denials + 1, Some(cause));
+            }
             Err(Error::Outage(cause)) if failures < FAILURES_MAX => {
                 purlin_base::debug!("a commit is in doubt: {cause}");
                 tokio::time::sleep(BACKOFF * failures).await;
@@ -83,7 +95,7 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
 }
 
 /// An attempt in doubt may still arrive, and then needs its files.
-async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> Error {
+async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> String {
     let files = if is_in_doubt {
         "its files stay for the upkeep of the next run, because an earlier attempt is in doubt"
             .to_owned()
@@ -93,7 +105,7 @@ async fn give_up(ledger: &mut dyn Ledger, cause: &str, is_in_doubt: bool) -> Err
             Err(error) => format!("its files stay for the upkeep of the next run ({error})"),
         }
     };
-    Error::Fatal(format!("{cause}; {files}; remove the cause, and run the pipeline again"))
+    format!("{cause}; {files}")
 }
 
 pub(crate) fn stopped(stop: Stop) -> Error {

@@ -58,17 +58,22 @@ impl Instance {
         Self::new(self.new_id().unsigned_abs(), Arc::clone(&self.clock))
     }
 
-    /// The clock's time, or the catalog's if the clock is far ahead of it.
+    /// The clock's time, or the destination's if the clock is far ahead of it.
     pub(crate) fn now_ms(&self) -> i64 {
-        self.clock.now().0 - self.memory.lock().lead_ms
+        self.clock_ms() - self.memory.lock().lead_ms
     }
 
-    /// Notes that the clock is `lead_ms` ahead of the catalog's. It would make the whole history expire.
-    pub(crate) fn note_lead(&self, lead_ms: i64) {
+    /// The clock's time, right or not.
+    pub(crate) fn clock_ms(&self) -> i64 {
+        self.clock.now().0
+    }
+
+    /// Notes that the clock is `lead_ms` ahead of that of `other`. It would make the whole history expire.
+    pub(crate) fn note_lead(&self, lead_ms: i64, other: &str) {
         let lead_ms = if lead_ms > CLOCK_TOLERANCE_MS { lead_ms } else { 0 };
         if std::mem::replace(&mut self.memory.lock().lead_ms, lead_ms) == 0 && lead_ms > 0 {
             purlin_base::warn!(
-                "this machine's clock is {} ahead of the catalog's, so snapshots get the catalog's time; correct the clock",
+                "this machine's clock is {} ahead of the {other}'s, so snapshots get the {other}'s time; correct the clock",
                 span(lead_ms)
             );
         }

@@ -3,7 +3,8 @@
 use super::home::Homes;
 use super::instance::dropped;
 use super::{
-    Attempt, Instance, Ledger, Names, Position, Proposal, VERSIONS_KEPT, Versions, drive, stopped,
+    Attempt, Instance, Ledger, Names, Position, Proposal, Stamps, VERSIONS_KEPT, Versions, drive,
+    stopped,
 };
 use crate::store::Store;
 use bytes::Bytes;
@@ -194,6 +195,12 @@ impl Journal {
 
     pub(crate) fn names(&self) -> &Names {
         &self.names
+    }
+
+    /// `None` if the journal is inside the folder, and so shares its fate.
+    pub(crate) fn stamps(&self) -> Option<Stamps> {
+        let (inside, _) = self.marker.as_ref()?.rsplit_once('/')?;
+        Some(Stamps::new(&self.store, inside, &self.id))
     }
 
     pub(crate) fn directory(&self) -> &str {

@@ -14,6 +14,7 @@ mod instance;
 mod journal;
 mod names;
 mod rules;
+mod stamps;
 mod versions;
 
 pub(crate) use drive::{Attempt, Ledger, Outcome, drive, stopped};
@@ -21,6 +22,7 @@ pub(crate) use instance::{CLOCK_TOLERANCE_MS, Instance, span};
 pub(crate) use journal::Journal;
 pub(crate) use names::Names;
 pub(crate) use rules::{Position, Proposal};
+pub(crate) use stamps::Stamps;
 pub(crate) use versions::{VERSIONS_KEPT, Versions};
 
 /// Bugs that the simulation must find. Only unit tests can plant one.

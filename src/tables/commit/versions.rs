@@ -166,9 +166,12 @@ impl Versions {
         name == PROBE || self.parse(name).is_some_and(|number| number <= self.number())
     }
 
-    /// Refuses a store that lets two writers create one file.
-    pub(crate) async fn probe(&self, instance: &Instance) -> Result<(), Error> {
+    /// Refuses a store that lets two writers create one file. Returns how far the instance's clock is
+    /// ahead of the store's, if that could be measured.
+    pub(crate) async fn probe(&self, instance: &Instance) -> Result<Option<i64>, Error> {
         let (url, mut is_safe) = (format!("{}/{PROBE}", self.directory), false);
+        // From before the request, so that no delay looks like a clock that is ahead.
+        let (sent_ms, mut is_fresh) = (instance.clock_ms(), false);
         for _ in 0..PROBES {
             is_safe = match self.store.create(&url, instance.new_uuid().into()).await {
                 Err(error) if error.to_string().replace(' ', "").contains("NotImplemented") => {
@@ -179,13 +182,16 @@ impl Versions {
             if is_safe {
                 break;
             }
+            is_fresh = true;
         }
+        // An earlier probe that was left behind has an earlier time.
+        let stored_ms = if is_fresh { self.store.modified_ms(&url).await? } else { None };
         // A writer that may not delete can still commit.
         if let Err(error) = self.store.remove(&[url]).await {
             purlin_base::debug!("{error}");
         }
         if is_safe {
-            return Ok(());
+            return Ok(stored_ms.filter(|ms| *ms > 0).map(|ms| sent_ms - ms));
         }
         Err(Error::Fatal(format!(
             "the store of {} has no conditional writes (If-None-Match), so commits could overwrite \

@@ -15,6 +15,8 @@ pub(super) enum Verdict {
     Raced,
     /// It calls the request invalid, for this cause.
     Refused(String),
+    /// It has not applied the request, for a cause that may pass.
+    Denied(String),
 }
 
 impl From<Option<Metadata>> for Verdict {

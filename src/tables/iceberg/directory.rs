@@ -124,7 +124,12 @@ impl Catalog for Directory {
     }
 
     fn probe(&self) -> Reply<'_, ()> {
-        Box::pin(self.versions.probe(&self.instance))
+        Box::pin(async {
+            if let Some(lead_ms) = self.versions.probe(&self.instance).await? {
+                self.instance.note_lead(lead_ms, "store");
+            }
+            Ok(())
+        })
     }
 
     fn publish(&mut self) -> Reply<'_, ()> {

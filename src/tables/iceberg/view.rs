@@ -152,6 +152,7 @@ impl View {
             Verdict::Accepted(metadata) => self.accept(metadata).await.map(|()| Attempt::Committed),
             Verdict::Raced => Ok(Attempt::Raced),
             Verdict::Refused(cause) => Ok(Attempt::Refused(cause)),
+            Verdict::Denied(cause) => Ok(Attempt::Denied(cause)),
         }
     }
 
@@ -159,6 +160,7 @@ impl View {
     pub(super) async fn amend(&mut self, updates: &[Update]) -> Result<bool, Error> {
         match self.commit(updates, None).await? {
             Attempt::Refused(cause) => Err(Error::Fatal(cause)),
+            Attempt::Denied(cause) => Err(Error::Outage(cause)),
             attempt => Ok(matches!(attempt, Attempt::Committed)),
         }
     }

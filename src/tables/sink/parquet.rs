@@ -53,7 +53,7 @@ impl Connector {
         let (store, url) = (self.store.clone(), self.url.clone());
         let journal = Journal::claim(&store, &url, &context.pipeline, &self.instance).await?;
         let staging = format!("{}/{STAGED}", journal.directory());
-        let directory = Directory { url, staging, store, journal };
+        let mut directory = Directory { url, staging, store, journal };
         directory.recover().await?;
         Ok(directory)
     }
@@ -210,6 +210,37 @@ impl Directory {
         paths.filter_map(serde_json::Value::as_str).map(urls).collect()
     }
 
+    /// The number of commits that have had files.
+    fn count(&self) -> u64 {
+        self.journal.position().state()["count"].as_u64().unwrap_or(0)
+    }
+
+    /// Fails unless the folder is as old as the journal. `is_untouched` tells that all files of the
+    /// last commit are still staged.
+    async fn check_stamp(&mut self, is_untouched: bool) -> Result<(), Error> {
+        let Some(stamps) = self.journal.stamps() else { return Ok(()) };
+        let (found, count) = (stamps.list().await?, self.count());
+        let last = found.last().copied().unwrap_or(0);
+        if last == count && found.len() < 2 {
+            return Ok(());
+        }
+        if last == count || (last + 1 == count && is_untouched) {
+            return stamps.replace(&found, count).await;
+        }
+        // A successor may have moved on.
+        self.journal.refresh().await?;
+        let (url, offsets) = (&self.url, self.journal.directory());
+        let (stamp, wanted) = (stamps.url(last), stamps.url(count));
+        let (age, effect, waiver) = match last < count {
+            true => ("older", "missing", format!("create {wanted} as an empty file")),
+            false => ("newer", "repeated", format!("rename {stamp} to {wanted}")),
+        };
+        Err(Error::Fatal(format!(
+            "{url} is {age} than its offsets in {offsets}, so rows would be {effect}; restore both from \
+             the same time, or delete {url} to write the whole topic again; to go on regardless, {waiver}"
+        )))
+    }
+
     /// A file that is no longer staged has been published, and a user may have deleted it since.
     async fn publish(&self, files: &[(String, String)]) -> Result<(), Error> {
         for files in files.chunks(REQUESTS_MAX) {
@@ -220,11 +251,14 @@ impl Directory {
         Ok(())
     }
 
-    async fn recover(&self) -> Result<(), Error> {
-        let is_old = |url: &str| self.journal.names().is_of_earlier_epoch(url);
+    async fn recover(&mut self) -> Result<(), Error> {
+        let names = self.journal.names().clone();
+        let is_old = |url: &str| names.is_of_earlier_epoch(url);
         let staged = self.store.list(&self.staging, &is_old).await?;
         let mut unpublished = self.committed();
+        let count = unpublished.len();
         unpublished.retain(|(url, _)| staged.contains(url));
+        self.check_stamp(count > 0 && unpublished.len() == count).await?;
         self.publish(&unpublished).await?;
         self.store.remove(&staged).await?;
         // Only an interrupted copy leaves anything among the published files.
@@ -271,6 +305,7 @@ impl Sink for Writer {
         Box::pin(async move {
             self.mapper.discard();
             let files = self.files.finish().await?;
+            let count = self.directory.count() + u64::from(!files.is_empty());
             let state = self.mapper.format().map(|format| {
                 let paths = files.iter().map(|file| {
                     let name = file_name(&file.path).trim_end_matches(STAGED).trim_end_matches('.');
@@ -279,10 +314,14 @@ impl Sink for Writer {
                         directory => format!("{directory}/{name}"),
                     }
                 });
-                json!({ "schema": format.schema().to_json(), "files": paths.collect::<Vec<_>>() })
+                let paths: Vec<String> = paths.collect();
+                json!({ "schema": format.schema().to_json(), "files": paths, "count": count })
             });
             self.directory.journal.commit(advances, state.unwrap_or_default()).await?;
             self.mapper.committed();
+            if let Some(stamps) = self.directory.journal.stamps().filter(|_| !files.is_empty()) {
+                stamps.replace(&[count - 1], count).await?;
+            }
             self.directory.publish(&self.directory.committed()).await
         })
     }

@@ -194,6 +194,12 @@ impl Store {
         Ok(found.map(|object| object.bytes))
     }
 
+    /// By the store's clock. `None` if the file does not exist.
+    pub(crate) async fn modified_ms(&self, url: &str) -> Result<Option<i64>, Error> {
+        let (bucket, name) = self.locate(url).await?;
+        Box::pin(bucket.modified_ms(name)).await.map_err(|it| failed("read", url, &it))
+    }
+
     pub(crate) async fn exists(&self, url: &str) -> Result<bool, Error> {
         Ok(self.version(url).await?.is_some())
     }

@@ -287,11 +287,12 @@ impl Catalog for Rest {
             if response.status == StatusCode::CONFLICT {
                 return Ok(Verdict::Raced);
             }
-            let next =
-                match (response.is_refusal(), response.accepted(&endpoint.action("commit to"))) {
-                    (true, Err(error)) => return Ok(Verdict::Refused(error.to_string())),
-                    (_, response) => endpoint.metadata(&response?, Some(base))?,
-                };
+            let (is_refusal, is_denial) = (response.is_refusal(), response.is_denial());
+            let next = match response.accepted(&endpoint.action("commit to")) {
+                Err(error) if is_refusal => return Ok(Verdict::Refused(error.to_string())),
+                Err(error) if is_denial => return Ok(Verdict::Denied(error.to_string())),
+                response => endpoint.metadata(&response?, Some(base))?,
+            };
             if self.unlogged.len() < UNLOGGED_MAX {
                 self.unlogged.extend(unlogged(base, &next));
             }

@@ -67,6 +67,11 @@ impl Response {
         }
     }
 
+    /// Whether the catalog has turned the request away, so that it cannot have taken effect.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self.status.as_u16(), 400 | 401 | 403 | 419 | 429)
+    }
+
     /// Fails unless the status is a success. `action` is as in "load table shop.orders".
     pub(super) fn accepted(self, action: &str) -> Result<Self, Error> {
         if self.status.is_success() {
@@ -224,7 +229,7 @@ impl Session {
             Error::Outage(format!("cannot reach the catalog {}: {cause}", self.settings.url))
         })?;
         if let Some(date_ms) = response.date_ms.filter(|_| response.status.is_success()) {
-            self.instance.note_lead(sent_ms - date_ms);
+            self.instance.note_lead(sent_ms - date_ms, "catalog");
         }
         Ok(response)
     }

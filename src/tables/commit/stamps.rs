@@ -1,0 +1,45 @@
+//! Tells whether a folder and the journal beside it are from the same time.
+//!
+//! Either can be restored alone, which would skip rows or repeat them. So the journal counts the commits
+//! that have files, and the folder has an empty file, its *stamp*, with that count in its name.
+//!
+//! Invariant: a commit's stamp is created before any of its files is unstaged.
+
+use crate::store::Store;
+use bytes::Bytes;
+use purlin_connect::connect::Error;
+
+pub(crate) struct Stamps {
+    store: Store,
+    /// Inside the folder.
+    directory: String,
+    /// Has the journal's id, so that the stamps of an earlier journal do not count.
+    prefix: String,
+}
+
+impl Stamps {
+    pub(super) fn new(store: &Store, directory: &str, journal_id: &str) -> Self {
+        let prefix = format!("commit-{journal_id}-");
+        Self { store: store.clone(), directory: directory.to_owned(), prefix }
+    }
+
+    pub(crate) fn url(&self, count: u64) -> String {
+        format!("{}/{}{count}", self.directory, self.prefix)
+    }
+
+    /// The counts in the folder, in ascending order. A fenced instance can leave an old one.
+    pub(crate) async fn list(&self) -> Result<Vec<u64>, Error> {
+        let names = self.store.names(&self.directory).await?;
+        let count = |name: &String| name.strip_prefix(&self.prefix)?.parse().ok();
+        let mut counts: Vec<u64> = names.iter().filter_map(count).collect();
+        counts.sort_unstable();
+        Ok(counts)
+    }
+
+    /// Creates the stamp `count`, and removes those of `earlier`.
+    pub(crate) async fn replace(&self, earlier: &[u64], count: u64) -> Result<(), Error> {
+        self.store.put(&self.url(count), Bytes::new()).await?;
+        let old = earlier.iter().filter(|old| (1..count).contains(*old));
+        self.store.remove(&Vec::from_iter(old.map(|old| self.url(*old)))).await
+    }
+}
