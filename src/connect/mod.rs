@@ -22,6 +22,7 @@ mod pipeline;
 mod postgres;
 mod record;
 mod registry;
+mod repeats;
 mod report;
 mod run;
 mod schemas;

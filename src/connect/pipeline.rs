@@ -51,6 +51,8 @@ pub(super) struct TopicSource {
     /// `None` for the earliest offsets.
     pub(super) start: Option<Start>,
     pub(super) moved_keys: MovedKeys,
+    /// `None` leaves it to the kind of sink.
+    pub(super) repeated_rows: Option<RepeatedRows>,
 }
 
 /// Where a new pipeline begins.
@@ -68,6 +70,13 @@ pub(super) enum MovedKeys {
     Continue,
     /// It does not look for such keys, and only keeps to the recorded ends.
     Ignore,
+}
+
+/// What becomes of the rows that the PostgreSQL source sends again after `ALTER TABLE`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RepeatedRows {
+    Skip,
+    Write,
 }
 
 /// `[sink]` with `type = "topic"`.
@@ -122,6 +131,13 @@ impl Pipeline {
         let mut sink = sink.ok_or_else(|| top.missing("sink", "[sink]"))?;
         let route = parse_route(&mut source, &mut sink, sinks)?;
         let connector = if let Route::Export(_, sink) = &route { Some(&**sink) } else { None };
+        if let Route::Export(from, to) = &route
+            && to.is_keyed()
+            && from.repeated_rows == Some(RepeatedRows::Skip)
+        {
+            let cause = "cannot be \"skip\" for a sink that keeps one row for each key";
+            return Err(source.invalid("repeated_rows", cause));
+        }
         let CommitInterval { default, min, max } =
             connector.map_or(CommitInterval::SHORT, SinkConnector::commit_interval);
         let commit_interval = commit_interval.unwrap_or(default);
@@ -294,11 +310,13 @@ fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error>
         ("continue", MovedKeys::Continue),
         ("ignore", MovedKeys::Ignore),
     ];
+    let repeats = [("skip", RepeatedRows::Skip), ("write", RepeatedRows::Write)];
     Ok(TopicSource {
         topics,
         skips_deleted: skips_deleted.unwrap_or(false),
         start: parse_start(settings)?,
         moved_keys: settings.choice("moved_keys", &policies)?.unwrap_or(MovedKeys::Stop),
+        repeated_rows: settings.choice("repeated_rows", &repeats)?,
     })
 }
 

@@ -5,6 +5,7 @@ use super::events::DialectStep;
 use super::jq::Transform;
 use super::pipeline::{Pipeline, Route};
 use super::record::Record;
+use super::repeats::Repeats;
 use super::schemas::Codec;
 use crate::client::Cluster;
 use crate::limits::connect as limits;
@@ -21,6 +22,7 @@ pub(super) struct Steps<'a> {
     /// Records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
     dialect: Option<DialectStep>,
+    repeats: Option<Repeats>,
 }
 
 impl<'a> Steps<'a> {
@@ -37,7 +39,8 @@ impl<'a> Steps<'a> {
             Route::Export(_, sink) => sink.dialect().map(DialectStep::new),
             _ => None,
         };
-        Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect })
+        let repeats = Repeats::of(pipeline, cluster);
+        Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats })
     }
 
     /// The registry, with the schemas that decoding has cached.
@@ -62,6 +65,9 @@ impl<'a> Steps<'a> {
         input: &mut VecDeque<Record>,
     ) -> Result<(Vec<Record>, Vec<&'static str>), Error> {
         let mut output = self.convert(input).await?;
+        if let Some(repeats) = &mut self.repeats {
+            repeats.remove_from(&mut output).await?;
+        }
         let proposals = self.dialect.as_mut().map(|step| step.apply(&mut output));
         Ok((output, proposals.unwrap_or_default()))
     }

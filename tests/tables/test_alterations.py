@@ -497,8 +497,21 @@ def test_an_empty_table_holds_up_no_other(shop):
         shop.assert_in_lake(table)
 
 
-@pytest.mark.parametrize("settings", ["", "schemas = true"])
+def encoded_events(shop: Shop) -> str:
+    """Registers an Avro schema for the events of STOCK, and returns the section that encodes them."""
+    def record(name: str, **types):
+        return {"type": "record", "name": name, "fields": [{"name": key, "type": ["null", kind], "default": None} for key, kind in types.items()]}
+
+    texts = dict.fromkeys(("version", "connector", "name", "generation", "db", "schema", "table", "sequence", "snapshot"), "string")
+    row, source = record("Row", id="int", item="string", price="string", note="string"), record("Source", **texts, ts_ms="long", lsn="long", txId="long")
+    (shop.folder / "event.avsc").write_text(json.dumps(record("Event", before=row, after="Row", source=source, transaction="string", op="string", ts_ms="long")))
+    shop.cluster.run("schema", "register", f"{shop.name}-event", shop.folder / "event.avsc")
+    return f'[encode]\nsubject = "{shop.name}-event"'
+
+
+@pytest.mark.parametrize("settings", ["", "schemas = true", "encoded"])
 def test_rows_in_an_added_partition_wait_for_an_earlier_truncation(shop, settings):
+    settings = encoded_events(shop) if settings == "encoded" else settings
     shop.create(["stock"], settings)
     shop.alter("TRUNCATE {t}; INSERT INTO {t} SELECT n, 'a', 1, repeat('n', 999) FROM generate_series(1, 3000) n")
     shop.alter("TRUNCATE {t}")
@@ -507,7 +520,7 @@ def test_rows_in_an_added_partition_wait_for_an_earlier_truncation(shop, setting
     shop.cluster.run("topic", "alter", shop.topic("stock"), "-c", "purlin.former.ends=x", "-c", "purlin.former.partitions=x")
     shop.alter("INSERT INTO {t} SELECT generate_series(5001, 5040)")
     shop.add_mirror(DECODE if settings else "")
-    shop.add_lake(DECODE if settings else f"{KEY}\n{COLUMNS}")
+    shop.add_lake(DECODE if "schemas" in settings else f"{KEY}\n{COLUMNS}\n{DECODE if settings else ''}")
     shop.run("mirror")
     shop.assert_mirrored()
     shop.run("lake")
@@ -542,3 +555,64 @@ def test_a_table_that_stops_the_pipeline_loses_no_dead_letter_of_another(shop):
         (shop.folder / "lake").write_text((shop.folder / "lake").read_text().replace("100ms", "60s"))
         shop.run("lake", status)
     assert len(shop.cluster.consume(f"{shop.name}-bad")) == 4
+
+
+def add_logs(shop: Shop, source: str = "") -> None:
+    """Two sinks that only add rows."""
+    shop.copy.sql("CREATE TABLE IF NOT EXISTS stock_log (id int, note text)")
+    source = f'type = "topic"\ntopic = "{shop.topic("stock")}"\n{source}'
+    transform = '[transform]\njq = "select(.after) | .after | {id, note}"'
+    shop.write("log", source, f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock_log"\nmode = "insert"\n{transform}')
+    shop.write("appended", source, f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/log"\ncolumns = {{ id = "int", note = "string" }}\n{transform}')
+
+
+def assert_logged(shop: Shop, ids) -> None:
+    for role in ("log", "appended"):
+        shop.run(role)
+    assert sorted(row["id"] for row in shop.rows(shop.copy, "stock_log")) == sorted(ids)
+    assert sorted(shop.readers.load(shop.folder / "log").scan().to_arrow()["id"].to_pylist()) == sorted(ids)
+
+
+def test_a_sink_that_only_adds_rows_gets_no_row_twice(shop):
+    shop.create(["stock"])
+    add_logs(shop)
+    shop.write("events", f'type = "topic"\ntopic = "{shop.topic("stock")}"', f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock"\nmode = "insert"')
+    shop.run("events")
+    assert_logged(shop, range(1, 10))
+    assert "copied again" in shop.alter("ALTER TABLE {t} ALTER price TYPE numeric(8,2) USING price * 2; INSERT INTO {t} VALUES (10)")
+    assert_logged(shop, range(1, 11))
+    shop.run("events")
+    assert len(shop.rows(shop.copy, "stock")) == 10
+
+    add_logs(shop, 'repeated_rows = "write"')
+    shop.alter("ALTER TABLE {t} ADD stock int DEFAULT 7")
+    assert_logged(shop, [*range(1, 11)] * 2)
+
+
+def test_repeated_rows_in_a_compacted_topic_need_a_decision(shop):
+    shop.create(["stock"])
+    shop.cluster.run("topic", "alter", shop.topic("stock"), "-c", "cleanup.policy=compact")
+    add_logs(shop)
+    assert_logged(shop, range(1, 10))
+    shop.alter("ALTER TABLE {t} ADD stock int DEFAULT 7; INSERT INTO {t} VALUES (10)")
+    assert 'set repeated_rows = "skip"' in shop.run("log", 1).stderr
+    add_logs(shop, 'repeated_rows = "skip"')
+    assert_logged(shop, range(1, 11))
+
+
+@pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
+def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows(shop, key):
+    count = 8000
+    shop.create(["stock"], script=f"""CREATE TABLE {{t}} (id int {key}, note text); ALTER TABLE {{t}} REPLICA IDENTITY FULL;
+        INSERT INTO {{t}} SELECT n, repeat('n', 2000) FROM generate_series(1, {count}) n;""")
+    shop.source.sql("ALTER TABLE stock ALTER note TYPE text USING upper(note)")
+    with shop.spawn("capture") as capture:
+        capture.wait_for("copying a table")
+        eventually(lambda: shop.truncations("stock"))
+        capture.kill()
+    shop.alter(f"INSERT INTO {{t}} VALUES (0, 'first'), ({count + 1}, 'last')")
+    add_logs(shop)
+    assert_logged(shop, range(count + 2))
+    shop.add_mirror()
+    shop.run("mirror")
+    shop.assert_mirrored()

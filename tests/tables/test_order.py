@@ -341,7 +341,7 @@ def test_compaction_has_removed_unread_tombstones(compacted, postgres):
     assert "compaction has removed tombstones" in copies[0].run(status=1)
     restart(compacted.cluster)
     for copy in copies:
-        assert "run `purlin connect delete FILE`, empty or drop the table" in copy.run(status=1)
+        assert "to reload it, run `purlin connect delete FILE`, delete this pipeline's rows" in copy.run(status=1)
         copy.reload()
     assert_follow(copies, table)
     assert "tombstones" not in keeping.run()

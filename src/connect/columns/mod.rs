@@ -5,6 +5,7 @@
 //!
 //! - Events between the alteration and the copy have `SUPERSEDED_HEADER`, and are left out.
 //! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
+//! - They also have `REPEATED_HEADER`, by which a sink that only adds rows leaves them out.
 //! - A registered schema holds the [`Description`] of the table that its events come from.
 
 mod alteration;
@@ -18,3 +19,6 @@ pub(super) const ALTERATION_HEADER: &str = "purlin.altered";
 
 /// The header of an event whose table is certain to be copied again.
 pub(super) const SUPERSEDED_HEADER: &str = "purlin.superseded";
+
+/// The header of a new copy's events, if the topic's other events have every change that it holds.
+pub(super) const REPEATED_HEADER: &str = "purlin.repeated";

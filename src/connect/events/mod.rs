@@ -19,7 +19,9 @@ pub(super) use sequence::{Sequence, sequence_of};
 pub use stand_in::{REMEDY, StandIns};
 pub use tombstones::Tombstones;
 pub use truncations::{Arrival, Truncations, advance_truncations};
-pub(super) use truncations::{is_truncation_copy, keep_place};
+pub(super) use truncations::{
+    is_raw_truncation_copy, is_truncation_copy, keep_place, truncation_key,
+};
 
 use super::record::Record;
 use serde_json::value::RawValue;

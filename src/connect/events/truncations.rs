@@ -13,7 +13,7 @@
 //! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides first.
 
 use super::log_position::{LogPosition, Side};
-use super::{Action, Event, Name, Object, Place, Sequence};
+use super::{Action, Event, Name, Object, Place, Sequence, TABLE_HEADER};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use serde::{Deserialize, Serialize};
@@ -175,6 +175,27 @@ pub(in crate::connect) fn is_truncation_copy(record: &Record) -> bool {
     let value = value.filter(|value| memchr::memmem::find(value, br#""op":"t""#).is_some());
     let event = value.and_then(|value| Event::of(&Object::parse(unframed(value)).ok()?).ok()?);
     event.is_some_and(|event| event.action == Action::Truncate)
+}
+
+/// Like [`is_truncation_copy`], for a record that the source may have encoded. Its key tells then.
+pub(in crate::connect) fn is_raw_truncation_copy(record: &Record) -> bool {
+    let is_encoded =
+        record.value.as_deref().is_some_and(|value| !unframed(value).starts_with(b"{\""));
+    if !is_encoded {
+        return is_truncation_copy(record);
+    }
+    let table = record.headers.iter().find(|header| header.key == TABLE_HEADER);
+    let table = table.and_then(|header| str::from_utf8(header.value.as_deref()?).ok());
+    table.zip(record.key.as_deref()).is_some_and(|(table, key)| {
+        // It may be encoded too, as a string.
+        memchr::memmem::find(key, b"truncate").is_some()
+            && key.ends_with(truncation_key(table).as_bytes())
+    })
+}
+
+/// A truncate event has a key, because a compacted topic accepts no record without one.
+pub(in crate::connect) fn truncation_key(table: &str) -> String {
+    serde_json::json!({ "truncate": table }).to_string()
 }
 
 /// The source may have put a schema's id before the JSON.

@@ -461,7 +461,11 @@ impl Export<'_> {
             }
             match write_good(&mut *self.sink, &output, &advances).await {
                 Ok(()) => break advances,
-                Err(error) if self.superseded.excuses(&self.attempt, &output, &error).await? => {}
+                Err(error)
+                    if self
+                        .superseded
+                        .excuses(&self.attempt, &mut self.reader, &output, &error)
+                        .await? => {}
                 Err(WriteError::Failed(error)) => {
                     // The sink may hold a part of this write, so it must not commit.
                     self.pending = None;

@@ -6,6 +6,7 @@
 //! - Every attempt starts from the stored position.
 //! - A bad record is never skipped: it is a dead letter, or the position stays before it.
 
+mod ahead;
 mod bad_records;
 mod copy;
 mod dead_letters;

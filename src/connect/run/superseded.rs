@@ -4,19 +4,20 @@
 //! only one kind. The source then truncates the table in every partition, and sends it again. So a
 //! record that a sink refuses does not matter if such a truncation follows it in its partition.
 
-use super::{Attempt, best_effort, reader};
+use super::ahead::ReadAhead;
+use super::reader::{self, Reader};
+use super::{Attempt, best_effort};
+use crate::client::Cluster;
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
 use crate::connect::columns::{Alteration, SUPERSEDED_HEADER};
 use crate::connect::connector::WriteError;
 use crate::connect::error::Error;
-use crate::connect::events::{TABLE_HEADER, is_truncation_copy};
+use crate::connect::events::{TABLE_HEADER, is_raw_truncation_copy, is_truncation_copy};
 use crate::connect::pipeline::Pipeline;
 use crate::connect::record::{Origin, Record};
 use crate::connect::steps::Steps;
-use crate::limits::connect as limits;
 use crate::types::Offset;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -54,6 +55,7 @@ impl Superseded {
     pub(super) async fn excuses(
         &mut self,
         attempt: &Attempt<'_>,
+        reader: &mut Reader,
         records: &[Record],
         error: &WriteError,
     ) -> Result<bool, Error> {
@@ -73,7 +75,8 @@ impl Superseded {
             let ahead = self.partitions.entry((topic.clone(), *partition)).or_default();
             if !ahead.searched.contains(offset) {
                 let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
-                Box::pin(ahead.search(cluster, pipeline, topic, *partition, *offset)).await?;
+                let (place, running) = ((&**topic, *partition), Some((attempt, &mut *reader)));
+                Box::pin(ahead.search(cluster, pipeline, running, place, *offset)).await?;
             }
             if is_marked(record) {
                 ahead.skip(table, *offset + 1);
@@ -110,7 +113,7 @@ pub(in crate::connect) async fn remove_from_sample(
         let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
         let ahead = superseded.partitions.entry((topic.clone(), *partition)).or_default();
         if !ahead.searched.contains(offset) {
-            Box::pin(ahead.search(cluster, pipeline, topic, *partition, *offset)).await?;
+            Box::pin(ahead.search(cluster, pipeline, None, (topic, *partition), *offset)).await?;
         }
     }
     superseded.remove_from(sample);
@@ -128,31 +131,33 @@ impl Lookahead {
         &mut self,
         cluster: &Arc<Cluster>,
         pipeline: &Pipeline,
-        topic: &str,
-        partition: i32,
+        mut running: Option<(&Attempt<'_>, &mut Reader)>,
+        (topic, partition): (&str, i32),
         start: i64,
     ) -> Result<(), Error> {
         let ends = reader::find_ends(cluster, topic, partition as usize + 1).await?;
         let end = ends.get(&(topic.to_owned(), partition)).copied();
         let Some(mut end) = end.filter(|end| end.0 > start) else { return Ok(()) };
-        let options =
-            ConsumerOptions { fetch_bytes_max: limits::FETCH_BYTES, ..ConsumerOptions::default() };
-        let mut consumer = Consumer::new(cluster.clone(), options);
-        consumer.assign(topic, &[partition], StartAt::Offset(Offset(start))).await?;
-        consumer.stop_at(topic, partition, end);
+        let mut ahead =
+            ReadAhead::open_one(cluster, topic, partition as usize, Offset(start)..end).await?;
         let mut steps = Steps::open(pipeline, cluster).await?;
-        while !consumer.is_finished() {
-            let Some(batch) = best_effort(consumer.next()).await.transpose()?.flatten() else {
+        while !ahead.is_finished() {
+            let running = running.as_mut().map(|(attempt, reader)| (*attempt, &mut **reader));
+            let Some(input) = best_effort(ahead.next(running)).await else {
                 // The broker may be slow, or an open transaction may hide the end.
                 let (query, isolation) = (OffsetQuery::Latest, Isolation::ReadCommitted);
                 let stable = list_offsets(cluster, topic, &[partition], query, isolation).await?;
                 end = stable.into_values().fold(end, Offset::min);
-                consumer.stop_at(topic, partition, end);
+                ahead.stop_at(topic, partition, end);
                 continue;
             };
-            let mut input = VecDeque::new();
-            reader::append(&mut input, batch)?;
-            input.retain(|record| Alteration::is_in(record) && is_truncation_copy(record));
+            let input = input?;
+            if input.is_none() && !ahead.is_finished() {
+                // The refused record must not count as bad, since the search is incomplete.
+                return Err(Error::Outage("the search for a table's new copy was stopped".into()));
+            }
+            let mut input = input.unwrap_or_default();
+            input.retain(|record| Alteration::is_in(record) && is_raw_truncation_copy(record));
             while !input.is_empty() {
                 for record in steps.process(&mut input).await? {
                     if let (Origin::Topic { offset, .. }, Some(table)) =

@@ -115,16 +115,18 @@ pub(super) fn describe((topic, index): &(String, i32), from: Offset, to: Offset)
 }
 
 /// The error for that loss. A topic that has grown keeps records of the deleted keys.
-pub(super) fn stop(loss: &str, has_grown: bool) -> Error {
+pub(super) fn stop(loss: &str, has_grown: bool, has_start: bool) -> Error {
     let new_topic = match has_grown {
         true => {
             "write the source's rows to a new topic (this one has grown, and still holds deleted rows), name that in [source], "
         }
         false => "",
     };
+    let start = if has_start { "remove `start` from [source], " } else { "" };
     Error::Fatal(format!(
-        "{loss}; to reload it, {new_topic}run `purlin connect delete FILE`, empty or drop the table, and \
-         run the pipeline again; to keep those rows, set deleted_records = \"skip\" in [source]"
+        "{loss}; to reload it, {new_topic}{start}run `purlin connect delete FILE`, delete this pipeline's \
+         rows (or drop the table, if nothing else writes to it), and run the pipeline again; to keep those \
+         rows, set deleted_records = \"skip\" in [source]"
     ))
 }
 

@@ -7,7 +7,7 @@ use crate::client::{
     TransactionalProducer,
 };
 use crate::connect::error::Error;
-use crate::connect::events::is_truncation_copy;
+use crate::connect::events::{is_raw_truncation_copy, is_truncation_copy};
 use crate::connect::jq::Program;
 use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
 use crate::connect::record::{Origin, Record};
@@ -67,12 +67,17 @@ pub(in crate::connect) fn verify_dead_letters(topic: &Topic) -> Result<(), Error
 /// The partitions for an event about all keys. It must precede the later events in each of them.
 fn reach(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i32>> {
     let all = 0..count as i32;
-    let Some((topic, index)) = record.origin.partition().filter(|_| is_truncation_copy(record))
-    else {
+    let transform = attempt.runner.pipeline.transform.as_ref();
+    // A transform may have made a row of it, under the same key.
+    let is_truncation = match transform.is_some_and(Program::sets_value) {
+        true => is_truncation_copy,
+        false => is_raw_truncation_copy,
+    };
+    let Some((topic, index)) = record.origin.partition().filter(|_| is_truncation(record)) else {
         return record.broadcast.then_some(all);
     };
     // Each source partition has its own copy. That is enough if keys keep their partitions.
-    let sets_key = attempt.runner.pipeline.transform.as_ref().is_some_and(Program::sets_key);
+    let sets_key = transform.is_some_and(Program::sets_key);
     let is_alike = attempt.cluster.topic(topic).is_some_and(|it| it.partitions.len() == count);
     Some(if is_alike && !sets_key { index..index + 1 } else { all })
 }

@@ -73,6 +73,12 @@ impl Alterations {
         self.0.get(label).is_some_and(|entry| entry.is_stale)
     }
 
+    pub(super) fn make_stale(&mut self, label: &str) {
+        if let Some(entry) = self.entry(label) {
+            entry.is_stale = true;
+        }
+    }
+
     /// What copies must know of the table. `None` if it was never copied because of an alteration.
     pub(super) fn history(&self, label: &str) -> Option<&Alteration> {
         self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)

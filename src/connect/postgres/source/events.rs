@@ -1,8 +1,8 @@
 //! Change events in Debezium's JSON envelope. A schema's id may precede it.
 
 use super::position::Sequence;
-use crate::connect::columns::{Alteration, Description, SUPERSEDED_HEADER};
-use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER};
+use crate::connect::columns::{Alteration, Description, REPEATED_HEADER, SUPERSEDED_HEADER};
+use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
 use crate::connect::postgres::values::{self, Format, Kind};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
@@ -32,6 +32,7 @@ pub(super) struct Layout {
     /// Further headers for rows, and for truncations.
     row_note: Option<Header>,
     truncation_note: Option<Header>,
+    is_repeated: bool,
 }
 
 /// A column of a [`Layout`].
@@ -76,6 +77,7 @@ impl Layout {
             schema_id: None,
             row_note: None,
             truncation_note: None,
+            is_repeated: false,
         }
     }
 
@@ -85,8 +87,13 @@ impl Layout {
 
     /// Marks all events as those of a table that is going to be copied again.
     pub(super) fn supersede(&mut self) {
-        self.row_note = Some(Header { key: SUPERSEDED_HEADER.into(), value: Some("true".into()) });
+        self.row_note = Some(flag(SUPERSEDED_HEADER));
         self.truncation_note.clone_from(&self.row_note);
+    }
+
+    /// Marks all events as those of a copy that holds no new change.
+    pub(super) fn repeat(&mut self) {
+        self.is_repeated = true;
     }
 
     /// Has truncations tell how the table was altered, and what it is now. With `is_copy`, the rows
@@ -153,6 +160,10 @@ impl Layout {
     }
 }
 
+fn flag(key: &'static str) -> Header {
+    Header { key: key.into(), value: Some("true".into()) }
+}
+
 fn json(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -203,6 +214,7 @@ struct Span {
     note: Option<Header>,
     unchanged: Option<Bytes>,
     is_truncate: bool,
+    is_repeated: bool,
     is_withdrawn: bool,
 }
 
@@ -236,8 +248,7 @@ impl Events {
         match after.or(before) {
             Some(_) if !layout.has_key => {}
             Some(row) => layout.write_row(Some(row), true, out, &mut Vec::new()),
-            // A compacted topic accepts no record without a key.
-            None => drop(write!(out, r#"{{"truncate":{}}}"#, json(&layout.label))),
+            None => out.extend_from_slice(truncation_key(&layout.label).as_bytes()),
         }
         let (value_start, mut numbers) = (out.len(), Vec::new());
         if let Some(id) = layout.schema_id {
@@ -288,6 +299,7 @@ impl Events {
             header: layout.header.clone(),
             note: if op == 't' { &layout.truncation_note } else { &layout.row_note }.clone(),
             is_truncate: op == 't',
+            is_repeated: layout.is_repeated,
             is_withdrawn: false,
         });
     }
@@ -313,6 +325,11 @@ impl Events {
         self.spans[records].iter_mut().for_each(|span| span.is_withdrawn = true);
     }
 
+    /// Marks these records as those of rows that the copy in progress will hold.
+    pub(super) fn supersede(&mut self, records: Range<usize>) {
+        self.spans[records].iter_mut().for_each(|span| span.note = Some(flag(SUPERSEDED_HEADER)));
+    }
+
     /// The records, which share one allocation.
     pub(super) fn into_records(self) -> Vec<Record> {
         let buffer = Bytes::from(self.buffer.into_boxed_slice());
@@ -324,6 +341,7 @@ impl Events {
                 record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
             }
             record.headers.extend(span.note);
+            record.headers.extend(span.is_repeated.then(|| flag(REPEATED_HEADER)));
             record.broadcast = span.is_truncate;
             record
         };

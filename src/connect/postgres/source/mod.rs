@@ -204,8 +204,9 @@ impl Connector {
         let seal = Seal::new(&system_identifier, &position.generation);
         if let Some(copying) = &mut position.copying
             && !copying.restore_key(&seal)
+            && let Some(table) = tables.iter().find(|table| table.oid == copying.table)
         {
-            position.copying = None;
+            position.abandon_copy(&table.label());
         }
         if position.known.len() > limits::KNOWN_TABLES_MAX {
             position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
@@ -258,11 +259,14 @@ impl Connector {
             purlin_base::warn!("{cause}");
         }
         // A copy cannot resume with other columns, or in the order of another key.
-        position.copying.take_if(|copying| {
+        if let Some(copying) = &position.copying {
             let table = scope.table(copying.table);
-            position.alterations.is_stale(&table.label())
+            if position.alterations.is_stale(&table.label())
                 || !table.key_columns().map(|column| &column.number).eq(&copying.columns)
-        });
+            {
+                position.abandon_copy(&table.label());
+            }
+        }
         let monitor = monitor(connection, name, self.heartbeat, context.clone(), committed.clone());
         Ok(Reader {
             settings: self.clone(),

@@ -97,6 +97,9 @@ pub(super) struct Copying {
     /// That key as it is stored.
     #[serde(default)]
     pub(super) sealed_key: Option<String>,
+    /// Whether the topic has all rows already. Their changes are then published throughout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_repeat: bool,
 }
 
 impl Copying {
@@ -180,6 +183,14 @@ impl Position {
     pub(super) fn reset(&mut self, table: u32) {
         self.copied.remove(&table);
         self.copying.take_if(|copying| copying.table == table);
+    }
+
+    /// Drops the progress of the snapshot of the table `label`, which cannot resume.
+    pub(super) fn abandon_copy(&mut self, label: &str) {
+        if let Some(copying) = self.copying.take().filter(|copying| copying.is_repeat) {
+            self.copied.insert(copying.table);
+            self.alterations.make_stale(label);
+        }
     }
 
     /// Whether the topic holds any rows of the table.

@@ -32,6 +32,8 @@ struct Scan {
     layout: Layout,
     /// The places of the key's columns in a row.
     key: Vec<usize>,
+    /// See [`Copying::is_repeat`].
+    is_repeat: bool,
 }
 
 impl Snapshot {
@@ -110,6 +112,8 @@ impl Snapshot {
                 let label = table.label();
                 let unseen = Definition::default();
                 let definition = self.definitions.get(&table.oid).unwrap_or(&unseen);
+                let is_repeat = position.copied.contains(&table.oid)
+                    || position.copying(table.oid).is_some_and(|copying| copying.is_repeat);
                 if position.copying(table.oid).is_none() {
                     position.reset(table.oid);
                     position.alterations.begin(&label, definition);
@@ -117,7 +121,10 @@ impl Snapshot {
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
                 let scan = Scan::start(&self.connection, &scope.identity, table, after).await;
-                let scan = idle.insert(scan.or_cannot(&action)?);
+                let scan = idle.insert(Scan { is_repeat, ..scan.or_cannot(&action)? });
+                if is_repeat {
+                    scan.layout.repeat();
+                }
                 let description = definition.description();
                 scope.describe(&mut scan.layout, &label, description, position, true).await?;
                 if after.is_none() && position.known.contains_key(&label) {
@@ -149,6 +156,7 @@ impl Snapshot {
             columns: table.key_columns().map(|column| column.number).collect(),
             key: super::texts(&row, &scan.key),
             sealed_key: None,
+            is_repeat: scan.is_repeat,
         });
         Ok(())
     }
@@ -190,6 +198,7 @@ impl Scan {
             rows: Box::pin(connection.copy_out(&statement).await?),
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
+            is_repeat: false,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Turns the messages of a replication slot into events.
 //!
 //! Only changes to rows that the topic already holds become events. The snapshot that follows has
-//! the other rows in their newer state.
+//! the other rows in their newer state. While it only repeats a table, the topic holds all its rows.
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
@@ -165,7 +165,11 @@ impl Stream {
                 }
                 let former = self.relations.remove(&relation_id);
                 let relation = Relation::new(scope, position, relation_id, is_full, &columns);
-                let Some(mut relation) = relation.await? else { return Ok(()) };
+                let Some(mut relation) = relation.await? else {
+                    // Only the new copy will have these changes, so no sink may leave it out.
+                    position.reset(relation_id);
+                    return Ok(());
+                };
                 if let Some(former) = former {
                     relation.partitions = former.partitions;
                 }
@@ -246,11 +250,8 @@ impl Stream {
     /// `None` if the table's changes are not wanted.
     fn relation(&self, oid: u32, output: &Output<'_>) -> Result<Option<&Relation>, Error> {
         match self.relations.get(&oid) {
-            None if output.position.has_started(oid)
-                && !output.position.alterations.is_stale(&output.scope.table(oid).label()) =>
-            {
-                Err(malformed("its table is undescribed"))
-            }
+            _ if !output.position.has_started(oid) => Ok(None),
+            None => Err(malformed("its table is undescribed")),
             relation => Ok(relation),
         }
     }
@@ -511,8 +512,10 @@ impl Output<'_> {
         let rows = self.scope.connection.query(&query, &[&parts, &copying.key, &count]).await;
         let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;
         for ((records, _), row) in self.tentative.into_iter().zip(rows) {
-            if row.get(0) {
-                self.events.withdraw(records);
+            match (row.get(0), copying.is_repeat) {
+                (true, true) => self.events.supersede(records),
+                (true, false) => self.events.withdraw(records),
+                (false, _) => {}
             }
         }
         Ok(())

@@ -77,7 +77,8 @@ impl Export<'_> {
             }
             let loss = tombstones::describe(&place, from, told.removed_below);
             if !self.source.skips_deleted {
-                return Err(tombstones::stop(&loss, self.growths(&place.0).await?.has_grown()));
+                let has_grown = self.growths(&place.0).await?.has_grown();
+                return Err(tombstones::stop(&loss, has_grown, self.source.start.is_some()));
             }
             purlin_base::warn!("{loss}");
             claim.tombstones_from = told.removed_below;

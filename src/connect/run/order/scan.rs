@@ -7,20 +7,17 @@
 //! partitions that were added later could overtake it.
 
 use super::super::Attempt;
-use super::super::reader::{self, Reader};
+use super::super::ahead::ReadAhead;
+use super::super::reader::Reader;
 use super::gates::Gates;
 use super::moves::{Identity, Moves, Rules, Runs, Sighting};
 use crate::client::partitioner::{Partitioner, murmur2};
-use crate::client::{Consumer, ConsumerOptions, StartAt};
 use crate::connect::error::Error;
-use crate::connect::events::{self, Action, TABLE_HEADER, is_truncation_copy};
+use crate::connect::events::{self, Action, TABLE_HEADER, is_raw_truncation_copy};
 use crate::connect::record::{Origin, Record};
-use crate::limits::connect as limits;
 use crate::types::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
 
 /// Those of the Java client and of librdkafka. With any other, most keys count as displaced.
 const PARTITIONERS: [Partitioner; 2] = [Partitioner::Murmur2, Partitioner::Crc32];
@@ -30,9 +27,6 @@ const FILTER_WORDS: usize = 1 << 17;
 
 /// The tables whose truncations one survey keeps. A source has far fewer.
 const TRUNCATED_MAX: usize = 1 << 14;
-
-/// How soon a scan notices a shutdown, or a change in its group.
-const SLICE: Duration = Duration::from_millis(100);
 
 /// The partition and the offset of a record of a topic.
 pub(super) fn place(record: &Record) -> (usize, Offset) {
@@ -61,7 +55,7 @@ fn hash(record: &Record) -> Option<usize> {
 /// Whether a record is outside its home among `count` partitions.
 pub(super) fn is_displaced(record: &Record, partitioner: Partitioner, count: usize) -> bool {
     let home = partitioner.by_key(record.key.as_deref(), count);
-    home.is_some_and(|home| home.0 as usize != place(record).0) && !is_truncation_copy(record)
+    home.is_some_and(|home| home.0 as usize != place(record).0) && !is_raw_truncation_copy(record)
 }
 
 fn sighting(record: &Record) -> (Action, Sighting) {
@@ -128,7 +122,7 @@ impl Survey {
     }
 
     fn add(&mut self, record: &Record, current: Partitioner, count: usize) {
-        if let Some(table) = table(record).filter(|_| is_truncation_copy(record)) {
+        if let Some(table) = table(record).filter(|_| is_raw_truncation_copy(record)) {
             self.add_truncation(table, sighting(record).1);
         }
         let mut is_suspect = record.key.is_none() && table(record).is_some();
@@ -217,9 +211,9 @@ impl Scanner<'_, '_> {
             if awaited.is_empty() || range.is_empty() {
                 continue;
             }
-            let mut alone = vec![Offset::ZERO..Offset::ZERO; partition];
-            alone.push(range.clone());
-            let mut consumer = self.open(&alone).await?;
+            let cluster = self.attempt.cluster;
+            let mut consumer =
+                ReadAhead::open_one(cluster, self.topic, partition, range.clone()).await?;
             while !awaited.is_empty() && !consumer.is_finished() {
                 let Some(batch) = self.next(&mut consumer).await? else { break };
                 for record in &batch {
@@ -263,39 +257,12 @@ impl Scanner<'_, '_> {
         Ok(())
     }
 
-    async fn open(&self, ranges: &[Range<Offset>]) -> Result<Consumer, Error> {
-        let options = ConsumerOptions {
-            fetch_bytes_max: limits::FETCH_BYTES,
-            patience_ms: limits::CLIENT_RETRY_MS,
-            // The sink's own reader reports deleted records.
-            reset: Some(StartAt::Earliest),
-            ..ConsumerOptions::default()
-        };
-        let mut consumer = Consumer::new(self.attempt.cluster.clone(), options);
-        let filled = || (0..).zip(ranges).filter(|(_, range)| !range.is_empty());
-        let partitions: Vec<i32> = filled().map(|(partition, _)| partition).collect();
-        if !partitions.is_empty() {
-            consumer.assign(self.topic, &partitions, StartAt::Earliest).await?;
-        }
-        let topic = Arc::from(self.topic);
-        for (partition, range) in filled() {
-            consumer.seek(&topic, partition, range.start);
-            consumer.stop_at(self.topic, partition, range.end);
-        }
-        Ok(consumer)
+    async fn open(&self, ranges: &[Range<Offset>]) -> Result<ReadAhead, Error> {
+        ReadAhead::open(self.attempt.cluster, self.topic, ranges).await
     }
 
     /// `None` at the end, and after a shutdown.
-    async fn next(&mut self, consumer: &mut Consumer) -> Result<Option<VecDeque<Record>>, Error> {
-        while !self.attempt.runner.options.shutdown.has_begun() {
-            self.reader.stay()?;
-            if let Ok(batch) = tokio::time::timeout(SLICE, consumer.next()).await {
-                let Some(batch) = batch? else { break };
-                let mut records = VecDeque::new();
-                reader::append(&mut records, batch)?;
-                return Ok(Some(records));
-            }
-        }
-        Ok(None)
+    async fn next(&mut self, ahead: &mut ReadAhead) -> Result<Option<VecDeque<Record>>, Error> {
+        ahead.next(Some((self.attempt, self.reader))).await
     }
 }

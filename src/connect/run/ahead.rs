@@ -1,0 +1,87 @@
+//! Reads ranges of a topic that the pipeline's own reader has yet to reach.
+
+use super::Attempt;
+use super::reader::{self, Reader};
+use crate::client::{Cluster, Consumer, ConsumerOptions, StartAt};
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::limits::connect as limits;
+use crate::types::Offset;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How soon it notices a shutdown, or a change in the pipeline's group.
+const SLICE: Duration = Duration::from_millis(100);
+
+pub(super) struct ReadAhead(Consumer);
+
+impl ReadAhead {
+    /// `ranges` are by partition.
+    pub(super) async fn open(
+        cluster: &Arc<Cluster>,
+        topic: &str,
+        ranges: &[Range<Offset>],
+    ) -> Result<Self, Error> {
+        let options = ConsumerOptions {
+            fetch_bytes_max: limits::FETCH_BYTES,
+            patience_ms: limits::CLIENT_RETRY_MS,
+            // The sink's own reader reports deleted records.
+            reset: Some(StartAt::Earliest),
+            ..ConsumerOptions::default()
+        };
+        let mut consumer = Consumer::new(cluster.clone(), options);
+        let filled = || (0..).zip(ranges).filter(|(_, range)| !range.is_empty());
+        let partitions: Vec<i32> = filled().map(|(partition, _)| partition).collect();
+        if !partitions.is_empty() {
+            consumer.assign(topic, &partitions, StartAt::Earliest).await?;
+        }
+        let name = Arc::from(topic);
+        for (partition, range) in filled() {
+            consumer.seek(&name, partition, range.start);
+            consumer.stop_at(topic, partition, range.end);
+        }
+        Ok(Self(consumer))
+    }
+
+    pub(super) async fn open_one(
+        cluster: &Arc<Cluster>,
+        topic: &str,
+        partition: usize,
+        range: Range<Offset>,
+    ) -> Result<Self, Error> {
+        let mut ranges = vec![Offset::ZERO..Offset::ZERO; partition];
+        ranges.push(range);
+        Self::open(cluster, topic, &ranges).await
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+
+    pub(super) fn stop_at(&mut self, topic: &str, partition: i32, end: Offset) {
+        self.0.stop_at(topic, partition, end);
+    }
+
+    /// `None` at the end, and after a shutdown of the `running` pipeline, which stays in its group.
+    pub(super) async fn next(
+        &mut self,
+        mut running: Option<(&Attempt<'_>, &mut Reader)>,
+    ) -> Result<Option<VecDeque<Record>>, Error> {
+        loop {
+            if let Some((attempt, reader)) = &mut running {
+                if attempt.runner.options.shutdown.has_begun() {
+                    return Ok(None);
+                }
+                reader.stay()?;
+            }
+            if let Ok(batch) = tokio::time::timeout(SLICE, self.0.next()).await {
+                let Some(batch) = batch? else { return Ok(None) };
+                let mut records = VecDeque::new();
+                reader::append(&mut records, batch)?;
+                return Ok(Some(records));
+            }
+        }
+    }
+}
