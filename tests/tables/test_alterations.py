@@ -499,7 +499,7 @@ def test_an_empty_table_holds_up_no_other(shop):
 
 def encoded_events(shop: Shop) -> str:
     """Registers an Avro schema for the events of STOCK, and returns the section that encodes them."""
-    def record(name: str, **types):
+    def record(name: str, /, **types):
         return {"type": "record", "name": name, "fields": [{"name": key, "type": ["null", kind], "default": None} for key, kind in types.items()]}
 
     texts = dict.fromkeys(("version", "connector", "name", "generation", "db", "schema", "table", "sequence", "snapshot"), "string")
@@ -563,14 +563,14 @@ def add_logs(shop: Shop, source: str = "") -> None:
     source = f'type = "topic"\ntopic = "{shop.topic("stock")}"\n{source}'
     transform = '[transform]\njq = "select(.after) | .after | {id, note}"'
     shop.write("log", source, f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock_log"\nmode = "insert"\n{transform}')
-    shop.write("appended", source, f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/log"\ncolumns = {{ id = "int", note = "string" }}\n{transform}')
+    shop.write("appended", source, f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/tables/log"\ncolumns = {{ id = "int", note = "string" }}\n{transform}')
 
 
 def assert_logged(shop: Shop, ids) -> None:
     for role in ("log", "appended"):
         shop.run(role)
     assert sorted(row["id"] for row in shop.rows(shop.copy, "stock_log")) == sorted(ids)
-    assert sorted(shop.readers.load(shop.folder / "log").scan().to_arrow()["id"].to_pylist()) == sorted(ids)
+    assert sorted(shop.readers.load(shop.folder / "tables/log").scan().to_arrow()["id"].to_pylist()) == sorted(ids)
 
 
 def test_a_sink_that_only_adds_rows_gets_no_row_twice(shop):
@@ -602,14 +602,16 @@ def test_repeated_rows_in_a_compacted_topic_need_a_decision(shop):
 
 @pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
 def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows(shop, key):
-    count = 8000
+    count = 1500
     shop.create(["stock"], script=f"""CREATE TABLE {{t}} (id int {key}, note text); ALTER TABLE {{t}} REPLICA IDENTITY FULL;
-        INSERT INTO {{t}} SELECT n, repeat('n', 2000) FROM generate_series(1, {count}) n;""")
+        INSERT INTO {{t}} SELECT n, repeat('n', CASE n WHEN {count} THEN 20000 ELSE 2000 END) FROM generate_series(1, {count}) n;""")
     shop.source.sql("ALTER TABLE stock ALTER note TYPE text USING upper(note)")
-    with shop.spawn("capture") as capture:
-        capture.wait_for("copying a table")
-        eventually(lambda: shop.truncations("stock"))
-        capture.kill()
+    # The last row stops the copy.
+    capture = shop.folder / "capture"
+    capture.write_text("max_record_bytes = 10000\n" + capture.read_text())
+    shop.run("capture", 1)
+    assert shop.truncations("stock") == 1
+    shop.configure()
     shop.alter(f"INSERT INTO {{t}} VALUES (0, 'first'), ({count + 1}, 'last')")
     add_logs(shop)
     assert_logged(shop, range(count + 2))
