@@ -13,6 +13,8 @@ from schedule import Job, next_job
 from timings import Timing
 
 LOG_LINES_SHOWN = 400
+CAUSE = re.compile(r"^(?:thread .* panicked at .*(?:\n(?!stack backtrace|note: ).+){0,3}|FAILED \S+::.*)", re.M)
+CAUSES_SHOWN, CAUSE_CHARS_MAX = 5, 400
 SUDO_REFRESH_SECONDS = 60
 
 
@@ -65,7 +67,8 @@ class Queue:
             output = None if job.shown else log
             process = subprocess.Popen(
                 [*sudo, *supervisor, "idle" if job.idle else "normal", *job.command],
-                stdin=subprocess.PIPE, stdout=output, stderr=output, cwd=job.directory, env=os.environ | job.environment,
+                stdin=subprocess.PIPE, stdout=output, stderr=output, cwd=job.directory,
+                env=os.environ | job.environment | {"JOB_LOG": log.name},
             )
         self.running[job] = (process, time.monotonic())
 
@@ -96,7 +99,7 @@ class Queue:
         self.failed.append(job)
         self.say(f"FAILED {job.name}: {reason}")
         log = self.file(job, ".log")
-        if lines := log.read_text(errors="replace").splitlines() if log.exists() else []:
+        if lines := log.read_text(errors="replace").splitlines() if log.exists() and not job.shown else []:
             # A panic's message comes before the logs of its nodes, so both ends matter.
             if len(lines) > LOG_LINES_SHOWN:
                 lines[LOG_LINES_SHOWN // 2 : -LOG_LINES_SHOWN // 2] = ["…"]
@@ -105,6 +108,14 @@ class Queue:
         while dependant := next((other for other in self.waiting if job.name in other.needs), None):
             self.waiting.remove(dependant)
             self.fail(dependant, f"not run, because it needs {job.name}")
+
+    def causes(self, job: Job) -> list[str]:
+        """The failed tests in a job's log, each with the start of its message."""
+        log = self.file(job, ".log")
+        text = log.read_text(errors="replace") if log.exists() else ""
+        # Cargo prints only the panics of failed tests under this heading.
+        found = CAUSE.findall(text[max(text.find("\nfailures:\n"), 0) :])
+        return [line[:CAUSE_CHARS_MAX] for cause in found[:CAUSES_SHOWN] for line in cause.splitlines()]
 
     def stop(self) -> None:
         for process, _ in self.running.values():

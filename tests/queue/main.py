@@ -32,7 +32,7 @@ def summarise(queue: Queue, runner_report: Path) -> None:
     print(f"{wall:8.1f} {cpu:8.1f}  the whole run, which used {cpu / wall / queue.cores:.0%} of {queue.cores} cores")
     print(f"\nlogs: {queue.logs}")
     for job in queue.failed:
-        print(f"FAILED: {job.repeat}")
+        print(f"FAILED: {job.repeat}", *(f"  | {line}" for line in queue.causes(job)), sep="\n")
     not_run = f", {len(queue.waiting)} not run" if queue.waiting else ""
     print(f"{len(queue.passed)} passed, {len(queue.failed)} failed{not_run}")
 

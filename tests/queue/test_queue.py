@@ -80,6 +80,11 @@ class Running(unittest.TestCase):
         self.assertEqual([job.name for job in queue.passed], ["after", "added"])
         self.assertRegex(self.output.getvalue(), r"(?s)exit 137.*\| evidence.*repeat: again")
 
+    def test_the_summary_has_the_cause_of_a_failed_test(self) -> None:
+        text = "thread 'a' panicked at x.rs:1:\nexpected\n\nfailures:\n\nthread 'b' panicked at y.rs:2:\nthe cause\nstack backtrace:\n"
+        job = Job("bad", ["sh", "-c", 'printf %s "$0" >>"$JOB_LOG"; false', text], shown=True)
+        self.assertEqual(self.run_jobs(job).causes(job), ["thread 'b' panicked at y.rs:2:", "the cause"])
+
     def test_a_job_fails_at_its_time_limit(self) -> None:
         self.assertEqual(len(self.run_jobs(Job("slow", ["sleep", "60"], limit=0.1)).failed), 1)
         self.assertIn("time limit", self.output.getvalue())
