@@ -11,7 +11,7 @@
 //!   waits for memory, so one body can always finish.
 //! - Small bodies are charged when they are whole, and never wait for a slow upload.
 //! - Responses get shorter as unsent output nears half of their pool, so slow readers leave room for others.
-//! - A write never asks for memory that unsent output holds, unless that leaves almost none.
+//! - A write or a reader never asks for memory that unsent output holds, unless that leaves almost none.
 
 use crate::Error;
 use bytes::Bytes;
@@ -167,7 +167,7 @@ impl Memory {
         take(&self.responses, bytes).await.ok_or_else(|| self.refuse_response())
     }
 
-    /// Pays for the parsed records of a write, from the pool of responses. A large write takes all that
+    /// Pays for the records of a write or a reader, from the pool of responses. A large one takes all that
     /// unsent output leaves. It would otherwise wait for the slowest reader, and every read behind it.
     pub(crate) async fn for_records(&self, bytes: usize) -> Result<Lease, Error> {
         if let Some(lease) = self.responses.try_take(bytes) {

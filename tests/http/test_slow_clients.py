@@ -85,6 +85,22 @@ def fill(cluster: Cluster, topic: str, count: int, size: int) -> None:
     places(post(cluster, topic, "\n".join(["x" * size] * count), input="lines"))
 
 
+def test_a_slow_reader_of_a_huge_record_holds_up_no_other(single: Cluster, name: str) -> None:
+    single.create_topic(name)
+    single.run("produce", name, "-z", "zstd", input="y" * 9_000_000 + "\n")
+    path = f"/v1/topics/{name}/records?offset=earliest"
+    with closing(connect(single.node(1))) as slow, ThreadPoolExecutor(1) as pool:
+        slow.request("GET", path)
+        response = slow.getresponse()
+        other = pool.submit(CLIENT.get, single.url + path)
+        read = 0
+        while not other.done():
+            read += len(response.read(10_000))
+            time.sleep(0.1)
+        assert other.result().status_code == 200
+        assert read + len(response.read()) > 9_000_000
+
+
 def test_three_compressed_uploads_over_8_s_all_succeed(medium: Cluster, name: str) -> None:
     path = f"/v1/topics/{medium.create_topic(name, configs=LARGE)}/records"
     bodies = [random.Random(seed).randbytes(2_000_000) for seed in range(3)]

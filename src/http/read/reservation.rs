@@ -14,6 +14,8 @@ const DECOMPRESSED_BYTES_FIRST: usize = 128 * 1024;
 pub(crate) struct Reservation {
     memory: Arc<Memory>,
     lease: Option<Lease>,
+    /// The need that a wait has settled. The lease is smaller if unsent output left no more.
+    settled_bytes: usize,
     usual_bytes: usize,
     /// By how much large batches exceeded the limit of a fetch.
     excess_bytes: usize,
@@ -23,7 +25,14 @@ pub(crate) struct Reservation {
 impl Reservation {
     pub(crate) fn new(memory: Arc<Memory>, usual_bytes: usize) -> Self {
         let decompressed_bytes = DECOMPRESSED_BYTES_FIRST;
-        Self { memory, lease: None, usual_bytes, excess_bytes: 0, decompressed_bytes }
+        Self {
+            memory,
+            lease: None,
+            settled_bytes: 0,
+            usual_bytes,
+            excess_bytes: 0,
+            decompressed_bytes,
+        }
     }
 
     fn needed(&self) -> usize {
@@ -33,18 +42,22 @@ impl Reservation {
     }
 
     pub(crate) fn try_hold(&mut self) -> bool {
+        if self.is_held() && self.needed() <= self.settled_bytes {
+            return true;
+        }
         let missing = self.needed().saturating_sub(self.lease.as_ref().map_or(0, Lease::bytes));
         let Some(mut lease) = self.memory.responses().try_take(missing) else { return false };
         if let Some(held) = self.lease.take() {
             lease.merge(held);
         }
-        self.lease = Some(lease);
+        (self.lease, self.settled_bytes) = (Some(lease), 0);
         true
     }
 
     pub(crate) async fn hold(&mut self) -> Result<(), Error> {
         self.release();
-        self.lease = Some(self.memory.for_response(self.needed()).await?);
+        self.lease = Some(self.memory.for_records(self.needed()).await?);
+        self.settled_bytes = self.needed();
         Ok(())
     }
 
