@@ -11,7 +11,7 @@ use crate::protocol::ErrorCode;
 use crate::settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS};
 use serde::{Deserialize, Serialize};
 
-const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
+pub(super) const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -29,11 +29,15 @@ impl KeyBytes {
         if is_enabled { Self::Confluent } else { Self::Native }
     }
 
+    fn named(value: &str) -> Self {
+        Self::of(value.trim().eq_ignore_ascii_case("true"))
+    }
+
     /// Those of the session's cluster.
     pub(super) async fn in_force(session: &Session<'_>) -> Result<Self, Error> {
         let describe = async || {
             let brokers = session.admin.describe_cluster().await?.brokers;
-            let Some(node) = brokers.first().map(|broker| broker.id) else {
+            let Some(node) = brokers.iter().find(|it| !it.fenced).map(|it| it.id) else {
                 return Ok(Default::default());
             };
             // Every release with these routes has the second.
@@ -45,27 +49,30 @@ impl KeyBytes {
         let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
         let values = found.into_values().next().unwrap_or_default().effective;
         Ok(match values.get(SETTING) {
-            Some(value) => Self::of(value.trim().eq_ignore_ascii_case("true")),
+            Some(value) => Self::named(value),
             None if values.is_empty() => Self::Unknown,
             None => Self::Native,
         })
     }
 }
 
-/// The change that gives the target the source's bytes. A target with keys of its own gets a warning.
+/// The change that gives the target the source's bytes. A target with keys of its own keeps its bytes.
 pub(super) async fn plan(
     job: &Job<'_>,
+    target_cluster: &str,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Change>, Error> {
     let (session, snapshot) = (job.session, job.snapshot);
-    let is_saved = snapshot.configs.iter().any(|saved| saved.values.contains_key(SETTING));
-    if is_saved || snapshot.key_bytes == KeyBytes::Unknown {
+    let saved = snapshot.configs.iter().find_map(|saved| saved.values.get(SETTING));
+    let wanted = saved.map_or(snapshot.key_bytes, |value| KeyBytes::named(value));
+    // An older command's backup of a new cluster lacks the value, so the cluster itself knows better.
+    if wanted == KeyBytes::Unknown
+        || (saved.is_none() && snapshot.cluster == target_cluster)
+        || [wanted, KeyBytes::Unknown].contains(&KeyBytes::in_force(session).await?)
+    {
         return Ok(None);
     }
-    if [snapshot.key_bytes, KeyBytes::Unknown].contains(&KeyBytes::in_force(session).await?) {
-        return Ok(None);
-    }
-    let value = (snapshot.key_bytes == KeyBytes::Confluent).to_string();
+    let value = (wanted == KeyBytes::Confluent).to_string();
     let values = vec![(SETTING.to_owned(), Some(value.clone()))];
     let change = Change { resource: Resource::Cluster, name: String::new(), values };
     let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
@@ -78,6 +85,9 @@ pub(super) async fn plan(
         && !is_set.await?.into_values().any(|is_set| is_set)
         && session.alter(std::slice::from_ref(&change), true).await.is_ok()
     {
+        warnings.push(format!(
+            "the target gets {SETTING}={value}, so that the keys of Confluent's HTTP routes keep their partitions"
+        ));
         return Ok(Some(change));
     }
     warnings.push(format!(

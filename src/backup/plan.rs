@@ -164,7 +164,7 @@ impl<'a> Job<'a> {
         let mut warnings = Vec::new();
         let mut configs = self.config_changes(&mut warnings).await?;
         session.alter(&configs, true).await?;
-        if let Some(change) = key_bytes::plan(self, &mut warnings).await? {
+        if let Some(change) = key_bytes::plan(self, &target.id, &mut warnings).await? {
             // A request may name a resource only once.
             match configs.iter_mut().find(|other| other.resource == change.resource) {
                 Some(other) => other.values.extend(change.values),
@@ -293,7 +293,7 @@ impl<'a> Job<'a> {
             let current: BTreeMap<String, Configs> =
                 self.session.describe(resource, &[&name], None, |configs| configs.own).await?;
             let mut values = Vec::new();
-            for (key, value) in &saved.values {
+            for (key, value) in saved.values.iter().filter(|(key, _)| *key != key_bytes::SETTING) {
                 match current.get(&name).and_then(|current| current.get(key)) {
                     None => values.push((key.clone(), Some(value.clone()))),
                     Some(kept) if kept == value => {}

@@ -146,15 +146,25 @@ def test_a_restore_keeps_the_keys_of_an_upgraded_cluster(upgraded: Cluster, tmp_
     keys = keys_after_a_write(upgraded)
     upgraded.run("cluster", "backup", tmp_path / "old", "--topic", "keys")
     with Cluster(tmp_path / "empty") as empty:
-        assert SETTING not in restore(empty, "old")
+        assert f"the target gets {SETTING}=false" in restore(empty, "old")
         assert keys_after_a_write(empty) == keys
+        empty.run("cluster", "backup", tmp_path / "set", "--topic", "keys")
     with Cluster(tmp_path / "used") as used:
         used.create_topic("other")
-        assert f"the source had {SETTING}=false" in restore(used, "old")
-        assert '"müller"' in keys_after_a_write(used)
+        for backup in ("old", "set"):
+            used.run("topic", "delete", "keys", status=None)
+            assert f"the source had {SETTING}=false" in used.run("cluster", "restore", tmp_path / backup).stderr
+            assert '"müller"' in keys_after_a_write(used)
         used.run("cluster", "backup", tmp_path / "new", "--topic", "keys")
         used.run("topic", "delete", "keys")
         assert SETTING not in restore(used, "new")
+
+
+def test_a_backup_reads_the_setting_while_a_node_is_down(tmp_path) -> None:
+    with Cluster(tmp_path, 3) as cluster:
+        cluster.create_topic("keys")
+        cluster.node(1).process.end()
+        cluster.run("cluster", "backup", tmp_path / "backup", "--retry-timeout", "30s")
 
 
 def test_the_spellings_of_a_key_share_a_partition_and_native_keys_stay(single: Cluster, name: str) -> None:
