@@ -618,3 +618,18 @@ def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows
     shop.add_mirror()
     shop.run("mirror")
     shop.assert_mirrored()
+
+
+def test_an_attached_partition_is_copied_and_routine_partitioning_copies_nothing(shop):
+    shop.create(["stock"], script="""CREATE TABLE {t} (id int PRIMARY KEY) PARTITION BY RANGE (id);
+        CREATE TABLE rest PARTITION OF {t} FOR VALUES FROM (0) TO (10); INSERT INTO {t} VALUES (1);""")
+    shop.copy.sql("CREATE TABLE others PARTITION OF stock DEFAULT")
+    shop.add_mirror()
+    assert "WARN" not in shop.alter("CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20); INSERT INTO {t} VALUES (11)")
+    assert "WARN" not in shop.alter("ALTER TABLE rest RENAME TO units")
+    shop.source.sql("CREATE TABLE loaded (id int PRIMARY KEY); INSERT INTO loaded VALUES (21)")
+    assert "a partition was attached" in shop.alter("ALTER TABLE {t} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30)")
+    shop.run("mirror")
+    shop.assert_mirrored()
+    assert "its rows stay in the table's copies" in shop.alter("DROP TABLE units")
+    assert shop.truncations("stock") == 1

@@ -116,6 +116,12 @@ impl Alterations {
         let Some(cause) = known.map(|entry| entry.alteration(now)) else { return Ok(None) };
         let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
+            // Old partitions are dropped as a routine, often because a copy keeps their rows.
+            if now.has_lost_partition(&entry.definition) {
+                purlin_base::warn!(
+                    "table {label}: a partition was detached or dropped, and its rows stay in the table's copies"
+                );
+            }
             entry.adopt(now);
         }
         Ok(cause)

@@ -29,6 +29,12 @@ pub(super) struct Definition {
     key_constraint: u32,
     /// A hash of the files of the table and its partitions. Any rewrite changes it.
     storage: i32,
+    /// The OIDs of its partitions, in ascending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    partitions: Vec<u32>,
+    /// Those that may have been tables of their own before, and so may have rows that were never sent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    attached: Vec<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +53,8 @@ struct Attribute {
     labels: Vec<i32>,
 }
 
-/// One row for each column. It takes no locks on the tables, so it never waits for an `ALTER TABLE`.
+/// One row for each column, of which a table's first has its partitions. It takes no locks on the
+/// tables, so it never waits for an `ALTER TABLE`.
 const QUERY: &str = "
     WITH RECURSIVE tree (root, part) AS (
         SELECT given, given FROM unnest($1::oid[]) given
@@ -58,8 +65,12 @@ const QUERY: &str = "
         SELECT c.oid, c.relnatts, files.storage, files.parts,
             (i.indkey::int2[])[0:i.indnkeyatts - 1] AS key,
             coalesce((SELECT k.oid FROM pg_constraint k
-                WHERE k.conrelid = c.oid AND k.contype = 'p' AND c.relreplident = 'f'), 0::oid) AS pk
-        FROM (SELECT root, array_agg(part) AS parts,
+                WHERE k.conrelid = c.oid AND k.contype = 'p' AND c.relreplident = 'f'), 0::oid) AS pk,
+            ARRAY(SELECT h.inhrelid FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid
+                    JOIN pg_type y ON y.oid = p.reltype
+                WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid AND NOT h.xmin = y.xmin
+                ORDER BY 1) AS attached
+        FROM (SELECT root, array_agg(part ORDER BY part) AS parts,
                     hashtext(string_agg(p.relfilenode::text, ',' ORDER BY part)) AS storage
                 FROM tree JOIN pg_class p ON p.oid = part GROUP BY root) files
             JOIN pg_class c ON c.oid = files.root
@@ -73,7 +84,9 @@ const QUERY: &str = "
         a.atthasmissing OR (cardinality(c.parts) > 1 AND EXISTS (SELECT FROM pg_attribute p
             WHERE p.attrelid = ANY(c.parts) AND p.attname = a.attname AND p.atthasmissing)),
         ARRAY(SELECT hashtext(e.enumlabel::text) FROM pg_enum e
-            WHERE e.enumtypid IN (t.oid, t.typelem, t.typbasetype) ORDER BY e.oid)
+            WHERE e.enumtypid IN (t.oid, t.typelem, t.typbasetype) ORDER BY e.oid),
+        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN array_remove(c.parts, c.oid) END,
+        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN c.attached END
     FROM tables c
         JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
         JOIN pg_type t ON t.oid = a.atttypid
@@ -95,6 +108,8 @@ impl Definition {
                 storage: row.get(2),
                 key: row.get::<_, Option<_>>(3).unwrap_or_default(),
                 key_constraint: row.get(4),
+                partitions: row.get(14),
+                attached: row.get(15),
                 ..Self::default()
             });
             if row.get(10) {
@@ -190,10 +205,18 @@ impl Definition {
                 return Some(format!("column {name} was added, and older rows may have values"));
             }
         }
+        if self.attached.iter().any(|oid| old.partitions.binary_search(oid).is_err()) {
+            return Some("a partition was attached".to_owned());
+        }
         let is_new_key = self.key != old.key
             || (self.key_constraint != old.key_constraint
                 && self.key_constraint.min(old.key_constraint) != 0);
         is_new_key.then(|| format!("the key is now ({})", self.key_names().join(", ")))
+    }
+
+    /// Whether a partition of `old` was detached or dropped.
+    pub(super) fn has_lost_partition(&self, old: &Self) -> bool {
+        old.partitions.iter().any(|oid| self.partitions.binary_search(oid).is_err())
     }
 
     /// How the columns that the stream describes differ from these. It may lack the newest ones.
