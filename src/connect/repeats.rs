@@ -39,7 +39,10 @@ impl Repeats {
             let topic = record.origin.name();
             if !self.checked.contains(topic) {
                 Box::pin(self.check(topic)).await?;
-                purlin_base::info!(topic, "leaving out the rows that an altered table repeats");
+                purlin_base::warn!(
+                    "leaving out the rows that topic {topic} repeats after ALTER TABLE; a pipeline that \
+                     needs them must set repeated_rows = \"write\" in [source]"
+                );
                 self.checked.insert(topic.to_owned());
             }
         }

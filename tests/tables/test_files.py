@@ -257,7 +257,7 @@ def test_a_folder_and_its_offsets_from_different_times_stop_the_sink(sink: Sink,
     restore(restored)
     sink.send_ids([3])
     error = sink.run(status=1)
-    assert f"is {cause} than its offsets" in error
+    assert f"is {cause} than its offsets" in error and f"is {cause} than its offsets" in sink.check(status=1)
     *old, new = (Path(url) for url in re.findall(r"file://(\S+)", error.split("regardless")[-1]))
     old[0].rename(new) if old else new.touch()
     sink.run()
@@ -265,8 +265,11 @@ def test_a_folder_and_its_offsets_from_different_times_stop_the_sink(sink: Sink,
 
     for name in places:
         restore(name)
+    sink.check()
     sink.run()
     assert sink.ids() == [1, 2, 3]
+    restore(restored)
+    sink.cluster.run("connect", "delete", sink.file, "--force")
 
 
 def test_readers_of_the_parent_folder_skip_the_offsets(sink: Sink) -> None:
@@ -283,12 +286,16 @@ def test_a_folder_that_has_lost_its_empty_file_repeats_no_row(sink: Sink) -> Non
     sink.configure(kind="parquet")
     sink.send_ids([1])
     sink.run()
-    [marker] = sink.path.rglob("v1.json")
-    marker.unlink()
+    empty = [it for it in sink.path.rglob("*") if it.is_file() and not it.stat().st_size]
+    for file in empty:
+        file.unlink()
     sink.send_ids([2])
-    assert f"{marker} is missing" in sink.run(status=1)
-    marker.parent.mkdir(parents=True, exist_ok=True)
-    marker.touch()
+    error = sink.run(status=1)
+    assert "v1.json is missing" in error
+    for file in empty:
+        assert str(file) in error
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch()
     sink.run()
     assert sink.ids() == [1, 2]
 

@@ -150,17 +150,23 @@ def test_a_clock_that_is_ahead_of_the_catalog_expires_nothing(lake: Lake) -> Non
 
 @places("bucket")
 def test_a_clock_that_is_ahead_of_the_store_expires_nothing(lake: Lake) -> None:
+    lead_ms = 400 * DAY_MS
+
     def set_back(request: Request) -> Response:
         response = request.forward()
         if "last-modified" in response.headers:
-            response.headers["last-modified"] = formatdate(time.time() - 400 * DAY_MS / 1000, usegmt=True)
+            response.headers["last-modified"] = formatdate(time.time() - lead_ms / 1000, usegmt=True)
         return response
 
     lake.send()
     # By the pipeline's own clock, the snapshots of the first run are too old in the second.
     with intercepted(lake, set_back, f'properties = {{ "{AGE}" = "3600000" }}'):
         assert "400 days ahead of the store" in lake.run()
-        lake.send()
-        lake.run()
-    snapshots = lake.table().snapshots()
-    assert len(snapshots) == 4 and snapshots[-1].timestamp_ms < time.time() * 1000 - 399 * DAY_MS
+        with lake.spawn() as pipeline:
+            lake.deliver(pipeline)
+            snapshots = lake.table().snapshots()
+            assert len(snapshots) == 4 and snapshots[-1].timestamp_ms < time.time() * 1000 - 399 * DAY_MS
+            lead_ms = 0
+            for _ in range(2):
+                lake.deliver(pipeline)
+            assert lake.table().current_snapshot().timestamp_ms > time.time() * 1000 - DAY_MS

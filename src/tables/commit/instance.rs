@@ -68,6 +68,10 @@ impl Instance {
         self.clock.now().0
     }
 
+    pub(crate) fn has_lead(&self) -> bool {
+        self.memory.lock().lead_ms > 0
+    }
+
     /// Notes that the clock is `lead_ms` ahead of that of `other`. It would make the whole history expire.
     pub(crate) fn note_lead(&self, lead_ms: i64, other: &str) {
         let lead_ms = if lead_ms > CLOCK_TOLERANCE_MS { lead_ms } else { 0 };

@@ -40,8 +40,8 @@ impl Journal {
         }
     }
 
-    /// The folder's journal. If there is none, an empty one inside the folder.
-    async fn load(
+    /// The folder's journal, for reading. If there is none, an empty one inside the folder.
+    pub(crate) async fn load(
         store: &Store,
         url: &str,
         pipeline: &str,
@@ -123,7 +123,8 @@ impl Journal {
     ///
     /// The base is read before the look for the marker. So the restart fails if another instance has claimed since.
     async fn found(mut self, url: &str, pipeline: &str) -> Result<(), Error> {
-        let marker = Homes::new(url, pipeline).marker();
+        let homes = Homes::new(url, pipeline);
+        let marker = homes.marker();
         self.reload().await?;
         if self.store.exists(&marker).await? {
             return Ok(());
@@ -132,9 +133,11 @@ impl Journal {
         let names = Names::new(pipeline, &self.id, 0, &self.instance);
         let is_own = |file: &str| names.label(file).is_some();
         if !self.position.topics().is_empty() && !self.store.list(url, &is_own).await?.is_empty() {
+            let stamp = Stamps::new(&self.store, &homes.inside, &self.id);
             return Err(Error::Fatal(format!(
-                "{marker} is missing, but {url} has files of this pipeline; create it as an empty file to \
-                 continue after them, or delete {} to write the whole topic again",
+                "{marker} is missing, but {url} has files of this pipeline; to continue after them, create \
+                 it and {} as empty files, or delete {} to write the whole topic again",
+                stamp.url(Stamps::count(&self.position)),
                 self.directory()
             )));
         }

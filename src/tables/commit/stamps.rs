@@ -5,6 +5,7 @@
 //!
 //! Invariant: a commit's stamp is created before any of its files is unstaged.
 
+use super::Position;
 use crate::store::Store;
 use bytes::Bytes;
 use purlin_connect::connect::Error;
@@ -23,6 +24,11 @@ impl Stamps {
         Self { store: store.clone(), directory: directory.to_owned(), prefix }
     }
 
+    /// The number of commits that have had files.
+    pub(crate) fn count(position: &Position) -> u64 {
+        position.state()["count"].as_u64().unwrap_or(0)
+    }
+
     pub(crate) fn url(&self, count: u64) -> String {
         format!("{}/{}{count}", self.directory, self.prefix)
     }
@@ -36,10 +42,10 @@ impl Stamps {
         Ok(counts)
     }
 
-    /// Creates the stamp `count`, and removes those of `earlier`.
-    pub(crate) async fn replace(&self, earlier: &[u64], count: u64) -> Result<(), Error> {
+    /// Creates the stamp `count`, and removes the `others`.
+    pub(crate) async fn replace(&self, others: &[u64], count: u64) -> Result<(), Error> {
         self.store.put(&self.url(count), Bytes::new()).await?;
-        let old = earlier.iter().filter(|old| (1..count).contains(*old));
+        let old = others.iter().filter(|other| **other != count);
         self.store.remove(&Vec::from_iter(old.map(|old| self.url(*old)))).await
     }
 }

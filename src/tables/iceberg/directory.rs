@@ -107,6 +107,10 @@ impl Catalog for Directory {
 
     fn commit<'a>(&'a mut self, base: &'a Metadata, updates: &'a [Update]) -> Reply<'a, Verdict> {
         Box::pin(async {
+            // A clock that has been corrected would otherwise date every snapshot too early.
+            if self.instance.has_lead() {
+                self.probe().await?;
+            }
             let mut next = base.clone();
             next.log_file(
                 &self.versions.url(self.versions.number()),

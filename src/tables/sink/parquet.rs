@@ -7,7 +7,7 @@ use super::mapper::{Format, Mapper, has_own_schemas};
 use super::open_files::{Destination, OpenFiles};
 use super::options::Options;
 use super::{REQUESTS_MAX, check, fatal, rewrite};
-use crate::commit::{Instance, Journal, Position};
+use crate::commit::{Instance, Journal, Position, Stamps};
 use crate::rows::Row;
 use crate::store::{self, Store, file_name};
 use crate::types::{PartitionSpec, Scalar, Schema};
@@ -49,14 +49,40 @@ impl Connector {
     }
 
     /// Fences earlier instances, and finishes or removes what they have staged.
-    async fn claim(&self, context: &Context) -> Result<Directory, Error> {
-        let (store, url) = (self.store.clone(), self.url.clone());
-        let journal = Journal::claim(&store, &url, &context.pipeline, &self.instance).await?;
-        let staging = format!("{}/{STAGED}", journal.directory());
-        let mut directory = Directory { url, staging, store, journal };
-        directory.recover().await?;
+    async fn claim(&self, context: &Context, purpose: Purpose) -> Result<Directory, Error> {
+        let journal = Journal::claim(&self.store, &self.url, &context.pipeline, &self.instance);
+        let mut directory = self.directory(journal.await?);
+        directory.recover(purpose).await?;
         Ok(directory)
     }
+
+    fn directory(&self, journal: Journal) -> Directory {
+        let staging = format!("{}/{STAGED}", journal.directory());
+        Directory { url: self.url.clone(), staging, store: self.store.clone(), journal }
+    }
+
+    /// Fails if a run would find the folder and its offsets from different times. Changes nothing.
+    async fn check_age(&self, context: &Context) -> Result<(), Error> {
+        let look = async || {
+            let instance = Instance::default();
+            let journal = Journal::load(&self.store, &self.url, &context.pipeline, &instance);
+            let directory = self.directory(journal.await?);
+            let staged = self.store.list(&directory.staging, &|_| true).await?;
+            directory.mismatch(&staged).await
+        };
+        // A running instance may commit between the reads of one look.
+        match look().await? {
+            Some(cause) if look().await?.as_ref() == Some(&cause) => Err(Error::Fatal(cause)),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Write,
+    /// The offsets are about to be dropped, so their age does not matter.
+    Delete,
 }
 
 /// Continues from the stored schema, so that no column has two incompatible types.
@@ -112,6 +138,7 @@ impl SinkConnector for Connector {
             let mut mapper = Mapper::open(&self.options, context).await?;
             if let Some(position) = self.inspect(context).await? {
                 resume(&mut mapper, &position, context).await?;
+                self.check_age(context).await?;
             }
             let mut lines = vec![format!("files go to {}", self.url)];
             lines.extend(check::columns(&mut mapper, context, vet_path).await?);
@@ -133,7 +160,7 @@ impl SinkConnector for Connector {
             if !has_own_schemas(context) {
                 mapper.foresee(&None).await?;
             }
-            let directory = self.claim(context).await?;
+            let directory = self.claim(context, Purpose::Write).await?;
             resume(&mut mapper, directory.journal.position(), context).await?;
             Ok(Box::new(Writer { directory, mapper, files: OpenFiles::default() }) as _)
         })
@@ -148,7 +175,7 @@ impl SinkConnector for Connector {
             if self.inspect(context).await?.is_none() {
                 return Ok(());
             }
-            self.claim(context).await?;
+            self.claim(context, Purpose::Delete).await?;
             Journal::forget(&self.store, &self.url, &context.pipeline).await
         })
     }
@@ -157,7 +184,7 @@ impl SinkConnector for Connector {
         Box::pin(async move {
             // The last commit of a run that was killed may have files left to publish.
             if !request.is_dry_run && self.inspect(context).await?.is_some() {
-                self.claim(context).await?;
+                self.claim(context, Purpose::Write).await?;
             }
             rewrite::folder(&self.store, &self.url, request).await
         })
@@ -210,32 +237,23 @@ impl Directory {
         paths.filter_map(serde_json::Value::as_str).map(urls).collect()
     }
 
-    /// The number of commits that have had files.
-    fn count(&self) -> u64 {
-        self.journal.position().state()["count"].as_u64().unwrap_or(0)
-    }
-
-    /// Fails unless the folder is as old as the journal. `is_untouched` tells that all files of the
-    /// last commit are still staged.
-    async fn check_stamp(&mut self, is_untouched: bool) -> Result<(), Error> {
-        let Some(stamps) = self.journal.stamps() else { return Ok(()) };
-        let (found, count) = (stamps.list().await?, self.count());
-        let last = found.last().copied().unwrap_or(0);
-        if last == count && found.len() < 2 {
-            return Ok(());
-        }
+    /// The error, unless the folder is as old as the journal. `staged` was listed before.
+    async fn mismatch(&self, staged: &[String]) -> Result<Option<String>, Error> {
+        let Some(stamps) = self.journal.stamps() else { return Ok(None) };
+        let count = Stamps::count(self.journal.position());
+        let last = stamps.list().await?.last().copied().unwrap_or(0);
+        let files = self.committed();
+        let is_untouched = !files.is_empty() && files.iter().all(|(url, _)| staged.contains(url));
         if last == count || (last + 1 == count && is_untouched) {
-            return stamps.replace(&found, count).await;
+            return Ok(None);
         }
-        // A successor may have moved on.
-        self.journal.refresh().await?;
         let (url, offsets) = (&self.url, self.journal.directory());
         let (stamp, wanted) = (stamps.url(last), stamps.url(count));
         let (age, effect, waiver) = match last < count {
             true => ("older", "missing", format!("create {wanted} as an empty file")),
             false => ("newer", "repeated", format!("rename {stamp} to {wanted}")),
         };
-        Err(Error::Fatal(format!(
+        Ok(Some(format!(
             "{url} is {age} than its offsets in {offsets}, so rows would be {effect}; restore both from \
              the same time, or delete {url} to write the whole topic again; to go on regardless, {waiver}"
         )))
@@ -251,14 +269,24 @@ impl Directory {
         Ok(())
     }
 
-    async fn recover(&mut self) -> Result<(), Error> {
+    async fn recover(&mut self, purpose: Purpose) -> Result<(), Error> {
         let names = self.journal.names().clone();
         let is_old = |url: &str| names.is_of_earlier_epoch(url);
         let staged = self.store.list(&self.staging, &is_old).await?;
+        if let Some(stamps) = self.journal.stamps() {
+            let (found, count) = (stamps.list().await?, Stamps::count(self.journal.position()));
+            if found != [count] && (count > 0 || !found.is_empty()) {
+                let mismatch = self.mismatch(&staged).await?;
+                // The stamps may be those of a successor.
+                self.journal.refresh().await?;
+                if let Some(cause) = mismatch.filter(|_| purpose == Purpose::Write) {
+                    return Err(Error::Fatal(cause));
+                }
+                stamps.replace(&found, count).await?;
+            }
+        }
         let mut unpublished = self.committed();
-        let count = unpublished.len();
         unpublished.retain(|(url, _)| staged.contains(url));
-        self.check_stamp(count > 0 && unpublished.len() == count).await?;
         self.publish(&unpublished).await?;
         self.store.remove(&staged).await?;
         // Only an interrupted copy leaves anything among the published files.
@@ -305,7 +333,8 @@ impl Sink for Writer {
         Box::pin(async move {
             self.mapper.discard();
             let files = self.files.finish().await?;
-            let count = self.directory.count() + u64::from(!files.is_empty());
+            let count =
+                Stamps::count(self.directory.journal.position()) + u64::from(!files.is_empty());
             let state = self.mapper.format().map(|format| {
                 let paths = files.iter().map(|file| {
                     let name = file_name(&file.path).trim_end_matches(STAGED).trim_end_matches('.');
