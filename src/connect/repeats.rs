@@ -3,18 +3,36 @@
 use super::columns::REPEATED_HEADER;
 use super::error::Error;
 use super::pipeline::{Pipeline, RepeatedRows, Route};
-use super::record::Record;
+use super::record::{Origin, Record};
+use super::store::{self, View};
 use super::topics;
 use crate::client::Cluster;
-use std::collections::BTreeSet;
+use crate::types::Offset;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// What a topic held when a pipeline began, if its first records were gone by then.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Backlog {
+    pub(super) topic_id: String,
+    /// By partition.
+    pub(super) ends: Vec<Offset>,
+}
+
+impl Backlog {
+    /// Among the pipeline's positions.
+    pub(super) fn key(topic: &str) -> String {
+        format!("backlog/{topic}")
+    }
+}
 
 pub(super) struct Repeats {
     cluster: Arc<Cluster>,
+    pipeline: String,
     /// Whether the pipeline's file asks for it.
     is_requested: bool,
-    /// The topics whose repeated rows are known to be needless.
-    checked: BTreeSet<String>,
+    /// The topics with repeated rows, and the offsets from which on those are known to be needless.
+    checked: Vec<(Arc<str>, Vec<Offset>)>,
 }
 
 impl Repeats {
@@ -29,21 +47,37 @@ impl Repeats {
         let is_requested = source.repeated_rows == Some(RepeatedRows::Skip);
         (is_requested || (adds_rows && source.repeated_rows.is_none())).then(|| Self {
             cluster: cluster.clone(),
+            pipeline: pipeline.name.clone(),
             is_requested,
-            checked: BTreeSet::new(),
+            checked: Vec::new(),
         })
+    }
+
+    /// Whether it relies on the pipeline's [`Backlog`].
+    pub(super) fn needs_backlog(&self) -> bool {
+        !self.is_requested
     }
 
     pub(super) async fn remove_from(&mut self, records: &mut Vec<Record>) -> Result<(), Error> {
         for record in records.iter().filter(|record| is_repeated(record)) {
-            let topic = record.origin.name();
-            if !self.checked.contains(topic) {
-                Box::pin(self.check(topic)).await?;
+            let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
+            let known = self.checked.iter().position(|(name, _)| name == topic);
+            let place = known.unwrap_or(self.checked.len());
+            if known.is_none() {
+                self.checked.push((topic.clone(), Box::pin(self.check(topic)).await?));
+            }
+            if self.checked[place].1.get(*partition as usize).is_some_and(|end| *offset < end.0) {
+                return Err(Error::Fatal(format!(
+                    "the source has sent all rows of an altered table again, and the first records of topic \
+                     {topic} were gone before this pipeline began; set repeated_rows = \"write\" in \
+                     [source] to get those rows, or repeated_rows = \"skip\" to get only the changes"
+                )));
+            }
+            if known.is_none() {
                 purlin_base::warn!(
                     "leaving out the rows that topic {topic} repeats after ALTER TABLE; a pipeline that \
                      needs them must set repeated_rows = \"write\" in [source]"
                 );
-                self.checked.insert(topic.to_owned());
             }
         }
         if !self.checked.is_empty() {
@@ -52,18 +86,36 @@ impl Repeats {
         Ok(())
     }
 
-    /// Compaction may have removed the events that they repeat.
-    async fn check(&self, topic: &str) -> Result<(), Error> {
-        if self.is_requested
-            || !topics::find(&self.cluster, topic).await?.is_some_and(|topic| topic.is_compacted)
-        {
-            return Ok(());
+    /// Fails if compaction may have removed the events that are repeated. Returns the ends of the backlog.
+    async fn check(&self, topic: &str) -> Result<Vec<Offset>, Error> {
+        if self.is_requested {
+            return Ok(Vec::new());
         }
+        let doubt = match topics::find(&self.cluster, topic).await? {
+            Some(found) if found.is_compacted => {
+                format!("in the compacted topic {topic} they replace earlier events")
+            }
+            Some(found) if found.expires.is_none() => format!(
+                "they replace earlier events if topic {topic} is compacted, which needs DescribeConfigs to tell"
+            ),
+            _ => return self.backlog(topic).await,
+        };
         Err(Error::Fatal(format!(
-            "the source has sent all rows of an altered table again, and in the compacted topic {topic} \
-             they replace earlier events; set repeated_rows = \"skip\" in [source] if this pipeline \
-             has read those events, and otherwise repeated_rows = \"write\""
+            "the source has sent all rows of an altered table again, and {doubt}; set repeated_rows = \"skip\" \
+             in [source] if this pipeline has read those events, and otherwise repeated_rows = \"write\""
         )))
+    }
+
+    async fn backlog(&self, topic: &str) -> Result<Vec<Offset>, Error> {
+        // `connect check` may precede every run.
+        if topics::find(&self.cluster, store::STATE_TOPIC).await?.is_none() {
+            return Ok(Vec::new());
+        }
+        let topic_id = self.cluster.require_topic(topic).await?.id.to_string();
+        let positions = store::load(&self.cluster, &self.pipeline, View::Complete).await?.positions;
+        let stored =
+            positions.get(&Backlog::key(topic)).and_then(|it| Backlog::deserialize(it).ok());
+        Ok(stored.filter(|it| it.topic_id == topic_id).map(|it| it.ends).unwrap_or_default())
     }
 }
 

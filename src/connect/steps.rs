@@ -43,6 +43,11 @@ impl<'a> Steps<'a> {
         Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats })
     }
 
+    /// See [`Repeats::needs_backlog`].
+    pub(super) fn needs_backlog(&self) -> bool {
+        self.repeats.as_ref().is_some_and(Repeats::needs_backlog)
+    }
+
     /// The registry, with the schemas that decoding has cached.
     pub(super) fn registry(&self) -> Registry {
         self.registry.clone()

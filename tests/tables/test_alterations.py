@@ -620,16 +620,98 @@ def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows
     shop.assert_mirrored()
 
 
-def test_an_attached_partition_is_copied_and_routine_partitioning_copies_nothing(shop):
-    shop.create(["stock"], script="""CREATE TABLE {t} (id int PRIMARY KEY) PARTITION BY RANGE (id);
-        CREATE TABLE rest PARTITION OF {t} FOR VALUES FROM (0) TO (10); INSERT INTO {t} VALUES (1);""")
+PARTITIONED = """CREATE TABLE {t} (id int PRIMARY KEY, note text) PARTITION BY RANGE (id);
+    CREATE TABLE units PARTITION OF {t} FOR VALUES FROM (0) TO (10); INSERT INTO {t} VALUES (1);"""
+TEENS = "CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20); INSERT INTO {t} VALUES (11)"
+
+
+def create_partitioned(shop: Shop, settings: str = "") -> None:
+    shop.create(["stock"], settings, PARTITIONED)
     shop.copy.sql("CREATE TABLE others PARTITION OF stock DEFAULT")
     shop.add_mirror()
-    assert "WARN" not in shop.alter("CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20); INSERT INTO {t} VALUES (11)")
-    assert "WARN" not in shop.alter("ALTER TABLE rest RENAME TO units")
-    shop.source.sql("CREATE TABLE loaded (id int PRIMARY KEY); INSERT INTO loaded VALUES (21)")
-    assert "a partition was attached" in shop.alter("ALTER TABLE {t} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30)")
+    add_logs(shop)
+
+
+def test_routine_partitioning_copies_nothing(shop):
+    create_partitioned(shop, 'on_alter = "stop"')
+    for script in (
+        f"BEGIN; {TEENS}; COMMIT; ALTER TABLE units RENAME TO digits",
+        "BEGIN; CREATE TABLE spare (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION spare FOR VALUES FROM (20) TO (30); COMMIT",
+        "VACUUM FULL {t}",
+        "CLUSTER teens USING teens_pkey; INSERT INTO {t} VALUES (12)",
+        "TRUNCATE {t}; INSERT INTO {t} VALUES (2); TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13)",
+    ):
+        assert "WARN" not in shop.alter(script), script
     shop.run("mirror")
     shop.assert_mirrored()
-    assert "its rows stay in the table's copies" in shop.alter("DROP TABLE units")
-    assert shop.truncations("stock") == 1
+    assert "its rows stay in the table's copies" in shop.alter("ALTER TABLE {t} DETACH PARTITION digits CONCURRENTLY")
+    assert shop.truncations("stock") == 2
+
+
+@pytest.mark.parametrize("begin", ["", "BEGIN;"])
+def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop, begin):
+    create_partitioned(shop)
+    assert "was attached" in shop.alter(f"""{begin} CREATE TABLE loaded (id int PRIMARY KEY, note text); INSERT INTO loaded VALUES (21);
+        ALTER TABLE {{t}} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30); INSERT INTO {{t}} VALUES (22); {begin and "COMMIT;"} {TEENS}""")
+    shop.run("mirror")
+    shop.assert_mirrored()
+    assert_logged(shop, [1, 11, 21, 22])
+
+    assert "was attached" in shop.alter("""ALTER TABLE {t} DETACH PARTITION loaded; DELETE FROM loaded WHERE id = 22;
+        ALTER TABLE {t} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30)""")
+    shop.run("mirror")
+    shop.assert_mirrored()
+    assert_logged(shop, [1, 11, 21, 22])
+
+
+def test_a_truncated_partition_leaves_the_copies(shop):
+    create_partitioned(shop)
+    for script in (
+        "TRUNCATE units; INSERT INTO {t} VALUES (2); ANALYZE {t}",
+        f"{TEENS}; TRUNCATE teens; ANALYZE teens",
+        "TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13); TRUNCATE teens",
+        "TRUNCATE units, teens",
+    ):
+        assert re.search(r"partition \S+ was truncated", shop.alter(script)), script
+        shop.run("mirror")
+        shop.assert_mirrored()
+    assert_logged(shop, [1, 2, 11, 3, 13])
+
+    shop.configure('on_alter = "stop"')
+    shop.source.sql("INSERT INTO stock VALUES (4); TRUNCATE units")
+    assert "partition public.units was truncated" in shop.run("capture", 1).stderr
+    for setting in ("ignore", "stop"):
+        shop.configure(f'on_alter = "{setting}"')
+        shop.run("capture")
+
+
+def test_a_running_source_follows_truncated_partitions(shop):
+    def is_mirrored() -> bool:
+        shop.assert_mirrored()
+        return True
+
+    create_partitioned(shop)
+    with shop.spawn("capture") as capture, shop.spawn("mirror"):
+        for script in (TEENS, "TRUNCATE units", "TRUNCATE {t}; INSERT INTO {t} VALUES (2)"):
+            shop.source.sql(script.format(t="stock"))
+            eventually(is_mirrored, seconds=30)
+        assert capture.end() == 0
+    shop.run("capture")
+    assert shop.truncations("stock") == 2
+
+
+def test_a_sink_that_began_after_the_first_copy_expired_needs_a_decision(shop):
+    shop.create(["stock"])
+    for partition in range(3):
+        shop.cluster.run("topic", "delete-records", f"{shop.topic('stock')}:{partition}", "--before", "latest", "--yes")
+    add_logs(shop)
+    shop.run("log")
+    shop.alter("INSERT INTO {t} VALUES (10); ALTER TABLE {t} ADD stock int DEFAULT 7")
+    # This one has had every change since it began.
+    shop.run("log")
+    assert [row["id"] for row in shop.rows(shop.copy, "stock_log")] == [10]
+    for _ in range(2):
+        assert "were gone before this pipeline began" in shop.run("appended", 1).stderr
+    add_logs(shop, 'repeated_rows = "write"')
+    shop.run("appended")
+    assert set(shop.readers.load(shop.folder / "tables/log").scan().to_arrow()["id"].to_pylist()) == set(range(1, 11))

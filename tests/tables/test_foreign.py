@@ -82,8 +82,26 @@ def test_an_empty_table_of_another_engine_has_only_the_history_of_pipelines(sink
         each.send_ids([1])
         each.run()
     shift(sink, -30)
+    sink.run()
+    shift(sink, -30)
     assert "other engines" not in sink.check() and "WARN" not in sink.run()
-    assert len(sink.table().snapshots()) == 2
+    assert len(sink.table().snapshots()) == 3
+
+
+def test_history_outlasts_a_clock_that_jumps_ahead_in_a_local_directory(sink: Sink) -> None:
+    sink.create_topic()
+    sink.configure()
+    sink.send_ids([1])
+    sink.run()
+    history = {it.snapshot_id for it in sink.table().snapshots()}
+    shift(sink, -400)
+    for _ in range(2):
+        sink.run()
+        assert history < {it.snapshot_id for it in sink.table().snapshots()}
+    # After an ordinary pause, the old history expires once the new one is complete.
+    sink.table().transaction().set_properties({AGE: "1"}).commit_transaction()
+    sink.run()
+    assert not history & {it.snapshot_id for it in sink.table().snapshots()}
 
 
 @pytest.mark.parametrize("has_schema", [False, True])

@@ -262,6 +262,13 @@ def test_a_user_with_few_rights_reads_a_tiered_topic(sink: Sink, tmp_path: Path)
         sink.run(env=as_user)
         assert sink.ids() == [0, 1]
 
+        # Only the topic's settings tell whether a repeated row may be the last one of its key.
+        sink.send([{"id": 1}], *schema, "-H", "purlin.repeated=true")
+        assert "needs DescribeConfigs" in sink.run(status=1, env=as_user)
+        allow("describe-configs", "--topic", sink.name)
+        sink.run(env=as_user)
+        assert sink.ids() == [0, 1]
+
 
 def test_a_broker_dies_while_rows_wait_for_their_commit(sink: Sink, tmp_path: Path) -> None:
     with Cluster(tmp_path / "three", nodes=3, http=False) as cluster:

@@ -32,6 +32,11 @@ use std::fmt;
 /// transform, have no other sign of their table.
 pub(super) const TABLE_HEADER: &str = "purlin.table";
 
+/// The value of [`TABLE_HEADER`].
+pub(super) fn table_of(record: &Record) -> Option<&[u8]> {
+    record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
+}
+
 /// The header of an event that contains the stand-in for an unchanged value. It lists the columns in
 /// which that is not the real value, as JSON, and outlasts a transform.
 pub(super) const UNCHANGED_HEADER: &str = "purlin.unchanged";
@@ -160,8 +165,7 @@ impl<'a> Name<'a> {
     }
 
     pub fn in_header(record: &'a Record) -> Option<Self> {
-        let header = record.headers.iter().find(|header| header.key == TABLE_HEADER)?;
-        let (schema, table) = str::from_utf8(header.value.as_deref()?).ok()?.split_once('.')?;
+        let (schema, table) = str::from_utf8(table_of(record)?).ok()?.split_once('.')?;
         Some(Self { schema: schema.into(), table: table.into() })
     }
 

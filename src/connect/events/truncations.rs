@@ -13,7 +13,7 @@
 //! The events that Debezium repeats after a crash have new times, so their [`LogPosition`] decides first.
 
 use super::log_position::{LogPosition, Side};
-use super::{Action, Event, Name, Object, Place, Sequence, TABLE_HEADER};
+use super::{Action, Event, Name, Object, Place, Sequence, table_of};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use serde::{Deserialize, Serialize};
@@ -184,8 +184,7 @@ pub(in crate::connect) fn is_raw_truncation_copy(record: &Record) -> bool {
     if !is_encoded {
         return is_truncation_copy(record);
     }
-    let table = record.headers.iter().find(|header| header.key == TABLE_HEADER);
-    let table = table.and_then(|header| str::from_utf8(header.value.as_deref()?).ok());
+    let table = table_of(record).and_then(|table| str::from_utf8(table).ok());
     table.zip(record.key.as_deref()).is_some_and(|(table, key)| {
         // It may be encoded too, as a string.
         memchr::memmem::find(key, b"truncate").is_some()

@@ -4,10 +4,11 @@
 //! the first commit would otherwise find a later end, and skip records.
 
 use super::Attempt;
-use crate::client::consumer::{Isolation, Lookup};
+use crate::client::consumer::{Isolation, Lookup, StartAt};
 use crate::client::{self, Admin, Producer, ProducerOptions};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
+use crate::connect::repeats::Backlog;
 use crate::connect::store::{self, Entry, View};
 use crate::limits::connect as limits;
 use crate::types::Offset;
@@ -31,7 +32,12 @@ pub(super) async fn offsets(
     topic: &str,
     is_new: bool,
 ) -> Result<Option<Vec<Offset>>, Error> {
-    let Some(start) = &source.start else { return Ok(None) };
+    let Some(start) = &source.start else {
+        if is_new {
+            note_backlog(attempt, topic).await?;
+        }
+        return Ok(None);
+    };
     let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline.name);
     let info = cluster.require_topic(topic).await?;
     let (key, topic_id) = (format!("start/{topic}"), info.id.to_string());
@@ -48,21 +54,50 @@ pub(super) async fn offsets(
     let partitions = Vec::from_iter(0..info.partitions.len() as i32);
     let offsets = lookup.resolve(&partitions, start.at).await?.into_values().collect();
     let stored = Stored { setting: start.setting.clone(), topic_id, offsets };
+    save(attempt, &key, &stored).await?;
+    Ok(Some(stored.offsets))
+}
+
+/// Whether [`offsets`] has anything to find or to store.
+pub(super) fn matters(attempt: &Attempt<'_>, source: &TopicSource) -> bool {
+    source.start.is_some() || attempt.steps.needs_backlog()
+}
+
+async fn note_backlog(attempt: &Attempt<'_>, topic: &str) -> Result<(), Error> {
+    let cluster = attempt.cluster;
+    let info = cluster.require_topic(topic).await?;
+    let lookup =
+        Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: true };
+    let partitions = Vec::from_iter(0..info.partitions.len() as i32);
+    if lookup.resolve(&partitions, StartAt::Earliest).await?.values().all(|it| *it == Offset::ZERO)
+    {
+        return Ok(());
+    }
+    let ends = lookup.ends(&partitions).await?.into_values().map(|end| end.offset).collect();
+    save(attempt, &Backlog::key(topic), &Backlog { topic_id: info.id.to_string(), ends }).await
+}
+
+async fn save(
+    attempt: &Attempt<'_>,
+    key: &str,
+    value: &(impl Serialize + Sync),
+) -> Result<(), Error> {
     let options = ProducerOptions {
         linger_ms: 0,
         buffer_bytes: limits::PRODUCER_BYTES,
         delivery_timeout_ms: limits::CLIENT_RETRY_MS,
         ..ProducerOptions::default()
     };
-    let producer = Producer::start(cluster.clone(), options).await?;
-    producer.send(store::set(pipeline, Entry::Position(&key), &stored)).await?.wait().await?;
-    Ok(Some(stored.offsets))
+    let producer = Producer::start(attempt.cluster.clone(), options).await?;
+    let record = store::set(&attempt.runner.pipeline.name, Entry::Position(key), value);
+    producer.send(record).await?.wait().await?;
+    Ok(())
 }
 
 /// Commits the start of each new topic to the pipeline's group, for sinks that read from its offsets.
 /// It must precede joining the group.
 pub(super) async fn seed_group(attempt: &Attempt<'_>, source: &TopicSource) -> Result<(), Error> {
-    if source.start.is_none() {
+    if !matters(attempt, source) {
         return Ok(());
     }
     let admin = Admin::new(attempt.cluster.clone());

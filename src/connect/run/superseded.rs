@@ -12,7 +12,7 @@ use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::connect::columns::{Alteration, SUPERSEDED_HEADER};
 use crate::connect::connector::WriteError;
 use crate::connect::error::Error;
-use crate::connect::events::{TABLE_HEADER, is_raw_truncation_copy, is_truncation_copy};
+use crate::connect::events::{is_raw_truncation_copy, is_truncation_copy, table_of};
 use crate::connect::pipeline::Pipeline;
 use crate::connect::record::{Origin, Record};
 use crate::connect::steps::Steps;
@@ -173,10 +173,6 @@ impl Lookahead {
         self.searched = start..end.0;
         Ok(())
     }
-}
-
-fn table_of(record: &Record) -> Option<&[u8]> {
-    record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
 }
 
 fn is_marked(record: &Record) -> bool {

@@ -51,19 +51,16 @@ pub(crate) enum Outcome {
     Conflict,
 }
 
+/// A cause, and the error that it becomes if it lasts.
+type Refusal = (String, fn(String) -> Error);
+
 pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
     let (mut races, mut failures, mut refusals) = (0, 0, 0);
-    let (mut refusal, mut denial, mut denials) = (None, None, 0);
+    let mut refusal: Option<Refusal> = None;
     while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
         // This follows a reload, since a gateway's own retry can be refused after its first try has committed.
-        if let Some(cause) = refusal.take().filter(|_: &String| refusals > REFUSALS_MAX) {
-            let cause = give_up(ledger, &cause, failures > 0).await;
-            return Err(Error::Fatal(format!(
-                "{cause}; remove the cause, and run the pipeline again"
-            )));
-        }
-        if let Some(cause) = denial.take().filter(|_: &String| denials > REFUSALS_MAX) {
-            return Err(Error::Outage(give_up(ledger, &cause, failures > 0).await));
+        if let Some((cause, error)) = refusal.take().filter(|_| refusals > REFUSALS_MAX) {
+            return Err(error(give_up(ledger, &cause, failures > 0).await));
         }
         match ledger.attempt(to).await {
             Ok(Attempt::Committed) => break,
@@ -74,14 +71,8 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
                     "other writers committed first, {RACES_MAX} times in a row"
                 )));
             }
-            Ok(Attempt::Refused(cause)) => {
-                tokio::time::sleep(BACKOFF * refusals).await;
-                (refusals, refusal) = (refusals + 1, Some(cause));
-            }
-            Ok(Attempt::Denied(cause)) => {
-                tokio::time::sleep(BACKOFF * denials).await;
-                (denials, denial) = (denials + 1, Some(cause));
-            }
+            Ok(Attempt::Refused(cause)) => refusal = Some((cause, invalid)),
+            Ok(Attempt::Denied(cause)) => refusal = Some((cause, Error::Outage)),
             Err(Error::Outage(cause)) if failures < FAILURES_MAX => {
                 purlin_base::debug!("a commit is in doubt: {cause}");
                 tokio::time::sleep(BACKOFF * failures).await;
@@ -89,9 +80,17 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
             }
             Err(error) => return Err(error),
         }
+        if refusal.is_some() {
+            tokio::time::sleep(BACKOFF * refusals).await;
+            refusals += 1;
+        }
         ledger.reload().await?;
     }
     Ok(Outcome::Done)
+}
+
+fn invalid(cause: String) -> Error {
+    Error::Fatal(format!("{cause}; remove the cause, and run the pipeline again"))
 }
 
 /// An attempt in doubt may still arrive, and then needs its files.

@@ -6,7 +6,7 @@
 
 use super::metadata::{Metadata, Snapshot, Update};
 use super::references::References;
-use super::retention::{self, AGE_PROPERTY, COUNT_PROPERTY};
+use super::retention::{self, AGE_PROPERTY, COUNT_PROPERTY, DAY_MS};
 use super::view::{POSITION_PREFIX, View};
 use crate::commit::Names;
 use crate::store::is_below;
@@ -52,6 +52,21 @@ impl Custody {
     ) -> impl Iterator<Item = &'a Snapshot> {
         let snapshots = metadata.snapshots().iter().map(|snapshot| &**snapshot);
         snapshots.filter(|snapshot| !self.is_ours(&snapshot.manifest_list))
+    }
+
+    /// The time by which snapshots expire. A long pause of the pipelines may be a clock that has jumped
+    /// ahead, so it does not count until the history after it is complete.
+    pub(super) fn time_of_expiry(&self, metadata: &Metadata, now_ms: i64) -> i64 {
+        let recent_from = now_ms.saturating_sub(retention::age_ms(metadata));
+        let mut snapshots = metadata.snapshots().to_vec();
+        snapshots.sort_unstable_by_key(|snapshot| snapshot.sequence);
+        let pause_ms = snapshots.windows(2).rev().find_map(|pair| {
+            let pause_ms = pair[1].timestamp_ms.saturating_sub(pair[0].timestamp_ms);
+            let is_recent = (recent_from..=now_ms).contains(&pair[1].timestamp_ms);
+            (is_recent && pause_ms > DAY_MS && self.is_ours(&pair[0].manifest_list))
+                .then_some(pause_ms)
+        });
+        now_ms.saturating_sub(pause_ms.unwrap_or(0))
     }
 
     /// The sequence number from which on every snapshot stays.

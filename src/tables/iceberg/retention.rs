@@ -40,22 +40,28 @@ fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     times
 }
 
+/// A limit that cannot be read keeps everything.
+fn limit(metadata: &Metadata, key: &str, default: i64) -> i64 {
+    let parse = |text: &str| text.trim().parse().ok().filter(|it| *it >= 0).unwrap_or(i64::MAX);
+    metadata.property(key).map_or(default, parse)
+}
+
+/// How long the table keeps its snapshots.
+pub(super) fn age_ms(metadata: &Metadata) -> i64 {
+    limit(metadata, AGE_PROPERTY, AGE_MS)
+}
+
 /// Snapshots from the sequence number `kept_from` on stay, and then so do all tags and branches.
 /// No updates if nothing has expired.
 pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -> Vec<Update> {
-    // A limit that cannot be read keeps everything.
-    let limit = |key, default| {
-        metadata.property(key).map_or(default, |text| {
-            text.trim().parse().ok().filter(|it| *it >= 0).unwrap_or(i64::MAX)
-        })
-    };
+    let limit = |key, default| limit(metadata, key, default);
     let corrected = corrected_times(metadata, now_ms);
     let age_ms = |snapshot: &Snapshot| {
         now_ms.saturating_sub(corrected.get(&snapshot.id).copied().unwrap_or(snapshot.timestamp_ms))
     };
     let by_id: BTreeMap<i64, &Snapshot> =
         metadata.snapshots().iter().map(|it| (it.id, &**it)).collect();
-    let table_age_ms = limit(AGE_PROPERTY, AGE_MS);
+    let table_age_ms = self::age_ms(metadata);
     // For each snapshot that a reference leads to, whether any keeps it.
     let (mut reached, mut updates) = (BTreeMap::new(), Vec::new());
     for (name, reference) in metadata.refs() {

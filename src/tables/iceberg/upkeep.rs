@@ -122,7 +122,11 @@ impl Upkeep {
         let custody = Custody::of(view, self.expires_history);
         let (kept_from, now_ms) =
             (custody.kept_from(view.metadata()), view.access.instance.now_ms());
-        let updates = retention::expire(view.metadata(), now_ms, kept_from);
+        let updates = retention::expire(
+            view.metadata(),
+            custody.time_of_expiry(view.metadata(), now_ms),
+            kept_from,
+        );
         let Some(Update::RemoveSnapshots(ids)) = updates.last() else {
             if kept_from.is_some() {
                 self.report_kept(view, now_ms);

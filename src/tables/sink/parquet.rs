@@ -68,7 +68,8 @@ impl Connector {
             let journal = Journal::load(&self.store, &self.url, &context.pipeline, &instance);
             let directory = self.directory(journal.await?);
             let staged = self.store.list(&directory.staging, &|_| true).await?;
-            directory.mismatch(&staged).await
+            let Some(stamps) = directory.journal.stamps() else { return Ok(None) };
+            Ok::<_, Error>(directory.mismatch(&stamps, &stamps.list().await?, &staged))
         };
         // A running instance may commit between the reads of one look.
         match look().await? {
@@ -237,15 +238,14 @@ impl Directory {
         paths.filter_map(serde_json::Value::as_str).map(urls).collect()
     }
 
-    /// The error, unless the folder is as old as the journal. `staged` was listed before.
-    async fn mismatch(&self, staged: &[String]) -> Result<Option<String>, Error> {
-        let Some(stamps) = self.journal.stamps() else { return Ok(None) };
+    /// The error, unless the folder is as old as the journal. `staged` was listed before the stamps were `found`.
+    fn mismatch(&self, stamps: &Stamps, found: &[u64], staged: &[String]) -> Option<String> {
+        let last = found.last().copied().unwrap_or(0);
         let count = Stamps::count(self.journal.position());
-        let last = stamps.list().await?.last().copied().unwrap_or(0);
         let files = self.committed();
         let is_untouched = !files.is_empty() && files.iter().all(|(url, _)| staged.contains(url));
         if last == count || (last + 1 == count && is_untouched) {
-            return Ok(None);
+            return None;
         }
         let (url, offsets) = (&self.url, self.journal.directory());
         let (stamp, wanted) = (stamps.url(last), stamps.url(count));
@@ -253,10 +253,10 @@ impl Directory {
             true => ("older", "missing", format!("create {wanted} as an empty file")),
             false => ("newer", "repeated", format!("rename {stamp} to {wanted}")),
         };
-        Ok(Some(format!(
+        Some(format!(
             "{url} is {age} than its offsets in {offsets}, so rows would be {effect}; restore both from \
              the same time, or delete {url} to write the whole topic again; to go on regardless, {waiver}"
-        )))
+        ))
     }
 
     /// A file that is no longer staged has been published, and a user may have deleted it since.
@@ -276,7 +276,7 @@ impl Directory {
         if let Some(stamps) = self.journal.stamps() {
             let (found, count) = (stamps.list().await?, Stamps::count(self.journal.position()));
             if found != [count] && (count > 0 || !found.is_empty()) {
-                let mismatch = self.mismatch(&staged).await?;
+                let mismatch = self.mismatch(&stamps, &found, &staged);
                 // The stamps may be those of a successor.
                 self.journal.refresh().await?;
                 if let Some(cause) = mismatch.filter(|_| purpose == Purpose::Write) {

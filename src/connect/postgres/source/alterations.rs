@@ -4,6 +4,7 @@
 //! A stale table's changes are still published, until a new copy replaces its rows.
 
 use super::definition::Definition;
+use super::tree::Doubts;
 use crate::connect::columns::Alteration;
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
@@ -34,6 +35,8 @@ struct Entry {
     /// Whether an alteration has ever made a new copy necessary.
     was_altered: bool,
     is_stale: bool,
+    #[serde(default, skip_serializing_if = "Doubts::is_blank")]
+    doubts: Doubts,
 }
 
 impl Alterations {
@@ -94,22 +97,60 @@ impl Alterations {
         if let Some(entry) = self.entry(label) {
             entry.was_altered |= is_altered || entry.is_stale;
             entry.is_stale = false;
-            return entry.adopt(now);
+            entry.adopt(now, None);
+            return entry.doubts.begin_copy();
         }
         let entry = Entry {
             definition: now.clone(),
             history: Alteration::default(),
             was_altered: false,
             is_stale: false,
+            doubts: Doubts::default(),
         };
         Arc::make_mut(&mut self.0).insert(label.to_owned(), Arc::new(entry));
     }
 
-    /// Compares a table with the catalog. Returns the cause if it has become stale.
+    /// Records that the topic has all rows of the table.
+    pub(super) fn end(&mut self, label: &str) {
+        if let Some(entry) = self.entry(label) {
+            entry.doubts.end_copy();
+        }
+    }
+
+    /// `None` for a stale table, since its new copy settles them.
+    pub(super) fn doubts(&self, label: &str) -> Option<&Doubts> {
+        self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
+    }
+
+    /// Records that transaction `xid` has emptied a partitioned table.
+    pub(super) fn truncate(&mut self, label: &str, xid: u32) {
+        if let Some(entry) = self.entry(label) {
+            entry.doubts.truncate(xid);
+        }
+    }
+
+    /// Applies what was found about the `examined` doubts. Returns the cause if the table has become stale.
+    pub(super) fn settle(
+        &mut self,
+        label: &str,
+        examined: &Doubts,
+        fault: Option<String>,
+        policy: OnAlter,
+    ) -> Result<Option<String>, Error> {
+        let cause = fault.map(|fault| self.judge(label, &fault, policy)).transpose()?.flatten();
+        if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
+            entry.doubts.settle(examined);
+        }
+        Ok(cause)
+    }
+
+    /// Compares a table with the catalog. Returns the cause if it has become stale. All transactions
+    /// before `horizon` had ended at the last comparison.
     pub(super) fn review(
         &mut self,
         label: &str,
         now: &Definition,
+        horizon: Option<u32>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
         let known = self.0.get(label).filter(|entry| !entry.is_stale && entry.definition != *now);
@@ -117,12 +158,12 @@ impl Alterations {
         let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
             // Old partitions are dropped as a routine, often because a copy keeps their rows.
-            if now.has_lost_partition(&entry.definition) {
+            if now.tree.has_lost_since(&entry.definition.tree) {
                 purlin_base::warn!(
                     "table {label}: a partition was detached or dropped, and its rows stay in the table's copies"
                 );
             }
-            entry.adopt(now);
+            entry.adopt(now, horizon);
         }
         Ok(cause)
     }
@@ -195,7 +236,8 @@ impl Entry {
         now.alteration_since(&self.definition, |name| self.history.gone.contains_key(name))
     }
 
-    fn adopt(&mut self, now: &Definition) {
+    fn adopt(&mut self, now: &Definition, horizon: Option<u32>) {
+        self.doubts.note(&self.definition.tree, &now.tree, horizon);
         let is_same_table = now.table == self.definition.table;
         self.history.extend(&self.definition.description(), &now.description(), is_same_table);
         self.definition.clone_from(now);

@@ -3,6 +3,7 @@
 //! The WAL has no record of `ALTER TABLE`. Two readings of the catalog tell whether one has made the
 //! published rows wrong. The stream's own descriptions reveal one that was undone between readings.
 
+use super::tree::Tree;
 use crate::connect::columns::{ColumnType, Description, SourceColumn};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog;
@@ -29,12 +30,8 @@ pub(super) struct Definition {
     key_constraint: u32,
     /// A hash of the files of the table and its partitions. Any rewrite changes it.
     storage: i32,
-    /// The OIDs of its partitions, in ascending order.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    partitions: Vec<u32>,
-    /// Those that may have been tables of their own before, and so may have rows that were never sent.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    attached: Vec<u32>,
+    #[serde(default, skip_serializing_if = "Tree::is_empty")]
+    pub(super) tree: Tree,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,10 +63,16 @@ const QUERY: &str = "
             (i.indkey::int2[])[0:i.indnkeyatts - 1] AS key,
             coalesce((SELECT k.oid FROM pg_constraint k
                 WHERE k.conrelid = c.oid AND k.contype = 'p' AND c.relreplident = 'f'), 0::oid) AS pk,
-            ARRAY(SELECT h.inhrelid FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid
-                    JOIN pg_type y ON y.oid = p.reltype
-                WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid AND NOT h.xmin = y.xmin
-                ORDER BY 1) AS attached
+            (SELECT json_strip_nulls(json_build_object(
+                    'links', json_agg(ARRAY[p.oid::int8, h.xmin::text::int8] ORDER BY p.oid),
+                    'attached', json_agg(p.oid::int8 ORDER BY p.oid)
+                        FILTER (WHERE NOT h.xmin = y.xmin AND NOT h.inhdetachpending),
+                    'files', json_agg(ARRAY[p.oid::int8, p.relfilenode::int8, p.xmin::text::int8] ORDER BY p.oid)
+                        FILTER (WHERE p.relfilenode NOT IN (0, p.oid)),
+                    'unused', json_agg(json_build_array(p.oid::int8, p.reltuples = 0) ORDER BY p.oid)
+                        FILTER (WHERE p.relpages = 0 AND pg_stat_get_tuples_inserted(p.oid) = 0)))::text
+                FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid JOIN pg_type y ON y.oid = p.reltype
+                WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid) AS partitions
         FROM (SELECT root, array_agg(part ORDER BY part) AS parts,
                     hashtext(string_agg(p.relfilenode::text, ',' ORDER BY part)) AS storage
                 FROM tree JOIN pg_class p ON p.oid = part GROUP BY root) files
@@ -85,8 +88,7 @@ const QUERY: &str = "
             WHERE p.attrelid = ANY(c.parts) AND p.attname = a.attname AND p.atthasmissing)),
         ARRAY(SELECT hashtext(e.enumlabel::text) FROM pg_enum e
             WHERE e.enumtypid IN (t.oid, t.typelem, t.typbasetype) ORDER BY e.oid),
-        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN array_remove(c.parts, c.oid) END,
-        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN c.attached END
+        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN c.partitions END
     FROM tables c
         JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
         JOIN pg_type t ON t.oid = a.atttypid
@@ -108,10 +110,13 @@ impl Definition {
                 storage: row.get(2),
                 key: row.get::<_, Option<_>>(3).unwrap_or_default(),
                 key_constraint: row.get(4),
-                partitions: row.get(14),
-                attached: row.get(15),
                 ..Self::default()
             });
+            if let Some(json) = row.get(14) {
+                let invalid =
+                    |error| Error::Fatal(format!("cannot read a table's partitions: {error}"));
+                definition.tree = serde_json::from_str(json).map_err(invalid)?;
+            }
             if row.get(10) {
                 definition.generated.push(row.get(6));
                 continue;
@@ -205,18 +210,13 @@ impl Definition {
                 return Some(format!("column {name} was added, and older rows may have values"));
             }
         }
-        if self.attached.iter().any(|oid| old.partitions.binary_search(oid).is_err()) {
+        if self.tree.has_attached_since(&old.tree) {
             return Some("a partition was attached".to_owned());
         }
         let is_new_key = self.key != old.key
             || (self.key_constraint != old.key_constraint
                 && self.key_constraint.min(old.key_constraint) != 0);
         is_new_key.then(|| format!("the key is now ({})", self.key_names().join(", ")))
-    }
-
-    /// Whether a partition of `old` was detached or dropped.
-    pub(super) fn has_lost_partition(&self, old: &Self) -> bool {
-        old.partitions.iter().any(|oid| self.partitions.binary_search(oid).is_err())
     }
 
     /// How the columns that the stream describes differ from these. It may lack the newest ones.

@@ -91,9 +91,9 @@ impl Layout {
         self.truncation_note.clone_from(&self.row_note);
     }
 
-    /// Marks all events as those of a copy that holds no new change.
-    pub(super) fn repeat(&mut self) {
-        self.is_repeated = true;
+    /// Says whether the next events belong to a copy, and hold no new change.
+    pub(super) fn set_repeated(&mut self, is_repeated: bool) {
+        self.is_repeated = is_repeated;
     }
 
     /// Has truncations tell how the table was altered, and what it is now. With `is_copy`, the rows

@@ -12,6 +12,7 @@ mod definition;
 mod events;
 mod partitions;
 mod position;
+mod probe;
 mod replication;
 mod scope;
 mod seal;
@@ -19,6 +20,7 @@ mod server;
 mod snapshot;
 mod stream;
 mod subjects;
+mod tree;
 mod walsender;
 
 pub(in crate::connect) use alterations::DEFINITION_PREFIX;
@@ -37,6 +39,7 @@ use definition::Definition;
 use events::{Events, Identity};
 use pg_walstream::ColumnData;
 use position::{Known, Lsn, Position};
+use probe::Probe;
 use replication::Feed;
 use scope::Scope;
 use seal::Seal;
@@ -285,6 +288,7 @@ impl Connector {
             is_prepared: false,
             snapshot: None,
             stream: None,
+            probe: Probe::default(),
             backlog_end: Lsn::default(),
             _monitor: Task::spawn("postgres monitor", monitor),
         })
@@ -368,6 +372,7 @@ struct Reader {
     is_prepared: bool,
     snapshot: Option<Snapshot>,
     stream: Option<Stream>,
+    probe: Probe,
     /// The end of the WAL when the stream started. The source has not caught up before it.
     backlog_end: Lsn,
     _monitor: Task,
@@ -423,14 +428,21 @@ impl Reader {
             let stream = self.stream.as_mut().expect("invariant: started above");
             stream.read(&self.scope, &mut self.position, &mut events).await?;
             self.restart = stream.take_alteration();
+            if self.restart.is_none() && self.snapshot.is_none() {
+                let step =
+                    self.probe.step(&self.settings.database, &self.scope, &mut self.position);
+                self.restart = Box::pin(step).await?;
+            }
             let has_caught_up = stream.is_idle()
                 && self.snapshot.is_none()
+                && probe::open_doubts(&self.scope, &self.position).next().is_none()
                 && self.position.lsn >= Some(self.backlog_end);
             let records = events.into_records();
             // Storing a position without records lets the server remove the WAL of other tables.
             let is_due = self.returned_at.elapsed() >= limits::IDLE_COMMIT_INTERVAL
                 && self.returned.as_ref() != Some(&self.position);
-            if is_due || !records.is_empty() || self.restart.is_some() {
+            let is_altered = self.position.alterations != self.stored_alterations;
+            if is_due || is_altered || !records.is_empty() || self.restart.is_some() {
                 return Ok(self.batch(records));
             }
             if has_caught_up {
@@ -515,7 +527,9 @@ impl Reader {
             let mut oids: Vec<u32> = skipped.map(|table| table.oid).collect();
             oids.retain(|oid| !position.copied.contains(oid));
             for (oid, definition) in Definition::load(connection, &oids).await? {
-                position.alterations.begin(&self.scope.table(oid).label(), &definition);
+                let label = self.scope.table(oid).label();
+                position.alterations.begin(&label, &definition);
+                position.alterations.end(&label);
             }
             position.copying.take_if(|copying| oids.contains(&copying.table));
             position.copied.extend(oids);

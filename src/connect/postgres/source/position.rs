@@ -61,6 +61,9 @@ pub(super) struct Position {
     /// False if a release before 0.1.4 has created the pipeline.
     #[serde(default)]
     pub(super) checks_columns: bool,
+    /// The oldest transaction that ran at the last reading of the catalog, if a table is partitioned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) horizon: Option<u32>,
     /// They are stored under keys of their own, which [`Self::changes`] leaves out.
     #[serde(skip)]
     pub(super) alterations: Alterations,
@@ -124,6 +127,7 @@ impl Position {
             copying: None,
             known: BTreeMap::new(),
             checks_columns: true,
+            horizon: None,
             alterations: Alterations::default(),
         }
     }

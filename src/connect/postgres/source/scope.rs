@@ -8,7 +8,7 @@ use super::subjects::Subjects;
 use crate::connect::columns::Description;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
-use crate::connect::postgres::database::Connection;
+use crate::connect::postgres::database::{Connection, OrCannot};
 use crate::limits::postgres as limits;
 use pg_walstream::ColumnInfo;
 use std::sync::Arc;
@@ -33,6 +33,7 @@ impl Scope {
 
     /// Compares the published tables with the catalog. Returns why some have become stale.
     pub(super) async fn review(&self, position: &mut Position) -> Result<Vec<String>, Error> {
+        let horizon = self.horizon().await?;
         let mut oids: Vec<u32> = self.tables.iter().map(|table| table.oid).collect();
         oids.retain(|oid| position.has_started(*oid));
         let definitions = Definition::load(&self.connection, &oids).await?;
@@ -48,10 +49,21 @@ impl Scope {
                 let column = altered.get(oid).map(String::as_str);
                 position.alterations.inherit(&label, now, column, self.on_alter)?
             } else {
-                position.alterations.review(&label, now, self.on_alter)?
+                position.alterations.review(&label, now, position.horizon, self.on_alter)?
             });
         }
+        position.horizon = horizon;
         Ok(causes)
+    }
+
+    /// See [`Position::horizon`].
+    async fn horizon(&self) -> Result<Option<u32>, Error> {
+        const QUERY: &str = "SELECT pg_snapshot_xmin(pg_current_snapshot())::xid::text::oid";
+        if !self.tables.iter().any(|table| table.is_partitioned) {
+            return Ok(None);
+        }
+        let row = self.connection.query_one(QUERY, &[]).await;
+        Ok(row.or_cannot("read the oldest running transaction")?.get(0))
     }
 
     /// Compares a table with the catalog, and with the columns that the stream has `sent` for its next
@@ -74,7 +86,7 @@ impl Scope {
             let Some(now) = Definition::load(&self.connection, &[oid]).await?.remove(&oid) else {
                 break;
             };
-            let cause = alterations.review(&label, &now, self.on_alter)?;
+            let cause = alterations.review(&label, &now, position.horizon, self.on_alter)?;
             if cause.is_some() || now.misfit(sent, has_full_identity).is_none() {
                 return Ok(cause);
             }

@@ -3,8 +3,9 @@
 use super::definition::Definition;
 use super::events::{Change, Events, Field, Identity, Layout, Stamp};
 use super::position::{Copying, Lsn, Position, Sequence};
-use super::replication;
 use super::scope::Scope;
+use super::tree::Doubts;
+use super::{probe, replication};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{Table, list, quote};
 use crate::connect::postgres::database::{Connection, Database, OrCannot};
@@ -34,6 +35,8 @@ struct Scan {
     key: Vec<usize>,
     /// See [`Copying::is_repeat`].
     is_repeat: bool,
+    /// Whether each row ends with a field that says if the topic has never had it.
+    tells_unsent: bool,
 }
 
 impl Snapshot {
@@ -120,11 +123,12 @@ impl Snapshot {
                 }
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
-                let scan = Scan::start(&self.connection, &scope.identity, table, after).await;
-                let scan = idle.insert(Scan { is_repeat, ..scan.or_cannot(&action)? });
-                if is_repeat {
-                    scan.layout.repeat();
-                }
+                let doubts = position.alterations.doubts(&label);
+                let unsent = is_repeat.then(|| doubts.map_or(&[][..], Doubts::unsent));
+                let scan =
+                    Scan::start(&self.connection, &scope.identity, table, after, unsent).await;
+                let scan = idle.insert(scan.or_cannot(&action)?);
+                scan.layout.set_repeated(is_repeat);
                 let description = definition.description();
                 scope.describe(&mut scan.layout, &label, description, position, true).await?;
                 if after.is_none() && position.known.contains_key(&label) {
@@ -141,11 +145,15 @@ impl Snapshot {
                 purlin_base::info!(table = ?table.label(), "table copied");
                 position.copied.insert(table.oid);
                 position.copying = None;
+                position.alterations.end(&table.label());
                 self.scan = None;
                 self.tables.pop_front();
                 return Ok(());
             };
             split_line(&line, &mut row);
+            if scan.tells_unsent {
+                scan.layout.set_repeated(row.pop().is_some_and(|field| field.as_bytes() == b"f"));
+            }
             if row.len() != scan.layout.width() {
                 return Err(Error::Fatal(format!("cannot {action}: a row is malformed")));
             }
@@ -163,11 +171,13 @@ impl Snapshot {
 }
 
 impl Scan {
+    /// With `unsent`, the topic has all rows already, but for the earlier ones of those partitions.
     async fn start(
         connection: &Connection,
         identity: &Identity,
         table: &Table,
         after: Option<&Copying>,
+        unsent: Option<&[u32]>,
     ) -> Result<Self, tokio_postgres::Error> {
         let mut filter = String::new();
         if let Some(after) = after {
@@ -185,9 +195,14 @@ impl Scan {
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
         let order = if key.is_empty() { "" } else { "ORDER BY" };
+        let is_unsent = match unsent {
+            None | Some([]) => None,
+            Some(partitions) => Some(probe::earlier_rows(connection, partitions).await?),
+        };
+        let tells_unsent = is_unsent.is_some();
         let statement = format!(
             "COPY (SELECT {} FROM {} {filter} {order} {}) TO STDOUT",
-            list(columns.iter().map(|column| quote(&column.name))),
+            list(columns.iter().map(|column| quote(&column.name)).chain(is_unsent)),
             table.only_sql(),
             table.key_sql(),
         );
@@ -198,7 +213,8 @@ impl Scan {
             rows: Box::pin(connection.copy_out(&statement).await?),
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
-            is_repeat: false,
+            is_repeat: unsent.is_some(),
+            tells_unsent,
         })
     }
 }

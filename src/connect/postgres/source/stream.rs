@@ -226,6 +226,10 @@ impl Stream {
                         && let Some(relation) = self.relation(relation_id, output)?
                     {
                         output.push(relation, &stamp, Change::Truncate)?;
+                        if let Some(xid) = stamp.xid.filter(|_| relation.table.is_partitioned) {
+                            let label = output.scope.table(relation_id).label();
+                            output.position.alterations.truncate(&label, xid);
+                        }
                     }
                 }
             }

@@ -13,7 +13,7 @@ use super::gates::Gates;
 use super::moves::{Identity, Moves, Rules, Runs, Sighting};
 use crate::client::partitioner::{Partitioner, murmur2};
 use crate::connect::error::Error;
-use crate::connect::events::{self, Action, TABLE_HEADER, is_raw_truncation_copy};
+use crate::connect::events::{self, Action, is_raw_truncation_copy, table_of};
 use crate::connect::record::{Origin, Record};
 use crate::types::Offset;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,20 +36,16 @@ pub(super) fn place(record: &Record) -> (usize, Offset) {
     }
 }
 
-fn table(record: &Record) -> Option<&[u8]> {
-    record.headers.iter().find(|header| header.key == TABLE_HEADER)?.value.as_deref()
-}
-
 pub(super) fn identity(record: &Record) -> Identity {
     Identity {
-        table: table(record).unwrap_or_default().into(),
+        table: table_of(record).unwrap_or_default().into(),
         key: record.key.as_deref().map(Box::from),
     }
 }
 
 /// `None` for a record that no other must follow.
 fn hash(record: &Record) -> Option<usize> {
-    record.key.as_deref().or_else(|| table(record)).map(|bytes| murmur2(bytes) as usize)
+    record.key.as_deref().or_else(|| table_of(record)).map(|bytes| murmur2(bytes) as usize)
 }
 
 /// Whether a record is outside its home among `count` partitions.
@@ -122,10 +118,10 @@ impl Survey {
     }
 
     fn add(&mut self, record: &Record, current: Partitioner, count: usize) {
-        if let Some(table) = table(record).filter(|_| is_raw_truncation_copy(record)) {
+        if let Some(table) = table_of(record).filter(|_| is_raw_truncation_copy(record)) {
             self.add_truncation(table, sighting(record).1);
         }
-        let mut is_suspect = record.key.is_none() && table(record).is_some();
+        let mut is_suspect = record.key.is_none() && table_of(record).is_some();
         self.has_keyless |= is_suspect;
         for (partitioner, displaced) in PARTITIONERS.into_iter().zip(&mut self.displaced) {
             if is_displaced(record, partitioner, count) {
@@ -217,7 +213,7 @@ impl Scanner<'_, '_> {
             while !awaited.is_empty() && !consumer.is_finished() {
                 let Some(batch) = self.next(&mut consumer).await? else { break };
                 for record in &batch {
-                    if let Some(table) = table(record)
+                    if let Some(table) = table_of(record)
                         && let Some(&truncation) = awaited.get(table)
                         && sighting(record).1.follows(truncation)
                     {

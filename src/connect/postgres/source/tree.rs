@@ -1,0 +1,167 @@
+//! A table's partitions, and the changes to them that the WAL omits. Pure.
+//!
+//! The server publishes neither the `TRUNCATE` of a partition, nor the rows that a table had before it
+//! became one. The catalog shows both only as [`Doubts`], because `VACUUM FULL` also replaces a file, and
+//! most new partitions are empty. The rows themselves settle them.
+
+use serde::{Deserialize, Serialize};
+
+/// One reading of the catalog. Each list is in the order of the partitions' OIDs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Tree {
+    /// The OID of each partition, and the transaction that made it one.
+    links: Vec<(u32, u32)>,
+    /// Those that may have been tables of their own in an earlier transaction.
+    attached: Vec<u32>,
+    /// For those that no longer have their first file: the OID, the file, and the transaction that last
+    /// wrote their row in `pg_class`.
+    files: Vec<(u32, u32, u32)>,
+    /// Those that have never had a row by the statistics, and whether a scan has confirmed that.
+    unused: Vec<(u32, bool)>,
+}
+
+impl Tree {
+    pub(super) fn is_empty(&self) -> bool {
+        self.links.is_empty()
+    }
+
+    /// Whether a table of its own has become a partition since `old`, even if it was one before.
+    pub(super) fn has_attached_since(&self, old: &Self) -> bool {
+        self.attached.iter().any(|oid| self.link(*oid) != old.link(*oid))
+    }
+
+    /// Whether a partition of `old` was detached or dropped.
+    pub(super) fn has_lost_since(&self, old: &Self) -> bool {
+        old.links.iter().any(|(oid, _)| self.link(*oid).is_none())
+    }
+
+    fn link(&self, oid: u32) -> Option<u32> {
+        self.links.binary_search_by_key(&oid, |it| it.0).ok().map(|place| self.links[place].1)
+    }
+
+    fn file(&self, oid: u32) -> u32 {
+        self.files.binary_search_by_key(&oid, |it| it.0).map_or(oid, |place| self.files[place].1)
+    }
+
+    fn is_unused(&self, oid: u32) -> bool {
+        self.link(oid).is_none() || self.unused.binary_search_by_key(&oid, |it| it.0).is_ok()
+    }
+}
+
+/// A partition that has a new file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Rewrite {
+    pub(super) oid: u32,
+    xid: u32,
+    /// All older transactions had ended while it had its old file. A row of theirs proves that the new
+    /// file is a copy.
+    pub(super) horizon: Option<u32>,
+}
+
+/// The partitions of one table whose published rows may be wrong.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Doubts {
+    /// New partitions, which may have rows from before.
+    joined: Vec<u32>,
+    rewritten: Vec<Rewrite>,
+    /// The new partitions whose earlier rows the copy in progress sends for the first time.
+    unsent: Vec<u32>,
+    /// The last transaction that truncated the whole table, which is published.
+    truncated_by: Option<u32>,
+}
+
+impl Doubts {
+    pub(super) fn is_blank(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.joined.is_empty() || !self.rewritten.is_empty()
+    }
+
+    pub(super) fn joined(&self) -> &[u32] {
+        &self.joined
+    }
+
+    pub(super) fn rewritten(&self) -> &[Rewrite] {
+        &self.rewritten
+    }
+
+    pub(super) fn unsent(&self) -> &[u32] {
+        &self.unsent
+    }
+
+    /// Adds what has changed between two readings. See [`Rewrite::horizon`].
+    pub(super) fn note(&mut self, old: &Tree, now: &Tree, horizon: Option<u32>) {
+        self.joined.extend(now.links.iter().map(|it| it.0).filter(|oid| old.link(*oid).is_none()));
+        for &(oid, file, xid) in &now.files {
+            let was_empty = old.is_unused(oid) && now.unused.binary_search(&(oid, true)).is_ok();
+            if file == old.file(oid) || Some(xid) == self.truncated_by || was_empty {
+                continue;
+            }
+            match self.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
+                Some(rewrite) => rewrite.xid = xid,
+                None => self.rewritten.push(Rewrite { oid, xid, horizon }),
+            }
+        }
+        self.joined.retain(|oid| now.link(*oid).is_some());
+        self.rewritten.retain(|rewrite| now.link(rewrite.oid).is_some());
+    }
+
+    /// Records that transaction `xid` has emptied the whole table. The catalog may be read before or after.
+    pub(super) fn truncate(&mut self, xid: u32) {
+        self.truncated_by = Some(xid);
+        self.rewritten.retain(|rewrite| rewrite.xid.wrapping_sub(xid).cast_signed() > 0);
+    }
+
+    pub(super) fn was_truncated_since(&self, old: &Self) -> bool {
+        self.truncated_by != old.truncated_by
+    }
+
+    /// Drops the doubts that were `examined`.
+    pub(super) fn settle(&mut self, examined: &Self) {
+        self.joined.retain(|oid| !examined.joined.contains(oid));
+        self.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
+    }
+
+    /// A copy of the table settles all of them.
+    pub(super) fn begin_copy(&mut self) {
+        self.unsent.append(&mut self.joined);
+        self.rewritten.clear();
+    }
+
+    pub(super) fn end_copy(&mut self) {
+        self.unsent.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_truncation_of_the_whole_table_explains_a_new_file() {
+        let tree = |files| Tree { links: vec![(1, 7), (2, 7)], files, ..Tree::default() };
+        // The whole table in the last transaction before a wraparound, and then partition 2 alone.
+        let (old, now) = (tree(Vec::new()), tree(vec![(1, 11, u32::MAX), (2, 13, 3)]));
+        for is_stream_first in [false, true] {
+            let mut doubts = Doubts::default();
+            if is_stream_first {
+                doubts.truncate(u32::MAX);
+            }
+            doubts.note(&old, &now, Some(9));
+            if !is_stream_first {
+                doubts.truncate(u32::MAX);
+            }
+            assert_eq!(doubts.rewritten(), [Rewrite { oid: 2, xid: 3, horizon: Some(9) }]);
+
+            // A later change is examined anew.
+            let examined = doubts.clone();
+            doubts.note(&now, &tree(vec![(1, 11, u32::MAX), (2, 14, 4)]), Some(3));
+            doubts.settle(&examined);
+            assert_eq!(doubts.rewritten(), [Rewrite { oid: 2, xid: 4, horizon: Some(9) }]);
+        }
+    }
+}
