@@ -1,9 +1,10 @@
-//! Writing and reading chunk files, one batch at a time.
+//! Writing and reading chunk files.
 
 use super::format::Chunk;
 use super::store::Files;
 use super::{Error, Store};
 use crate::bucket::Bucket;
+use crate::copying::{self, Selection};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::env::{rng, spawn};
 use crate::limits::backup::{
@@ -17,11 +18,6 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// The application records of a batch; a marker has none.
-pub(super) fn record_count(header: &BatchHeader) -> u64 {
-    if header.is_control() { 0 } else { u64::from(header.record_count.unsigned_abs()) }
-}
 
 #[derive(Debug)]
 enum Sink {
@@ -78,8 +74,8 @@ impl ChunkWriter {
         Ok(Self { sink, path, chunk, opened: Instant::now() })
     }
 
-    /// Appends whole batches, given with their headers.
-    pub(super) fn append(&mut self, headers: &[BatchHeader], bytes: &[u8]) -> Result<(), Error> {
+    /// Appends whole batches, which `selection` describes.
+    pub(super) fn append(&mut self, selection: &Selection, bytes: &[u8]) -> Result<(), Error> {
         let chunk = &mut self.chunk;
         match &mut self.sink {
             Sink::File { file, .. } => {
@@ -89,11 +85,10 @@ impl ChunkWriter {
         }
         chunk.bytes += bytes.len() as u64;
         chunk.crc32c = crc32c::crc32c_append(chunk.crc32c, bytes);
-        for header in headers {
-            chunk.next = header.next_offset();
-            chunk.records += record_count(header);
-            chunk.last_epoch = header.leader_epoch;
-            chunk.max_timestamp = chunk.max_timestamp.max(header.max_timestamp);
+        chunk.records += selection.records();
+        chunk.max_timestamp = chunk.max_timestamp.max(selection.max_timestamp());
+        if let Some(last) = selection.headers.last() {
+            (chunk.next, chunk.last_epoch) = (last.next_offset(), last.leader_epoch);
         }
         Ok(())
     }
@@ -179,8 +174,8 @@ impl<'a> ChunkReader<'a> {
         Ok(Self { source, path, chunk, buffer, position: 0, crc32c: 0, next: chunk.first })
     }
 
-    /// The next batch with a valid checksum. Only `None` confirms the file's own checksum.
-    pub(super) async fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, Error> {
+    /// The next batches, with valid checksums. Only `None` confirms the file's own checksum.
+    pub(super) async fn next_batches(&mut self) -> Result<Option<Bytes>, Error> {
         self.fill(BatchHeader::SIZE).await?;
         if self.buffer.is_empty() {
             if self.crc32c != self.chunk.crc32c || self.next != self.chunk.next {
@@ -190,15 +185,10 @@ impl<'a> ChunkReader<'a> {
         }
         let length = BatchHeader::parse(&self.buffer).map_err(|e| self.corrupt(&e))?.total_bytes();
         self.fill(length.min(STORED_BATCH_BYTES_MAX)).await?;
-        let header = BatchHeader::parse_checked(&self.buffer).map_err(|e| self.corrupt(&e))?;
-        if header.base_offset < self.next
-            || header.last_offset_delta < 0
-            || header.next_offset() > self.chunk.next
-        {
-            return Err(self.corrupt(&BatchError::Malformed("its offsets are out of order")));
-        }
-        self.next = header.next_offset();
-        Ok(Some((header, self.buffer.split_to(length).freeze())))
+        let mut offsets = self.next..self.chunk.next;
+        let size = copying::check(&self.buffer, &mut offsets).map_err(|e| self.corrupt(&e))?;
+        self.next = offsets.start;
+        Ok(Some(self.buffer.split_to(size).freeze()))
     }
 
     fn corrupt(&self, error: &BatchError) -> Error {

@@ -1,18 +1,18 @@
 //! Copying one partition into chunk files, from where an earlier run stopped.
 
-use super::chunk::{ChunkWriter, record_count};
+use super::chunk::ChunkWriter;
 use super::format::{Partition, Topic};
 use super::gaps::{Gaps, Origin};
 use super::source::{Batches, Fetched, Source, Tail};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, Store};
 use crate::client;
+use crate::copying::select;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
-use crate::protocol::records::{BatchError, BatchHeader, BatchIter};
+use crate::protocol::records::BatchError;
 use crate::types::mutant::Planted;
 use crate::types::{Offset, TimestampMs};
-use std::ops::Range;
 
 /// What a run added for one partition.
 #[derive(Debug, Default)]
@@ -25,58 +25,6 @@ pub(super) struct Copied {
     pub(super) extended: bool,
     /// Transactions may have ended between the cut and that end.
     pub(super) has_late_markers: bool,
-}
-
-/// The batches of one response that belong in the backup.
-#[derive(Debug, Default)]
-pub struct Selection {
-    pub headers: Vec<BatchHeader>,
-    /// Their bytes in the response.
-    pub range: Range<usize>,
-    /// Where the next fetch begins.
-    pub next: Offset,
-    /// Compaction has removed records from these offsets.
-    pub has_gap: bool,
-}
-
-/// Selects the whole batches with `wanted` offsets. The saved batches end at `saved`.
-pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Selection, BatchError> {
-    let mut selection = Selection { next: wanted.start, ..Default::default() };
-    for batch in BatchIter::new(bytes) {
-        let batch = match batch {
-            Err(BatchError::Truncated { .. } | BatchError::Magic(_))
-                if selection.next > wanted.start =>
-            {
-                break;
-            }
-            batch => batch?.1,
-        };
-        let header = BatchHeader::parse_checked(batch)?;
-        if header.next_offset() <= selection.next || header.last_offset_delta < 0 {
-            return Err(BatchError::Malformed("its offsets are out of order"));
-        }
-        selection.has_gap |= header.base_offset.min(wanted.end) > selection.next;
-        if header.base_offset >= wanted.end {
-            selection.next = wanted.end;
-            break;
-        }
-        selection.has_gap |= header.record_count <= header.last_offset_delta;
-        selection.next = header.next_offset();
-        selection.range.end += batch.len();
-        let floor = selection.headers.last().map_or(saved, BatchHeader::next_offset);
-        if header.base_offset >= floor {
-            selection.headers.push(header);
-        } else if header.record_count == 0 && selection.headers.is_empty() {
-            // A repair replaced lost records with one empty batch, which overlaps saved ones.
-            selection.range.start = selection.range.end;
-        } else {
-            return Err(BatchError::Malformed("it overlaps the batch before"));
-        }
-        if selection.next >= wanted.end {
-            break;
-        }
-    }
-    Ok(selection)
 }
 
 /// The copy of one partition.
@@ -242,7 +190,7 @@ impl<'a> Copier<'a> {
             }
             let selection = select(&batches.bytes, Offset::ZERO, position..gaps.last);
             let selection = selection.map_err(|cause| self.corrupt(position, cause))?;
-            records += selection.headers.iter().map(record_count).sum::<u64>();
+            records += selection.records();
             position = selection.next;
             self.throttle(batches.bytes.len()).await;
         }
@@ -260,7 +208,7 @@ impl<'a> Copier<'a> {
             self.start_over();
             return Ok(());
         }
-        let bytes = &batches.bytes[selection.range];
+        let bytes = &batches.bytes[selection.range.clone()];
         if let (Some(first), Some(last)) = (selection.headers.first(), selection.headers.last()) {
             let writer = match self.writer.take() {
                 Some(writer) => writer,
@@ -268,16 +216,14 @@ impl<'a> Copier<'a> {
                     ChunkWriter::create(self.store, self.topic.id, self.index, first.base_offset)?
                 }
             };
-            self.writer.insert(writer).append(&selection.headers, bytes)?;
+            self.writer.insert(writer).append(&selection, bytes)?;
             self.tail = Some((last.leader_epoch, last.next_offset()));
         }
-        let is_late_marker = |it: &BatchHeader| it.is_control() && it.base_offset >= self.cut;
         let may_hide_marker = selection.has_gap
             && selection.next > self.cut
             && self.session.cluster.topic(TRANSACTIONS_TOPIC).is_some();
-        self.copied.has_late_markers |=
-            may_hide_marker || selection.headers.iter().any(is_late_marker);
-        let records = selection.headers.iter().map(record_count).sum::<u64>();
+        self.copied.has_late_markers |= may_hide_marker || selection.has_marker_from(self.cut);
+        let records = selection.records();
         self.saved_records += records;
         self.copied.records += records;
         self.copied.bytes += bytes.len() as u64;

@@ -6,7 +6,7 @@ use super::format::{Partition, Snapshot, Topic};
 use super::source::{Fetched, Source};
 use super::{Error, Session, Store};
 use crate::client::cluster::TopicInfo;
-use crate::protocol::records::BatchHeader;
+use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::restore::stand_in_id;
 use crate::types::{Offset, TopicId};
 
@@ -59,8 +59,9 @@ async fn late_batch(
 ) -> Result<Option<BatchHeader>, Error> {
     let Some(chunk) = saved.chunks.last() else { return Ok(None) };
     let mut reader = ChunkReader::open(store, topic, index, chunk).await?;
-    while let Some((header, _)) = reader.next_batch().await? {
-        if header.base_offset >= start {
+    while let Some(batches) = reader.next_batches().await? {
+        let mut headers = BatchIter::new(&batches).flatten().map(|(header, _)| header);
+        if let Some(header) = headers.find(|header| header.base_offset >= start) {
             return Ok(Some(header));
         }
     }

@@ -12,6 +12,6 @@ use purlin_base::{env, protocol};
 use purlin_client::internal as client;
 use purlin_messages::types;
 use purlin_net::settings;
-use purlin_records::schema_client;
+use purlin_records::{copying, schema_client};
 use purlin_security::security;
 use purlin_storage::{bucket, remote};

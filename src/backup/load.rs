@@ -2,10 +2,10 @@
 
 use super::chunk::ChunkReader;
 use super::format::{Partition, Topic};
-use super::rewrite::Rewriter;
 use super::{Error, Session, Store};
 use crate::client::bulk::{BROKER_TIMEOUT_MS, check, omitted};
 use crate::client::{self, requests};
+use crate::copying::Rewriter;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchIter;
 use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
@@ -46,12 +46,13 @@ impl Loader<'_> {
         // Restored chunks are read too, to find the transactions that they leave open.
         for chunk in &partition.chunks {
             let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk).await?;
-            while let Some((header, batch)) = reader.next_batch().await? {
-                if rewriter.buffered() + batch.len() > self.session.request_bytes() {
+            while let Some(batches) = reader.next_batches().await? {
+                let mut rest = rewriter.push_within(&batches, self.session.request_bytes());
+                while !rest.is_empty() {
                     loaded.sent_bytes += self.send(rewriter.take()).await?;
+                    rest = rewriter.push_within(rest, self.session.request_bytes());
                 }
-                rewriter.push(&header, &batch);
-                self.session.meter.advance(batch.len() as u64, batch.len() as u64);
+                self.session.meter.advance(batches.len() as u64, batches.len() as u64);
             }
             // Nothing above waits while restored batches are skipped.
             tokio::task::yield_now().await;

@@ -26,7 +26,6 @@ mod plan;
 mod quota;
 mod remote;
 mod restore;
-mod rewrite;
 mod schemas;
 mod selection;
 mod session;
@@ -42,6 +41,7 @@ pub use error::Error;
 pub use format::Summary;
 pub use meter::Meter;
 pub use meter::Progress;
+pub use quota::{Quota, THROTTLED_MAX};
 pub use restore::Later;
 pub use restore::RestoreOptions;
 pub use restore::RestoreReport;
@@ -52,13 +52,6 @@ pub use store::Store;
 pub use take::BackupOptions;
 pub use take::backup;
 pub use verify::verify;
-
-/// The rules that mirrors share with backups.
-pub mod copying {
-    pub use super::copy::select;
-    pub use super::quota::{Quota, THROTTLED_MAX};
-    pub use super::rewrite::Rewriter;
-}
 
 #[cfg(test)]
 mod tests;

@@ -1,14 +1,13 @@
 //! The format, the directory under power loss, the bucket under faults, and the pure steps of copying and restoring.
 
 use super::chunk::{ChunkReader, ChunkWriter};
-use super::copy::select;
 use super::format::{self, Index, Partition, Snapshot, Topic};
 use super::gaps::{Gaps, Origin};
-use super::rewrite::Rewriter;
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
 use crate::bucket::faulty::{Fault, Server};
 use crate::client::bulk::{Group, GroupOffset};
+use crate::copying::{Rewriter, Selection, select};
 use crate::env::disk::{Disk as _, OpenMode};
 use crate::env::disk_memory::MemoryDisk;
 use crate::env::rng::Seeded;
@@ -96,7 +95,7 @@ async fn add_snapshot(store: &Store, number: u32) -> Result<Snapshot, Error> {
     store.checkpoint(&snapshot).await?;
     let bytes = [data(first, 1, false), data(first + 2, 1, false)].concat();
     let mut writer = ChunkWriter::create(store, TOPIC, 0, Offset(first))?;
-    writer.append(&headers(&bytes), &bytes)?;
+    writer.append(&Selection { headers: headers(&bytes), ..Selection::default() }, &bytes)?;
     let partition = &mut snapshot.topics[0].partitions[0];
     partition.chunks.push(writer.finish().await?);
     partition.copied = partition.end;
@@ -241,9 +240,9 @@ async fn random_input_never_panics_a_parser() {
         }
         file.write_all_at(&bytes, 0).unwrap();
         let mut reader = ChunkReader::open(&store, TOPIC, 0, chunk).await.unwrap();
-        let mut read = reader.next_batch().await;
+        let mut read = reader.next_batches().await;
         while let Ok(Some(_)) = read {
-            read = reader.next_batch().await;
+            read = reader.next_batches().await;
         }
         assert_eq!(read.is_ok(), bytes == batches);
 

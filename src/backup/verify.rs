@@ -28,8 +28,8 @@ pub(super) async fn verify_snapshot(
                 return Ok(());
             }
             let mut reader = ChunkReader::open(store, topic, index, chunk).await?;
-            while let Some((_, batch)) = reader.next_batch().await? {
-                meter.advance(batch.len() as u64, batch.len() as u64);
+            while let Some(batches) = reader.next_batches().await? {
+                meter.advance(batches.len() as u64, batches.len() as u64);
             }
             Ok(())
         }

@@ -8,16 +8,15 @@ pub mod limits;
 
 use purlin_backup::backup;
 use purlin_base::{env, protocol};
-use purlin_bench::bench;
 use purlin_client::internal as client;
 use purlin_connect::connect;
 use purlin_messages::types;
 use purlin_metadata::metadata;
 use purlin_net::{config, settings};
-use purlin_records::{jq, schema_client, typed};
+use purlin_records::{jq, schema_client};
 use purlin_schema::schema;
 use purlin_security::security;
 use purlin_server::version;
 use purlin_server::{mirror, node};
-use purlin_storage::{bucket, log};
+use purlin_storage::bucket;
 use purlin_torture::torture;

@@ -10,53 +10,36 @@
 //! Must never: decide anything that another command, test or client would have to repeat.
 
 mod acl;
-mod bench;
-mod client_file;
 mod cluster;
-mod command_config;
 mod completion;
 mod config;
 mod confirm;
-mod connect;
-mod consume;
-mod context;
 mod coordinated;
 mod dev;
 #[cfg(test)]
 mod documented;
-mod failure;
-mod formats;
-mod framing;
 mod group;
-mod interrupt;
 mod layout;
-mod log;
 mod logging;
 mod mirror;
 mod node;
-mod output;
 mod partition;
 mod paths;
 mod pipeline;
-mod produce;
-mod progress;
 mod quota;
-mod registry;
 mod schema;
 mod selection;
-mod sending;
-mod sourced;
-mod strangers;
-mod template;
-mod text;
 mod topic;
 mod torture;
 mod txn;
-mod units;
 mod user;
 
 use clap::{Parser, Subcommand};
 use purlin_base::development;
+use purlin_terminal::terminal::{
+    bench, client_file, command_config, connect, consume, context, failure, interrupt, log, output,
+    produce, progress, registry, strangers, text, units,
+};
 use std::process::ExitCode;
 
 /// A Kafka-class replicated log in one binary.

@@ -18,7 +18,7 @@ use purlin_coordinator::coordinator;
 use purlin_messages::types;
 use purlin_metadata::metadata;
 use purlin_net::{config, http, rpc, settings};
-use purlin_records::schema_client;
+use purlin_records::{copying, schema_client};
 use purlin_replication::{partition, replica};
 use purlin_security::security;
 use purlin_storage::{bucket, log, remote};

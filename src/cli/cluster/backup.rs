@@ -16,8 +16,6 @@ use serde::Serialize;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-const RUN_AGAIN: &str = "purlin cluster health; then run this command again, and it resumes";
-
 /// Shortest time between two updates of the progress line.
 const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -241,26 +239,5 @@ impl Verified {
         let columns =
             ["snapshot", "age", "topics", "partitions", "groups", "records", "size", "atomic"];
         Ok(format!("{}\n{} intact\n", table(&columns, &rows)?, counted(rows.len(), "snapshot")))
-    }
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let cause = printable(&error.to_string());
-        let next = match &error {
-            Error::Cluster(error) if !error.is_retriable() => return Self::plain(cause),
-            Error::Cluster(_) | Error::Interrupted(_) => RUN_AGAIN,
-            Error::Io { .. } => {
-                "fix the cause; then run this command again, and a backup or restore resumes"
-            }
-            Error::Corrupt { .. } => {
-                "another copy of the backup, or an earlier --snapshot; \
-                 purlin cluster backup --full takes a new one"
-            }
-            Error::TooNew { .. } => "the release that wrote the backup, or a later one",
-            Error::Locked { .. } => "wait until that command ends",
-            Error::Refused { next, .. } => next,
-        };
-        Self::new(cause, printable(next))
     }
 }

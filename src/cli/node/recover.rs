@@ -5,7 +5,7 @@ use super::super::log::hold_stopped;
 use super::super::output::{Output, printable, table};
 use super::super::progress::StatusLine;
 use crate::config::HostPort;
-use crate::node::recover::{Plan, Refused, Stopped, TopicPlan, list};
+use crate::node::recover::{Plan, Stopped, TopicPlan, list};
 use crate::types::text::shell_word;
 use crate::types::{ClusterId, NodeId, TopicPartition};
 use serde::Serialize;
@@ -39,12 +39,6 @@ pub(in crate::cli) struct RecoverArgs {
 
 pub(super) fn address(text: &str) -> Result<HostPort, &'static str> {
     HostPort::parse(text.trim()).ok_or("expected HOST:PORT, such as 10.0.0.3:9192")
-}
-
-impl From<Refused> for Failure {
-    fn from(Refused(cause, next): Refused) -> Self {
-        Self::new(printable(&cause), next)
-    }
 }
 
 #[derive(Serialize)]

@@ -87,15 +87,6 @@ pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
     }
 }
 
-impl From<connect::Error> for Failure {
-    fn from(error: connect::Error) -> Self {
-        match error {
-            connect::Error::Settings(cause) => Self::Usage(cause),
-            error => Self::plain(error.to_string()),
-        }
-    }
-}
-
 fn load(file: &Path) -> Result<Pipeline, connect::Error> {
     Pipeline::load(file, purlin_tables::SINKS)
 }

@@ -8,6 +8,7 @@ use super::confirm::{Confirm, is_watched};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, nearest};
 use super::output::Output;
+use super::units::pair;
 use crate::client::admin::assessment::{Assessment, Assessor};
 use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, NewTopic, Resource};
 use crate::client::cluster::TopicInfo;
@@ -111,16 +112,6 @@ pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
 /// nobody reads it is no failure of what was done.
 pub(super) fn tell(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
-}
-
-/// The two halves of a flag's `KEY=VALUE`.
-pub(super) fn pair(flag: &str, text: &str) -> Result<(String, String), Failure> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => {
-            Ok((key.to_owned(), super::units::config_value(key, value).map_err(Failure::Usage)?))
-        }
-        _ => Err(Failure::Usage(format!("--{flag} '{text}' is not of the form KEY=VALUE"))),
-    }
 }
 
 /// The change that each `KEY=VALUE` of a flag stands for.

@@ -5,7 +5,7 @@ use super::follower::{Effect, Fetched, Follower};
 use super::slot::Slots;
 use super::source::Source;
 use super::{Result, Task, fail, logs, pace};
-use crate::backup::copying::THROTTLED_MAX;
+use crate::backup::THROTTLED_MAX;
 use crate::client::bulk::{Bound, Offsets};
 use crate::client::connection::Connection;
 use crate::client::requests::{FETCH_BY_NAME, check, metadata};

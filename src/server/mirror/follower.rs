@@ -10,8 +10,8 @@
 //! Invariant: only `Copy` appends, or learns the source's log start.
 
 use super::batches;
-use crate::backup::copying::Rewriter;
-use crate::backup::copying::select;
+use crate::copying::Rewriter;
+use crate::copying::select;
 use crate::limits::mirror::GAP_MAX;
 use crate::metadata::state::mirror::Checkpoint;
 use crate::protocol::records::{BatchError, BatchHeader};

@@ -1,7 +1,7 @@
 //! The mirrored logs that this node leads.
 
 use super::{Node, Result};
-use crate::backup::copying::Rewriter;
+use crate::copying::Rewriter;
 use crate::env::running::RunningInstant;
 use crate::limits::mirror::STALL_TIMEOUT;
 use crate::metadata::state::mirror::Place;

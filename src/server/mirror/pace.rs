@@ -3,7 +3,7 @@
 
 use super::peers::{self, Call};
 use super::{Task, site};
-use crate::backup::copying::THROTTLED_MAX;
+use crate::backup::THROTTLED_MAX;
 use crate::env::sync::Mutex;
 use crate::limits::mirror::STALL_TIMEOUT;
 use crate::metadata::Image;

@@ -2,7 +2,7 @@
 
 use super::api::{self, Command, Lineage};
 use super::{Error, Result, Task, fail};
-use crate::backup::copying::Quota;
+use crate::backup::Quota;
 use crate::client::bulk::{Bound, Bulk, Offsets};
 use crate::client::cluster::TopicInfo;
 use crate::client::requests::{self, check};

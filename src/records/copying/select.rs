@@ -1,0 +1,94 @@
+//! Checks batches, and chooses those that a copy lacks.
+
+use crate::protocol::records::{BatchError, BatchHeader, BatchIter};
+use crate::types::{Offset, TimestampMs};
+use std::ops::Range;
+
+/// The batches of one response that belong in the backup.
+#[derive(Debug, Default)]
+pub struct Selection {
+    pub headers: Vec<BatchHeader>,
+    /// Their bytes in the response.
+    pub range: Range<usize>,
+    /// Where the next fetch begins.
+    pub next: Offset,
+    /// Compaction has removed records from these offsets.
+    pub has_gap: bool,
+}
+
+impl Selection {
+    /// The application records; a marker has none.
+    pub fn records(&self) -> u64 {
+        let batches = self.headers.iter().filter(|header| !header.is_control());
+        batches.map(|header| u64::from(header.record_count.unsigned_abs())).sum()
+    }
+
+    pub fn max_timestamp(&self) -> TimestampMs {
+        self.headers.iter().map(|header| header.max_timestamp).fold(TimestampMs::NONE, Ord::max)
+    }
+
+    pub fn has_marker_from(&self, offset: Offset) -> bool {
+        self.headers.iter().any(|header| header.is_control() && header.base_offset >= offset)
+    }
+}
+
+/// Selects the whole batches with `wanted` offsets. The saved batches end at `saved`.
+pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Selection, BatchError> {
+    let mut selection = Selection { next: wanted.start, ..Default::default() };
+    for batch in BatchIter::new(bytes) {
+        let batch = match batch {
+            Err(BatchError::Truncated { .. } | BatchError::Magic(_))
+                if selection.next > wanted.start =>
+            {
+                break;
+            }
+            batch => batch?.1,
+        };
+        let header = BatchHeader::parse_checked(batch)?;
+        if header.next_offset() <= selection.next || header.last_offset_delta < 0 {
+            return Err(BatchError::Malformed("its offsets are out of order"));
+        }
+        selection.has_gap |= header.base_offset.min(wanted.end) > selection.next;
+        if header.base_offset >= wanted.end {
+            selection.next = wanted.end;
+            break;
+        }
+        selection.has_gap |= header.record_count <= header.last_offset_delta;
+        selection.next = header.next_offset();
+        selection.range.end += batch.len();
+        let floor = selection.headers.last().map_or(saved, BatchHeader::next_offset);
+        if header.base_offset >= floor {
+            selection.headers.push(header);
+        } else if header.record_count == 0 && selection.headers.is_empty() {
+            // A repair replaced lost records with one empty batch, which overlaps saved ones.
+            selection.range.start = selection.range.end;
+        } else {
+            return Err(BatchError::Malformed("it overlaps the batch before"));
+        }
+        if selection.next >= wanted.end {
+            break;
+        }
+    }
+    Ok(selection)
+}
+
+/// Checks saved batches, which must lie within `offsets`, and moves its start past them. Returns the size of
+/// those before the first that is bad or incomplete, or an error if there are none.
+pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchError> {
+    let mut size = 0;
+    loop {
+        let checked = BatchHeader::parse_checked(&bytes[size..]).and_then(|header| {
+            let is_within = header.base_offset >= offsets.start
+                && header.last_offset_delta >= 0
+                && header.next_offset() <= offsets.end;
+            is_within.then_some(header).ok_or(BatchError::Malformed("its offsets are out of order"))
+        });
+        match checked {
+            Ok(header) => {
+                (size, offsets.start) = (size + header.total_bytes(), header.next_offset())
+            }
+            Err(error) if size == 0 => return Err(error),
+            Err(_) => return Ok(size),
+        }
+    }
+}

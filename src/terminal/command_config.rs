@@ -1,0 +1,294 @@
+//! `--command-config` and `-X`: the client settings of a command.
+
+use super::failure::{Failure, warn};
+use super::sourced::{Sourced, WithSource};
+use crate::client::Security;
+use crate::config::read_client_file;
+use crate::schema_client::Outside;
+use clap::builder::PathBufValueParser;
+use std::path::PathBuf;
+
+pub(super) const BOOTSTRAP: &str = "bootstrap.servers";
+const REGISTRY_URL: &str = "schema.registry.url";
+const CLIENT_ID: &str = "client.id";
+const REQUEST_TIMEOUT: &str = "request.timeout.ms";
+
+/// Variables that override the file, with their keys.
+const VARIABLES: [(&str, &str); 2] =
+    [("PURLIN_SASL_USERNAME", "sasl.username"), ("PURLIN_SASL_PASSWORD", "sasl.password")];
+
+/// Where client settings come from.
+#[derive(Clone, Default, clap::Args)]
+pub struct CommandConfig {
+    /// Client settings for TLS and SASL, with librdkafka's or Java's keys
+    #[arg(long, env = "PURLIN_COMMAND_CONFIG", value_name = "FILE", value_hint = clap::ValueHint::AnyPath,
+          value_parser = WithSource(PathBufValueParser::new()), help_heading = "Connection")]
+    command_config: Option<Sourced<PathBuf>>,
+    /// One client setting, such as sasl.username=alice; may be repeated
+    #[arg(short = 'X', value_name = "KEY=VALUE", help_heading = "Connection")]
+    pub client_setting: Vec<String>,
+}
+
+/// `-X` may hold a password.
+impl std::fmt::Debug for CommandConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CommandConfig").field("file", &self.command_config).finish_non_exhaustive()
+    }
+}
+
+/// The merged settings.
+#[derive(Debug, Clone)]
+pub struct ClientSettings {
+    pub security: Security,
+    /// Those that are not about security, in order.
+    pub others: Vec<(String, String)>,
+}
+
+/// The settings of a file and of `-X`, not yet merged.
+pub struct Given {
+    file: Vec<(String, String)>,
+    flags: Vec<(String, String)>,
+    /// The variable that named the file.
+    variable: Option<String>,
+}
+
+impl CommandConfig {
+    pub(super) fn typed_file(&self) -> Option<String> {
+        Some(self.command_config.as_ref()?.typed()?.display().to_string())
+    }
+
+    pub fn load(&self) -> Result<ClientSettings, Failure> {
+        ClientSettings::new(self.read()?.merged())
+    }
+
+    pub fn read(&self) -> Result<Given, Failure> {
+        let (mut file, mut flags) = (Vec::new(), Vec::new());
+        if let Some(Sourced { value: path, .. }) = &self.command_config {
+            file = read_client_file(path)
+                .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
+            if file.is_empty() {
+                warn(&format!("{} contains no settings", path.display()));
+            }
+        }
+        for pair in &self.client_setting {
+            let (key, value) = pair.split_once('=').ok_or_else(|| {
+                Failure::Usage("write -X as KEY=VALUE, such as sasl.username=alice".to_owned())
+            })?;
+            flags.push((key.trim().to_owned(), value.to_owned()));
+        }
+        file.iter().try_for_each(|(key, _)| check_key(key, false))?;
+        flags.iter().try_for_each(|(key, _)| check_key(key, true))?;
+        Ok(Given {
+            file,
+            flags,
+            variable: self.command_config.as_ref().and_then(|it| it.variable.clone()),
+        })
+    }
+}
+
+impl Given {
+    pub(super) fn bootstrap(&self) -> Option<Sourced<String>> {
+        let sourced = |entries, variable| {
+            Some(Sourced { value: bootstrap_of(entries)?.to_owned(), variable })
+        };
+        sourced(&self.flags, None).or_else(|| sourced(&self.file, self.variable.clone()))
+    }
+
+    /// The file's settings, if a variable named it, and that variable.
+    pub(super) fn exported(&self) -> Option<(&str, &[(String, String)])> {
+        Some((self.variable.as_deref()?, &self.file))
+    }
+
+    /// The variables of a login that take effect, each with whether it replaces a different value.
+    pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
+        let active = self.login().filter(|(_, key, _)| last(&self.flags, &[key]).is_none());
+        let has_jaas = last(&self.file, &["sasl.jaas.config"]).is_some();
+        let is_other_user = self.login().any(|(_, key, value)| {
+            key == "sasl.username" && last(&self.flags, &[key]).is_some_and(|own| own != value)
+        });
+        active
+            .map(|(name, key, value)| {
+                (
+                    name,
+                    has_jaas
+                        || is_other_user
+                        || last(&self.file, &[key]).is_some_and(|own| own != value),
+                )
+            })
+            .collect()
+    }
+
+    /// Name, key and value of each variable. They must not affect a command that reaches a plaintext cluster.
+    fn login(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
+        let is_secure =
+            self.file.iter().chain(&self.flags).any(|(key, _)| key == "security.protocol");
+        VARIABLES.into_iter().filter_map(move |(name, key)| {
+            Some((
+                name,
+                key,
+                std::env::var(name).ok().filter(|value| is_secure && !value.is_empty())?,
+            ))
+        })
+    }
+
+    /// Puts a context's settings first. A file's login replaces the context's whole, so that one
+    /// user's password is never sent with another's certificate.
+    pub(super) fn inherit(&mut self, mut context: Vec<(String, String)>) {
+        if self.file.iter().any(|(key, _)| Security::is_key(key)) {
+            context.retain(|(key, _)| !Security::is_key(key));
+        }
+        if self.file.iter().chain(&self.flags).any(|(key, _)| key == REGISTRY_URL) {
+            context.retain(|(key, _)| !Outside::is_key(key));
+        }
+        context.retain(|(key, _)| is_used(key));
+        self.file.splice(..0, context);
+    }
+
+    /// The file, then the variables, then `-X`; the last value of a key counts.
+    pub(super) fn merged(self) -> Vec<(String, String)> {
+        let login = self.login().map(|(_, key, value)| (key.to_owned(), value));
+        self.file.into_iter().chain(login).chain(self.flags).collect()
+    }
+}
+
+fn last<'a>(entries: &'a [(String, String)], keys: &[&str]) -> Option<&'a str> {
+    let entry = entries.iter().rfind(|(key, _)| keys.contains(&key.as_str()));
+    entry.map(|(_, value)| value.as_str())
+}
+
+pub(super) fn bootstrap_of(entries: &[(String, String)]) -> Option<&str> {
+    last(entries, &[BOOTSTRAP, "metadata.broker.list"])
+}
+
+pub(super) fn registry_of(entries: &[(String, String)]) -> Option<&str> {
+    last(entries, &[REGISTRY_URL])
+        .map(|urls| urls.trim_end_matches('/'))
+        .filter(|urls| !urls.is_empty())
+}
+
+/// This process's arguments for a report, without the secrets of `-X`.
+pub fn arguments() -> impl Iterator<Item = String> {
+    const SECRETS: [&str; 8] = [
+        ".password",
+        ".secret",
+        ".token",
+        ".key",
+        ".key.pem",
+        ".jaas.config",
+        ".user.info",
+        REGISTRY_URL,
+    ];
+    std::env::args().map(|word| {
+        let pair = word.strip_prefix("-X=").or(word.strip_prefix("-X")).unwrap_or(&word);
+        match pair.split_once('=') {
+            Some((key, value))
+                if (Security::is_key(key.trim()) || Outside::is_key(key.trim()))
+                    && SECRETS.iter().any(|end| key.trim().ends_with(end))
+                    && !["${env:", "${file:"].iter().any(|start| value.starts_with(start)) =>
+            {
+                format!("{}(hidden)", &word[..word.len() - value.len()])
+            }
+            _ => word,
+        }
+    })
+}
+
+fn is_used(key: &str) -> bool {
+    Security::is_key(key)
+        || Outside::is_key(key)
+        || [BOOTSTRAP, "metadata.broker.list", CLIENT_ID, REQUEST_TIMEOUT].contains(&key)
+}
+
+/// A file may also serve other clients, so it may have other keys, unless they look misspelled.
+fn check_key(key: &str, is_flag: bool) -> Result<(), Failure> {
+    if is_used(key) {
+        return Ok(());
+    }
+    let plain = key.to_ascii_lowercase().replace(['_', '-'], ".");
+    let mut known = Security::keys().chain([BOOTSTRAP, REGISTRY_URL]);
+    match known.find(|known| strsim::osa_distance(&plain, known) <= 2) {
+        Some(known) => {
+            Err(Failure::Usage(format!("unknown client setting '{key}'; did you mean '{known}'?")))
+        }
+        None if is_flag => Err(Failure::Usage(format!(
+            "-X does not take '{key}', only security settings, {BOOTSTRAP}, {CLIENT_ID}, \
+             {REQUEST_TIMEOUT} and a schema registry's settings; see --help for this command's flags"
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl ClientSettings {
+    pub fn new(entries: Vec<(String, String)>) -> Result<Self, Failure> {
+        let (security, others): (Vec<_>, _) =
+            entries.into_iter().partition(|(key, _)| Security::is_key(key));
+        Ok(Self { security: Security::from_properties(security)?, others })
+    }
+
+    pub fn bootstrap(&self) -> Option<&str> {
+        bootstrap_of(&self.others)
+    }
+
+    pub fn client_id(&self) -> Option<&str> {
+        last(&self.others, &[CLIENT_ID])
+    }
+
+    pub(super) fn request_timeout_ms(&self) -> Result<Option<u64>, Failure> {
+        let parse = |text: &str| {
+            super::units::milliseconds(text)
+                .ok()
+                .filter(|ms| (1..=86_400_000).contains(ms))
+                .ok_or_else(|| {
+                    Failure::Usage(format!("{REQUEST_TIMEOUT} must be a number from 1 to 86400000"))
+                })
+        };
+        last(&self.others, &[REQUEST_TIMEOUT]).map(parse).transpose()
+    }
+
+    /// The settings of an outside schema registry. Its URL is empty if there is none.
+    pub fn registry(&self) -> Result<Outside, Failure> {
+        let mut outside = Outside::default();
+        for (key, value) in &self.others {
+            outside.set(key, value)?;
+        }
+        Ok(outside)
+    }
+
+    pub(super) fn warn_of_unused(&self) {
+        let keys = self.others.iter().map(|(key, _)| key.as_str());
+        let unused: Vec<&str> = keys.filter(|key| !is_used(key)).collect();
+        if !unused.is_empty() {
+            warn(&format!("ignoring client settings that do not apply: {}", unused.join(", ")));
+        }
+    }
+}
+
+/// Flags of `config java`.
+#[derive(Debug, clap::Args)]
+pub struct JavaArgs {
+    /// Client settings with librdkafka's keys, such as admin.properties
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    config: CommandConfig,
+}
+
+/// Prints the settings as a Java client reads them.
+pub fn print_java(args: JavaArgs) -> Result<(), Failure> {
+    let config = CommandConfig {
+        command_config: args
+            .file
+            .map(|value| Sourced { value, variable: None })
+            .or(args.config.command_config),
+        ..args.config
+    };
+    if config.command_config.is_none() && config.client_setting.is_empty() {
+        return Err(Failure::Usage("name a file: purlin config java admin.properties".to_owned()));
+    }
+    let mut settings = config.load()?;
+    for (key, _) in settings.others.iter_mut().filter(|(key, _)| key == "metadata.broker.list") {
+        BOOTSTRAP.clone_into(key);
+    }
+    let text = settings.security.to_java(&settings.others).map_err(Failure::plain)?;
+    Ok(std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes())?)
+}

@@ -1,0 +1,248 @@
+//! Flags of every command that talks to a cluster, and the runtime it runs in.
+
+use super::command_config::{ClientSettings, CommandConfig};
+use super::context::ContextFlag;
+use super::context::{Selection, conflict};
+use super::failure::Failure;
+use super::failure::warn;
+use super::output::{Output, printable};
+use super::progress::note;
+use super::sourced::{Sourced, WithSource};
+use super::strangers;
+use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
+use crate::config::KAFKA_ADDRESS_DEFAULT;
+use crate::schema_client::Outside;
+use crate::types::text::shell_word;
+use clap::builder::StringValueParser;
+use std::future::Future;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// How long a silent bootstrap address delays a command, and a destructive one.
+const STRANGERS_WAIT: Duration = Duration::from_millis(250);
+const STRANGERS_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
+
+/// Stands for the default address, whatever a variable or a file says. The image's health check uses it.
+const OWN_NODE: &str = "self";
+
+/// How to reach the cluster.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Connect {
+    /// Where to find a broker; several, separated by commas, are tried in turn [default: 127.0.0.1:9092]
+    #[arg(
+        short = 'b',
+        long,
+        visible_alias = "bootstrap-server",
+        env = "PURLIN_BOOTSTRAP",
+        value_name = "HOST:PORT,…",
+        value_parser = WithSource(StringValueParser::new()),
+        help_heading = "Connection"
+    )]
+    bootstrap: Option<Sourced<String>>,
+    /// Seconds to wait for a broker to respond
+    #[arg(long, value_name = "SECONDS", default_value_t = 3.0, value_parser = super::units::fractional_seconds,
+          help_heading = "Connection")]
+    connect_timeout: f64,
+    #[command(flatten)]
+    config: CommandConfig,
+    #[command(flatten)]
+    context: ContextFlag,
+    /// The file is read once, because it may be a pipe.
+    #[arg(skip)]
+    loaded: OnceLock<Loaded>,
+    /// In the image, where the container's node listens.
+    #[arg(skip)]
+    own_node: OnceLock<Option<String>>,
+}
+
+#[derive(Debug, Clone)]
+struct Loaded {
+    settings: ClientSettings,
+    selection: Selection,
+}
+
+/// The last flags of a command that asks a cluster and prints the result.
+#[derive(Debug, clap::Args)]
+pub struct ClusterArgs {
+    #[command(flatten)]
+    pub connect: Connect,
+    #[command(flatten)]
+    pub output: Output,
+}
+
+impl ClusterArgs {
+    pub async fn admin(&self) -> Result<Admin, Failure> {
+        self.connect.cluster().await.map(Admin::new)
+    }
+
+    pub async fn admin_to_change(&self) -> Result<Admin, Failure> {
+        self.connect.cluster_to_change().await.map(Admin::new)
+    }
+}
+
+impl Connect {
+    /// Reaches the cluster, and warns if the bootstrap list names others too.
+    pub async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
+        let cluster = self.first_cluster().await?;
+        if let Some(found) = Box::pin(strangers::find(&cluster, STRANGERS_WAIT)).await {
+            warn(&format!("{}; see purlin cluster health", found.cause));
+        }
+        Ok(cluster)
+    }
+
+    /// Reaches the cluster of the first address that responds.
+    pub async fn first_cluster(&self) -> Result<Arc<Cluster>, Failure> {
+        let context = self.loaded()?.selection.context.as_deref();
+        Cluster::connect_with(self.options()?, self.security()?).await.map_err(
+            |error| match error {
+                // The flags were valid; the broker did not agree with them.
+                Error::Settings(cause) => Failure::new(
+                    cause,
+                    "--command-config FILE, with the cluster's TLS and SASL settings",
+                ),
+                other => Failure::from(other).in_context(context),
+            },
+        )
+    }
+
+    /// Reaches the cluster for a destructive change. The command line may not show which cluster
+    /// that is, so this names the context, and refuses a bootstrap list of several clusters.
+    pub async fn cluster_to_change(&self) -> Result<Arc<Cluster>, Failure> {
+        self.show_context()?;
+        let cluster = self.first_cluster().await?;
+        if let Some(found) = Box::pin(strangers::find(&cluster, STRANGERS_WAIT_TO_CHANGE)).await {
+            if found.is_proven {
+                let cause = format!("{}; nothing was changed", found.cause);
+                return Err(Failure::new(cause, strangers::ADVICE));
+            }
+            warn(&found.cause);
+        }
+        Ok(cluster)
+    }
+
+    /// Names the context on stderr, if one is in use, and the variables that override it.
+    pub fn show_context(&self) -> Result<(), Failure> {
+        let selection = &self.loaded()?.selection;
+        selection.overrides.iter().for_each(|line| warn(line));
+        if let Some(name) = &selection.context {
+            note(&format!("context: {name} ({})", printable(self.addresses()?)));
+        }
+        Ok(())
+    }
+
+    /// Completes a suggested command with the flags by which the user chose this cluster.
+    pub fn suggest(&self, command: &str) -> String {
+        format!("{command}{}", self.typed_flags())
+    }
+
+    /// The flags by which the user chose this cluster, each after a space.
+    pub fn typed_flags(&self) -> String {
+        let bootstrap = self.bootstrap.as_ref().and_then(Sourced::typed);
+        let (context, file) = (self.context.typed(), self.config.typed_file());
+        let flags =
+            [("--context", context), ("-b", bootstrap), ("--command-config", file.as_ref())];
+        let flags: String = flags
+            .into_iter()
+            .filter_map(|(flag, value)| Some(format!(" {flag} {}", shell_word(value?))))
+            .collect();
+        printable(&flags).to_string()
+    }
+
+    /// Refuses a variable that replaces the registry of a named context, and reports that for the current one.
+    pub(super) fn check_registry_override(&self, variable: &str) -> Result<(), Failure> {
+        match &self.loaded()?.selection {
+            Selection { context: Some(name), is_requested: true, .. } => {
+                return Err(conflict(variable, "a schema registry", name));
+            }
+            Selection { context: Some(name), .. } => {
+                warn(&format!("{variable} overrides the schema registry of context {name}"))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Acts like a last `-X`. Call it before the settings are first used.
+    pub fn add_setting(&mut self, key: &str, value: &str) {
+        self.config.client_setting.push(format!("{key}={value}"));
+    }
+
+    /// The TLS and SASL settings.
+    pub fn security(&self) -> Result<Security, Failure> {
+        Ok(self.loaded()?.settings.security.clone())
+    }
+
+    /// The settings of an outside schema registry. Its URL is empty if there is none.
+    pub(super) fn outside_registry(&self) -> Result<Outside, Failure> {
+        self.loaded()?.settings.registry()
+    }
+
+    fn loaded(&self) -> Result<&Loaded, Failure> {
+        if let Some(loaded) = self.loaded.get() {
+            return Ok(loaded);
+        }
+        let mut given = self.config.read()?;
+        let selection = self.context.apply(self.bootstrap.as_ref(), &mut given)?;
+        let settings = ClientSettings::new(given.merged())?;
+        settings.warn_of_unused();
+        Ok(self.loaded.get_or_init(|| Loaded { settings, selection }))
+    }
+
+    fn addresses(&self) -> Result<&str, Failure> {
+        let list = self
+            .bootstrap
+            .as_ref()
+            .map(|it| it.value.as_str())
+            .or(self.loaded()?.settings.bootstrap());
+        if let Some(list) = list.filter(|list| *list != OWN_NODE) {
+            return Ok(list);
+        }
+        let own = self
+            .own_node
+            .get_or_init(|| crate::node::image::own_address().map(|at| at.to_string()));
+        Ok(own.as_deref().unwrap_or(KAFKA_ADDRESS_DEFAULT))
+    }
+
+    /// How to reach it, for whoever needs several clients.
+    pub fn options(&self) -> Result<ClusterOptions, Failure> {
+        let settings = &self.loaded()?.settings;
+        let bootstrap = Address::parse_list(self.addresses()?)
+            .map_err(|error| Failure::Usage(format!("--bootstrap: {error}")))?;
+        let seconds = self.connect_timeout;
+        if !(seconds > 0.0 && seconds < 86_400.0) {
+            return Err(Failure::Usage("--connect-timeout must be between 0 and 86400".to_owned()));
+        }
+        let wait_ms = (seconds * 1000.0).ceil() as u64;
+        let defaults = ClusterOptions::default();
+        Ok(ClusterOptions {
+            bootstrap,
+            client_id: settings.client_id().unwrap_or("purlin-cli").to_owned(),
+            request_timeout_ms: settings
+                .request_timeout_ms()?
+                .unwrap_or(defaults.request_timeout_ms),
+            reach_timeout_ms: wait_ms,
+            connect_timeout_ms: wait_ms.max(1_000),
+            ..defaults
+        })
+    }
+}
+
+/// Runs a command's future on this thread, with two more for connections.
+pub fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_boxed(Box::pin(future))
+}
+
+/// Compiled once for each kind of output, and not for each command.
+fn block_on_boxed<T>(
+    future: futures::future::LocalBoxFuture<'_, Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name("purlin-cli")
+        .enable_all()
+        .build()?;
+    let result = runtime.block_on(future);
+    // A task that is stuck in a read of stdin must not hold the end up.
+    runtime.shutdown_background();
+    result
+}

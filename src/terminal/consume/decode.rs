@@ -1,0 +1,66 @@
+//! `consume --decode` and the number formats: keys and values become JSON before they are filtered and printed.
+
+use crate::client::consumer::ConsumerRecord;
+use crate::schema_client::{Error, Registry};
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::text::counted;
+use crate::typed::{Decoder, NumberFormats, Numbers, Part};
+use purlin_records::json_record::Schemas;
+
+pub(super) struct Decoding {
+    decoder: Decoder,
+    parts: Vec<Part>,
+    /// Records with a part that could not be decoded.
+    failed: usize,
+}
+
+impl Decoding {
+    /// `None` if nothing is to be decoded.
+    pub(super) fn new(registry: Option<Registry>, formats: NumberFormats) -> Option<Self> {
+        let mut parts = vec![Part::Key, Part::Value];
+        parts.retain(|part| registry.is_some() || formats.of(*part).is_some());
+        (!parts.is_empty()).then(|| Self {
+            decoder: Decoder::new(registry, formats),
+            parts,
+            failed: 0,
+        })
+    }
+
+    /// A part that cannot be decoded stays as it is, so that one bad record stops no reader.
+    pub(super) async fn apply(
+        &mut self,
+        record: &mut ConsumerRecord,
+    ) -> Result<(Schemas, Numbers), Failure> {
+        let (mut schemas, mut has_failed) = (Schemas::default(), false);
+        let mut numbers = Numbers::default();
+        for &part in &self.parts {
+            match self.decoder.decode(record, part).await {
+                Ok(None) => {}
+                Ok(Some(decoded)) => {
+                    *part.pick(&mut schemas.key, &mut schemas.value) = Some(decoded.written);
+                    decoded.apply(part, record, &mut numbers);
+                    // In a copy of the output, it would describe bytes that are gone.
+                    record.headers.retain(|header| !part.is_named_by(header));
+                }
+                Err(Error::Invalid(cause)) if self.failed == 0 && !has_failed => {
+                    has_failed = true;
+                    let ConsumerRecord { topic, partition, offset, .. } = &*record;
+                    warn(&format!(
+                        "{topic}-{partition} at offset {offset}: the {} is left as it is: {cause}",
+                        part.name()
+                    ));
+                }
+                Err(Error::Invalid(_)) => has_failed = true,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.failed += usize::from(has_failed);
+        Ok((schemas, numbers))
+    }
+
+    pub(super) fn finish(&self) {
+        if self.failed > 1 {
+            warn(&format!("{} could not be decoded", counted(self.failed, "record")));
+        }
+    }
+}

@@ -1,0 +1,366 @@
+//! `purlin consume`: topics onto stdout.
+
+mod decode;
+mod printer;
+mod share;
+mod sink;
+mod source;
+
+use super::connect::{Connect, block_on};
+use super::failure::Failure;
+use super::formats::FormatArgs;
+use super::framing::FramingArgs;
+use super::interrupt::Interrupts;
+use super::registry::RegistryFlag;
+use super::template::{TEMPLATE_HELP, Template};
+use super::text::{start_at, unescape};
+use crate::client::StartAt;
+use crate::client::consumer::Isolation;
+use crate::client::group::Next;
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::env::spawn;
+use crate::jq;
+use crate::types::text::shell_word;
+use decode::Decoding;
+use printer::Printer;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use sink::Sink;
+use source::Source;
+use std::io;
+use std::time::{Duration, Instant};
+
+/// Flags of `consume`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin consume logs --from-beginning\n  \
+    purlin consume logs --offset -10 --exit-at-end\n  \
+    purlin consume logs --offset @-1h -o jsonl | jq .value\n  \
+    purlin consume orders -e --filter '.value.total > 100 and .headers.source == \"web\"'\n  \
+    purlin consume logs -n 5 -f '%T %k: %s\\n'\n  \
+    purlin consume orders returns --group billing -o jsonl\n  \
+    purlin consume orders --decode --filter '.value.total > 100'\n  \
+    purlin consume jobs --share workers -n 1")]
+pub struct ConsumeArgs {
+    /// The topics; with --group also patterns, which begin with ^ and match whole names: ^orders.*
+    #[arg(value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
+    /// Read together with the other members of this group, from its committed offsets
+    #[arg(short = 'g', long, value_name = "GROUP", help_heading = "Groups")]
+    group: Option<String>,
+    /// Take records from a queue, as a member of this share group. Each is accepted once it is
+    /// written out
+    #[arg(long, value_name = "GROUP",
+          conflicts_with_all = ["group", "commit", "until", "partition", "isolation_level", "read_uncommitted"],
+          help_heading = "Groups")]
+    share: Option<String>,
+    /// When to commit the offsets of printed records
+    #[arg(long, value_enum, value_name = "WHEN", default_value_t = CommitWhen::Auto,
+          requires = "group", help_heading = "Groups")]
+    commit: CommitWhen,
+    /// Where to begin in each partition: earliest, latest, an offset, -N for the last N records, or
+    /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
+    /// [default: latest; earliest with --exit-at-end]. With --group only where the group has
+    /// committed nothing [default: earliest]. With --share only where the group has not started
+    /// [default: its share.auto.offset.reset]
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, help_heading = "What to read")]
+    offset: Option<String>,
+    /// The same as --offset earliest
+    #[arg(long, conflicts_with = "offset", help_heading = "What to read")]
+    from_beginning: bool,
+    /// Stop in each partition before this offset or @TIMESTAMP; implies --exit-at-end
+    #[arg(long, value_name = "WHERE", conflicts_with = "group", help_heading = "What to read")]
+    until: Option<String>,
+    /// Print only the records for which this jq filter gives anything but false or null. It sees
+    /// .key, .value, .headers.NAME, .partition, .offset and .timestamp, with JSON parsed. Records
+    /// that make it fail are counted and skipped
+    #[arg(long, value_name = "JQ", allow_hyphen_values = true, help_heading = "What to read")]
+    filter: Option<String>,
+    /// Print keys and values that were written with an Avro, Protobuf or JSON schema as JSON
+    #[arg(long, help_heading = "Schemas")]
+    decode: bool,
+    #[command(flatten)]
+    registry: RegistryFlag,
+    #[command(flatten)]
+    formats: FormatArgs,
+    /// Partitions to read [default: all]
+    #[arg(
+        short = 'p',
+        long,
+        value_name = "N,…",
+        value_delimiter = ',',
+        conflicts_with = "group",
+        help_heading = "What to read"
+    )]
+    partition: Vec<i32>,
+    /// Stop after printing so many records
+    #[arg(short = 'n', long, value_name = "N", help_heading = "What to read")]
+    count: Option<u64>,
+    /// Stop at the end of each partition, as it is at the start of the command; with --group or
+    /// --share when the group has read all of them
+    #[arg(short = 'e', long, help_heading = "What to read")]
+    exit_at_end: bool,
+    /// Print records as JSON: one list, or one line each
+    #[arg(short = 'o', long = "output", value_enum, value_name = "FORM", help_heading = "Output")]
+    output: Option<JsonForm>,
+    /// Print each record by a template, as kcat does
+    #[arg(short = 'f', long, value_name = "TEMPLATE", long_help = TEMPLATE_HELP,
+          conflicts_with_all = ["output", "framing", "delimiter", "nul", "key_delimiter"],
+          help_heading = "Output")]
+    format: Option<String>,
+    #[command(flatten)]
+    framing: FramingArgs,
+    /// Print the key and this text before the value
+    #[arg(
+        short = 'K',
+        long,
+        value_name = "TEXT",
+        conflicts_with = "output",
+        help_heading = "Framing"
+    )]
+    key_delimiter: Option<String>,
+    /// Print null keys and values as NULL
+    #[arg(short = 'Z', long, help_heading = "Output")]
+    null: bool,
+    /// Which records of transactions to read
+    #[arg(long, value_enum, value_name = "LEVEL", default_value_t = IsolationLevel::ReadCommitted,
+          help_heading = "What to read")]
+    isolation_level: IsolationLevel,
+    /// The same as --isolation-level read_uncommitted
+    #[arg(long, conflicts_with = "isolation_level", help_heading = "What to read")]
+    read_uncommitted: bool,
+    /// No progress
+    #[arg(short = 'q', long, help_heading = "Output")]
+    quiet: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum JsonForm {
+    Json,
+    Jsonl,
+}
+
+/// Named as in Kafka's `isolation.level`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[value(rename_all = "snake_case")]
+enum IsolationLevel {
+    /// Skip aborted transactions, and stop before the first open one
+    #[value(alias = "read-committed")]
+    ReadCommitted,
+    /// Include open and aborted transactions
+    #[value(alias = "read-uncommitted")]
+    ReadUncommitted,
+}
+
+/// When a group takes note of what was printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum CommitWhen {
+    /// Every 5 seconds, when partitions go to other members, and at the end
+    Auto,
+    /// At the end if all went well, and when partitions go to other members
+    End,
+    /// Never commit: the next consumer starts at the same offsets
+    Never,
+}
+
+/// How often records are flushed that come without a break, so that a group can take note of them.
+const FLUSH_EVERY: Duration = Duration::from_secs(1);
+
+/// How often to look whether somebody still reads.
+const READER_LOOK: Duration = Duration::from_millis(500);
+
+/// How long after an interrupt the last write may take.
+const STUCK_AFTER: Duration = Duration::from_secs(1);
+
+pub fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
+    args.check_topics()?;
+    if args.registry.is_given() && !args.decode {
+        return Err(Failure::Usage("--schema-registry needs --decode".to_owned()));
+    }
+    args.exit_at_end |= args.until.is_some();
+    let range = (args.start()?, args.until()?);
+    let printer = args.printer()?;
+    block_on(consume(args, range, printer))
+}
+
+impl ConsumeArgs {
+    fn check_topics(&self) -> Result<(), Failure> {
+        match self.topics.iter().find(|name| name.starts_with('^')) {
+            Some(pattern) if self.share.is_some() => Err(Failure::Usage(format!(
+                "'{pattern}' is a pattern, but a share group reads topics by name"
+            ))),
+            Some(pattern) if self.group.is_none() => Err(Failure::Usage(format!(
+                "'{pattern}' is a pattern, and only groups read by pattern: add --group GROUP"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn start(&self) -> Result<StartAt, Failure> {
+        let bad = |why: String| Failure::Usage(format!("--offset: {why}"));
+        match self.offset.as_deref() {
+            _ if self.from_beginning => Ok(StartAt::Earliest),
+            None if self.exit_at_end || self.group.is_some() => Ok(StartAt::Earliest),
+            None => Ok(StartAt::Latest),
+            Some(text) => match start_at(text, SystemClock.now()).map_err(bad)? {
+                StartAt::Offset(_) if self.group.is_some() || self.share.is_some() => {
+                    Err(bad(format!(
+                        "a group resumes at its committed offsets; purlin group seek GROUP --to {} moves it",
+                        shell_word(text)
+                    )))
+                }
+                start => Ok(start),
+            },
+        }
+    }
+
+    fn until(&self) -> Result<Option<StartAt>, Failure> {
+        let Some(text) = &self.until else { return Ok(None) };
+        match start_at(text, SystemClock.now()) {
+            Ok(end @ (StartAt::Offset(_) | StartAt::Timestamp(_))) => Ok(Some(end)),
+            Err(why) if text.starts_with('@') => Err(Failure::Usage(format!("--until: {why}"))),
+            _ => Err(Failure::Usage(format!(
+                "--until: '{text}' is neither an offset nor @TIMESTAMP"
+            ))),
+        }
+    }
+
+    fn printer(&self) -> Result<Printer, Failure> {
+        match self.output {
+            Some(JsonForm::Json) => return Ok(Printer::Json { begun: false }),
+            Some(JsonForm::Jsonl) => return Ok(Printer::Jsonl),
+            None => {}
+        }
+        if let Some(text) = &self.format {
+            let template = Template::parse(text);
+            let template = template.map_err(|why| Failure::Usage(format!("--format: {why}")))?;
+            return Ok(Printer::Template(template));
+        }
+        let key_delimiter = self.key_delimiter.as_deref().map(unescape).transpose();
+        let key_delimiter =
+            key_delimiter.map_err(|why| Failure::Usage(format!("--key-delimiter: {why}")))?;
+        Ok(Printer::Framed { framing: self.framing.framing()?, key_delimiter })
+    }
+
+    fn isolation(&self) -> Isolation {
+        if self.read_uncommitted || self.isolation_level == IsolationLevel::ReadUncommitted {
+            Isolation::ReadUncommitted
+        } else {
+            Isolation::ReadCommitted
+        }
+    }
+}
+
+async fn consume(
+    args: ConsumeArgs,
+    (start, until): (StartAt, Option<StartAt>),
+    printer: Printer,
+) -> Result<(), Failure> {
+    let filter = match &args.filter {
+        Some(code) => Some(jq::Filter::start(code).await?),
+        None => None,
+    };
+    let cluster = args.connect.cluster().await?;
+    let registry = match args.decode {
+        true => Some(args.registry.open_beside(&args.connect, &cluster).await?),
+        false => None,
+    };
+    let decoding = Decoding::new(registry, args.formats.get());
+    if let Some(group) = &args.share {
+        let start = (args.from_beginning || args.offset.is_some()).then_some(start);
+        let queue = share::Queue::join(&cluster, &args, group, start).await?;
+        return queue.print(Sink::new(&args, printer, decoding, filter)).await;
+    }
+    let mut source = Source::open(&cluster, &args, start, until).await?;
+    let mut sink = Sink::new(&args, printer, decoding, filter);
+    let mut interrupts = Interrupts::listen()?;
+    let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
+    let result = until_stopped(print_all(&mut source, &mut sink), &mut interrupts).await;
+    if let Some((topic, partition, offset)) = sink.unfinished() {
+        // The rest of the batch is for the next reader.
+        source.seek(&topic, partition, offset);
+    }
+    // What was read before an error is printed before the error.
+    let written = sink.finish();
+    last_resort.abort();
+    if written.is_ok() {
+        source.printed();
+    }
+    let closed = source.close(result.is_ok() && written.is_ok(), interrupts).await;
+    result?;
+    written?;
+    closed
+}
+
+/// Prints until an interrupt comes, or the reader goes.
+async fn until_stopped(
+    printing: impl Future<Output = Result<(), Failure>>,
+    interrupts: &mut Interrupts,
+) -> Result<(), Failure> {
+    tokio::select! {
+        result = printing => result,
+        () = interrupts.wait(1) => Ok(()),
+        () = reader_gone() => Err(io::Error::from(io::ErrorKind::BrokenPipe).into()),
+    }
+}
+
+/// Waits until nobody can read stdout any more: without new records no write would tell, and a group
+/// would go on to give partitions to a member that is of no use.
+async fn reader_gone() {
+    let stdout = io::stdout();
+    loop {
+        tokio::time::sleep(READER_LOOK).await;
+        // Asked for or not, an error is told: of a pipe, that its other end is closed.
+        let mut asked = [PollFd::new(&stdout, PollFlags::empty())];
+        let is_told = poll(&mut asked, Some(&Timespec::default())).is_ok_and(|count| count > 0);
+        if is_told && asked.iter().any(|fd| fd.revents().contains(PollFlags::ERR)) {
+            return;
+        }
+    }
+}
+
+/// Ends the process when an interrupt finds it stuck in a pipe that nobody empties.
+async fn leave_a_full_pipe(mut interrupts: Interrupts) {
+    interrupts.wait(1).await;
+    tokio::time::sleep(STUCK_AFTER).await;
+    std::process::exit(1);
+}
+
+async fn print_all(source: &mut Source, sink: &mut Sink) -> Result<(), Failure> {
+    let mut flushed = Instant::now();
+    while !sink.is_full() {
+        let batch = match source.next().await? {
+            Next::Records(batch) => batch,
+            Next::Revoking => {
+                sink.flush()?;
+                source.printed();
+                source.revoking().await?;
+                continue;
+            }
+            Next::End => return Ok(()),
+        };
+        sink.print(batch).await?;
+        if sink.is_full() {
+            break;
+        }
+        // Nothing more at hand: whoever reads should see what there is.
+        if !source.has_ready() || flushed.elapsed() >= FLUSH_EVERY {
+            sink.flush()?;
+            source.printed();
+            flushed = Instant::now();
+        }
+        // Lets an interrupt through between batches that are all at hand.
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+impl From<jq::Error> for Failure {
+    fn from(error: jq::Error) -> Self {
+        match error {
+            jq::Error::Invalid(_) => Self::Usage(format!("--filter: {error}")),
+            jq::Error::Process(_) => Self::plain(error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! How `consume` prints records.
+
+use crate::client::consumer::ConsumerRecord;
+use crate::terminal::framing::{Framing, write_counted};
+use crate::terminal::template::Template;
+use purlin_records::json_record::{self, Schemas};
+use std::io::{self, Write};
+
+/// How a record is printed.
+#[derive(Debug)]
+pub(super) enum Printer {
+    Json { begun: bool },
+    Jsonl,
+    Template(Template),
+    Framed { framing: Framing, key_delimiter: Option<Vec<u8>> },
+}
+
+impl Printer {
+    /// Writes a record; `null` stands for keys and values that are not there.
+    pub(super) fn write(
+        &mut self,
+        record: &ConsumerRecord,
+        schemas: Schemas,
+        null: &[u8],
+        out: &mut impl Write,
+    ) -> io::Result<()> {
+        match self {
+            Self::Json { begun } => {
+                out.write_all(if *begun { b",\n" } else { b"[\n" })?;
+                *begun = true;
+                json_record::write(record, schemas, out)
+            }
+            Self::Jsonl => {
+                json_record::write(record, schemas, out)?;
+                out.write_all(b"\n")
+            }
+            Self::Template(template) => template.write(record, null, out),
+            Self::Framed { framing, key_delimiter } => {
+                if *framing == Framing::KeyedLength {
+                    write_counted(out, record.key.as_deref())?;
+                } else if let Some(delimiter) = key_delimiter {
+                    out.write_all(record.key.as_deref().unwrap_or(null))?;
+                    out.write_all(delimiter)?;
+                }
+                match framing {
+                    Framing::Delimiter(delimiter) => {
+                        out.write_all(record.value.as_deref().unwrap_or(null))?;
+                        out.write_all(delimiter)
+                    }
+                    Framing::Length | Framing::KeyedLength => {
+                        write_counted(out, record.value.as_deref())
+                    }
+                }
+            }
+        }
+    }
+
+    /// What stands after the last record.
+    pub(super) fn finish(&self, out: &mut impl Write) -> io::Result<()> {
+        match self {
+            Self::Json { begun: true } => out.write_all(b"\n]\n"),
+            Self::Json { begun: false } => out.write_all(b"[]\n"),
+            _ => Ok(()),
+        }
+    }
+}

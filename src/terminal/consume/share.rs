@@ -1,0 +1,210 @@
+//! `consume --share`: records from a queue, each accepted only after it was written out.
+
+use super::sink::Sink;
+use super::{ConsumeArgs, leave_a_full_pipe, until_stopped};
+use crate::client::admin::{ShareOffset, TopicPartition};
+use crate::client::consumer::{Isolation, Lookup};
+use crate::client::requests::or_no_group;
+use crate::client::share::{AckKind, Commit, ShareConsumer, ShareOptions};
+use crate::client::{Admin, Cluster, Consumer, ConsumerOptions, Error, StartAt};
+use crate::env::spawn;
+use crate::protocol::ErrorCode;
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::interrupt::Interrupts;
+use crate::terminal::progress::note;
+use crate::terminal::text::counted;
+use crate::types::Offset;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a poll waits, and how often `--exit-at-end` looks at the group's progress.
+const POLL: Duration = Duration::from_millis(500);
+
+/// How often accepts are sent while a slow reader holds up the records of one poll.
+const COMMIT_EVERY: Duration = Duration::from_secs(1);
+
+type Offsets = BTreeMap<TopicPartition, Offset>;
+
+pub(super) struct Queue {
+    consumer: ShareConsumer,
+    admin: Admin,
+    group: String,
+    records_max: usize,
+    /// With `--exit-at-end`, the end of each partition at the start.
+    ends: Option<Offsets>,
+    unconfirmed: Unconfirmed,
+}
+
+/// Records that were printed, but whose accept the broker did not confirm.
+#[derive(Default)]
+struct Unconfirmed(usize);
+
+impl Unconfirmed {
+    fn add(&mut self, commit: &Commit) {
+        for (ack, error) in commit.failed.iter().filter(|(ack, _)| ack.kind == AckKind::Accept) {
+            if self.0 == 0 {
+                warn(&format!(
+                    "{}-{} at offset {} was printed, but may be delivered again: {error}",
+                    ack.topic, ack.partition, ack.offset
+                ));
+            }
+            self.0 += 1;
+        }
+    }
+}
+
+/// Starts the group at `start` in the partitions where it has no position.
+async fn seed(
+    cluster: &Arc<Cluster>,
+    args: &ConsumeArgs,
+    group: &str,
+    start: StartAt,
+) -> Result<(), Failure> {
+    let admin = Admin::new(Arc::clone(cluster));
+    let mut lookup = Consumer::new(Arc::clone(cluster), ConsumerOptions::default());
+    for topic in &args.topics {
+        lookup.assign(topic, &[], start).await?;
+    }
+    let places = lookup.progress().into_iter();
+    let mut offsets: Offsets =
+        places.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect();
+    let keep_new = async |offsets: &mut Offsets| {
+        let known = or_no_group(admin.share_offsets(group).await)?;
+        offsets.retain(|place, _| known.get(place).is_none_or(|at| at.start.is_none()));
+        Ok::<_, Error>(!offsets.is_empty())
+    };
+    if !keep_new(&mut offsets).await? {
+        return Ok(());
+    }
+    match admin.seek_share_group(group, &offsets).await {
+        Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
+            // Another member that started at the same time may have done it.
+            if keep_new(&mut offsets).await? {
+                warn(&format!(
+                    "group '{group}' has members, so its share.auto.offset.reset applies"
+                ));
+            }
+            Ok(())
+        }
+        result => Ok(result?),
+    }
+}
+
+impl Queue {
+    pub(super) async fn join(
+        cluster: &Arc<Cluster>,
+        args: &ConsumeArgs,
+        group: &str,
+        start: Option<StartAt>,
+    ) -> Result<Self, Failure> {
+        let admin = Admin::new(Arc::clone(cluster));
+        let mut ends = Offsets::new();
+        for topic in &args.topics {
+            let count = cluster.require_topic(topic).await?.partitions.len();
+            if args.exit_at_end {
+                let isolation = Isolation::ReadCommitted;
+                let lookup = Lookup { cluster, topic, isolation, accepts_read_only: false };
+                let found = lookup.ends(&(0..).take(count).collect::<Vec<_>>()).await?;
+                ends.extend(found.into_iter().map(|(at, end)| ((topic.clone(), at), end.offset)));
+            }
+        }
+        match start {
+            Some(start) => seed(cluster, args, group, start).await?,
+            None if !args.quiet
+                && or_no_group(admin.share_offsets(group).await).is_ok_and(|at| at.is_empty()) =>
+            {
+                note(&format!(
+                    "share group '{group}' is new, and starts where its share.auto.offset.reset \
+                     says: by default at the end"
+                ));
+            }
+            None => {}
+        }
+        if args.filter.is_some() {
+            warn(
+                "jobs that --filter does not select are finished for the whole group; to only look, leave out --share",
+            );
+        }
+        let options = ShareOptions::new(group, args.topics.clone());
+        let records_max = options.records_max;
+        Ok(Self {
+            consumer: ShareConsumer::join(Arc::clone(cluster), options).await?,
+            admin,
+            group: group.to_owned(),
+            records_max,
+            ends: args.exit_at_end.then_some(ends),
+            unconfirmed: Unconfirmed::default(),
+        })
+    }
+
+    /// Prints until the end, and leaves the group. Records that were not printed are released.
+    pub(super) async fn print(mut self, mut sink: Sink) -> Result<(), Failure> {
+        let mut interrupts = Interrupts::listen()?;
+        let last_resort = spawn::spawn("last-resort", leave_a_full_pipe(interrupts.clone()));
+        let result = until_stopped(self.print_all(&mut sink), &mut interrupts).await;
+        let written = sink.finish();
+        last_resort.abort();
+        let Self { consumer, mut unconfirmed, .. } = self;
+        let commit = tokio::select! {
+            commit = consumer.close() => commit,
+            () = interrupts.wait(2) => return Err(Failure::plain(
+                "interrupted before the group knew what was printed; it will deliver some of it again",
+            )),
+        };
+        unconfirmed.add(&commit);
+        result?;
+        written?;
+        if unconfirmed.0 > 1 {
+            warn(&format!("{} may be delivered again", counted(unconfirmed.0, "printed record")));
+        }
+        Ok(())
+    }
+
+    async fn print_all(&mut self, sink: &mut Sink) -> Result<(), Failure> {
+        let mut looked = Instant::now();
+        while !sink.is_full() {
+            // Each record that is fetched in vain uses up one of its deliveries.
+            let wanted = sink.wanted().and_then(|count| usize::try_from(count).ok());
+            self.consumer.set_records_max(wanted.unwrap_or(usize::MAX).min(self.records_max));
+            let records = self.consumer.poll(POLL).await?;
+            let (mut committed, mut locked) = (Instant::now(), Instant::now());
+            for (index, one) in records.iter().enumerate() {
+                match sink.print_now(one.record.clone()).await? {
+                    true => self.consumer.accept(one),
+                    false => self.consumer.reject(one),
+                }
+                if sink.is_full() {
+                    return Ok(());
+                }
+                let is_expiring =
+                    self.consumer.lock_duration().is_some_and(|lock| locked.elapsed() > lock / 3);
+                if is_expiring {
+                    records[index + 1..].iter().for_each(|later| self.consumer.renew(later));
+                    locked = Instant::now();
+                }
+                if is_expiring || committed.elapsed() >= COMMIT_EVERY {
+                    self.unconfirmed.add(&self.consumer.commit().await);
+                    committed = Instant::now();
+                }
+            }
+            self.unconfirmed.add(&self.consumer.commit().await);
+            // While producers go on, no poll may ever be empty.
+            if records.is_empty() || looked.elapsed() >= POLL {
+                if self.is_at_end().await? {
+                    break;
+                }
+                looked = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the whole group has finished what the topics held at the start.
+    async fn is_at_end(&self) -> Result<bool, Failure> {
+        let Some(ends) = &self.ends else { return Ok(false) };
+        let known = or_no_group(self.admin.share_offsets(&self.group).await)?;
+        let is_done = |at: &ShareOffset, end| at.lag == Some(0) || at.start >= Some(end);
+        Ok(ends.iter().all(|(place, end)| known.get(place).is_some_and(|at| is_done(at, *end))))
+    }
+}

@@ -1,0 +1,187 @@
+//! Where `consume` puts records: through the decoder and the filter, onto stdout.
+
+use super::ConsumeArgs;
+use super::decode::Decoding;
+use super::printer::Printer;
+use crate::client::consumer::{Batch, ConsumerRecord};
+use crate::jq::Filter;
+use crate::limits;
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::progress::Progress;
+use crate::terminal::text::counted;
+use crate::types::Offset;
+use bytes::Bytes;
+use purlin_records::json_record::Schemas;
+use std::collections::BTreeMap;
+use std::io::{self, BufWriter, IsTerminal as _, Write as _};
+use std::sync::Arc;
+
+pub(super) struct Sink {
+    out: BufWriter<io::StdoutLock<'static>>,
+    printer: Printer,
+    null: &'static [u8],
+    decoding: Option<Decoding>,
+    filter: Option<Filter>,
+    /// Of the decoded records that were offered to the filter.
+    schemas: BTreeMap<Offset, Schemas>,
+    progress: Progress,
+    /// Whether the records and the progress line share a terminal.
+    shares_terminal: bool,
+    /// Records that may still be printed.
+    left: u64,
+    /// Records of a queue that the filter did not select.
+    unselected: usize,
+    /// Whether the filter's warning has been printed.
+    has_warned: bool,
+    /// The partition of the batch in progress.
+    place: Option<(Arc<str>, i32)>,
+    /// Its records before this offset are printed or filtered out.
+    done_to: Offset,
+}
+
+impl Sink {
+    pub(super) fn new(
+        args: &ConsumeArgs,
+        printer: Printer,
+        decoding: Option<Decoding>,
+        filter: Option<Filter>,
+    ) -> Self {
+        let is_terminal = io::stdout().is_terminal();
+        // Unfiltered records on a terminal are progress enough.
+        let shows_progress = !args.quiet && (!is_terminal || filter.is_some());
+        Self {
+            out: BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock()),
+            printer,
+            null: if args.null { b"NULL" } else { b"" },
+            decoding,
+            filter,
+            schemas: BTreeMap::new(),
+            progress: Progress::new(shows_progress),
+            shares_terminal: shows_progress && is_terminal,
+            left: args.count.unwrap_or(u64::MAX),
+            unselected: 0,
+            has_warned: false,
+            place: None,
+            done_to: Offset::ZERO,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.left == 0
+    }
+
+    /// Records that may still be printed, unless a filter makes that say nothing about those to read.
+    pub(super) fn wanted(&self) -> Option<u64> {
+        self.filter.is_none().then_some(self.left)
+    }
+
+    /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.
+    pub(super) fn unfinished(&self) -> Option<(Arc<str>, i32, Offset)> {
+        self.place.clone().map(|(topic, partition)| (topic, partition, self.done_to))
+    }
+
+    /// Prints a batch, up to as many records as are left.
+    pub(super) async fn print(&mut self, batch: Batch) -> Result<(), Failure> {
+        (self.place, self.done_to) = (Some(batch.place()), batch.from());
+        for record in batch {
+            let record = match record {
+                Ok(record) => record,
+                Err(error) => return self.print_matches().await.and(Err(error.into())),
+            };
+            self.add(record).await?;
+            if self.is_full() {
+                return Ok(());
+            }
+        }
+        self.print_matches().await?;
+        if !self.is_full() {
+            self.place = None;
+        }
+        Ok(())
+    }
+
+    /// Prints and flushes one record, if it matches. Returns false if it made the filter fail.
+    pub(super) async fn print_now(&mut self, record: ConsumerRecord) -> Result<bool, Failure> {
+        let failures =
+            |sink: &Self| sink.filter.as_ref().and_then(Filter::failures).map(|(count, _)| count);
+        let (before, left) = (failures(self), self.left);
+        self.add(record).await?;
+        self.print_matches().await?;
+        self.flush()?;
+        self.unselected += usize::from(self.left == left && failures(self) == before);
+        Ok(failures(self) == before)
+    }
+
+    /// Prints a record, or leaves it with the filter.
+    async fn add(&mut self, mut record: ConsumerRecord) -> Result<(), Failure> {
+        let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+        self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);
+        let (schemas, numbers) = match &mut self.decoding {
+            Some(decoding) => decoding.apply(&mut record).await?,
+            None => Default::default(),
+        };
+        let Some(filter) = &mut self.filter else { return Ok(self.write(&record, schemas)?) };
+        if schemas != Schemas::default() {
+            self.schemas.insert(record.offset, schemas);
+        }
+        if filter.offer(record, numbers) {
+            self.print_matches().await?;
+        }
+        Ok(())
+    }
+
+    /// Prints the matches among the records that the filter holds.
+    async fn print_matches(&mut self) -> Result<(), Failure> {
+        while self.left > 0
+            && let Some(filter) = &mut self.filter
+            && let Some((record, is_match)) = filter.next().await?
+        {
+            if is_match {
+                let schemas = self.schemas.remove(&record.offset).unwrap_or_default();
+                self.write(&record, schemas)?;
+            }
+            self.done_to = record.offset.next();
+        }
+        self.schemas.clear();
+        if let Some(warning) = self.filter.as_ref().and_then(Filter::warning)
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            self.progress.line.suspend(|| warn(warning));
+        }
+        if self.shares_terminal && !self.out.buffer().is_empty() {
+            self.progress.line.suspend(|| self.out.flush())?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, record: &ConsumerRecord, schemas: Schemas) -> io::Result<()> {
+        self.printer.write(record, schemas, self.null, &mut self.out)?;
+        self.done_to = record.offset.next();
+        self.left -= 1;
+        Ok(())
+    }
+
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+
+    /// Ends the output, and reports the records that were not decoded, or made the filter fail.
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        self.progress.line.finish();
+        let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());
+        // Bytes that could not be written are not tried again when the buffer is dropped.
+        let _ = self.out.into_parts();
+        self.decoding.iter().for_each(Decoding::finish);
+        if self.unselected > 0 {
+            warn(&format!(
+                "finished {} unprocessed, which --filter did not select",
+                counted(self.unselected, "job")
+            ));
+        }
+        if let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) {
+            let records = counted(count, "record");
+            warn(&format!("skipped {records} that made the filter fail; the first is {first}"));
+        }
+        written
+    }
+}

@@ -1,0 +1,204 @@
+//! Where `consume` reads: partitions of its own choice, or its share of a group's.
+
+use super::{CommitWhen, ConsumeArgs};
+use crate::client::admin::health::name_some;
+use crate::client::consumer::{Isolation, Lookup};
+use crate::client::group::Next;
+use crate::client::{Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt};
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::interrupt::Interrupts;
+use crate::types::Offset;
+use std::convert::Infallible;
+use std::io::Write as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long leaving a group may take before the user hears why.
+const TELL_AFTER: Duration = Duration::from_secs(2);
+
+/// How long the search for open transactions may delay the first record.
+const SEARCH_MAX: Duration = Duration::from_secs(5);
+
+/// What records come from.
+pub(super) enum Source {
+    /// Partitions that the command chose.
+    Alone(Box<Consumer>),
+    /// The share of a member, and when to commit what was printed.
+    Group(Box<GroupConsumer>, CommitWhen),
+}
+
+impl Source {
+    /// Finds the place to begin, or joins the group.
+    pub(super) async fn open(
+        cluster: &Arc<Cluster>,
+        args: &ConsumeArgs,
+        start: StartAt,
+        until: Option<StartAt>,
+    ) -> Result<Self, Failure> {
+        let options = ConsumerOptions { isolation: args.isolation(), ..ConsumerOptions::default() };
+        if let Some(group) = &args.group {
+            warn_of_open_transactions(cluster, args, None).await;
+            // As with librdkafka, a name that begins with ^ is a pattern.
+            let (patterns, topics): (Vec<String>, Vec<String>) =
+                args.topics.iter().cloned().partition(|name| name.starts_with('^'));
+            let pattern = match patterns.len() {
+                0 => None,
+                _ => Some(patterns.join("|")),
+            };
+            let options = GroupOptions {
+                group: group.clone(),
+                topics,
+                pattern,
+                exit_at_end: args.exit_at_end,
+                consumer: ConsumerOptions { reset: Some(start), ..options },
+                commit_interval_ms: match args.commit {
+                    CommitWhen::Auto => GroupOptions::default().commit_interval_ms,
+                    CommitWhen::End | CommitWhen::Never => None,
+                },
+                ..GroupOptions::default()
+            };
+            let consumer = GroupConsumer::join(cluster.clone(), options).await?;
+            return Ok(Self::Group(Box::new(consumer), args.commit));
+        }
+        let mut consumer = Consumer::new(cluster.clone(), options);
+        for topic in &args.topics {
+            consumer.assign(topic, &args.partition, start).await?;
+        }
+        let mut read_only = Vec::new();
+        for topic in &args.topics {
+            let all = consumer.progress();
+            let chosen: Vec<i32> =
+                all.iter().filter(|at| *at.topic == **topic).map(|at| at.partition).collect();
+            let name = |partition| format!("{topic}-{partition}");
+            if !args.exit_at_end {
+                let found = chosen.into_iter().filter(|one| cluster.is_read_only(topic, *one));
+                read_only.extend(found.map(name));
+                continue;
+            }
+            let isolation = args.isolation();
+            let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+            for (partition, end) in lookup.ends_before(&chosen, until).await? {
+                consumer.stop_at(topic, partition, end.offset);
+                read_only.extend(end.is_provisional.then(|| name(partition)));
+            }
+        }
+        if !read_only.is_empty() {
+            let _ = writeln!(
+                std::io::stderr(),
+                "warning: reading {} from a read-only replica, because no leader with a quorum \
+                 is available; newer records may exist",
+                name_some(&read_only)
+            );
+        }
+        if read_only.is_empty() {
+            warn_of_open_transactions(cluster, args, until).await;
+        }
+        Ok(Self::Alone(Box::new(consumer)))
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Next, Failure> {
+        match self {
+            Self::Alone(consumer) => Ok(consumer.next().await?.map_or(Next::End, Next::Records)),
+            Self::Group(consumer, _) => Ok(consumer.next().await?),
+        }
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        match self {
+            Self::Alone(consumer) => consumer.has_ready(),
+            Self::Group(consumer, _) => consumer.has_ready(),
+        }
+    }
+
+    /// Goes back to `offset`: what was read from there on was not printed.
+    pub(super) fn seek(&mut self, topic: &Arc<str>, partition: i32, offset: Offset) {
+        match self {
+            Self::Alone(consumer) => consumer.seek(topic, partition, offset),
+            Self::Group(consumer, _) => consumer.seek(topic, partition, offset),
+        }
+    }
+
+    /// All that was handed out is printed and flushed.
+    pub(super) fn printed(&mut self) {
+        if let Self::Group(consumer, _) = self {
+            consumer.done();
+        }
+    }
+
+    /// Partitions are about to go, and all that was handed out is printed.
+    pub(super) async fn revoking(&mut self) -> Result<(), Failure> {
+        match self {
+            Self::Group(consumer, CommitWhen::End) => Ok(consumer.commit().await?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Commits what was printed, and leaves the group. `well` is whether the command did its work.
+    pub(super) async fn close(self, well: bool, mut interrupts: Interrupts) -> Result<(), Failure> {
+        let Self::Group(mut consumer, when) = self else { return Ok(()) };
+        let closing = async {
+            let committed = match when {
+                CommitWhen::End if well => consumer.commit().await,
+                _ => Ok(()),
+            };
+            consumer.close().await.and(committed)
+        };
+        let telling = async {
+            tokio::time::sleep(TELL_AFTER).await;
+            let text = "telling the group how far it has come; interrupt again to end at once";
+            let _ = writeln!(std::io::stderr(), "{text}");
+            std::future::pending::<Infallible>().await
+        };
+        tokio::select! {
+            never = telling => match never {},
+            closed = closing => closed.map_err(|error| {
+                Failure::new(
+                    format!("{error}; the group will read some of the printed records again"),
+                    "purlin group describe, to see how far it has come",
+                )
+            }),
+            () = interrupts.wait(2) => Err(Failure::plain(
+                "interrupted before the group knew what was printed; it will read some of it again",
+            )),
+        }
+    }
+}
+
+/// Says where an open transaction ends the read early. Errors are left to the read itself.
+async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs, until: Option<StartAt>) {
+    if args.exit_at_end && args.isolation() == Isolation::ReadCommitted {
+        let named = args.topics.iter().filter(|topic| !topic.starts_with('^'));
+        let search = named.map(|topic| warn_if_held_back(cluster, topic, &args.partition, until));
+        let _ = tokio::time::timeout(SEARCH_MAX, futures::future::join_all(search)).await;
+    }
+}
+
+async fn warn_if_held_back(
+    cluster: &Cluster,
+    topic: &str,
+    chosen: &[i32],
+    until: Option<StartAt>,
+) -> Option<()> {
+    let count = cluster.require_topic(topic).await.ok()?.partitions.len();
+    let is_chosen = |index: &i32| chosen.is_empty() || chosen.contains(index);
+    let partitions = Vec::from_iter((0..).take(count).filter(is_chosen));
+    let ends = |isolation| {
+        Lookup { cluster, topic, isolation, accepts_read_only: true }
+            .ends_before(&partitions, until)
+    };
+    // In this order, a record that arrives between the two is not taken for a hidden one.
+    let written = ends(Isolation::ReadUncommitted).await.ok()?;
+    let stable = ends(Isolation::ReadCommitted).await.ok()?;
+    let held = stable
+        .iter()
+        .filter(|(index, end)| written.get(index).is_some_and(|all| end.offset < all.offset));
+    let held = Vec::from_iter(
+        held.map(|(index, end)| format!("{topic}-{index} at offset {}", end.offset)),
+    );
+    (!held.is_empty()).then(|| {
+        warn(&format!(
+            "an open transaction hides the later records of {}; see purlin txn list",
+            name_some(&held)
+        ));
+    })
+}

@@ -1,0 +1,160 @@
+//! Which context a command uses, and what it takes from it.
+
+use super::store::{self, Store};
+use crate::client::{Address, Security};
+use crate::terminal::command_config::{Given, bootstrap_of, registry_of};
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::output::printable;
+use crate::terminal::sourced::{Sourced, WithSource};
+use clap::builder::StringValueParser;
+
+/// The flag of every command that talks to a cluster.
+#[derive(Debug, Clone, clap::Args)]
+pub(in crate::terminal) struct ContextFlag {
+    /// Use this saved context instead of the current one
+    #[arg(long, env = "PURLIN_CONTEXT", value_name = "NAME", value_parser = WithSource(StringValueParser::new()),
+          help_heading = "Connection")]
+    context: Option<Sourced<String>>,
+}
+
+/// How a command's cluster was chosen.
+#[derive(Debug, Clone, Default)]
+pub(in crate::terminal) struct Selection {
+    /// The context that the settings build on.
+    pub(in crate::terminal) context: Option<String>,
+    /// Whether the user named it.
+    pub(in crate::terminal) is_requested: bool,
+    /// What variables override, for a destructive command to say.
+    pub(in crate::terminal) overrides: Vec<String>,
+}
+
+impl ContextFlag {
+    pub(in crate::terminal) fn typed(&self) -> Option<&String> {
+        self.context.as_ref()?.typed()
+    }
+
+    /// Puts the chosen context's settings under the given ones. `bootstrap` comes from `--bootstrap` or its variable.
+    pub(in crate::terminal) fn apply(
+        &self,
+        bootstrap: Option<&Sourced<String>>,
+        given: &mut Given,
+    ) -> Result<Selection, Failure> {
+        let named = bootstrap.cloned().or(given.bootstrap());
+        let mut selection = Selection::default();
+        let mut overrides = |by: &Sourced<String>, what: String| {
+            selection.overrides.extend(
+                by.variable
+                    .iter()
+                    .map(|name| format!("{name} overrides {what} with {}", printable(&by.value))),
+            );
+        };
+        if let Some((by, own)) = bootstrap.zip(given.bootstrap())
+            && own.variable.is_none()
+            && !overlap(&own.value, &by.value)
+        {
+            overrides(by, "the address in the client settings".to_owned());
+        }
+        let chosen = match (&self.context, &named) {
+            (Some(name), _) if name.value.is_empty() => None,
+            (Some(name), _) => {
+                if let Some((other, _)) =
+                    current().ok().flatten().filter(|(other, _)| *other != name.value)
+                {
+                    overrides(name, format!("the current context {other}"));
+                }
+                selection.is_requested = true;
+                Some(requested(&name.value, named.as_ref(), given)?)
+            }
+            (None, None) => current()?,
+            // A command that names another cluster must neither send it this one's login, nor fail because of
+            // a context that it does not use.
+            (None, Some(named)) => match current().ok().flatten() {
+                Some((name, own)) if !has_addresses(&own, &named.value) => {
+                    overrides(named, format!("the current context {name}"));
+                    None
+                }
+                found => found,
+            },
+        };
+        if let Some((name, settings)) = chosen {
+            if let Some((variable, _)) = given.exported() {
+                selection
+                    .overrides
+                    .push(format!("{variable} overrides settings of context {name}"));
+            }
+            given.inherit(settings);
+            let login = given.login_variables().into_iter().filter(|(_, replaces)| *replaces);
+            selection.overrides.extend(
+                login.map(|(variable, _)| {
+                    format!("{variable} overrides the login of context {name}")
+                }),
+            );
+            selection.context = Some(name);
+        }
+        Ok(selection)
+    }
+}
+
+type Context = (String, Vec<(String, String)>);
+
+/// The refusal of a variable that does not belong to the context that the user named.
+pub(in crate::terminal) fn conflict(variable: &str, what: &str, context: &str) -> Failure {
+    Failure::Usage(format!(
+        "{variable} names {}, which is not that of context {context}; unset {variable}",
+        printable(what)
+    ))
+}
+
+fn requested(
+    name: &str,
+    named: Option<&Sourced<String>>,
+    given: &Given,
+) -> Result<Context, Failure> {
+    let name = store::name(name).map_err(|why| Failure::Usage(format!("--context: {why}")))?;
+    let settings = Store::require()?.read(&name)?;
+    let in_file =
+        given.exported().and_then(|(variable, file)| Some((variable, bootstrap_of(file)?)));
+    for (variable, list) in named
+        .and_then(|it| Some((it.variable.as_deref()?, it.value.as_str())))
+        .into_iter()
+        .chain(in_file)
+    {
+        if !has_addresses(&settings, list) {
+            return Err(conflict(variable, &format!("the address {list}"), &name));
+        }
+    }
+    if let Some((variable, file)) = given.exported()
+        && registry_of(file).is_some_and(|urls| registry_of(&settings) != Some(urls))
+    {
+        return Err(conflict(variable, "a schema registry", &name));
+    }
+    // Without an address, nothing shows that the file is meant for this cluster.
+    if let Some((variable, file)) = given.exported()
+        && in_file.is_none()
+        && file.iter().any(|entry| Security::is_key(&entry.0) && !settings.contains(entry))
+    {
+        return Err(conflict(variable, "a login", &name));
+    }
+    if let Some(named) = named.map(|it| &it.value).filter(|named| !has_addresses(&settings, named))
+    {
+        warn(&format!("connecting to {named}, which overrides the address of context {name}"));
+    }
+    Ok((name, settings))
+}
+
+fn current() -> Result<Option<Context>, Failure> {
+    let Some(store) = Store::of_user() else { return Ok(None) };
+    store.current()?.map(|name| store.read(&name).map(|settings| (name, settings))).transpose()
+}
+
+/// Whether two lists share an address.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|list| Address::parse_list(list).unwrap_or_default());
+    one.iter().any(|address| other.contains(address))
+}
+
+fn has_addresses(settings: &[(String, String)], list: &str) -> bool {
+    let own = bootstrap_of(settings).and_then(|own| Address::parse_list(own).ok());
+    let both = own.zip(Address::parse_list(list).ok());
+    both.is_some_and(|(own, named)| named.iter().all(|address| own.contains(address)))
+}

@@ -1,0 +1,119 @@
+//! The saved contexts: `contexts/NAME.properties`, and `current-context` with one name.
+
+use crate::config::read_client_file;
+use crate::security::trust::store::{PRIVATE, replace};
+use crate::terminal::failure::{Failure, did_you_mean};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+const EXTENSION: &str = ".properties";
+const NAME_BYTES_MAX: usize = 64;
+
+/// Parses a context's name, which becomes a file name.
+pub(in crate::terminal) fn name(text: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@".contains(c);
+    let starts_well = text.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if !starts_well || text.len() > NAME_BYTES_MAX || !text.chars().all(is_allowed) {
+        return Err(format!(
+            "a context's name starts with a letter or digit, and has up to {NAME_BYTES_MAX} of \
+             those and . _ - @"
+        ));
+    }
+    Ok(text.to_owned())
+}
+
+/// The user's configuration directory.
+pub(super) struct Store(PathBuf);
+
+fn failed(path: &Path, error: &io::Error) -> Failure {
+    Failure::plain(format!("cannot use {}: {error}", path.display()))
+}
+
+impl Store {
+    /// Follows the XDG base directory specification, which ignores relative paths.
+    pub(super) fn of_user() -> Option<Self> {
+        let absolute =
+            |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let base = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
+        Some(Self(base?.join("purlin")))
+    }
+
+    pub(super) fn require() -> Result<Self, Failure> {
+        let missing = "contexts need HOME or XDG_CONFIG_HOME, as an absolute path";
+        Self::of_user().ok_or_else(|| Failure::Usage(missing.to_owned()))
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.0.join("contexts")
+    }
+
+    fn pointer(&self) -> PathBuf {
+        self.0.join("current-context")
+    }
+
+    pub(super) fn file(&self, name: &str) -> PathBuf {
+        self.directory().join(format!("{name}{EXTENSION}"))
+    }
+
+    pub(super) fn names(&self) -> Result<Vec<String>, Failure> {
+        let entries = match fs::read_dir(self.directory()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(|error| failed(&self.directory(), &error))?,
+        };
+        let mut names = Vec::new();
+        for entry in entries {
+            let file = entry?.file_name();
+            names.extend(file.to_str().and_then(|file| name(file.strip_suffix(EXTENSION)?).ok()));
+        }
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Fails unless the context exists.
+    pub(super) fn check(&self, name: &str) -> Result<(), Failure> {
+        let names = self.names()?;
+        if names.iter().any(|known| known == name) {
+            return Ok(());
+        }
+        let hint = did_you_mean(name, names.iter().map(String::as_str));
+        Err(Failure::new(format!("context '{name}' does not exist{hint}"), "purlin context list"))
+    }
+
+    pub(super) fn read(&self, name: &str) -> Result<Vec<(String, String)>, Failure> {
+        self.check(name)?;
+        let file = self.file(name);
+        read_client_file(&file)
+            .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", file.display())))
+    }
+
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(self.directory());
+        created.map_err(|error| failed(&self.directory(), &error))?;
+        write(&self.file(name), text)
+    }
+
+    pub(super) fn delete(&self, name: &str) -> Result<(), Failure> {
+        fs::remove_file(self.file(name)).map_err(|error| failed(&self.file(name), &error))
+    }
+
+    /// A home directory that this user may not enter, as after `su`, has no current context.
+    pub(super) fn current(&self) -> Result<Option<String>, Failure> {
+        if !self.pointer().exists() {
+            return Ok(None);
+        }
+        let text = fs::read_to_string(self.pointer()).map_err(|e| failed(&self.pointer(), &e))?;
+        let text = Some(text.trim()).filter(|text| !text.is_empty());
+        text.map(name).transpose().map_err(|why| {
+            Failure::new(format!("{}: {why}", self.pointer().display()), "purlin context use NAME")
+        })
+    }
+
+    pub(super) fn set_current(&self, name: Option<&str>) -> Result<(), Failure> {
+        write(&self.pointer(), &format!("{}\n", name.unwrap_or_default()))
+    }
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    replace(path, text.as_bytes(), PRIVATE).map_err(|error| Failure::plain(error.to_string()))
+}

@@ -1,0 +1,154 @@
+//! `purlin log export --missing`: the records that a stopped node has and the cluster lacks.
+//!
+//! Two histories of a partition share a prefix. They may have used the same leader epochs after it,
+//! so only their records show where it ends. A record that retention or compaction has removed from
+//! the cluster counts as missing: the export may be too long, but is never too short.
+
+use super::export::{self, records};
+use super::hold_stopped;
+use crate::client::Error;
+use crate::client::cluster::Cluster;
+use crate::client::consumer::{
+    Consumer, ConsumerOptions, ConsumerRecord, Isolation, OffsetQuery, StartAt, list_offsets,
+};
+use crate::env::clock::SystemClock;
+use crate::env::disk::RealDisk;
+use crate::limits::CLI_WRITE_BUFFER_BYTES;
+use crate::log::{OfflineLogs, Quarantined, list_segments};
+use crate::terminal::connect::Connect;
+use crate::terminal::failure::Failure;
+use crate::types::{Offset, TopicPartition};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::{self, BufWriter};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Exports the `chosen` partitions, or else all but those of internal topics.
+pub(super) async fn export(
+    data_dir: &Path,
+    chosen: &[TopicPartition],
+    connect: &Connect,
+) -> Result<(), Failure> {
+    let _lock = hold_stopped(data_dir)?;
+    let cluster = connect.cluster().await?;
+    let unreadable = |error: crate::log::Error| Failure::new(error.to_string(), "check the disk");
+    let logs = OfflineLogs::new(Arc::new(RealDisk), data_dir).map_err(unreadable)?;
+    // After a crash, the newest records are only in the write-ahead log.
+    logs.replay_wal(Arc::new(SystemClock)).map_err(unreadable)?;
+    if let Some(name) = chosen.iter().find(|name| !logs.partitions().contains(name)) {
+        let cause = format!("{} has no replica of {name}", data_dir.display());
+        return Err(Failure::new(cause, "check --partition"));
+    }
+    let mut names = if chosen.is_empty() { logs.partitions() } else { chosen }.to_vec();
+    names.retain(|name| !chosen.is_empty() || !name.topic.as_str().starts_with("__"));
+    names.sort();
+    let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout());
+    for name in &names {
+        let dir = data_dir.join("logs").join(name.to_string());
+        let segments = list_segments(&RealDisk, &dir, &name.to_string()).map_err(|error| {
+            Failure::new(format!("{}: {error}", dir.display()), "check the disk")
+        })?;
+        let (first, from) = match Remote::of(&cluster, name).await? {
+            Some(remote) => remote.first_missing(&segments).await?,
+            None => {
+                eprintln!("the cluster has no partition {name}; create it before you write to it");
+                (0, Offset::ZERO)
+            }
+        };
+        for segment in segments.iter().skip(first) {
+            export::export(segment, name, from, &mut out)?;
+        }
+    }
+    Ok(())
+}
+
+/// The first record of a batch, which stands for all of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Sample {
+    offset: Offset,
+    digest: u64,
+}
+
+impl Sample {
+    fn of(record: &ConsumerRecord) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (record.timestamp.0, &record.key, &record.value).hash(&mut hasher);
+        Self { offset: record.offset, digest: hasher.finish() }
+    }
+}
+
+/// A partition as the cluster has it.
+struct Remote<'a> {
+    cluster: &'a Arc<Cluster>,
+    name: &'a TopicPartition,
+    offsets: Range<Offset>,
+}
+
+impl<'a> Remote<'a> {
+    async fn of(
+        cluster: &'a Arc<Cluster>,
+        name: &'a TopicPartition,
+    ) -> Result<Option<Self>, Error> {
+        let (topic, index) = (name.topic.as_str(), name.partition.0);
+        match cluster.require_topic(topic).await {
+            Ok(info) if info.partition(index).is_some() => {}
+            Ok(_) | Err(Error::UnknownTopic { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        }
+        let find = async |query| {
+            let found =
+                list_offsets(cluster, topic, &[index], query, Isolation::ReadUncommitted).await?;
+            Ok::<_, Error>(found.get(&index).copied().unwrap_or(Offset::ZERO))
+        };
+        let offsets = find(OffsetQuery::Earliest).await?..find(OffsetQuery::Latest).await?;
+        Ok(Some(Self { cluster, name, offsets }))
+    }
+
+    /// The segment with the last batch that the cluster has too, and an offset that only later
+    /// batches reach.
+    async fn first_missing(&self, segments: &[Quarantined]) -> Result<(usize, Offset), Failure> {
+        for (place, segment) in segments.iter().enumerate().rev() {
+            let samples = self.samples(segment)?;
+            let (mut shared, mut missing) = (0, samples.len());
+            while shared < missing {
+                let middle = shared.midpoint(missing);
+                match self.has(samples[middle]).await? {
+                    true => shared = middle + 1,
+                    false => missing = middle,
+                }
+            }
+            if let Some(last) = samples[..shared].last() {
+                return Ok((place, last.offset.next()));
+            }
+        }
+        Ok((0, Offset::ZERO))
+    }
+
+    /// Of the batches at offsets that the cluster has.
+    fn samples(&self, segment: &Quarantined) -> io::Result<Vec<Sample>> {
+        let mut samples = Vec::new();
+        segment.read_batches(&RealDisk, &mut |header, batch| {
+            let first = records(self.name, header, batch)?.next().transpose()?;
+            let first = first.filter(|record| self.offsets.contains(&record.offset));
+            samples.extend(first.as_ref().map(Sample::of));
+            Ok(())
+        })?;
+        Ok(samples)
+    }
+
+    async fn has(&self, sample: Sample) -> Result<bool, Error> {
+        let (topic, index) = (self.name.topic.as_str(), self.name.partition.0);
+        let options =
+            ConsumerOptions { isolation: Isolation::ReadUncommitted, ..Default::default() };
+        let mut consumer = Consumer::new(Arc::clone(self.cluster), options);
+        consumer.assign(topic, &[index], StartAt::Offset(sample.offset)).await?;
+        consumer.stop_at(topic, index, sample.offset.next());
+        while let Some(mut batch) = consumer.next().await? {
+            if let Some(record) = batch.next() {
+                return Ok(Sample::of(&record?) == sample);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,195 @@
+//! Reads regular files once before anything is sent, so that a bad record leaves the topic as it was.
+//!
+//! Encoding takes most of the time, and the cluster is idle meanwhile, so several threads share it.
+
+use super::input::{self, Chunk, Input, Shape};
+use crate::client::admin::Resource;
+use crate::client::{Admin, Error, ProducerOptions, ProducerRecord};
+use crate::env::sync::Mutex;
+use crate::limits::{
+    CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES, CLIENT_RECORD_BYTES_MAX,
+};
+use crate::protocol::records::{BatchBuilder, Compression};
+use crate::schema::Allowance;
+use crate::terminal::failure::{Failure, warn};
+use crate::types::TimestampMs;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
+use std::sync::mpsc::sync_channel;
+
+/// What the producer and the topic are known to refuse.
+#[derive(Debug)]
+pub(super) struct Acceptance {
+    buffer_bytes: usize,
+    compression: Compression,
+    /// The topic's `max.message.bytes`.
+    message_bytes_max: Option<usize>,
+    partitions: Option<usize>,
+    needs_key: bool,
+    /// Whether a large record was met while the topic's limit was unknown.
+    met_large: AtomicBool,
+    /// The highest partition that a record has named.
+    met_partition: AtomicI32,
+}
+
+impl Acceptance {
+    /// For a topic that does not exist yet.
+    pub(super) fn of_new_topic(options: &ProducerOptions) -> Self {
+        Self {
+            buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
+            compression: options.compression,
+            message_bytes_max: None,
+            partitions: None,
+            needs_key: false,
+            met_large: AtomicBool::new(false),
+            met_partition: AtomicI32::new(0),
+        }
+    }
+
+    /// Whether the records that passed this check are sure to pass that of the topic.
+    pub(super) fn implies(&self, topic: &Self) -> bool {
+        let named = usize::try_from(self.met_partition.load(Relaxed)).unwrap_or(0);
+        !self.met_large.load(Relaxed)
+            && !topic.needs_key
+            && topic.fitting_bytes() >= self.fitting_bytes()
+            && topic.partitions.is_none_or(|count| named < count)
+    }
+
+    /// Warns if a record was large enough for the unknown limit to matter.
+    pub(super) fn warn_of_unchecked(&self, topic: &str) {
+        if self.met_large.load(Relaxed) {
+            warn(&format!(
+                "large records were not checked against the limit of '{topic}', because that needs \
+                 DescribeConfigs on it; if one is refused, the load stops part-way"
+            ));
+        }
+    }
+
+    /// Goes without the topic's configs if the cluster refuses to tell them.
+    pub(super) async fn of(
+        admin: &Admin,
+        topic: &str,
+        partitions: Option<usize>,
+        options: &ProducerOptions,
+    ) -> Result<Self, Error> {
+        let configs = admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await;
+        let configs = match configs {
+            Err(error) if !error.is_retriable() => Vec::new(),
+            result => result?,
+        };
+        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
+        Ok(Self {
+            message_bytes_max: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
+            partitions,
+            needs_key: value("cleanup.policy").is_some_and(|it| it.contains("compact")),
+            ..Self::of_new_topic(options)
+        })
+    }
+
+    pub(super) fn needs_key(&self) -> bool {
+        self.needs_key
+    }
+
+    /// A record of fewer bytes needs no closer look.
+    pub(super) fn fitting_bytes(&self) -> usize {
+        self.message_bytes_max.unwrap_or(2 * CLI_LARGE_RECORD_BYTES).min(self.buffer_bytes) / 2
+    }
+
+    /// The size of a batch that holds only this record.
+    fn batch_bytes(&self, record: &ProducerRecord) -> usize {
+        let mut batch = BatchBuilder::new(self.compression);
+        batch.append(
+            TimestampMs(0),
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &record.headers,
+        );
+        batch.build().len()
+    }
+
+    pub(super) fn check(&self, record: &ProducerRecord) -> Result<(), Failure> {
+        let (topic, bytes) = (&record.topic, record.bytes_max());
+        if bytes > self.buffer_bytes {
+            return Err(Error::RecordTooLarge { bytes, bytes_max: self.buffer_bytes }.into());
+        }
+        if self.message_bytes_max.is_none() && bytes > self.fitting_bytes() {
+            self.met_large.store(true, Relaxed);
+        }
+        if let Some(partition) = record.partition {
+            self.met_partition.fetch_max(partition, Relaxed);
+        }
+        if let Some(most) = self
+            .message_bytes_max
+            .filter(|most| bytes > *most / 2 && self.batch_bytes(record) > *most)
+        {
+            return Err(Failure::new(
+                format!(
+                    "the record would get MESSAGE_TOO_LARGE: it has {bytes} bytes, and '{topic}' has max.message.bytes={most}"
+                ),
+                format!(
+                    "compress it with -z zstd; or purlin topic alter {topic} -c max.message.bytes=BYTES"
+                ),
+            ));
+        }
+        if let Some((partition, count)) = record.partition.zip(self.partitions)
+            && usize::try_from(partition).is_ok_and(|index| index >= count)
+        {
+            let topic = topic.to_string();
+            return Err(super::explain(Error::UnknownPartition { topic, partition, count }));
+        }
+        if self.needs_key && record.key.is_none() {
+            return Err(Failure::new(
+                format!("the record has no key, which the compacted topic '{topic}' needs"),
+                "give it one with -K, --key-column or --key",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails with the first record of the regular files that would stop the load.
+pub(super) fn files(
+    inputs: &mut [Input],
+    shape: &Shape,
+    acceptance: &Acceptance,
+) -> Result<(), Failure> {
+    let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_HANDOVERS_MAX);
+    let (receiver, first) = (Mutex::new(receiver), Mutex::new(None::<(usize, Failure)>));
+    let first_failure = || first.lock();
+    let work = || {
+        let next = || receiver.lock().recv();
+        while let Ok((index, chunk)) = next() {
+            if let Err(failure) = check_chunk(chunk, shape, acceptance) {
+                let mut first = first_failure();
+                if first.as_ref().is_none_or(|(earliest, _)| index < *earliest) {
+                    *first = Some((index, failure));
+                }
+            }
+        }
+    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let read = std::thread::scope(|scope| {
+        for _ in 0..cores.min(CLI_CHECK_THREADS_MAX) {
+            scope.spawn(work);
+        }
+        let (sender, mut count) = (sender, 0);
+        input::check_all(inputs, shape, acceptance, &mut |chunk| {
+            count += 1;
+            first_failure().is_none() && sender.send((count, chunk)).is_ok()
+        })
+    });
+    // The reader stops at its own error, so any that a worker found comes before it.
+    let found = first_failure().take();
+    // A lone record cannot be stored in part, so the cluster's own verdict is the better one.
+    let found = found.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
+    found.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
+}
+
+fn check_chunk(chunk: Chunk, shape: &Shape, acceptance: &Acceptance) -> Result<(), Failure> {
+    chunk.records.into_iter().try_for_each(|(place, mut record)| {
+        let encoded = shape
+            .encoders
+            .apply(&mut record, shape.csv.as_ref(), &Allowance::unlimited())
+            .map_err(Failure::plain);
+        encoded.and_then(|_| acceptance.check(&record)).map_err(|failure| place.locate(failure))
+    })
+}

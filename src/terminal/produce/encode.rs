@@ -1,0 +1,110 @@
+//! `produce --schema`: JSON becomes Avro, Protobuf or checked JSON, after its schema's id. Number
+//! formats take the place of a schema.
+
+use crate::client::Cluster;
+use crate::limits::CLI_SUBJECT_LOOKUP_MS;
+use crate::schema_client::{Registry, Selector};
+use crate::terminal::connect::Connect;
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::formats::FormatArgs;
+use crate::terminal::registry::{RegistryFlag, explain};
+use crate::typed::{Encoder, Encoders, Part};
+use std::sync::Arc;
+use std::time::Duration;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct SchemaArgs {
+    /// Read each value as JSON, and encode it with this subject's schema
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "value_format", help_heading = "Schemas")]
+    schema: Option<String>,
+    /// The version of that subject [default: latest]
+    #[arg(long, value_name = "VERSION", requires = "schema", help_heading = "Schemas")]
+    schema_version: Option<Selector>,
+    /// The message of a Protobuf schema [default: the first]
+    #[arg(long, value_name = "NAME", requires = "schema", help_heading = "Schemas")]
+    message: Option<String>,
+    /// The same as --schema, for keys
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "key_format", help_heading = "Schemas")]
+    key_schema: Option<String>,
+    /// The version of the keys' subject [default: latest]
+    #[arg(long, value_name = "VERSION", requires = "key_schema", help_heading = "Schemas")]
+    key_schema_version: Option<Selector>,
+    /// The keys' Protobuf message [default: the first]
+    #[arg(long, value_name = "NAME", requires = "key_schema", help_heading = "Schemas")]
+    key_message: Option<String>,
+    #[command(flatten)]
+    registry: RegistryFlag,
+    #[command(flatten)]
+    pub(super) formats: FormatArgs,
+}
+
+impl SchemaArgs {
+    fn is_used(&self) -> bool {
+        self.schema.is_some() || self.key_schema.is_some()
+    }
+
+    pub(super) fn has_schema(&self) -> bool {
+        self.schema.is_some()
+    }
+
+    /// Warns if plain JSON enters a topic that has a schema. It is only a hint, so errors are ignored.
+    pub(super) async fn warn_of_subject(
+        &self,
+        connect: &Connect,
+        cluster: &Arc<Cluster>,
+        topic: &str,
+    ) {
+        let Ok(outside) = self.registry.outside(connect) else { return };
+        let (registry, subject) =
+            (outside.unwrap_or_else(|| Registry::through(cluster)), format!("{topic}-value"));
+        let limit = Duration::from_millis(CLI_SUBJECT_LOOKUP_MS);
+        if let Ok(Ok(_)) = tokio::time::timeout(limit, registry.versions(&subject, false)).await {
+            warn(&format!(
+                "the values are sent as plain JSON, but '{topic}' has a schema; to encode them, add --schema {subject}"
+            ));
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if self.registry.is_given() && !self.is_used() {
+            let what = "--schema-registry needs --schema SUBJECT or --key-schema SUBJECT";
+            return Err(Failure::Usage(what.to_owned()));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn encoders(
+        &self,
+        connect: &Connect,
+        cluster: &Arc<Cluster>,
+    ) -> Result<Encoders, Failure> {
+        let [key, value] =
+            [Part::Key, Part::Value].map(|part| self.formats.get().of(part).map(Encoder::from));
+        if !self.is_used() {
+            return Ok(Encoders { key, value });
+        }
+        let registry = self.registry.open_beside(connect, cluster).await?;
+        let load = async |subject: &Option<String>, version: Option<Selector>, message| {
+            let Some(subject) = subject else { return Ok(None) };
+            let version = version.unwrap_or(Selector::Latest);
+            match Encoder::new(&registry, subject, version, message).await {
+                Ok(encoder) => {
+                    encoder
+                        .warnings()
+                        .iter()
+                        .for_each(|warning| warn(&format!("subject '{subject}': {warning}")));
+                    Ok(Some(encoder))
+                }
+                Err(error) => Err(explain(&registry, subject, error).await),
+            }
+        };
+        Ok(Encoders {
+            key: load(&self.key_schema, self.key_schema_version, self.key_message.as_deref())
+                .await?
+                .or(key),
+            value: load(&self.schema, self.schema_version, self.message.as_deref())
+                .await?
+                .or(value),
+        })
+    }
+}

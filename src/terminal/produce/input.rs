@@ -1,0 +1,429 @@
+//! Reading the input of `produce`, on a thread of its own.
+
+mod lines;
+mod rows;
+
+use super::check::Acceptance;
+use crate::client::ProducerRecord;
+use crate::limits;
+use crate::protocol::records::Header;
+use crate::schema::Allowance;
+use crate::terminal::failure::{Failure, warn};
+use crate::terminal::framing::{Frame, Frames, Framing};
+use crate::typed::csv::Reader;
+use crate::typed::{Encoders, Part};
+use bytes::Bytes;
+use lines::Lines;
+use purlin_records::json_record;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom};
+use std::os::fd::AsFd as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::{mpsc, oneshot};
+
+/// How frames become records.
+#[derive(Debug)]
+pub(super) struct Shape {
+    pub(super) topic: Arc<str>,
+    pub(super) json: bool,
+    pub(super) csv: Option<crate::typed::csv::Options>,
+    pub(super) framing: Framing,
+    pub(super) key_delimiter: Option<Vec<u8>>,
+    pub(super) key: Option<Bytes>,
+    pub(super) headers: Vec<Header>,
+    pub(super) null_empty: bool,
+    pub(super) partition: Option<i32>,
+    pub(super) ignore_partition: bool,
+    pub(super) timestamp_ms: Option<i64>,
+    pub(super) schedule: super::schedule::Schedule,
+    pub(super) encoders: Encoders,
+    /// Records at the start that an earlier run has sent.
+    pub(super) skipped: u64,
+}
+
+/// Where a record came from, for errors.
+#[derive(Debug, Clone)]
+pub(super) struct Place {
+    input: Arc<str>,
+    unit: &'static str,
+    number: u64,
+}
+
+impl Place {
+    /// Puts this place before the cause of a failure.
+    pub(super) fn locate(&self, mut failure: Failure) -> Failure {
+        if let Failure::Failed { cause, .. } = &mut failure {
+            *cause = format!("{self}: {cause}");
+        }
+        failure
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, {} {}", self.input, self.unit, self.number)
+    }
+}
+
+/// Some records, and the bytes of input that they were.
+#[derive(Debug, Default)]
+pub(super) struct Chunk {
+    pub(super) records: Vec<(Place, ProducerRecord)>,
+    pub(super) bytes: u64,
+}
+
+impl Chunk {
+    fn is_full(&self) -> bool {
+        self.records.len() >= limits::CLI_RECORDS_PER_HANDOVER
+            || self.bytes >= limits::CLI_BYTES_PER_HANDOVER as u64
+    }
+}
+
+/// An open input.
+pub(super) struct Input {
+    name: Arc<str>,
+    file: File,
+    /// Where a regular file starts. Anything else can be read only once.
+    start: Option<u64>,
+}
+
+impl Input {
+    fn new(name: &str, mut file: File) -> Self {
+        let is_regular = file.metadata().is_ok_and(|metadata| metadata.is_file());
+        let start = file.stream_position().ok().filter(|_| is_regular);
+        Self { name: Arc::from(name), file, start }
+    }
+
+    pub(super) fn is_regular(&self) -> bool {
+        self.start.is_some()
+    }
+
+    fn reader(&mut self) -> &mut dyn Read {
+        &mut self.file
+    }
+}
+
+/// Opens the files, or stdin when there are none. `-` is stdin too.
+pub(super) fn open(files: &[PathBuf]) -> Result<Vec<Input>, Failure> {
+    let stdin = || Ok(Input::new("stdin", io::stdin().as_fd().try_clone_to_owned()?.into()));
+    if files.is_empty() {
+        return Ok(vec![stdin()?]);
+    }
+    let open = |path: &PathBuf| {
+        if path.as_os_str() == "-" {
+            return stdin();
+        }
+        let shown = path.display().to_string();
+        let unreadable = |error| Failure::new(format!("{shown}: {error}"), "check the path");
+        let file = File::open(path).map_err(unreadable)?;
+        if file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
+            return Err(unreadable(io::ErrorKind::IsADirectory.into()));
+        }
+        Ok(Input::new(&shown, file))
+    };
+    files.iter().map(open).collect()
+}
+
+/// Why reading ended early. `None` means that nobody listens.
+pub(super) type Stop = Option<Failure>;
+
+/// Reads all inputs to their end, or until nobody listens. Signals `plain_json` if the first value is
+/// JSON that no encoder gets.
+pub(super) fn read_all(
+    mut inputs: Vec<Input>,
+    shape: &Shape,
+    sender: &mpsc::Sender<Result<Chunk, Failure>>,
+    plain_json: oneshot::Sender<()>,
+) {
+    if let Some(warning) = shape.timestamp_ms.and_then(lines::timestamp_warning) {
+        warn(&warning);
+    }
+    let mut plain_json = Some(plain_json).filter(|_| !shape.encoders.has_value());
+    let mut deliver = |chunk: Chunk| {
+        let is_json = |(_, record): &(_, ProducerRecord)| {
+            record.value.as_ref().is_some_and(|value| value.starts_with(b"{"))
+                && !record.headers.iter().any(|header| Part::Value.is_named_by(header))
+        };
+        if let Some(signal) =
+            plain_json.take().filter(|_| chunk.records.first().is_some_and(is_json))
+        {
+            let _ = signal.send(());
+        }
+        sender.blocking_send(Ok(chunk)).is_ok()
+    };
+    let mut pass = Pass::new(shape, None, &mut deliver);
+    let read = inputs.iter_mut().try_for_each(|input| pass.read(input));
+    if let Err(Some(failure)) = read.and_then(|()| pass.finish()) {
+        // Nobody listens any more: nothing to tell.
+        let _ = sender.blocking_send(Err(failure));
+    }
+}
+
+/// Delivers the records of the regular files before they are encoded, and rewinds the files. Returns
+/// the number of records.
+pub(super) fn check_all(
+    inputs: &mut [Input],
+    shape: &Shape,
+    acceptance: &Acceptance,
+    deliver: &mut dyn FnMut(Chunk) -> bool,
+) -> Result<u64, Stop> {
+    let mut pass = Pass::new(shape, Some(acceptance), deliver);
+    for input in inputs {
+        let Some(start) = input.start else { continue };
+        pass.read(input)?;
+        input.file.seek(SeekFrom::Start(start)).map_err(|error| Some(error.into()))?;
+    }
+    Ok(pass.records)
+}
+
+/// One reading of the inputs: to check them, or to send them.
+struct Pass<'a> {
+    shape: &'a Shape,
+    /// Set for a check.
+    acceptance: Option<&'a Acceptance>,
+    /// So far, with the skipped ones.
+    records: u64,
+    chunk: Chunk,
+    /// Returns whether anybody listens.
+    deliver: &'a mut dyn FnMut(Chunk) -> bool,
+}
+
+impl<'a> Pass<'a> {
+    fn new(
+        shape: &'a Shape,
+        acceptance: Option<&'a Acceptance>,
+        deliver: &'a mut dyn FnMut(Chunk) -> bool,
+    ) -> Self {
+        Self { shape, acceptance, records: 0, chunk: Chunk::default(), deliver }
+    }
+
+    fn read(&mut self, input: &mut Input) -> Result<(), Stop> {
+        let shape = self.shape;
+        // The check of a file has given its warnings.
+        let lines =
+            Lines::new(shape, input.name.clone(), self.acceptance.is_none() && input.is_regular());
+        let Some(options) = shape.csv.clone() else { return self.read_frames(input, lines) };
+        let reader = match self.acceptance {
+            Some(acceptance) if !shape.encoders.has_any() && shape.headers.is_empty() => {
+                Reader::checking(options, acceptance.fitting_bytes())
+            }
+            _ => Reader::new(options),
+        };
+        rows::read(input, reader, lines, self)
+    }
+
+    fn read_frames(&mut self, input: &mut Input, mut lines: Lines<'_>) -> Result<(), Stop> {
+        let (shape, name) = (self.shape, input.name.clone());
+        let mut frames = Frames::new(input.reader(), shape.framing.clone());
+        // With a schema, blank lines are no records.
+        let counts_lines = shape.encoders.has_value() && lines::is_lines(&shape.framing);
+        let unit = if counts_lines { "line" } else { "record" };
+        for number in 1.. {
+            let mut next = frames.next_buffered();
+            if matches!(next, Ok(None)) {
+                // The next read may wait: what was typed goes out before.
+                self.hand_over()?;
+                next = frames.next_frame();
+            }
+            match next {
+                Ok(Some(frame)) => {
+                    self.add(&mut lines, Place { input: name.clone(), unit, number }, frame)?
+                }
+                Ok(None) => break,
+                Err(error) => return self.refuse(format!("{name}: {error}")),
+            }
+        }
+        lines.finish();
+        Ok(())
+    }
+
+    /// Counts a CSV row of a fitting size, unless its record must be checked for a key.
+    fn pass_over(&mut self, has_key: bool) -> bool {
+        let is_fine = has_key || !self.acceptance.is_some_and(Acceptance::needs_key);
+        self.records += u64::from(is_fine);
+        is_fine
+    }
+
+    fn add(&mut self, lines: &mut Lines<'_>, place: Place, frame: Frame) -> Result<(), Stop> {
+        let bytes =
+            frame.key.as_ref().map_or(0, Bytes::len) + frame.value.as_ref().map_or(0, Bytes::len);
+        let record = match self.record(lines, place.number, frame) {
+            Ok(Some(record)) => record,
+            Ok(None) => return Ok(()),
+            Err(cause) => return self.refuse(format!("{place}: {cause}")),
+        };
+        // The size of a row is that of its value.
+        let row_bytes = record.value.as_ref().filter(|_| self.shape.csv.is_some()).map(Bytes::len);
+        self.chunk.bytes += row_bytes.unwrap_or(bytes) as u64;
+        self.chunk.records.push((place, record));
+        if self.chunk.is_full() { self.hand_over() } else { Ok(()) }
+    }
+
+    /// The record of frame `number`; nothing for a blank line of JSON input, or one that is skipped.
+    fn record(
+        &mut self,
+        lines: &mut Lines<'_>,
+        number: u64,
+        mut frame: Frame,
+    ) -> Result<Option<ProducerRecord>, String> {
+        let shape = self.shape;
+        if shape.csv.is_none() && lines::is_lines(&shape.framing) {
+            frame.value = Some(lines.clean(number, frame.value.unwrap_or_default())?);
+        }
+        let length = frame.value.as_ref().map_or(0, Bytes::len);
+        let Some(mut record) = shape.record(frame)? else { return Ok(None) };
+        self.records += 1;
+        if self.records <= shape.skipped {
+            return Ok(None);
+        }
+        let unsplit = record.key.is_none() && record.value.as_ref().map_or(0, Bytes::len) == length;
+        if unsplit && shape.key_delimiter.is_some() {
+            lines.lacks_key(number, length == 0);
+        }
+        lines.check_timestamp(number, &record);
+        lines.check_quotes(number, &record);
+        if self.acceptance.is_none()
+            && let Some(warning) =
+                shape.encoders.apply(&mut record, shape.csv.as_ref(), &Allowance::unlimited())?
+        {
+            lines.doubts_field(number, &warning);
+        }
+        Ok(Some(record))
+    }
+
+    /// Ends at a bad record, after the records before it.
+    fn refuse(&mut self, cause: String) -> Result<(), Stop> {
+        self.hand_over().and(Err(Some(Failure::plain(cause))))
+    }
+
+    fn hand_over(&mut self) -> Result<(), Stop> {
+        let goes_on =
+            self.chunk.records.is_empty() || (self.deliver)(std::mem::take(&mut self.chunk));
+        if goes_on { Ok(()) } else { Err(None) }
+    }
+
+    fn finish(&self) -> Result<(), Stop> {
+        let (skipped, found) = (self.shape.skipped, self.records);
+        if found >= skipped {
+            return Ok(());
+        }
+        Err(Some(Failure::plain(format!(
+            "--skip {skipped} is more than the {found} records of the input"
+        ))))
+    }
+}
+
+impl Shape {
+    /// The record of a frame; nothing for a blank line of JSON input.
+    fn record(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
+        if self.json {
+            return self.record_of_json(frame);
+        }
+        let (mut key, mut value) = (frame.key, frame.value);
+        let is_blank = |value: &Bytes| value.trim_ascii().is_empty();
+        if self.encoders.has_value() && key.is_none() && value.as_ref().is_some_and(is_blank) {
+            if !self.null_empty {
+                return Ok(None);
+            }
+            value = None;
+        }
+        if let (Some(delimiter), Some(bytes)) = (&self.key_delimiter, &value)
+            && let Some(at) = position(bytes, delimiter, self.encoders.key_length(bytes))
+        {
+            key = Some(bytes.slice(..at));
+            value = Some(bytes.slice(at + delimiter.len()..));
+        }
+        if self.null_empty {
+            key = key.filter(|key| !key.is_empty());
+            value = value.filter(|value| !value.is_empty());
+        }
+        Ok(Some(ProducerRecord {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            timestamp_ms: self.timestamp_ms,
+            key: key.or_else(|| self.key.clone()),
+            value,
+            headers: self.schedule.apply(self.headers.clone()),
+        }))
+    }
+
+    fn record_of_json(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
+        let line = frame.value.unwrap_or_default();
+        if line.trim_ascii().is_empty() {
+            return Ok(None);
+        }
+        let read = json_record::read(&line, self.encoders.typed())?;
+        let named = read.partition.filter(|_| !self.ignore_partition);
+        let empty = |bytes: &Bytes| self.null_empty && bytes.is_empty();
+        let mut headers = read.headers;
+        headers.extend_from_slice(&self.headers);
+        Ok(Some(ProducerRecord {
+            topic: self.topic.clone(),
+            partition: self.partition.or(named),
+            timestamp_ms: self.timestamp_ms.or(read.timestamp_ms),
+            key: read.key.filter(|key| !empty(key)).or_else(|| self.key.clone()),
+            value: read.value.filter(|value| !empty(value)),
+            headers: self.schedule.apply(headers),
+        }))
+    }
+}
+
+fn position(bytes: &[u8], delimiter: &[u8], from: usize) -> Option<usize> {
+    let found = bytes.get(from..)?.windows(delimiter.len()).position(|window| window == delimiter);
+    found.map(|at| from + at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shape() -> Shape {
+        Shape {
+            schedule: Default::default(),
+            topic: Arc::from("t"),
+            json: false,
+            csv: None,
+            framing: Framing::Delimiter(vec![b'\n']),
+            key_delimiter: Some(b"::".to_vec()),
+            key: None,
+            headers: Vec::new(),
+            null_empty: true,
+            partition: None,
+            ignore_partition: false,
+            timestamp_ms: None,
+            encoders: Encoders::default(),
+            skipped: 0,
+        }
+    }
+
+    fn record(shape: &Shape, value: &'static str) -> ProducerRecord {
+        let frame = Frame { key: None, value: Some(Bytes::from(value)) };
+        shape.record(frame).expect("valid").expect("a record")
+    }
+
+    #[test]
+    fn keys_end_at_the_first_delimiter_and_empty_values_are_tombstones() {
+        let shape = shape();
+        let keyed = record(&shape, "k::v::w");
+        assert_eq!(keyed.key.as_deref(), Some(&b"k"[..]));
+        assert_eq!(keyed.value.as_deref(), Some(&b"v::w"[..]));
+        let tombstone = record(&shape, "k::");
+        assert_eq!((tombstone.key.as_deref(), tombstone.value), (Some(&b"k"[..]), None));
+        let plain = record(&shape, "no delimiter");
+        assert_eq!((plain.key, plain.value.as_deref()), (None, Some(&b"no delimiter"[..])));
+    }
+
+    #[test]
+    fn json_lines_keep_their_partition_unless_told_otherwise() {
+        let mut shape = Shape { json: true, key_delimiter: None, ..shape() };
+        let line = r#"{"partition":4,"timestamp":5,"key":"k","value":"v"}"#;
+        assert_eq!(record(&shape, line).partition, Some(4));
+        shape.ignore_partition = true;
+        let free = record(&shape, line);
+        assert_eq!((free.partition, free.timestamp_ms), (None, Some(5)));
+        let blank = Frame { key: None, value: Some(Bytes::from("  ")) };
+        assert_eq!(shape.record(blank), Ok(None));
+    }
+}

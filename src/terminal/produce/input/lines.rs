@@ -1,0 +1,204 @@
+//! Recognises how a text input was saved, and warns of likely mistakes in it.
+//!
+//! Only keyed lines and JSON lines are text. Other input is sent byte for byte.
+
+use super::Shape;
+use crate::client::ProducerRecord;
+use crate::terminal::failure::warn;
+use crate::terminal::framing::Framing;
+use crate::terminal::text::{counted, unit_mistaken_for_ms};
+use bytes::Bytes;
+use std::sync::Arc;
+
+const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
+
+/// The state of one input. Each kind of warning is given once.
+pub(super) struct Lines<'a> {
+    shape: &'a Shape,
+    name: Arc<str>,
+    /// Whether the input has been read before, without encoding it.
+    is_quiet: bool,
+    /// Whether the file's first line ended in CRLF.
+    crlf: bool,
+    warned_of_cr: bool,
+    warned_of_mark: bool,
+    warned_of_quote: bool,
+    warned_of_field: bool,
+    warned_of_timestamp: bool,
+    without_key: usize,
+}
+
+impl<'a> Lines<'a> {
+    pub(super) fn new(shape: &'a Shape, name: Arc<str>, is_quiet: bool) -> Self {
+        let warned_of_timestamp = shape.timestamp_ms.is_some();
+        Self {
+            shape,
+            name,
+            is_quiet,
+            crlf: false,
+            warned_of_cr: false,
+            warned_of_mark: false,
+            warned_of_quote: false,
+            warned_of_field: false,
+            warned_of_timestamp,
+            without_key: 0,
+        }
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        if !self.is_quiet {
+            warn(text);
+        }
+    }
+
+    /// Line `number` without its byte order mark and carriage return.
+    ///
+    /// # Errors
+    /// The input is not text in a usable encoding.
+    pub(super) fn clean(&mut self, number: u64, mut line: Bytes) -> Result<Bytes, String> {
+        let keyed = self.shape.key_delimiter.is_some();
+        let is_text = keyed || self.shape.json || self.shape.encoders.has_value();
+        if number == 1 {
+            if let Some(problem) = encoding_problem(&line) {
+                if is_text {
+                    return Err(problem.to_owned());
+                }
+                self.warn(&format!("{}: {problem}; it is sent as it is", self.name));
+            }
+            self.crlf = line.ends_with(b"\r");
+        }
+        if !is_text {
+            if line.starts_with(UTF_8_BOM) && !std::mem::replace(&mut self.warned_of_mark, true) {
+                self.warn(&format!(
+                    "{}, line {number}: it starts with a byte order mark; it is sent as it is",
+                    self.name
+                ));
+            }
+            return Ok(line);
+        }
+        // Concatenated files have a mark on later lines too, and each has its own line ends.
+        if line.starts_with(UTF_8_BOM) {
+            line = line.slice(UTF_8_BOM.len()..);
+            self.crlf = line.ends_with(b"\r");
+        }
+        if !keyed {
+            return Ok(line);
+        }
+        if !self.warned_of_mark
+            && line.contains(&UTF_8_BOM[0])
+            && line.windows(UTF_8_BOM.len()).any(|window| window == UTF_8_BOM)
+        {
+            self.warned_of_mark = true;
+            self.warn(&format!(
+                "{}, line {number}: a byte order mark is kept in the record; if files were joined, \
+                 the first lacks its final newline",
+                self.name
+            ));
+        }
+        if self.crlf && line.ends_with(b"\r") {
+            line.truncate(line.len() - 1);
+        }
+        let has_cr = if number == 1 { line.contains(&b'\r') } else { line.ends_with(b"\r") };
+        if has_cr && !std::mem::replace(&mut self.warned_of_cr, true) {
+            self.warn(&format!(
+                "{}, line {number}: a carriage return is kept in the record; \
+                 convert the line ends to LF or CRLF if that is not intended",
+                self.name
+            ));
+        }
+        Ok(line)
+    }
+
+    /// Notes a record that has no key delimiter.
+    pub(super) fn lacks_key(&mut self, number: u64, is_empty: bool) {
+        self.without_key += 1;
+        if self.without_key == 1 {
+            let delimiter = self.shape.key_delimiter.as_deref().unwrap_or_default();
+            let unit = if is_lines(&self.shape.framing) { "line" } else { "record" };
+            let sent = if is_empty { "an empty record" } else { "a record" };
+            self.warn(&format!(
+                "{}, {unit} {number}: no key delimiter '{}', so it is sent as {sent} without a key",
+                self.name,
+                delimiter.escape_ascii()
+            ));
+        }
+    }
+
+    pub(super) fn check_timestamp(&mut self, number: u64, record: &ProducerRecord) {
+        if !self.warned_of_timestamp
+            && let Some(warning) = record.timestamp_ms.and_then(timestamp_warning)
+        {
+            self.warned_of_timestamp = true;
+            self.warn(&format!("{}, line {number}: {warning}", self.name));
+        }
+    }
+
+    /// Warns if a key delimiter or a line end has cut through a quoted CSV cell.
+    pub(super) fn check_quotes(&mut self, number: u64, record: &ProducerRecord) {
+        let Some(&[delimiter @ (b',' | b';' | b'\t' | b'|')]) = self.shape.key_delimiter.as_deref()
+        else {
+            return;
+        };
+        let is_cut = |part: &Bytes| {
+            !part.starts_with(b"{")
+                && !part.contains(&b'\\')
+                && part.iter().filter(|byte| **byte == b'"').count() % 2 == 1
+                && part.split(|byte| *byte == delimiter).any(|cell| cell.starts_with(b"\""))
+        };
+        if !self.warned_of_quote && record.key.iter().chain(&record.value).any(is_cut) {
+            self.warned_of_quote = true;
+            self.warn(&format!(
+                "{}, line {number}: a quoted cell is cut in two, because -K does not read CSV; use -i csv --key-column NAME",
+                self.name
+            ));
+        }
+    }
+
+    pub(super) fn doubts_field(&mut self, number: u64, warning: &str) {
+        if !std::mem::replace(&mut self.warned_of_field, true) {
+            warn(&format!("{}, line {number}: {warning}", self.name));
+        }
+    }
+
+    /// Sums up at the end of the input.
+    pub(super) fn finish(&self) {
+        if self.without_key > 1 {
+            self.warn(&format!(
+                "{}: {} had no key delimiter",
+                self.name,
+                counted(self.without_key, "record")
+            ));
+        }
+    }
+}
+
+pub(super) fn is_lines(framing: &Framing) -> bool {
+    matches!(framing, Framing::Delimiter(delimiter) if delimiter == b"\n")
+}
+
+pub(super) fn timestamp_warning(ms: i64) -> Option<String> {
+    let (unit, meant) = unit_mistaken_for_ms(ms)?;
+    let effect = if meant > ms {
+        "in 1970, and retention may delete it at once"
+    } else {
+        "far in the future"
+    };
+    Some(format!(
+        "timestamp {ms} looks like {unit}, but is read as milliseconds: the record is dated \
+         {effect}; did you mean {meant}?"
+    ))
+}
+
+fn encoding_problem(first_line: &[u8]) -> Option<&'static str> {
+    match first_line {
+        [0x1f, 0x8b, 8, ..] => Some("the input is gzip-compressed; pipe it through gunzip"),
+        [0xff, 0xfe] | [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..] => Some(UTF_16),
+        [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] if rest.contains(&0) => Some(UTF_16),
+        [a, 0, b, 0, c, 0, ..] if [a, b, c].iter().all(|byte| byte.is_ascii_graphic()) => {
+            Some(UTF_16)
+        }
+        _ => None,
+    }
+}
+
+const UTF_16: &str = "the input is UTF-16; convert it with iconv -f UTF-16 -t UTF-8";

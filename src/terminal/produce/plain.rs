@@ -1,0 +1,144 @@
+//! `purlin produce` without a transaction. A failure says how far the load came.
+
+use super::check::Acceptance;
+use super::input::Chunk;
+use super::{ProduceArgs, explain};
+use crate::client::{Admin, Producer};
+use crate::limits::CLI_LARGE_RECORD_BYTES;
+use crate::terminal::failure::Failure;
+use crate::terminal::interrupt::Interrupts;
+use crate::terminal::progress::{Progress, note};
+use crate::terminal::text::counted;
+use tokio::sync::mpsc;
+
+/// An input that `is_finite` is meant to be sent whole, so that an interrupt is a failure.
+pub(super) async fn produce(
+    args: &ProduceArgs,
+    admin: &Admin,
+    producer: &Producer,
+    mut chunks: mpsc::Receiver<Result<Chunk, Failure>>,
+    is_finite: bool,
+) -> Result<(), Failure> {
+    let mut progress = Progress::new(!args.quiet);
+    let mut interrupts = Interrupts::listen()?;
+    let first = interrupts.clone();
+    let feeding = async {
+        let fed = feed(args, admin, producer, &mut chunks, &mut progress, first).await;
+        producer.flush().await;
+        fed
+    };
+    // After one interrupt what was read is still delivered; the second ends the waiting.
+    let fed = tokio::select! {
+        fed = feeding => Some(fed),
+        () = interrupts.wait(2) => None,
+    };
+    progress.line.finish();
+    match fed {
+        Some(Ok(true)) if is_finite => {
+            conclude(args, producer, &progress, Err(Failure::plain("interrupted")))
+        }
+        Some(fed) => conclude(args, producer, &progress, fed),
+        None => {
+            let acknowledged = producer.totals().acknowledged;
+            Err(Failure::plain(format!("interrupted with {acknowledged} records acknowledged")))
+        }
+    }
+}
+
+/// Sends what the reader hands over, and says whether an interrupt ended that.
+async fn feed(
+    args: &ProduceArgs,
+    admin: &Admin,
+    producer: &Producer,
+    chunks: &mut mpsc::Receiver<Result<Chunk, Failure>>,
+    progress: &mut Progress,
+    mut interrupts: Interrupts,
+) -> Result<bool, Failure> {
+    let (mut interrupted, mut acceptance) = (false, None);
+    loop {
+        let chunk = tokio::select! {
+            chunk = chunks.recv() => chunk,
+            () = interrupts.wait(1), if !interrupted => {
+                // What the reader handed over before is still taken.
+                chunks.close();
+                interrupted = true;
+                continue;
+            }
+        };
+        let Some(chunk) = chunk else { return Ok(interrupted) };
+        let Chunk { records, bytes } = chunk?;
+        let count = records.len() as u64;
+        for (place, record) in records {
+            // The cluster would refuse it only after later records have been stored.
+            if acceptance.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
+                // In an outage the producer decides how long to wait, and the next record asks again.
+                acceptance = Acceptance::of(admin, &args.topic, None, &args.options()).await.ok();
+            }
+            acceptance
+                .iter()
+                .try_for_each(|it| it.check(&record))
+                .map_err(|it| place.locate(it))?;
+            producer.send(record).await.map_err(|error| place.locate(explain(error)))?;
+        }
+        progress.add(count, bytes);
+        // Once something failed, more input would only fail too.
+        if producer.totals().first_error.is_some() {
+            return Ok(interrupted);
+        }
+    }
+}
+
+fn conclude(
+    args: &ProduceArgs,
+    producer: &Producer,
+    progress: &Progress,
+    fed: Result<bool, Failure>,
+) -> Result<(), Failure> {
+    let totals = producer.totals();
+    if let Some(error) = totals.first_error {
+        let failure = explain(error);
+        let Failure::Failed { cause, next } = failure else { return Err(failure) };
+        let (done, not) = (totals.acknowledged, totals.failed);
+        let cause = format!("{cause} ({done} records acknowledged, {not} not)");
+        let unordered = (done > 0).then_some(
+            "the stored records need not be the first ones, so empty the topic before you load them \
+             again; a load with --transactional-id and --commit-every can be continued",
+        );
+        return Err(Failure::Failed { cause, next: then(next, unordered) });
+    }
+    let interrupted = fed.map_err(|failure| with_count(failure, totals.acknowledged, args.skip))?;
+    if !args.quiet {
+        let interrupted = if interrupted { "interrupted; " } else { "" };
+        let mut text = format!("{interrupted}{} to '{}'", progress.text(), args.topic);
+        if interrupted.is_empty() && totals.acknowledged != progress.records {
+            text.push_str(&format!(", {} acknowledged", totals.acknowledged));
+        }
+        note(&text);
+    }
+    args.print_totals(totals.acknowledged, progress.bytes, None)
+}
+
+/// Adds to a failure that the first `sent` records after the `skipped` ones are stored, and no others.
+pub(super) fn with_count(failure: Failure, sent: u64, skipped: u64) -> Failure {
+    let Failure::Failed { cause, next } = failure else { return failure };
+    let count = match sent {
+        0 => "nothing was sent".to_owned(),
+        1 => "1 record was sent".to_owned(),
+        _ => format!("{} were sent", counted(sent as usize, "record")),
+    };
+    Failure::Failed { cause: format!("{cause} ({count})"), next: then_resume(next, sent, skipped) }
+}
+
+/// Adds to the next step how to go on after `sent` records.
+pub(super) fn then_resume(next: Option<String>, sent: u64, skipped: u64) -> Option<String> {
+    let resume =
+        format!("to go on without repeats, pass the input again with --skip {}", skipped + sent);
+    then(next, (sent > 0).then_some(&resume))
+}
+
+fn then(first: Option<String>, second: Option<&str>) -> Option<String> {
+    first
+        .into_iter()
+        .chain(second.map(str::to_owned))
+        .reduce(|first, second| format!("{first}; {second}"))
+}

@@ -1,0 +1,77 @@
+//! Finds bootstrap addresses that lead to another cluster than the one that was reached.
+//!
+//! A client uses the first address that responds, so such a list works until that node is down.
+//! Addresses that the cluster advertises are not asked, and silence is no conflict.
+
+use crate::client::connection::Connection;
+use crate::client::{Address, Cluster, Error};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::metadata::MetadataRequest;
+use futures::future::join_all;
+use std::time::Duration;
+
+/// What resolves the conflict.
+pub const ADVICE: &str = "list the nodes of one cluster only; to make one cluster of them, \
+    keep one, and on each other machine stop the node, empty its data directory, which deletes its \
+    records, and run purlin node join --seed HOST:PORT with the rpc address of a node that you kept";
+
+/// The addresses that do not belong to the cluster.
+pub struct Strangers {
+    /// Names each address and its cluster.
+    pub cause: String,
+    /// Whether one gave another cluster id. A secure cluster only rejects our CA or login.
+    pub(super) is_proven: bool,
+}
+
+/// Asks the doubtful addresses at once, each for at most `within`.
+pub async fn find(cluster: &Cluster, within: Duration) -> Option<Strangers> {
+    let listed = &cluster.options().bootstrap;
+    if listed.len() < 2 {
+        return None;
+    }
+    let known = cluster.snapshot();
+    let ours = known.cluster_id.as_deref()?;
+    let mut asked = Vec::new();
+    for address in listed {
+        let is_advertised = known.brokers.values().any(|broker| broker.address == *address);
+        asked.push(async move {
+            if is_advertised {
+                return Some(Ok(Some(ours.to_owned())));
+            }
+            tokio::time::timeout(within, cluster_at(cluster, address)).await.ok()
+        });
+    }
+    let (mut own, mut others, mut is_proven) = (Vec::new(), Vec::new(), false);
+    for (address, response) in listed.iter().zip(join_all(asked).await) {
+        match response {
+            Some(Ok(Some(id))) if id == ours => own.push(address.to_string()),
+            Some(Ok(Some(id))) => {
+                is_proven = true;
+                others.push(format!("{address} is in cluster {id}"));
+            }
+            // With a node for each address, it may be a name that a member's certificate lacks.
+            Some(Err(error)) if is_rejection(&error) && known.brokers.len() < listed.len() => {
+                others.push(format!("{address} does not share its CA or login ({error})"));
+            }
+            _ => {}
+        }
+    }
+    let lead = if is_proven { "lead" } else { "seem to lead" };
+    let at = own.first().map(|address| format!(" at {address}")).unwrap_or_default();
+    let cause = format!(
+        "the bootstrap addresses {lead} to different clusters: this is cluster {ours}{at}, but {}",
+        others.join(", and ")
+    );
+    (!others.is_empty()).then_some(Strangers { cause, is_proven })
+}
+
+async fn cluster_at(cluster: &Cluster, address: &Address) -> Result<Option<String>, Error> {
+    let options = cluster.connection_options();
+    let connection = Connection::open_with(address, &options, cluster.security()).await?;
+    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    Ok(connection.call(&request).await?.cluster_id.as_deref().map(str::to_owned))
+}
+
+fn is_rejection(error: &Error) -> bool {
+    matches!(error, Error::Settings(_)) || error.code() == Some(ErrorCode::SaslAuthenticationFailed)
+}

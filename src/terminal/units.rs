@@ -1,0 +1,58 @@
+//! Parsers of flags that take a duration or a size. A bare number is in the flag's own unit.
+
+use super::failure::Failure;
+use crate::config::units;
+use std::ops::RangeInclusive;
+
+/// The range of a flag without limits of its own.
+pub const ANY: RangeInclusive<u64> = 0..=u64::MAX;
+
+pub fn seconds<T: TryFrom<u64>>(
+    allowed: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| within(units::duration_in(text, 1_000)?, &allowed, "seconds")
+}
+
+pub fn bytes<T: TryFrom<u64>>(
+    allowed: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| within(units::bytes(text)?, &allowed, "bytes")
+}
+
+pub fn milliseconds(text: &str) -> Result<u64, String> {
+    units::duration_in(text, 1)
+}
+
+pub fn fractional_seconds(text: &str) -> Result<f64, String> {
+    let with_unit = || units::duration_ms(text).map(|ms| ms as f64 / 1000.0);
+    let seconds = text.trim().parse().ok().or_else(with_unit);
+    seconds
+        .ok_or_else(|| format!("write seconds, or a duration such as {}", units::DURATION_EXAMPLES))
+}
+
+/// The value of `KEY=VALUE` for a topic or broker config, without its unit.
+pub fn config_value(key: &str, value: &str) -> Result<String, String> {
+    units::plain_value(key, value).map_err(|why| format!("{key} cannot be '{value}': {why}"))
+}
+
+fn within<T: TryFrom<u64>>(
+    number: u64,
+    allowed: &RangeInclusive<u64>,
+    unit: &str,
+) -> Result<T, String> {
+    match (*allowed.start(), *allowed.end()) {
+        _ if allowed.contains(&number) => T::try_from(number).map_err(|_| "it is too large".into()),
+        (least, u64::MAX) => Err(format!("{number} {unit} is below the minimum of {least}")),
+        (least, most) => Err(format!("{number} {unit} is not in {least}..={most}")),
+    }
+}
+
+/// The two halves of a flag's `KEY=VALUE`.
+pub fn pair(flag: &str, text: &str) -> Result<(String, String), Failure> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => {
+            Ok((key.to_owned(), config_value(key, value).map_err(Failure::Usage)?))
+        }
+        _ => Err(Failure::Usage(format!("--{flag} '{text}' is not of the form KEY=VALUE"))),
+    }
+}
