@@ -16,6 +16,7 @@ use crate::security::access::{
 use crate::settings::broker::ACL_GROUPS_ENABLE;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -82,7 +83,7 @@ impl Access {
     }
 
     pub(super) fn user_count(&self) -> usize {
-        self.credentials.iter().map(|it| &it.user).collect::<BTreeSet<_>>().len()
+        self.credentials.iter().map(|it| &it.user).collect_tree::<BTreeSet<_>>().len()
     }
 
     pub(super) fn quota_count(&self) -> usize {
@@ -132,7 +133,7 @@ impl Quotas {
         }
         let all = all.into_iter().map(|(entity, values)| {
             let parts = entity.parts().map(|(key, name)| (key.to_owned(), name.map(str::to_owned)));
-            Self { entity: parts.collect(), values }
+            Self { entity: parts.collect_tree(), values }
         });
         all.collect()
     }
@@ -201,14 +202,17 @@ impl Session<'_> {
         let (users, quotas) = self.retrying(Some(&[]), read).await.map_err(explain)?;
 
         let stored: BTreeMap<_, _> =
-            users.iter().map(|it| ((&*it.user, it.mechanism), it.stored.as_ref())).collect();
+            users.iter().map(|it| ((&*it.user, it.mechanism), it.stored.as_ref())).collect_tree();
         // An interrupted run may have stored only some of a user's mechanisms.
-        let saved: BTreeMap<_, _> =
-            additions.credentials.iter().map(|(user, by, it)| ((*user, *by), Some(it))).collect();
+        let saved: BTreeMap<_, _> = additions
+            .credentials
+            .iter()
+            .map(|(user, by, it)| ((*user, *by), Some(it)))
+            .collect_tree();
         let differing = stored.iter().filter(|(key, own)| saved.get(*key) != Some(*own));
-        let differing: BTreeSet<&str> = differing.map(|((user, _), _)| *user).collect();
+        let differing: BTreeSet<&str> = differing.map(|((user, _), _)| *user).collect_tree();
         let users = saved.keys().map(|(user, _)| *user);
-        let kept: BTreeSet<&str> = users.filter(|user| differing.contains(user)).collect();
+        let kept: BTreeSet<&str> = users.filter(|user| differing.contains(user)).collect_tree();
         additions.credentials.retain(|(user, ..)| !kept.contains(user));
         if !kept.is_empty() {
             let names: Vec<&str> = kept.into_iter().collect();
@@ -216,7 +220,7 @@ impl Session<'_> {
         }
 
         let rates: BTreeMap<_, _> =
-            quotas.iter().map(|it| ((&it.entity, it.kind), it.rate)).collect();
+            quotas.iter().map(|it| ((&it.entity, it.kind), it.rate)).collect_tree();
         let mut kept = 0;
         for (entity, values) in &mut additions.quotas {
             values.retain(|(kind, saved)| {

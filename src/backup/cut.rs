@@ -17,6 +17,7 @@ use crate::settings::topic::names;
 use crate::settings::{self, Setting};
 use crate::types::TimestampMs;
 use crate::types::restore::{RESTORE_CONFIG, may_be_same_topic};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -185,7 +186,7 @@ async fn read_bounds(
             topics.push(topic(info, configs, (&starts, &ends), now)?);
         }
     }
-    let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect();
+    let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect_tree();
     let has_all_partitions = current
         .values()
         .all(|it| !is_wanted(it, filter) || saved.get(&saved_id(it)) == Some(&it.partitions.len()));

@@ -11,6 +11,7 @@ use crate::client::bulk::{
 };
 use crate::limits::backup::OFFSET_MAX;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
+use purlin_base::ordered::CollectTree as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -281,7 +282,7 @@ fn ends(topics: &[Topic]) -> BTreeMap<(&String, i32), Offset> {
     let all = topics.iter().flat_map(|topic| {
         (0..).zip(&topic.partitions).map(|(index, partition)| ((&topic.name, index), partition.end))
     });
-    all.collect()
+    all.collect_tree()
 }
 
 fn header(body: &[u8]) -> String {

@@ -14,6 +14,7 @@ use crate::settings::{Key, Only};
 use crate::types::TopicId;
 use crate::types::restore::{HIDDEN_CONFIGS, RESTORE_CONFIG};
 use crate::types::tier::ATTACH_MARKER;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
@@ -101,7 +102,7 @@ fn loading_configs(own: &Configs) -> Configs {
         has_flag(own, REMOTE_STORAGE_ENABLE) && has_flag(own, topic::REMOTE_LOG_COPY_DISABLE);
     let all = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| is_frozen));
     let all = all.chain(has_flag(own, topic::REMOTE_DELETE_ATTACHED).then_some(&LOADING_ATTACHED));
-    all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
+    all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect_tree()
 }
 
 impl Session<'_> {
@@ -253,7 +254,7 @@ impl<'a> Job<'a> {
     async fn check_groups(&self) -> Result<(), Error> {
         let shared = self.snapshot.share_groups.iter().map(|it| (&it.name, true));
         let saved: BTreeMap<&String, bool> =
-            self.snapshot.groups.iter().map(|it| (&it.name, false)).chain(shared).collect();
+            self.snapshot.groups.iter().map(|it| (&it.name, false)).chain(shared).collect_tree();
         let groups = self.session.list_groups().await?;
         let other_kind =
             groups.iter().filter(|it| saved.get(&it.group) == Some(&!is_share_group(it)));
@@ -350,7 +351,7 @@ impl<'a> Job<'a> {
     pub(super) fn release(&self, topic: &Topic) -> Change {
         let configs = self.final_configs(topic);
         let temporary = loading_configs(&configs).into_keys().chain([RESTORE_CONFIG.to_owned()]);
-        let mut values: BTreeMap<_, _> = temporary.map(|key| (key, None)).collect();
+        let mut values: BTreeMap<_, _> = temporary.map(|key| (key, None)).collect_tree();
         values.extend(configs.into_iter().map(|(key, value)| (key, Some(value))));
         let values = values.into_iter().collect();
         Change { resource: Resource::Topic, name: topic.name.clone(), values }

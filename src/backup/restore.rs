@@ -22,6 +22,7 @@ use crate::types::restore::RESTORE_CONFIG;
 use crate::types::version::Feature;
 use crate::types::{Offset, TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::{BTreeSet, HashSet};
 
@@ -326,7 +327,7 @@ impl<'a> Job<'a> {
         let session = self.session;
         let count = self.snapshot.groups.len() + self.snapshot.share_groups.len();
         session.meter.begin("committing group offsets", count as u64);
-        let names: &BTreeSet<&String> = &topics.iter().map(|topic| &topic.name).collect();
+        let names: &BTreeSet<&String> = &topics.iter().map(|topic| &topic.name).collect_tree();
         concurrently(self.snapshot.groups.iter().map(|group| async move {
             let offsets: Vec<_> =
                 group.offsets.iter().filter(|entry| names.contains(&entry.topic)).collect();
@@ -341,7 +342,7 @@ impl<'a> Job<'a> {
 
     async fn restore_queues(&self, topics: &[&Topic]) -> Result<(), Error> {
         let session = self.session;
-        let names: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect();
+        let names: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect_tree();
         for group in &self.snapshot.share_groups {
             let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
             let jobs = saved.map(|entry| session.restore_share(&group.name, entry));

@@ -1,6 +1,7 @@
 //! Choosing the registry's entries for a restore of some topics.
 
 use super::format::{Snapshot, Topic};
+use purlin_base::ordered::CollectTree as _;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
@@ -45,7 +46,8 @@ fn suffix<'a>(topic: &Topic, subject: &'a str) -> Option<&'a str> {
 /// The schemas of these versions, with all that they refer to. An entry follows what it needs.
 fn needed_by(own: &[Value], all: &[Value]) -> Vec<Value> {
     let name = |it: &Value| (it["subject"].to_string(), it["version"].as_i64());
-    let mut ids: BTreeSet<_> = own.iter().filter_map(|it| it["version"]["id"].as_i64()).collect();
+    let mut ids: BTreeSet<_> =
+        own.iter().filter_map(|it| it["version"]["id"].as_i64()).collect_tree();
     let (mut versions, mut needed) = (BTreeSet::new(), Vec::new());
     for entry in all.iter().rev() {
         let (schema, version) = (&entry["schema"], &entry["version"]);

@@ -9,6 +9,7 @@ use crate::env::rng;
 use crate::limits::backup::{CHECKPOINT_MS, PASSES};
 use crate::types::{TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -191,7 +192,7 @@ pub(super) async fn inherit(
         sizes.get(&store.chunk_path(topic, index, chunk)) == Some(&chunk.bytes)
     };
     let mut saved: BTreeMap<TopicId, Topic> =
-        base.topics.into_iter().map(|topic| (topic.id, topic)).collect();
+        base.topics.into_iter().map(|topic| (topic.id, topic)).collect_tree();
     for topic in &mut plan.topics {
         let Some(saved) = saved.remove(&topic.id) else { continue };
         // If the retention was raised since, tombstones may have expired by the earlier one.
@@ -243,7 +244,7 @@ async fn copy_all(
     let results = result?;
 
     let deleted = results.iter().filter(|(_, copied)| copied.deleted);
-    let deleted: BTreeSet<&String> = deleted.map(|(topic, _)| &topic.name).collect();
+    let deleted: BTreeSet<&String> = deleted.map(|(topic, _)| &topic.name).collect_tree();
     for name in &deleted {
         session.meter.warn(format!("topic '{name}' was deleted during the backup"));
     }

@@ -13,6 +13,7 @@ use crate::protocol::messages::list_transactions::ListTransactionsRequest;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::queues::REDRIVE_PREFIX;
 use crate::types::{NodeId, ProducerEpoch, ProducerId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -105,7 +106,7 @@ impl Session<'_> {
     async fn statuses(&self) -> Result<Statuses, Error> {
         let list = async |coordinators: Vec<NodeId>| {
             let lists = coordinators.into_iter().map(|node| self.statuses_at(node));
-            Ok(futures::future::try_join_all(lists).await?.into_iter().flatten().collect())
+            Ok(futures::future::try_join_all(lists).await?.into_iter().flatten().collect_tree())
         };
         self.ask_coordinators(TRANSACTIONS_TOPIC, list).await
     }

@@ -7,6 +7,7 @@ pub mod env;
 pub mod limits;
 pub mod logging;
 pub mod metrics;
+pub mod ordered;
 pub mod plot;
 pub mod protocol;
 #[cfg(any(test, feature = "testing"))]

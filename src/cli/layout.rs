@@ -11,6 +11,7 @@ use crate::metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
 use crate::protocol::ErrorCode;
 use crate::settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
 use crate::types::{NodeId, PartitionIndex};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -99,7 +100,7 @@ pub(super) async fn carry_out(
     if !wait {
         return Ok(());
     }
-    let open = plan.iter().map(|one| (one.topic.clone(), one.partition.0)).collect();
+    let open = plan.iter().map(|one| (one.topic.clone(), one.partition.0)).collect_tree();
     wait_for_moves(admin, what, open).await
 }
 

@@ -5,6 +5,7 @@ use super::failure::Failure;
 use super::output::Output;
 use super::user::user_name;
 use crate::security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -136,7 +137,7 @@ fn print(output: &Output, heading: Option<&str>, quotas: &[Quota]) -> Result<(),
         let value = quota.rate.get();
         let is_whole = value.fract() == 0.0 && value < 1e15;
         Row {
-            entity: quota.entity.parts().collect(),
+            entity: quota.entity.parts().collect_tree(),
             applies_to: quota.entity.to_string(),
             quota: quota.kind.key(),
             value: if is_whole { (value as u64).into() } else { value.into() },

@@ -2,6 +2,7 @@
 
 use super::failure::Failure;
 use crate::client::{Admin, Error};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 /// A topic, or some of its partitions: `TOPIC` or `TOPIC:0,3`.
@@ -62,7 +63,7 @@ pub(super) async fn resolve(
             [] => all.extend(0..count as i32),
             some => all.extend(some),
         }
-        all.sort_unstable();
+        all.sort_dyn();
         all.dedup();
     }
     Ok(chosen)

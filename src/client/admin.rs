@@ -29,6 +29,7 @@ use super::connection::Connection;
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, Lookup, OffsetQuery, StartAt, list_offsets};
 use super::{Address, Error, requests};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -308,7 +309,7 @@ impl Admin {
                 documentation: config.documentation.as_ref().map(ToString::to_string),
             })
             .collect();
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.sort_dyn_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 
@@ -395,7 +396,7 @@ impl Admin {
                 fenced: broker.is_fenced,
             })
             .collect();
-        brokers.sort_by_key(|broker| broker.id);
+        brokers.sort_dyn_by_key(|broker| broker.id);
         let controller = answer.controller_id;
         Ok(ClusterInfo {
             id: answer.cluster_id.to_string(),
@@ -459,7 +460,7 @@ impl Admin {
         Ok(earliest
             .into_iter()
             .filter_map(|(number, start)| Some((number, (start, *latest.get(&number)?))))
-            .collect())
+            .collect_tree())
     }
 
     /// As [`Self::offsets`], but soon leaves out the partitions whose leaders cannot tell, as a new one
@@ -479,7 +480,7 @@ impl Admin {
         for (node, led) in lookup.by_leader(0..count) {
             let starts = lookup.at_leader(node, &led, OffsetQuery::Earliest).await;
             let ends = lookup.at_leader(node, &led, OffsetQuery::Latest).await;
-            let mut ends = BTreeMap::from_iter(ends.unwrap_or_default());
+            let mut ends = BTreeMap::of(ends.unwrap_or_default());
             let range = |(index, start): (i32, Result<Offset, Error>)| {
                 Some((index, (start.ok()?, ends.remove(&index)?.ok()?)))
             };

@@ -13,6 +13,7 @@ use crate::security::login::Credentials;
 use crate::security::tls::{self, ReadHalf, Stream, WriteHalf};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::header::{decode_response, encode_request};
 use purlin_base::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
@@ -224,7 +225,7 @@ impl Connection {
                     .api_keys
                     .iter()
                     .map(|api| (api.api_key, (api.min_version, api.max_version)))
-                    .collect();
+                    .collect_tree();
                 // A connection negotiates once.
                 let _ = self.0.versions.set(ranges);
                 return Ok(());

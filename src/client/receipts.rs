@@ -3,6 +3,7 @@
 use super::connection::Connection;
 use super::group::coordinator::Coordinator;
 use super::{Error, bulk};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
@@ -134,7 +135,7 @@ impl Source {
         let response = leader.call(&request).await?;
         self.check(None, response.error_code, response.error_message.as_deref())?;
         let rows = response.responses.iter().flat_map(|topic| &topic.partitions);
-        let rows: BTreeMap<_, _> = rows.map(|row| (row.partition_index.0, row)).collect();
+        let rows: BTreeMap<_, _> = rows.map(|row| (row.partition_index.0, row)).collect_tree();
         let incomplete = || Error::Protocol {
             address: leader.address().clone(),
             cause: "its response lacks the result of a receipt".to_owned(),
@@ -145,7 +146,7 @@ impl Source {
             let lost = row.unknown_tagged_fields.get(RECEIPT_TAG).filter(|it| it.len() == count);
             Ok(lost.ok_or_else(incomplete)?.iter().map(|byte| *byte != 0).collect())
         };
-        Ok(acks.iter().map(|(index, acks)| (*index, result(*index, acks.len()))).collect())
+        Ok(acks.iter().map(|(index, acks)| (*index, result(*index, acks.len()))).collect_tree())
     }
 
     /// Turns the code of a response, or of one of its partitions, into a result.

@@ -7,6 +7,7 @@ use super::store::{self, Stored, View};
 use crate::client::{Admin, Cluster};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +96,7 @@ pub async fn describe(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Descr
 async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Description {
     let mut statuses: Vec<Status> = stored.statuses.into_values().collect();
     // A fenced instance may report after its successor, which speaks for the pipeline.
-    statuses.sort_by_key(|status| (status.is_fenced(), std::cmp::Reverse(status.updated_ms)));
+    statuses.sort_dyn_by_key(|status| (status.is_fenced(), std::cmp::Reverse(status.updated_ms)));
     let stale_ms = SystemClock.now().0 - limits::STATUS_STALE_MS;
     for status in &mut statuses {
         if status.state.is_alive() && status.updated_ms < stale_ms {

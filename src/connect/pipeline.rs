@@ -14,6 +14,7 @@ use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
 use crate::types::TopicName;
 use crate::types::idempotency::CLOCK_SLACK_MS;
+use purlin_base::ordered::SortDyn as _;
 use purlin_records::time;
 use std::path::Path;
 use std::time::Duration;
@@ -302,7 +303,7 @@ fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error>
         (Some(_), Some(_)) => return Err(settings.invalid("topics", "cannot be used with `topic`")),
     };
     topics.iter().try_for_each(|topic| check_topic(settings, key, topic))?;
-    topics.sort();
+    topics.sort_dyn();
     topics.dedup();
     let skips_deleted = settings.choice("deleted_records", &[("stop", false), ("skip", true)])?;
     let policies = [

@@ -5,6 +5,7 @@
 use super::error::Error;
 use crate::env::sync::Mutex;
 use crate::limits::connect::FILE_BYTES_MAX;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read as _};
@@ -121,7 +122,7 @@ impl<'a> Settings<'a> {
             let mut found = BTreeMap::new();
             flatten(value.as_table()?, "", &mut found)?;
             let mut found = Vec::from_iter(found);
-            found.sort_by_key(|(_, (at, _))| *at);
+            found.sort_dyn_by_key(|(_, (at, _))| *at);
             Some(found.into_iter().map(|(name, (_, text))| (name, text)).collect())
         })
     }

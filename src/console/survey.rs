@@ -13,6 +13,7 @@ use crate::types::tags::TIER_USAGE_TAG;
 use crate::types::tier_usage::TierUsage;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use futures::future::join_all;
+use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -128,7 +129,7 @@ pub(super) async fn bounds(
     wanted: Vec<(&str, i32)>,
 ) -> ByPartition<Bounds> {
     let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
-    for (topic, number) in BTreeSet::from_iter(wanted) {
+    for (topic, number) in BTreeSet::of(wanted) {
         let partition = snapshot.topics.get(topic).and_then(|info| info.partition(number));
         if let Some(leader) = partition.and_then(|partition| partition.leader) {
             by_leader.entry(leader).or_default().push((topic, number, LeaderEpoch::NONE));

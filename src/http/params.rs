@@ -2,6 +2,7 @@
 
 use crate::Error;
 use percent_encoding::percent_decode_str;
+use purlin_base::ordered::CollectTree as _;
 use purlin_net::config::units;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -42,7 +43,7 @@ impl Params {
     /// that are not UTF-8 are replaced. [`Self::text`] cannot fail afterwards.
     #[must_use]
     pub fn lenient(self) -> Self {
-        let last: BTreeMap<_, _> = self.0.into_iter().collect();
+        let last: BTreeMap<_, _> = self.0.into_iter().collect_tree();
         let given = last.into_iter().filter(|(_, value)| !value.is_empty());
         Self(
             given

@@ -3,6 +3,7 @@
 use crate::states::States;
 use crate::{Error, Host};
 use purlin_base::env::sync::Mutex;
+use purlin_base::ordered::SortDyn as _;
 use purlin_client::{Cluster, ClusterOptions};
 use purlin_records::schema_client::Registry;
 use purlin_security::security::access::{self, Principal, TokenGroups};
@@ -90,7 +91,7 @@ impl Sessions {
         if entries.len() >= self.capacity && !entries.contains_key(&key) {
             let idle = entries.values().filter(|entry| !entry.is_held());
             let mut uses: Vec<Instant> = idle.map(|entry| entry.used).collect();
-            uses.sort_unstable();
+            uses.sort_dyn();
             // Closes several, so that the next new callers need no search.
             let Some(newest) = uses.get(uses.len() / 16) else {
                 return Err(Error::busy(format!("this node serves {} callers", entries.len())));

@@ -10,6 +10,7 @@
 use crate::env::sync::Mutex;
 use crate::limits::METADATA_DOUBT_MS;
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Who is in doubt since when, in monotonic milliseconds; one entry for each node at most.
@@ -28,7 +29,7 @@ impl Doubts {
     pub(super) fn of(&self, now_ms: i64) -> BTreeSet<NodeId> {
         let doubts = self.0.lock();
         let fresh = doubts.iter().filter(|(_, since_ms)| is_fresh(**since_ms, now_ms));
-        fresh.map(|(node, _)| *node).collect()
+        fresh.map(|(node, _)| *node).collect_tree()
     }
 }
 

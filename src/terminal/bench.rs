@@ -13,6 +13,7 @@ use crate::client::producer::Acks;
 use crate::client::{ConsumerOptions, ProducerOptions};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::{descriptors, shutdown};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -141,7 +142,7 @@ impl BenchArgs {
                 return Err(Failure::Usage(format!("--cold {}: it is empty", folder.display())));
             }
         }
-        if self.pid.iter().collect::<BTreeSet<_>>().len() < self.pid.len() {
+        if self.pid.iter().collect_tree::<BTreeSet<_>>().len() < self.pid.len() {
             return Err(Failure::Usage("--pid: a process is named twice".to_owned()));
         }
         let words: Vec<String> = super::command_config::arguments().skip(1).collect();

@@ -5,6 +5,7 @@
 
 use crate::env::sync::Mutex;
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -246,7 +247,7 @@ impl Call {
         let (verb, target) = (words.next()?, words.next()?);
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let query: BTreeMap<_, _> =
-            url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+            url::form_urlencoded::parse(query.as_bytes()).into_owned().collect_tree();
         let key = path.splitn(3, '/').nth(2).unwrap_or_default();
         let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
         let (method, key) = match verb {
@@ -351,8 +352,9 @@ impl State {
             let whole = (key.as_str(), Some(object.len()));
             Some(cut.map_or(whole, |cut| (&key[..prefix.len() + cut], None)))
         });
-        let entries: BTreeSet<_> =
-            entries.filter(|(name, _)| after.is_none_or(|after| *name > after.as_str())).collect();
+        let entries: BTreeSet<_> = entries
+            .filter(|(name, _)| after.is_none_or(|after| *name > after.as_str()))
+            .collect_tree();
         let mut content = String::new();
         for (name, size) in entries.iter().take(PAGE_KEYS) {
             content += &match size {

@@ -53,6 +53,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     ("typed", "env protocol client schema schema_client"),
     ("spelling", "types"),
+    ("copying", "types protocol"),
     ("time", "types config client"),
     ("json_record", "types protocol client schema typed spelling time"),
     ("jq", "types env protocol client schema typed"),
@@ -60,10 +61,13 @@ const ARROWS: &[(&str, &str)] = &[
         "connect",
         "types env protocol metrics security config http client jq schema schema_client typed time bucket",
     ),
-    ("backup", "types env protocol security settings client schema bucket remote schema_client"),
+    (
+        "backup",
+        "types env protocol security settings client schema bucket remote schema_client copying",
+    ),
     (
         "mirror",
-        "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client handles tiering",
+        "types env protocol security settings config rpc partition metadata coordinator client backup copying delivery registry schema_client handles tiering",
     ),
     (
         "purlin_http",
@@ -85,7 +89,8 @@ const ARROWS: &[(&str, &str)] = &[
 ];
 
 /// Modules that every other one may import.
-const SHARED: &[&str] = &["development", "limits", "logging", "testing", "seed", "version"];
+const SHARED: &[&str] =
+    &["development", "limits", "logging", "ordered", "testing", "seed", "version"];
 
 /// Rooms that decide and never act: no runtime, clock, chance, files, or order of a hash map.
 const PURE: &[&str] = &[
@@ -111,9 +116,12 @@ const DOORS: &[(&[&str], &[&str])] = &[
     // A jq process opens its pipes as files.
     (
         &["std", "fs"],
-        &["env", "config", "cli", "torture", "connect", "jq", "security", "bucket", "build"],
+        &[
+            "env", "config", "cli", "terminal", "torture", "connect", "jq", "security", "bucket",
+            "build",
+        ],
     ),
-    (&["tokio", "fs"], &["env", "config", "cli"]),
+    (&["tokio", "fs"], &["env", "config", "cli", "terminal"]),
     // The interface of a FUSE file system names the type; nobody there asks what time it is.
     (&["std", "time", "SystemTime"], &["env", "torture"]),
     (&["tokio", "spawn"], &["env"]),

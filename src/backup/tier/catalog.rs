@@ -19,6 +19,7 @@ use crate::types::positions::Positions;
 use crate::types::tier::TopicFacts;
 use crate::types::{ClusterId, NodeId, PartitionIndex, TimestampMs, TopicId};
 use futures::TryStreamExt as _;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -142,7 +143,8 @@ impl Catalog {
         is_unread: impl Fn(&str) -> bool,
     ) {
         let (ids, ids_before) = (self.topic_ids(), previous.topic_ids());
-        let names: BTreeMap<TopicId, &str> = ids.iter().map(|(name, id)| (*id, *name)).collect();
+        let names: BTreeMap<TopicId, &str> =
+            ids.iter().map(|(name, id)| (*id, *name)).collect_tree();
         // An offset in a deleted topic must not apply to its namesake.
         let survives = |topic: &str| ids.get(topic) == ids_before.get(topic);
 
@@ -162,7 +164,7 @@ impl Catalog {
             groups.push(Group { name: name.clone(), offsets: offsets.collect() });
         }
         groups.retain(|it| !it.offsets.is_empty());
-        groups.sort_by(|a, b| a.name.cmp(&b.name));
+        groups.sort_dyn_by(|a, b| a.name.cmp(&b.name));
 
         let mut shares: Vec<ShareGroup> =
             previous.share_groups.iter().filter(|it| is_unread(&it.name)).cloned().collect();
@@ -179,7 +181,7 @@ impl Catalog {
             shares.push(ShareGroup { name: name.clone(), partitions: partitions.collect() });
         }
         shares.retain(|it| !it.partitions.is_empty());
-        shares.sort_by(|a, b| a.name.cmp(&b.name));
+        shares.sort_dyn_by(|a, b| a.name.cmp(&b.name));
         (self.groups, self.share_groups) = (groups, shares);
     }
 
@@ -203,7 +205,7 @@ impl Catalog {
             return Difference::Contents;
         };
         let [now, before] = [&*self, stored].map(|it| {
-            BTreeSet::from_iter(positions(&it.groups, &it.share_groups).map(|(place, _)| place))
+            BTreeSet::of(positions(&it.groups, &it.share_groups).map(|(place, _)| place))
         });
         let ids = stored.topic_ids();
         let is_saved = |&(_, topic, index): &(&str, &str, i32)| {
@@ -254,12 +256,14 @@ impl Catalog {
     /// The ids of the snapshots that it names, without those that only its history names.
     pub fn snapshots(&self) -> BTreeSet<ClusterId> {
         let former = self.former.iter().flat_map(|it| it.topic.snapshots());
-        self.point.iter().flat_map(Point::snapshots).chain(former).collect()
+        self.point.iter().flat_map(Point::snapshots).chain(former).collect_tree()
     }
 
     pub(super) fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
         let topics = self.topics.iter();
-        topics.filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?))).collect()
+        topics
+            .filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?)))
+            .collect_tree()
     }
 
     /// A version without parts. Fails if no reader would accept the size.

@@ -25,6 +25,7 @@ use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Head, TopicFacts};
 use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 const AFTER_LOSS: &str = "if the source still runs, try again; otherwise bring the object back, \
@@ -112,9 +113,9 @@ fn topics<'a>(
         known.retain(|_, (_, facts)| facts.created <= at);
     }
     let mut all: Vec<_> = known.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
-    all.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
+    all.sort_dyn_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
     all.dedup_by(|(_, a), (_, b)| a.name == b.name);
-    all.into_iter().collect()
+    all.into_iter().collect_tree()
 }
 
 /// Follows a live source to its newer heads, unless this one `is_fixed`. `None` if the source
@@ -253,7 +254,7 @@ impl<'a> Contents<'a> {
             Ok(Some((key, Uploaded { has_head: !lost.contains(&key), ..found })))
         });
         let found = concurrently(reads).await.map_err(|it| tier.failed(it))?;
-        let partitions = found.into_iter().flatten().collect();
+        let partitions = found.into_iter().flatten().collect_tree();
         let contents = Self {
             url: &tier.url,
             store,
@@ -298,8 +299,11 @@ impl<'a> Contents<'a> {
         let has_groups = !options.without_groups && options.rename.is_none();
         let unprocessed = point.zip(self.catalog.as_ref()).filter(|_| has_groups);
         let unprocessed = &unprocessed.map(|(point, it)| point.unprocessed(it)).unwrap_or_default();
-        let snapshots: &BTreeMap<_, _> =
-            &point.iter().flat_map(|it| &it.topics).filter(|it| it.1.facts.is_some()).collect();
+        let snapshots: &BTreeMap<_, _> = &point
+            .iter()
+            .flat_map(|it| &it.topics)
+            .filter(|it| it.1.facts.is_some())
+            .collect_tree();
         let places = self
             .topics
             .iter()
@@ -342,7 +346,7 @@ impl<'a> Contents<'a> {
                 false => tier.failed(error),
             })
         });
-        Ok(concurrently(jobs).await?.into_iter().flatten().collect())
+        Ok(concurrently(jobs).await?.into_iter().flatten().collect_tree())
     }
 
     /// A snapshot without chunks, whose groups are ahead of no partition. Also returns the groups
@@ -387,7 +391,7 @@ impl<'a> Contents<'a> {
             schemas,
             ..Default::default()
         };
-        snapshot.topics.sort_by(|a, b| a.name.cmp(&b.name));
+        snapshot.topics.sort_dyn_by(|a, b| a.name.cmp(&b.name));
         self.drop_offsets_of_namesakes(&mut snapshot);
         let replaying = self.point().map(|it| it.rewind(&mut snapshot)).unwrap_or_default();
         snapshot.fit_groups();
@@ -400,7 +404,7 @@ impl<'a> Contents<'a> {
         let listed = self.catalog.iter().flat_map(|catalog| &catalog.topics);
         let is_kept = |id: &str| TopicId::parse(id).is_some_and(|id| self.topics.contains_key(&id));
         let kept: BTreeSet<&String> =
-            listed.filter(|(id, _)| is_kept(id)).map(|(_, topic)| &topic.facts.name).collect();
+            listed.filter(|(id, _)| is_kept(id)).map(|(_, topic)| &topic.facts.name).collect_tree();
         for group in &mut snapshot.groups {
             group.offsets.retain(|it| kept.contains(&it.topic));
         }

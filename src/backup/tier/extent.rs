@@ -10,6 +10,7 @@ use crate::remote::{self, Entry, Home, Objects, Store, Unfinished};
 use crate::types::point::{Saved, Snapshot};
 use crate::types::tier::{Head, Pointer};
 use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::ordered::SortDyn as _;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -223,7 +224,7 @@ impl Source<'_> {
         {
             extent.copied.push(self.of_snapshot(snapshot, rest).await?);
         }
-        extent.copied.sort_by_key(|it| it.entries.first().map(|it| it.start));
+        extent.copied.sort_dyn_by_key(|it| it.entries.first().map(|it| it.start));
         let first = extent.start.max(extent.attached);
         let covered = extent
             .copied_blocks()

@@ -8,6 +8,7 @@ use super::catalog::Catalog;
 use super::point::{Point, positions};
 use crate::backup::plan::listed;
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +58,7 @@ impl Lag {
     }
 
     pub fn topic_names(&self) -> BTreeSet<String> {
-        self.topics.values().cloned().collect()
+        self.topics.values().cloned().collect_tree()
     }
 
     pub fn tie_count(&self) -> usize {
@@ -80,12 +81,13 @@ impl Lag {
         ties: &BTreeSet<Tie>,
         shard_of: &dyn Fn(&str) -> Option<PartitionIndex>,
     ) {
-        let before: BTreeSet<_> = positions(&last.groups, &[]).collect();
+        let before: BTreeSet<_> = positions(&last.groups, &[]).collect_tree();
         let moved = positions(&catalog.groups, &[]).filter(|it| !before.contains(it));
-        let moved: BTreeSet<_> = moved.map(|((group, topic, _), _)| (group, topic)).collect();
+        let moved: BTreeSet<_> = moved.map(|((group, topic, _), _)| (group, topic)).collect_tree();
         loop {
             let (size, names) = (self.topics.len() + self.groups.len(), self.topic_names());
-            let shards: BTreeSet<_> = self.groups.iter().filter_map(|it| shard_of(it)).collect();
+            let shards: BTreeSet<_> =
+                self.groups.iter().filter_map(|it| shard_of(it)).collect_tree();
             let mut tied = Tie::default();
             for tie in ties.iter().chain(last.lag.iter().flat_map(|it| &it.ties)) {
                 if !(tie.topics.is_disjoint(&names) && tie.shards.is_disjoint(&shards)) {
@@ -135,7 +137,7 @@ impl Point {
             }
         }
         let same = self.saved_topics().filter(|(id, _)| last.topics.contains_key(*id));
-        let same: BTreeSet<_> = same.map(|(_, it)| &it.name).collect();
+        let same: BTreeSet<_> = same.map(|(_, it)| &it.name).collect_tree();
         let (mut groups, mut shares) = (catalog.groups.clone(), catalog.share_groups.clone());
         for group in groups.iter_mut().filter(|it| lag.has_group(&it.name)) {
             let before = last.groups.iter().filter(|it| it.name == group.name);

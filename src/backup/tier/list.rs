@@ -8,6 +8,7 @@ use crate::remote::heads;
 use crate::types::tier::TopicFacts;
 use crate::types::{TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -111,6 +112,6 @@ fn deleted(catalog: &Catalog, topics: &BTreeMap<TopicId, LastState<'_>>) -> Vec<
         let (name, at_ms) = (facts.name.clone(), at_ms.max(facts.created));
         rows.push(DeletedTopic { name, id, at_ms, partitions: facts.partitions, offsets });
     }
-    rows.sort_by(|a, b| (&a.name, a.at_ms).cmp(&(&b.name, b.at_ms)));
+    rows.sort_dyn_by(|a, b| (&a.name, a.at_ms).cmp(&(&b.name, b.at_ms)));
     rows
 }

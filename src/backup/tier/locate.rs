@@ -9,6 +9,7 @@ use crate::remote::{self, Store, heads};
 use crate::types::text::shell_word;
 use crate::types::tier::Head;
 use crate::types::{ClusterId, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, PathBuf};
@@ -171,7 +172,7 @@ impl Tier {
         let Some(last) = times.max() else { return Ok("empty".to_owned()) };
         let topics = catalog.iter().flat_map(|it| it.topics.values()).map(|it| &it.facts);
         let topics = topics.chain(heads.values().map(|it| &it.topic));
-        let names = Vec::from_iter(topics.map(|it| it.name.as_str()).collect::<BTreeSet<_>>());
+        let names = Vec::from_iter(topics.map(|it| it.name.as_str()).collect_tree::<BTreeSet<_>>());
         let names = if names.is_empty() { "none".to_owned() } else { listed(&names) };
         Ok(format!("last write {} ago, topics: {names}", age(last)))
     }

@@ -10,6 +10,7 @@ use crate::env::rng;
 use crate::limits::backup::MANIFEST_BYTES_MAX;
 use crate::types::ClusterId;
 use bytes::Bytes;
+use purlin_base::ordered::Tree as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
@@ -130,7 +131,7 @@ impl Parts {
         let mut parts = Self::default();
         for field in STEADY_FIELDS.into_iter().chain(is_point_steady.then_some("point")) {
             if fields.get(field).is_some_and(|it| it.get().len() > INLINE_BYTES_MAX) {
-                let bytes = encode(&Fields::from_iter(fields.remove_entry(field)))?;
+                let bytes = encode(&Fields::of(fields.remove_entry(field)))?;
                 let same = self.stored.get(field).filter(|(_, stored)| *stored == bytes).cloned();
                 let part = same.unwrap_or_else(|| (ClusterId(rng::id_bytes()), bytes));
                 parts.stored.insert(field.to_owned(), part);

@@ -13,6 +13,7 @@ use crate::remote::{self, Store};
 use crate::types::tier::Head;
 use crate::types::{ClusterId, TimestampMs, TopicId};
 use futures::{StreamExt as _, stream};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Release 497593f dates a former snapshot by the end of the next point's uploads. This allows for them.
@@ -151,7 +152,7 @@ impl Past {
         let reads = last.filter(|it| !heads.contains_key(&it.place)).map(|it| async move {
             Ok::<_, remote::Error>(unless_lost(it.read(store).await)?.map(|head| (it.place, head)))
         });
-        Ok(concurrently(reads).await?.into_iter().flatten().collect())
+        Ok(concurrently(reads).await?.into_iter().flatten().collect_tree())
     }
 }
 

@@ -9,6 +9,7 @@ use crate::types::point::{Cut, Saved};
 use crate::types::restore::LINEAGE_CONFIG;
 use crate::types::tier::TopicFacts;
 use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -91,8 +92,12 @@ impl Point {
                 },
             ))
         });
-        let mut point =
-            Self { id, taken_ms: catalog.taken_ms, topics: topics.collect(), ..Self::default() };
+        let mut point = Self {
+            id,
+            taken_ms: catalog.taken_ms,
+            topics: topics.collect_tree(),
+            ..Self::default()
+        };
         point.set_groups(catalog.groups.clone(), catalog.share_groups.clone());
         point
     }
@@ -122,7 +127,7 @@ impl Point {
     /// The part of it that `--at` reads.
     pub(super) fn only_saved_topics(&self) -> Self {
         let Self { id, taken_ms, cut_ms, .. } = *self;
-        let topics = self.saved_topics().map(|(id, it)| (id.clone(), it.clone())).collect();
+        let topics = self.saved_topics().map(|(id, it)| (id.clone(), it.clone())).collect_tree();
         Self { id, taken_ms, cut_ms, topics, ..Self::default() }
     }
 
@@ -230,7 +235,7 @@ impl Point {
         &self,
         catalog: &Catalog,
     ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
-        let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect();
+        let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect_tree();
         let (ids, mut all) = (catalog.topic_ids(), BTreeMap::new());
         for (place @ (group, topic, index), latest) in
             positions(&catalog.groups, &catalog.share_groups)
@@ -263,7 +268,7 @@ impl Point {
             .flat_map(|group| {
                 group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it))
             })
-            .collect();
+            .collect_tree();
         for group in &mut snapshot.groups {
             for row in &mut group.offsets {
                 let Some((start, then)) =
@@ -282,7 +287,7 @@ impl Point {
             .flat_map(|group| {
                 group.partitions.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it))
             })
-            .collect();
+            .collect_tree();
         for group in &mut snapshot.share_groups {
             for row in &mut group.partitions {
                 let Some((start, then)) =
@@ -316,7 +321,7 @@ impl Rewind {
             let offsets = topic.partitions.iter().map(|it| it.start..it.end).collect();
             (topic.name.clone(), (offsets, point.topics.contains_key(&topic.id.to_string())))
         });
-        Self { topics: topics.collect(), replaying: Replaying::new() }
+        Self { topics: topics.collect_tree(), replaying: Replaying::new() }
     }
 
     /// The log start, and the row of that time if there was one. `None` if the topic is not saved.
@@ -343,7 +348,7 @@ fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
         .values()
         .filter(|it| !it.partitions.is_empty())
         .map(|it| (&*it.name, &*it.partitions))
-        .collect()
+        .collect_tree()
 }
 
 /// The next offset, by group, topic and partition.

@@ -7,6 +7,7 @@ use crate::backup::{Error, Session};
 use crate::client::bulk::{Bound, Configs, Resource, offset_of};
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// Cuts the snapshot back to what an earlier run has fixed. Returns the attached partitions.
@@ -100,5 +101,5 @@ async fn released(
         let nearest = Ancestor::parse_all(topic.configs.get(LINEAGE_CONFIG)?).first()?.id;
         (nearest == topic.id).then_some(nearest)
     });
-    Ok(continued.collect())
+    Ok(continued.collect_tree())
 }

@@ -22,6 +22,7 @@ use crate::settings::{Only, topic};
 use crate::types::point::Saved;
 use crate::types::tier::{Head, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::ordered::{SortDyn as _, Tree as _};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -96,7 +97,7 @@ impl Undo<'_> {
                     Timeline::new(self, key, facts).is_table().await?.then_some(key.0),
                 )
             });
-        let tables = &BTreeSet::from_iter(concurrently(checks).await?.into_iter().flatten());
+        let tables = &BTreeSet::of(concurrently(checks).await?.into_iter().flatten());
         let jobs = jobs.into_iter().map(|(key, facts)| async move {
             let mut one = Timeline::new(self, key, facts);
             let extent =
@@ -110,7 +111,7 @@ impl Undo<'_> {
             warnings.extend(one.warnings);
         }
         warnings.into_iter().for_each(|it| self.meter.warn(it));
-        missing.sort();
+        missing.sort_dyn();
         missing.dedup();
         Ok((extents, missing))
     }
@@ -353,7 +354,7 @@ impl<'a> Timeline<'a> {
             heads.extend(unless_lost(retired.read(store).await)?);
         }
         heads.extend(tier.map(|it| it.head.clone()));
-        heads.sort_by_key(|it| it.pointer.manifest.generation);
+        heads.sort_dyn_by_key(|it| it.pointer.manifest.generation);
         let is_truncated =
             |pair: &[Head]| pair[0].written > at && pair[1].pointer.end < pair[0].pointer.end;
         if let Some(place) = heads.windows(2).position(is_truncated) {

@@ -14,6 +14,7 @@
 //!   succeeds proves nothing. Callers must give the file up.
 
 use super::platform::is_linux;
+use crate::ordered::SortDyn as _;
 use std::fmt;
 use std::fs;
 use std::io::{self, IoSlice};
@@ -307,7 +308,7 @@ impl Disk for RealDisk {
                 entries.push(DirEntry { name, is_dir: entry.file_type()?.is_dir() });
             }
         }
-        entries.sort();
+        entries.sort_dyn();
         Ok(entries)
     }
 

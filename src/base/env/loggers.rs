@@ -4,6 +4,7 @@
 //! nearest configured ancestor. Level names are Kafka's.
 
 use super::sync::{Mutex, MutexGuard};
+use crate::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 
@@ -81,7 +82,7 @@ fn parse(directive: &str) -> Option<(&str, &'static str)> {
 impl Loggers {
     fn levels(&self) -> BTreeMap<String, &'static str> {
         let mut configured: BTreeMap<&str, &str> =
-            self.startup.split(',').filter_map(parse).collect();
+            self.startup.split(',').filter_map(parse).collect_tree();
         configured.extend(self.changed.iter().map(|(name, level)| (name.as_str(), *level)));
         let level = |name: &str| {
             let ancestors =
@@ -89,7 +90,7 @@ impl Loggers {
             ancestors.chain([ROOT]).find_map(|name| configured.get(name).copied()).unwrap_or("OFF")
         };
         let names = TARGETS.into_iter().chain(configured.keys().copied());
-        names.map(|name| (name.to_owned(), level(name))).collect()
+        names.map(|name| (name.to_owned(), level(name))).collect_tree()
     }
 
     fn directives(&self) -> String {

@@ -2,6 +2,7 @@
 
 use crate::env::sync::RwLock;
 use crate::limits::metrics::TRAFFIC_TOPICS_MAX;
+use crate::ordered::SortDyn as _;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::HashMap;
 
@@ -76,7 +77,7 @@ impl Topics {
         if self.other.get() != Traffic::default() {
             all.push((OTHER.to_owned(), self.other.get()));
         }
-        all.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        all.sort_dyn_by(|a, b| a.0.cmp(&b.0));
         all
     }
 }

@@ -16,6 +16,7 @@ use crate::partition::{self, Isolation, Offsets, Partition, ReadRequest, next_of
 use crate::protocol::records::{BatchBuilder, BatchError, BatchHeader};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use purlin_base::ordered::Tree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -104,8 +105,7 @@ impl Delivery {
         }
 
         let (of, all) = (source.clone(), batch.clone());
-        let mut letters =
-            BTreeSet::from_iter(decode(&self.decoders, move || of.offsets_in(&all)).await?);
+        let mut letters = BTreeSet::of(decode(&self.decoders, move || of.offsets_in(&all)).await?);
         let (Some(&first), Some(&last)) = (letters.first(), letters.last()) else {
             return Ok(result);
         };

@@ -5,6 +5,7 @@ use super::queue::Queue;
 use super::{Delivery, Error};
 use crate::limits::delivery::{BUDGET_BYTES_PER_IDLE_QUEUE, SHARE_PARTITIONS_MAX};
 use crate::types::receipts::MEMBER_SESSION_MS;
+use purlin_base::ordered::SortDyn as _;
 
 impl Delivery {
     /// The number of loaded queues from which idle ones make way.
@@ -25,7 +26,7 @@ impl Delivery {
             if is_read { None } else { queue.importance_if_idle() }
         };
         let mut idle = Vec::from_iter(queues.iter().filter_map(|it| Some((importance(it)?, it))));
-        idle.sort_unstable_by_key(|(importance, _)| *importance);
+        idle.sort_dyn_by_key(|(importance, _)| *importance);
         // A consumer may have arrived meanwhile.
         let still_idle = idle.iter().filter(|(_, queue)| importance(queue).is_some());
         still_idle.take(surplus).for_each(|(_, queue)| queue.close(Error::NotLeader));

@@ -18,6 +18,7 @@ use crate::types::queues::Waits;
 use crate::types::{NodeId, TimestampMs};
 use futures::future::BoxFuture;
 use futures::future::join_all;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,7 +99,7 @@ impl Delivery {
             let queues = self.queues.lock();
             listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
         }
-        listed.sort_by_key(|one| !one.has_archiving);
+        listed.sort_dyn_by_key(|one| !one.has_archiving);
         let room = self.kept_queues_max().saturating_sub(self.queues.lock().len());
         // The others take turns beyond the room, so that one with a backlog displaces one without.
         let sure = room.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
@@ -146,7 +147,7 @@ impl Delivery {
 
     fn forget_retired(&self) {
         if !self.retired.lock().is_empty() {
-            let open: BTreeSet<_> = self.all().iter().map(|queue| queue.labels()).collect();
+            let open: BTreeSet<_> = self.all().iter().map(|queue| queue.labels()).collect_tree();
             self.retired.lock().retain(|labels, _| open.contains(labels));
         }
     }

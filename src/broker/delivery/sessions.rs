@@ -6,6 +6,7 @@ use crate::limits::delivery::SESSION_PARTITIONS_MAX;
 use crate::types::hash::fnv1a;
 use crate::types::receipts::{FetchMode, Holder};
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
@@ -158,7 +159,8 @@ impl Session {
         added: &[PartitionId],
         removed: &[PartitionId],
     ) -> Result<Vec<(PartitionId, bool)>, SessionError> {
-        let new: BTreeSet<_> = added.iter().filter(|id| !self.partitions.contains(id)).collect();
+        let new: BTreeSet<_> =
+            added.iter().filter(|id| !self.partitions.contains(id)).collect_tree();
         if self.partitions.len() + new.len() > SESSION_PARTITIONS_MAX {
             return Err(SessionError::TooManyPartitions);
         }

@@ -19,6 +19,7 @@ use crate::metadata::state::{self, Endpoint};
 use crate::partition::Partition;
 use crate::protocol::ErrorCode;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -268,7 +269,7 @@ impl<'a> Mode<'a> {
 /// The replicas other than `here` in rotation, starting with the last known leader.
 pub(super) fn other_replica(state: &state::Partition, here: NodeId, turn: usize) -> Option<NodeId> {
     let mut others: Vec<NodeId> = state.replicas.iter().copied().filter(|id| *id != here).collect();
-    others.sort_by_key(|id| Some(*id) != state.leader);
+    others.sort_dyn_by_key(|id| Some(*id) != state.leader);
     others.get(turn.checked_rem(others.len())?).copied()
 }
 

@@ -15,6 +15,7 @@ use crate::metadata::state::configs::advertised;
 use crate::metadata::state::{Broker, Endpoint, Partition};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{LeaderEpoch, NodeId, TopicPartition};
+use purlin_base::ordered::SortDyn as _;
 
 /// One image, as this node tells of it on one listener.
 #[derive(Debug, Clone, Copy)]
@@ -98,7 +99,7 @@ impl<'a> View<'a> {
         let mut named = self.brokers();
         let others = self.image.brokers().map(|broker| &**broker);
         named.extend(others.filter(|b| !self.is_alive(b.id) && self.image.has_just_left(b.id)));
-        named.sort_by_key(|broker| broker.id);
+        named.sort_dyn_by_key(|broker| broker.id);
         named.dedup_by_key(|broker| broker.id);
         named
     }

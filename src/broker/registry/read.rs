@@ -11,6 +11,7 @@ use crate::coordinator::schemas::{
 use crate::limits::registry::RESPONSE_BYTES_MAX;
 use crate::schema::{Format, Guid, Reference};
 use crate::security::access::Operation;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -178,7 +179,7 @@ impl Lister {
                 let subjects = self.subjects(true)?;
                 let visible = subjects.iter().filter(|(name, _)| self.sees(name));
                 let named = visible.map(|(name, _)| context_of(name)).filter(|it| !it.is_empty());
-                let mut all: BTreeSet<&str> = named.chain(["."]).collect();
+                let mut all: BTreeSet<&str> = named.chain(["."]).collect_tree();
                 let prefix = self.route.text("contextPrefix").unwrap_or_default();
                 all.retain(|context| context.starts_with(prefix));
                 self.page(all.into_iter().map(|context| to_json(&context)))
@@ -206,7 +207,7 @@ impl Lister {
                     let is_exact = *version != Selector::Latest;
                     let version = store.select(subject, *version, deleted || is_exact)?.version;
                     let referrers = store.referrers(subject, Some(version));
-                    Ok(referrers.filter(|it| deleted || !it.deleted).map(|it| it.id).collect())
+                    Ok(referrers.filter(|it| deleted || !it.deleted).map(|it| it.id).collect_tree())
                 })?;
                 self.page(ids.iter().map(i32::to_string))
             }
@@ -217,7 +218,7 @@ impl Lister {
             }
             Listing::SubjectsOfId(id) => {
                 let names: BTreeSet<Name> =
-                    self.uses(*id)?.into_iter().map(|it| it.subject).collect();
+                    self.uses(*id)?.into_iter().map(|it| it.subject).collect_tree();
                 self.page(names.iter().map(to_json))
             }
             Listing::IdsOfGuid(guid) => {

@@ -9,6 +9,7 @@ use crate::metadata::state::bucket::Change;
 use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Home, Inventory, Objects, Store, newest_pointer};
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -92,7 +93,7 @@ impl Collector {
     fn note_vanished(&mut self, image: &Image) {
         if self.known.0 != image.applied_count() {
             let tiered = image.topics().filter(|it| it.has_tier() || image.is_tiered(it));
-            let now = (image.applied_count(), tiered.map(|it| it.id).collect());
+            let now = (image.applied_count(), tiered.map(|it| it.id).collect_tree());
             let (_, before) = std::mem::replace(&mut self.known, now);
             self.vanished.extend(before.into_iter().filter(|id| image.topic_by_id(*id).is_none()));
         }
@@ -125,7 +126,7 @@ async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
     let own = store.list(&directory("topics")).await?;
     let of_manifests = own.keys().filter_map(|name| name.rsplit('/').nth(1)?.parse().ok());
     let of_retired = retired.iter().map(|head| head.place.1);
-    for index in BTreeSet::from_iter(of_manifests.map(PartitionIndex).chain(of_retired)) {
+    for index in BTreeSet::of(of_manifests.map(PartitionIndex).chain(of_retired)) {
         let (objects, mut all) = (Objects { store, home, index }, Vec::new());
         if let Some(oldest) = retired.iter().find(|head| head.place.1 == index) {
             all.extend(inventory_of(objects, oldest).await?.map(|it| it.1));

@@ -24,6 +24,7 @@ use crate::types::bounds::LogBounds;
 use crate::types::mutant::Planted;
 use crate::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -507,7 +508,7 @@ impl Leader {
             self.shared.wake.notify_one();
         }
         let mut lost = [swept.lost, corrupt.unwrap_or_default()].concat();
-        lost.sort_by_key(|it| it.start);
+        lost.sort_dyn_by_key(|it| it.start);
         Ok(lost)
     }
 }
@@ -559,7 +560,7 @@ fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Op
         created: topic.created_at,
         partitions: i32::try_from(topic.partition_count()).ok()?,
         replication_factor: topic.replication_factor(),
-        configs: retention.chain(own).collect(),
+        configs: retention.chain(own).collect_tree(),
     };
     Some(Head { pointer, start: target.bounds.start(), written: host.clock.now(), topic })
 }

@@ -12,6 +12,7 @@ use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Entry, Inventory, Objects};
 use crate::types::mutant::Planted;
 use crate::types::tier::{Head, ObjectId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 pub(super) struct Swept {
@@ -97,7 +98,7 @@ pub(super) async fn sweep(
 fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
     let live =
         inventory.entries().filter(|it| !(it.is_block() && Planted::LiveObjectsSwept.is_active()));
-    live.map(|it| it.object).collect()
+    live.map(|it| it.object).collect_tree()
 }
 
 /// With the head's generation. `None` if its index is lost.

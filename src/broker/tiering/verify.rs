@@ -7,6 +7,7 @@ use crate::remote::{self, Entry, Home, Objects};
 use crate::types::audit::{TierCheck, TierStatus};
 use crate::types::tier::Pointer;
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -108,7 +109,7 @@ async fn damaged(
         let pause = pacer(some.iter().map(|it| it.bytes).sum()).ok_or(Error::Superseded)?;
         tokio::time::sleep(pause).await;
     }
-    lost.sort_by_key(|it| it.start);
+    lost.sort_dyn_by_key(|it| it.start);
     Ok(lost)
 }
 

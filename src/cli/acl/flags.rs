@@ -6,6 +6,7 @@ use crate::security::access::{
     Principal, ResourceType, WILDCARD,
 };
 use crate::types::TopicName;
+use purlin_base::ordered::SortDyn as _;
 
 /// The resources of a command.
 #[derive(Debug, clap::Args)]
@@ -128,7 +129,7 @@ impl OperationFlags {
             all.push(Read);
             all.extend(self.producer.then_some(Write));
         }
-        all.sort();
+        all.sort_dyn();
         all.dedup();
         if all.is_empty() {
             return Err(format!("no operation is given for the {kind}; add --operation"));
@@ -177,7 +178,7 @@ impl AclFlags {
             })
         };
         let mut acls: Vec<Acl> = self.to_list()?.into_iter().filter_map(acl).collect();
-        acls.sort();
+        acls.sort_dyn();
         acls.dedup();
         acls.iter().try_for_each(|acl| acl.check().and_then(|()| acl.check_effect()))?;
         Ok(acls)

@@ -9,6 +9,7 @@ use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind};
 use crate::protocol::ErrorCode;
 use crate::settings::{self, Verdict};
 use crate::types::NodeId;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 
 const ALL: &str = "purlin cluster config get --all, which lists every setting";
@@ -156,7 +157,7 @@ async fn get(args: GetArgs) -> Result<(), Failure> {
             }
         }
     }
-    rows.sort_by(|a, b| a.key.cmp(&b.key));
+    rows.sort_dyn_by(|a, b| a.key.cmp(&b.key));
     args.cluster.output.rows(&["key", "value", "source", "nodes", "dynamic"], &rows)
 }
 

@@ -9,6 +9,7 @@ use crate::client::{Admin, Error};
 use crate::types::NodeId;
 use crate::types::audit::{Outcome, Status, Target, TierCheck, TierStatus};
 use futures::future::try_join_all;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -102,7 +103,7 @@ async fn verify_all(
     };
     let by_leader = try_join_all(by_leader.into_values().map(in_turn)).await?;
     let mut rows: Vec<Row> = by_leader.into_iter().flatten().collect();
-    rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    rows.sort_dyn_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     Ok(rows)
 }
 

@@ -20,6 +20,7 @@ use chaos::Met;
 use command::{Command, Signals};
 use fixture::Fixture;
 use nodes::Nodes;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use settings::Settings;
 use std::collections::BTreeMap;
@@ -139,7 +140,7 @@ impl Summary {
         let mut environment: BTreeMap<String, String> = variables
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_owned(), value?.clone())))
-            .collect();
+            .collect_tree();
         if let Some(login) = login {
             environment.extend(login.publish(nodes.directory(), &bootstrap)?);
         }

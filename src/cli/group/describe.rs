@@ -10,6 +10,7 @@ use crate::client::admin::positions::PositionReader;
 use crate::client::admin::streams::{self, MemberTasks, STREAMS};
 use crate::client::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
 use crate::types::lag::GroupPosition;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -113,7 +114,8 @@ async fn committed_rows(
     for member in &info.members {
         owners.extend(member.partitions.iter().map(|partition| (partition, member)));
     }
-    let all: BTreeSet<&TopicPartition> = committed.keys().chain(owners.keys().copied()).collect();
+    let all: BTreeSet<&TopicPartition> =
+        committed.keys().chain(owners.keys().copied()).collect_tree();
     let mut partitions = Vec::new();
     for place in all {
         let (topic, partition) = place;

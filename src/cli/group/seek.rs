@@ -13,6 +13,7 @@ use crate::protocol::ErrorCode;
 use crate::types::Offset;
 use crate::types::lag::lag;
 use crate::types::text::shell_word;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -134,10 +135,13 @@ type Positions = BTreeMap<TopicPartition, Option<Offset>>;
 async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positions, Failure> {
     if !is_share {
         let committed = admin.committed(group).await?;
-        return Ok(committed.into_iter().map(|(place, at)| (place, Some(at.offset))).collect());
+        return Ok(committed
+            .into_iter()
+            .map(|(place, at)| (place, Some(at.offset)))
+            .collect_tree());
     }
     let found = requests::or_no_group(admin.share_offsets(group).await)?;
-    Ok(found.into_iter().map(|(place, at)| (place, at.start)).collect())
+    Ok(found.into_iter().map(|(place, at)| (place, at.start)).collect_tree())
 }
 
 /// The offsets `count` past the committed ones, but within the log.

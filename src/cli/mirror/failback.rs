@@ -15,6 +15,7 @@ use crate::client::{Address, Admin, Cluster, ClusterOptions, Security};
 use crate::mirror::api::{self, Command, Description, Settings, State, TopicRow};
 use crate::mirror::site::{self, Split, TopicOffsets};
 use crate::types::{Offset, TopicId};
+use purlin_base::ordered::Tree as _;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -169,10 +170,8 @@ async fn check_unprotected(old: &Mirror<'_>, mirror: &Description) -> Result<(),
 
 /// A client that ignores leader epochs would skip the records that replace those it has read.
 async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
-    let (admin, ours) = (
-        Admin::new(old.cluster.clone()),
-        BTreeSet::from_iter(mirror.topics.iter().map(|it| &it.topic)),
-    );
+    let (admin, ours) =
+        (Admin::new(old.cluster.clone()), BTreeSet::of(mirror.topics.iter().map(|it| &it.topic)));
     for listed in
         admin.list_groups().await?.iter().filter(|it| it.state.as_deref() != Some("Empty"))
     {

@@ -7,6 +7,7 @@ use crate::cli::text::{bytes_for_people, counted};
 use crate::client::Admin;
 use crate::mirror::api::{Command, Settings};
 use crate::mirror::site::{Request, Size, Split, TopicOffsets, Truncation};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -42,8 +43,9 @@ pub(super) async fn read(
         .filter(|(name, it)| !it.internal && settings.selects(name) && !existing.contains_key(name))
         .map(|(name, _)| (name, Vec::new()));
     let copied = truncations.iter().map(|it| (it.topic.clone(), it.ends.clone())).chain(added);
-    let (saved, copied) = (sizes(old, &split.starts).await?, sizes(new, &copied.collect()).await?);
-    let afresh = BTreeMap::from_iter(truncations.iter().map(|it| (&it.topic, it.afresh.len())));
+    let (saved, copied) =
+        (sizes(old, &split.starts).await?, sizes(new, &copied.collect_tree()).await?);
+    let afresh = BTreeMap::of(truncations.iter().map(|it| (&it.topic, it.afresh.len())));
     let rows = copied.into_iter().map(|(topic, to_copy)| Row {
         to_save: saved.get(&topic).copied().unwrap_or_default(),
         partitions_afresh: afresh.get(&topic).copied().unwrap_or(0),

@@ -6,6 +6,7 @@ use crate::cli::output::{printable, table};
 use crate::cli::progress::StatusLine;
 use crate::cli::text::{bytes_for_people, counted};
 use crate::mirror::api::{self, Command, Description, Lineage, Readiness, Report, Standing, State};
+use purlin_base::ordered::Tree as _;
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]
@@ -75,7 +76,7 @@ pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
         .await?
         .into_iter()
         .filter_map(|it| it.moved);
-    for (name, cluster) in std::collections::BTreeSet::from_iter(moved) {
+    for (name, cluster) in std::collections::BTreeSet::of(moved) {
         warn(&printable(&format!(
             "topics here are read-only, because mirror {name} has moved them to cluster {cluster}"
         )));

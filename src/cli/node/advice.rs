@@ -8,6 +8,7 @@ use crate::cli::text::counted;
 use crate::metadata::state::plan::removal::Obstacle;
 use crate::metadata::state::plan::{Layout, LayoutBroker};
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 const ADD_A_NODE: &str = "add a node with purlin node join";
@@ -39,7 +40,7 @@ impl<'a> Adviser<'a> {
             (Unavailable(one, _), Unavailable(other, topic)) if one == other => Some(topic),
             _ => None,
         });
-        let topics: BTreeSet<&str> = topics.map(String::as_str).collect();
+        let topics: BTreeSet<&str> = topics.map(String::as_str).collect_tree();
         let names = name_some(&Vec::from_iter(topics.iter().map(|topic| format!("'{topic}'"))));
         match first {
             Unknown => ("the cluster has no such node".to_owned(), "purlin node list".to_owned()),
@@ -82,8 +83,10 @@ impl<'a> Adviser<'a> {
         if usable.is_empty() {
             return self.get_another_node();
         }
-        let single: BTreeSet<&str> =
-            led().filter(|one| one.replicas.len() == 1).map(|one| one.topic.as_str()).collect();
+        let single: BTreeSet<&str> = led()
+            .filter(|one| one.replicas.len() == 1)
+            .map(|one| one.topic.as_str())
+            .collect_tree();
         if !single.is_empty() {
             let factor = (usable.len() + 1).min(REPLICAS_ADVISED);
             let lowers_none = partitions.iter().all(|one| one.replicas.len() <= factor);

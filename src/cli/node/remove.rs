@@ -15,6 +15,7 @@ use crate::metadata::state::plan::removal;
 use crate::types::NodeId;
 use crate::types::findings::NO_CONTROLLER;
 use crate::types::health::Report;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -111,7 +112,7 @@ pub(super) async fn remove_hosts(
         let mut brokers = admin.describe_cluster().await?.brokers;
         brokers.retain(|broker| !removed.contains(&broker.id));
         // Nothing can move to a node that is down, so those go first.
-        brokers.sort_by_key(|broker| !broker.fenced);
+        brokers.sort_dyn_by_key(|broker| !broker.fenced);
         let (going, staying): (Vec<_>, Vec<_>) =
             brokers.iter().partition(|broker| is_named(&broker.address.host));
         if going.is_empty() {
@@ -162,7 +163,9 @@ async fn topics_with_more_replicas(
         .into_iter()
         .filter(|partition| partition.replicas.len() > count);
     let is_internal = |name: &str| topics.get(name).is_some_and(|topic| topic.internal);
-    Ok(large.map(|partition| (partition.topic.clone(), is_internal(&partition.topic))).collect())
+    Ok(large
+        .map(|partition| (partition.topic.clone(), is_internal(&partition.topic)))
+        .collect_tree())
 }
 
 async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcome, Failure> {
@@ -186,7 +189,7 @@ async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcom
         json!({ "node": node, "removed": !args.dry_run, "moves": moves, "lowered": lowered });
     if !lowered.is_empty() {
         let mut names = Vec::from_iter(lowered);
-        names.sort_by_key(|name| name.starts_with('_'));
+        names.sort_dyn_by_key(|name| name.starts_with('_'));
         note(&format!("one replica fewer without node {node}: {}", name_some(&names)));
     }
     if args.dry_run {
@@ -327,5 +330,5 @@ async fn plan(
         })?;
     let everywhere =
         layout.partitions.iter().filter(|one| one.replicas.len() >= layout.brokers.len());
-    Ok(Plan { moves, lowered: everywhere.map(|one| one.topic.clone()).collect() })
+    Ok(Plan { moves, lowered: everywhere.map(|one| one.topic.clone()).collect_tree() })
 }

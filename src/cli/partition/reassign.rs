@@ -10,6 +10,7 @@ use crate::client::admin::{Move, TopicPartition};
 use crate::client::{Admin, Error};
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -109,7 +110,7 @@ async fn selected(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>, Failu
 /// Checks the whole plan before any of it starts.
 async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
     let nodes: BTreeSet<NodeId> =
-        admin.describe_cluster().await?.brokers.iter().map(|one| one.id).collect();
+        admin.describe_cluster().await?.brokers.iter().map(|one| one.id).collect_tree();
     let topics = admin.all_topics().await?.topics;
     let mut rows = Vec::new();
     for Move { topic, partition, replicas } in moves.iter().cloned() {
@@ -123,7 +124,7 @@ async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
             return Err(Error::UnknownPartition { topic, partition, count }.into());
         };
         if let Some(replicas) = &replicas {
-            let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect();
+            let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect_tree();
             if distinct.is_empty() || distinct.len() < replicas.len() {
                 let why = format!(
                     "the replicas of {topic}-{partition} must be one or more different nodes"
@@ -164,7 +165,7 @@ async fn start(admin: &Admin, moves: &[Move], rows: &mut [Row]) -> Option<Failur
 /// Waits for the started moves, and looks where they ended.
 async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
     let place = |row: &Row| -> TopicPartition { (row.topic.clone(), row.partition) };
-    let started = rows.iter().filter(|row| row.state == "started").map(place).collect();
+    let started = rows.iter().filter(|row| row.state == "started").map(place).collect_tree();
     wait_for_moves(admin, "reassigning", started).await?;
     // The broker that describes topics may be behind the one that accepted or listed the moves.
     for _ in 0..SETTLE_ROUNDS_MAX {
@@ -176,7 +177,7 @@ async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
             }
         }
         let open: BTreeSet<_> =
-            rows.iter().filter(|row| row.state == "started").map(place).collect();
+            rows.iter().filter(|row| row.state == "started").map(place).collect_tree();
         if open.is_empty() {
             return Ok(());
         }

@@ -10,6 +10,7 @@ use crate::client::{Admin, Cluster, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
+use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -80,7 +81,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     let (mut rows, mut failure) = (Vec::new(), None);
     for ((ranges, offsets, topic), assessment) in plan.into_iter().zip(&assessments) {
         let outcomes = if args.dry_run {
-            offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect()
+            offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect_tree()
         } else {
             let delete = async |keeps| admin.delete_saved_records(&topic, &offsets, keeps).await;
             super::delete_saved(&args.confirm, assessment, delete).await
@@ -118,7 +119,7 @@ async fn assess(
     let deleted = |(partition, end): (&i32, &Offset)| {
         (*partition, held.get(partition).map_or(Offset::ZERO, |(start, _)| *start)..*end)
     };
-    assessor.record_deletion(topic, before.iter().map(deleted).collect()).await
+    assessor.record_deletion(topic, before.iter().map(deleted).collect_tree()).await
 }
 
 async fn explain(cluster: &Cluster, topic: &str, error: Error) -> Failure {

@@ -15,6 +15,7 @@ use crate::client::cluster::TopicInfo;
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
 use crate::settings::Listed;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 use std::io::Write as _;
 
@@ -239,7 +240,7 @@ async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Fai
             documentation: Some(it.definition.doc.to_owned()),
         }));
         // The sort is stable, so the cluster's entry stays.
-        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        entries.sort_dyn_by(|one, other| one.name.cmp(&other.name));
         entries.dedup_by(|one, other| one.name == other.name);
     }
     Ok(entries)

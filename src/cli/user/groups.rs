@@ -11,6 +11,7 @@ use crate::security::access::{
 };
 use crate::settings::broker::ACL_GROUPS_ENABLE;
 use crate::types::risks;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeSet;
 
 const LOOK: &str = "purlin user group list";
@@ -163,6 +164,6 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         args.name.as_ref().is_none_or(|wanted| wanted == group)
             && args.user.as_ref().is_none_or(|wanted| wanted == user)
     });
-    list.memberships.sort_unstable_by(|a, b| (&a.group, &a.user).cmp(&(&b.group, &b.user)));
+    list.memberships.sort_dyn_by(|a, b| (&a.group, &a.user).cmp(&(&b.group, &b.user)));
     args.cluster.output.rows(&COLUMNS, &list.memberships)
 }

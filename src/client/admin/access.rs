@@ -7,6 +7,7 @@ use crate::security::access::{
     Acl, AclFilter, Entity, NameMatch, Quota, QuotaKind, ScramCredential, ScramMechanism,
 };
 use bytes::Bytes;
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
 };
@@ -98,7 +99,7 @@ impl Admin {
                 acls.push(Acl::from_wire(pattern, entry).map_err(unreadable(WHAT))?);
             }
         }
-        acls.sort();
+        acls.sort_dyn();
         Ok(acls)
     }
 
@@ -181,7 +182,7 @@ impl Admin {
                 Some(UserCredential { user: row.user.to_string(), mechanism, iterations, stored })
             }));
         }
-        all.sort_by(|a, b| (&a.user, a.mechanism).cmp(&(&b.user, b.mechanism)));
+        all.sort_dyn_by(|a, b| (&a.user, a.mechanism).cmp(&(&b.user, b.mechanism)));
         Ok(all)
     }
 
@@ -300,7 +301,7 @@ impl Admin {
                 quotas.push(Quota { entity: entity.clone(), kind, rate });
             }
         }
-        quotas.sort_by(|a, b| (&a.entity, a.kind).cmp(&(&b.entity, b.kind)));
+        quotas.sort_dyn_by(|a, b| (&a.entity, a.kind).cmp(&(&b.entity, b.kind)));
         Ok(quotas)
     }
 

@@ -6,6 +6,7 @@ use crate::client::cluster::Purpose;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{self, Committed, Place};
 use bytes::Bytes;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::messages::consumer_group_describe::{
     ConsumerGroupDescribeRequest, DescribedAssignment, DescribedConsumerGroup,
 };
@@ -90,7 +91,7 @@ impl Admin {
                     let listed = lists.into_iter().flatten();
                     // A group that moves while it is asked for is told by two brokers.
                     let by_name: BTreeMap<String, GroupListing> =
-                        listed.map(|one| (one.group.clone(), one)).collect();
+                        listed.map(|one| (one.group.clone(), one)).collect_tree();
                     return Ok(by_name.into_values().collect());
                 }
                 // Shards that are being loaded; or a broker that is gone, which metadata will tell.
@@ -196,7 +197,7 @@ impl Admin {
         let known = found.into_iter().filter_map(|(place, committed)| {
             Some(((place.topic.to_string(), place.partition), committed.ok()??))
         });
-        Ok(known.collect())
+        Ok(known.collect_tree())
     }
 
     /// Sets how far a group has come. Only a group without members can be told.
@@ -296,7 +297,7 @@ fn consumer_group(group: &DescribedConsumerGroup, coordinator: NodeId) -> GroupI
                 topic.partitions.iter().map(|partition| (topic.topic_name.to_string(), partition.0))
             })
             .collect();
-        all.sort();
+        all.sort_dyn();
         all
     };
     let members = group.members.iter().map(|member| {
@@ -366,7 +367,7 @@ fn assigned(bytes: Bytes) -> Option<Vec<TopicPartition>> {
             all.push((topic.to_string(), i32::from_be_bytes(reader.array().ok()?)));
         }
     }
-    all.sort();
+    all.sort_dyn();
     Some(all)
 }
 

@@ -6,6 +6,7 @@ use crate::client::Error;
 use crate::client::cluster::{PartitionInfo, Snapshot};
 use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
 use futures::future::BoxFuture;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_messages::types::findings::{Code, FENCED, MIRROR_FENCED};
@@ -185,8 +186,9 @@ impl Admin {
         let asked = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
         let reports = self.reports(&asked.cloned().collect::<Vec<_>>()).await;
         let ids = cluster.brokers.iter().map(|broker| broker.id);
-        let unreachable: BTreeSet<NodeId> = ids.filter(|id| !reports.contains_key(id)).collect();
-        let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect();
+        let unreachable: BTreeSet<NodeId> =
+            ids.filter(|id| !reports.contains_key(id)).collect_tree();
+        let reports = reports.into_iter().filter_map(|(id, one)| Some((id, one?))).collect_tree();
         let min_isr = self.min_isr(&topics, &unreachable).await;
         let quorum = tokio::time::timeout(ANSWER_MAX, self.describe_quorum());
         let (quorum, healing) = tokio::join!(quorum, self.healing());
@@ -281,12 +283,16 @@ pub fn judge(facts: &Facts) -> Health {
         findings.extend(found.map(|finding| NodeFinding { node, finding }));
     }
     let with_impact = |impact: Impact| -> BTreeSet<NodeId> {
-        findings.iter().filter(|one| one.finding.impact == impact).map(|one| one.node).collect()
+        findings
+            .iter()
+            .filter(|one| one.finding.impact == impact)
+            .map(|one| one.node)
+            .collect_tree()
     };
     let (unwritable, lossy) = (with_impact(Impact::Unwritable), with_impact(Impact::Impaired));
     let fenced: Vec<NodeId> =
         cluster.brokers.iter().filter(|broker| broker.fenced).map(|broker| broker.id).collect();
-    let gone: BTreeSet<NodeId> = fenced.iter().chain(unreachable).copied().collect();
+    let gone: BTreeSet<NodeId> = fenced.iter().chain(unreachable).copied().collect_tree();
     // Brokers go on naming who was the controller last when nobody is it any more.
     let controller = quorum.as_ref().and_then(|quorum| quorum.leader);
     let quorum = quorum.as_ref().map(|quorum| count_votes(quorum, &gone));
@@ -335,7 +341,8 @@ pub fn judge(facts: &Facts) -> Health {
         }
     }
     // What is said of other absent nodes would make one with the only copy look expendable.
-    let diverged = reports.values().flat_map(|report| report.diverged.iter().copied()).collect();
+    let diverged =
+        reports.values().flat_map(|report| report.diverged.iter().copied()).collect_tree();
     health.reasons = reasons(&health, facts, &diverged);
     health.warnings.extend(single_replicas(&health));
     health.warnings.extend(absences(&health, &diverged));
@@ -360,7 +367,7 @@ fn by_reporter(
     reports
         .iter()
         .flat_map(|(&node, report)| list(report).iter().map(move |name| (Some(node), name)))
-        .collect()
+        .collect_tree()
 }
 
 fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {
@@ -560,7 +567,7 @@ fn single_replicas(health: &Health) -> Option<Reason> {
 fn count_partitions(names: &[String], all: usize, what: &str) -> String {
     // Users' own topics come before the internal ones.
     let mut names = names.to_vec();
-    names.sort_by_key(|name| name.starts_with('_'));
+    names.sort_dyn_by_key(|name| name.starts_with('_'));
     format!("{} of {all} partitions {what}: {}", names.len(), name_some(&names))
 }
 

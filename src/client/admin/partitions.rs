@@ -2,6 +2,7 @@
 
 use super::{Admin, TopicPartition, check, left_out, moved};
 use crate::client::{Error, requests};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
@@ -115,7 +116,7 @@ impl Admin {
         let call = async { self.cluster.broker(leader).await?.call(&request).await };
         let rows = call.await.map(|response| {
             let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
-            rows.map(|row| (row.partition_index.0, row)).collect::<BTreeMap<_, _>>()
+            rows.map(|row| (row.partition_index.0, row)).collect_tree::<BTreeMap<_, _>>()
         });
         let unsaved = rows.iter().flatten().find_map(|(_, row)| {
             Some(String::from_utf8_lossy(row.unknown_tagged_fields.get(UNSAVED_TAG)?).into_owned())

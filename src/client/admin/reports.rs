@@ -4,6 +4,7 @@ use super::{Admin, ClusterBroker, check, moved};
 use crate::client::cluster::Purpose;
 use crate::client::{Error, requests};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -42,7 +43,7 @@ impl Admin {
             let report = tokio::time::timeout(REPORT_TIMEOUT, self.report(broker)).await;
             Some((broker.id, report.ok()?.ok()?))
         });
-        futures::future::join_all(all).await.into_iter().flatten().collect()
+        futures::future::join_all(all).await.into_iter().flatten().collect_tree()
     }
 
     async fn report(&self, broker: &ClusterBroker) -> Result<Option<Report>, Error> {

@@ -7,6 +7,7 @@ use crate::client::group::coordinator::Coordinator;
 use crate::protocol::messages::describe_share_group_offsets::{
     DescribedSharePartition, FinishedRange,
 };
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
     AlterShareTopic,
@@ -94,7 +95,7 @@ impl Admin {
             lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
         };
         let rows = self.share_partitions(group, false).await?;
-        Ok(rows.into_iter().map(|(place, one)| (place, offset(one))).collect())
+        Ok(rows.into_iter().map(|(place, one)| (place, offset(one))).collect_tree())
     }
 
     /// A share group's state as the broker describes it, with all finished ranges in `finished`.
@@ -186,7 +187,7 @@ impl Admin {
             if keeps_finished || from > 0 {
                 one.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
             }
-            self.alter_share_offsets(group, BTreeMap::from([(topic, vec![one])])).await?;
+            self.alter_share_offsets(group, BTreeMap::of([(topic, vec![one])])).await?;
         }
         Ok(())
     }
@@ -259,7 +260,7 @@ fn member(member: &DescribedShareMember) -> GroupMember {
     for topic in &member.assignment.topic_partitions {
         partitions.extend(topic.partitions.iter().map(|it| (topic.topic_name.to_string(), it.0)));
     }
-    partitions.sort();
+    partitions.sort_dyn();
     GroupMember {
         id: member.member_id.to_string(),
         instance_id: None,

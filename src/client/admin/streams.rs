@@ -4,6 +4,7 @@ use super::groups::{GroupInfo, GroupMember, host};
 use super::{Admin, check, left_out};
 use crate::client::Error;
 use crate::client::group::coordinator::Coordinator;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::streams_group_describe::{
     DescribedStreamsGroup, StreamsGroupDescribeRequest, TaskAssignment,
@@ -64,7 +65,7 @@ pub async fn tasks(
                 },
             )
         })
-        .collect())
+        .collect_tree())
 }
 
 /// A member's partitions are the inputs of its active tasks.
@@ -93,7 +94,7 @@ pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<Gro
                 );
             }
         }
-        all.sort();
+        all.sort_dyn();
         all
     };
     let members = group

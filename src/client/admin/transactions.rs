@@ -4,6 +4,7 @@ use super::{Admin, check, left_out};
 use crate::client::Error;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{self, Place};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
@@ -110,8 +111,11 @@ impl Admin {
         };
         let lists = self.cluster.retry().run(list).await?;
         // An id whose coordinator moves meanwhile may be listed twice.
-        let by_id: BTreeMap<String, TransactionListing> =
-            lists.into_iter().flatten().map(|one| (one.transactional_id.clone(), one)).collect();
+        let by_id: BTreeMap<String, TransactionListing> = lists
+            .into_iter()
+            .flatten()
+            .map(|one| (one.transactional_id.clone(), one))
+            .collect_tree();
         Ok(by_id.into_values().collect())
     }
 
@@ -170,7 +174,7 @@ impl Admin {
             coordinator: coordinator.node().await?,
             timeout_ms: state.transaction_timeout_ms,
             started: known_time(state.transaction_start_time_ms),
-            partitions: partitions.collect(),
+            partitions: partitions.collect_tree(),
         })
     }
 
@@ -282,7 +286,7 @@ impl Admin {
         }
         // A transaction that completed between the two questions only looks untracked.
         let place = |one: &OpenTransaction| (one.topic.clone(), one.partition, one.start_offset);
-        let suspects: BTreeSet<_> = suspects.iter().map(place).collect();
+        let suspects: BTreeSet<_> = suspects.iter().map(place).collect_tree();
         let mut still_open = self.open_transactions(topic).await?;
         still_open.retain(|one| suspects.contains(&place(one)));
         Ok(still_open)

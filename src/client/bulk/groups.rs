@@ -9,6 +9,7 @@ use crate::client::group::offsets::{commit_request, first_error};
 use crate::client::{Error, requests};
 use crate::limits::CLIENT_IN_FLIGHT_MAX;
 use futures::{StreamExt as _, stream};
+use purlin_base::ordered::{CollectTree as _, Tree};
 use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse,
 };
@@ -53,13 +54,13 @@ fn reading(name: &str) -> String {
 fn parse(first: &str, response: &OffsetFetchResponse) -> Outcomes<Group> {
     if response.groups.is_empty() {
         let topics = response.topics.iter().map(|it| (&it.name, &it.partitions));
-        return [(first.to_owned(), parse_group(first, response.error_code, topics))].into();
+        return Tree::of([(first.to_owned(), parse_group(first, response.error_code, topics))]);
     }
     let groups = response.groups.iter().map(|group| {
         let topics = group.topics.iter().map(|it| (&it.name, &it.partitions));
         (group.group_id.to_string(), parse_group(&group.group_id, group.error_code, topics))
     });
-    groups.collect()
+    groups.collect_tree()
 }
 
 fn parse_group<'a>(
@@ -133,7 +134,7 @@ impl Bulk {
             by_node.iter().flat_map(|(node, names)| names.chunks(size).map(|it| (*node, it)));
         let asked = stream::iter(parts).map(|(node, names)| batch(node, names));
         let responses: Vec<_> = asked.buffer_unordered(in_flight).collect().await;
-        let mut all: Outcomes<T> = responses.into_iter().flatten().flatten().collect();
+        let mut all: Outcomes<T> = responses.into_iter().flatten().flatten().collect_tree();
         let is_final = |error: &Error| error.code() == Some(ErrorCode::GroupAuthorizationFailed);
         all.retain(|_, outcome| outcome.as_ref().err().is_none_or(is_final));
 

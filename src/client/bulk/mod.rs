@@ -15,6 +15,7 @@ use super::{Admin, Cluster, Error, admin};
 use crate::env::rng;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use purlin_base::logging::tracing;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use purlin_base::protocol::messages::list_offsets::ListOffsetsPartitionResponse;
 use purlin_base::protocol::{ErrorCode, Request};
@@ -180,7 +181,7 @@ impl Bulk {
         bound: Bound,
     ) -> Result<Offsets, Error> {
         let rows = self.offset_rows(partitions, bound).await?;
-        Ok(rows.into_iter().map(|(place, row)| (place, row.offset)).collect())
+        Ok(rows.into_iter().map(|(place, row)| (place, row.offset)).collect_tree())
     }
 
     /// As [`Self::offsets`], with retries.
@@ -189,7 +190,7 @@ impl Bulk {
         partitions: &[(&str, i32)],
         bound: Bound,
     ) -> Result<Offsets, Error> {
-        let topics = Vec::from_iter(BTreeSet::from_iter(partitions.iter().map(|(name, _)| *name)));
+        let topics = Vec::from_iter(BTreeSet::of(partitions.iter().map(|(name, _)| *name)));
         let read = async || self.offsets(partitions.iter().copied(), bound).await;
         self.retrying(Some(&topics), read).await
     }
@@ -206,7 +207,7 @@ impl Bulk {
             by_leader.entry(node).or_default().push((topic, partition, epoch));
         }
         let requests = by_leader.iter().map(|(node, rows)| self.offsets_at(*node, rows, bound));
-        Ok(futures::future::try_join_all(requests).await?.into_iter().flatten().collect())
+        Ok(futures::future::try_join_all(requests).await?.into_iter().flatten().collect_tree())
     }
 
     async fn offsets_at(

@@ -4,6 +4,7 @@ use super::groups::Outcomes;
 use super::{Bulk, check};
 use crate::client::admin::GroupListing;
 use crate::client::{Error, requests};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup, DescribedShareOffsets,
     DescribedSharePartition,
@@ -102,7 +103,7 @@ impl Bulk {
             let request =
                 DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() };
             let groups = self.try_call(node, &request, i16::MAX).await?.groups;
-            Some(groups.into_iter().map(|it| (it.group_id.to_string(), parse(it))).collect())
+            Some(groups.into_iter().map(|it| (it.group_id.to_string(), parse(it))).collect_tree())
         };
         let shared = listed.iter().filter(|listing| is_share_group(listing));
         self.read_each(shared, true, batch, async |name| self.try_read_share_group(name).await)

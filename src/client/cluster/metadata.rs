@@ -3,6 +3,7 @@
 use super::majority::lacks_quorum;
 use crate::client::Address;
 use crate::limits;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::metadata::{
     MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
@@ -93,7 +94,7 @@ impl Snapshot {
     fn replicas_without_leader(&self, topic: &str) -> BTreeSet<NodeId> {
         let partitions = self.topics.get(topic).into_iter().flat_map(|info| &info.partitions);
         let unled = partitions.filter(|one| one.leader.is_none() || one.is_read_only());
-        unled.flat_map(|one| one.replicas.iter().copied()).collect()
+        unled.flat_map(|one| one.replicas.iter().copied()).collect_tree()
     }
 
     /// The broker that advertises an address, if one does.
@@ -118,7 +119,7 @@ impl Snapshot {
                     Some((broker.node_id, BrokerInfo { address, rack }))
                 };
             let brokers = answer.brokers.iter().filter_map(broker);
-            self.brokers = brokers.take(limits::CLIENT_BROKERS_MAX).collect();
+            self.brokers = brokers.take(limits::CLIENT_BROKERS_MAX).collect_tree();
         }
         // Outdated metadata is no evidence that a topic was deleted or replaced.
         let is_outdated = lacks_quorum(answer);
@@ -195,7 +196,7 @@ fn topic_info(topic: &MetadataResponseTopic, known: Option<&TopicInfo>) -> Topic
     let name = topic.name.as_ref().map(ToString::to_string).unwrap_or_default();
     let known = known.filter(|known| known.id == topic.topic_id);
     let mut sorted: Vec<&MetadataResponsePartition> = topic.partitions.iter().collect();
-    sorted.sort_by_key(|partition| partition.partition_index);
+    sorted.sort_dyn_by_key(|partition| partition.partition_index);
     // Numbers without gaps are what all brokers give; what comes after a gap is not usable.
     let usable = sorted
         .iter()

@@ -7,6 +7,7 @@ use crate::client::{Address, Error};
 use crate::limits;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -130,7 +131,7 @@ impl Cluster {
         if is_alone {
             return false;
         }
-        topics.sort_unstable();
+        topics.sort_dyn();
         topics.dedup();
         self.avoid(address);
         if let Err(error) = self.refresh(Some(&topics)).await {

@@ -5,6 +5,7 @@ use crate::client::cluster::{Cluster, Purpose};
 use crate::client::requests::{self, Led};
 use crate::client::{Error, bulk};
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use std::collections::BTreeMap;
@@ -172,7 +173,9 @@ impl Lookup<'_> {
         let mut ends = self.ends(partitions).await?;
         let stops = match until {
             None => return Ok(ends),
-            Some(StartAt::Offset(offset)) => partitions.iter().map(|one| (*one, offset)).collect(),
+            Some(StartAt::Offset(offset)) => {
+                partitions.iter().map(|one| (*one, offset)).collect_tree()
+            }
             Some(until) => self.resolve(partitions, until).await?,
         };
         for (partition, end) in &mut ends {
@@ -241,7 +244,7 @@ impl Lookup<'_> {
                 let held = |(partition, End { offset: end, .. })| {
                     (partition, earliest.get(&partition).copied().unwrap_or(Offset::ZERO)..end)
                 };
-                let held = self.ends(partitions).await?.into_iter().map(held).collect();
+                let held = self.ends(partitions).await?.into_iter().map(held).collect_tree();
                 tail::find(self, held, count).await
             }
             StartAt::Offset(asked) => {

@@ -6,6 +6,7 @@
 use super::{Consumer, ConsumerOptions, Lookup};
 use crate::client::Error;
 use futures::future::BoxFuture;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -96,8 +97,10 @@ pub(super) fn find<'a>(
     held: BTreeMap<i32, Range<Offset>>,
     wanted: i64,
 ) -> BoxFuture<'a, Result<BTreeMap<i32, Offset>, Error>> {
-    let mut searches: BTreeMap<i32, Search> =
-        held.into_iter().map(|(partition, held)| (partition, Search::new(held, wanted))).collect();
+    let mut searches: BTreeMap<i32, Search> = held
+        .into_iter()
+        .map(|(partition, held)| (partition, Search::new(held, wanted)))
+        .collect_tree();
     // Boxed, because a consumer that resets its position comes back here.
     Box::pin(async move {
         let (mut found, mut counts) = (BTreeMap::new(), BTreeMap::new());
@@ -129,7 +132,7 @@ pub(in crate::client) async fn records_in(
     ranges: BTreeMap<i32, Range<Offset>>,
 ) -> Result<i64, Error> {
     let whole = |(partition, range)| (partition, Search::new(range, i64::MAX));
-    let counts = count(lookup, &ranges.into_iter().map(whole).collect()).await?;
+    let counts = count(lookup, &ranges.into_iter().map(whole).collect_tree()).await?;
     Ok(counts.values().map(|count| count.records).sum())
 }
 

@@ -10,6 +10,7 @@
 //! Must never: read a clock, or do I/O.
 
 use crate::client::Error;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
@@ -320,7 +321,7 @@ impl Member {
             let each = all.flat_map(|topic| {
                 topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
             });
-            self.target = Some(each.collect());
+            self.target = Some(each.collect_tree());
         }
     }
 }

@@ -34,6 +34,7 @@ use coordinator::Coordinator;
 use ending::Ending;
 use futures::future::BoxFuture;
 use member::{Assignment, Member, Standing, Wishes};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use start::{Extent, Manner, Start};
@@ -371,7 +372,7 @@ impl GroupConsumer {
             let (offset, _) = self.consumer.position(topic, *partition)?;
             Some(((topic.to_string(), *partition), offset))
         };
-        let positions = self.held.iter().filter_map(position).collect();
+        let positions = self.held.iter().filter_map(position).collect_tree();
         Some(Membership { member: member.to_string(), epoch, positions })
     }
 
@@ -462,7 +463,7 @@ impl GroupConsumer {
         };
         self.finish_going();
         let leaving: Assignment =
-            self.held.keys().filter(|held| !wanted.contains(held)).copied().collect();
+            self.held.keys().filter(|held| !wanted.contains(held)).copied().collect_tree();
         if leaving.is_empty() {
             self.warned = false;
         } else if self.going.is_none() {
@@ -473,7 +474,7 @@ impl GroupConsumer {
             self.let_go(leaving);
         }
         let coming: Assignment =
-            wanted.iter().filter(|wanted| !self.held.contains_key(wanted)).copied().collect();
+            wanted.iter().filter(|wanted| !self.held.contains_key(wanted)).copied().collect_tree();
         if self.starting.is_none() && !coming.is_empty() {
             self.look_up(coming);
         }
@@ -490,7 +491,7 @@ impl GroupConsumer {
 
     /// All that was held belongs to others by now.
     fn drop_all(&mut self) {
-        let all: Assignment = self.held.keys().copied().collect();
+        let all: Assignment = self.held.keys().copied().collect_tree();
         self.stop_reading(&all);
         self.held.clear();
         (self.going, self.starting, self.warned) = (None, None, false);
@@ -544,7 +545,7 @@ impl GroupConsumer {
     }
 
     fn tell_held(&self) {
-        self.shared.lock().member.holds(self.held.keys().copied().collect());
+        self.shared.lock().member.holds(self.held.keys().copied().collect_tree());
         self.shared.member_woken.notify_one();
     }
 
@@ -595,7 +596,7 @@ impl GroupConsumer {
         });
         // Said before it is so: a heartbeat in between must not leave them out.
         let new = starts.iter().map(partition);
-        state.member.holds(self.held.keys().copied().chain(new).collect());
+        state.member.holds(self.held.keys().copied().chain(new).collect_tree());
         drop(state);
         for Start { place, offset, committed } in starts {
             let partition = (place.topic_id, place.partition);

@@ -5,6 +5,7 @@ use super::member::Assignment;
 use super::offsets::{self, Identity, Place};
 use crate::client::consumer::{Isolation, StartAt, fetch};
 use crate::client::{Cluster, Error};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{Offset, TopicId};
 use std::collections::BTreeMap;
@@ -116,7 +117,11 @@ async fn places(
 ) -> Result<Vec<Place>, Error> {
     let by_id = |cluster: &Cluster| -> BTreeMap<TopicId, Arc<str>> {
         let snapshot = cluster.snapshot();
-        snapshot.topics.values().map(|topic| (topic.id, Arc::from(topic.name.as_str()))).collect()
+        snapshot
+            .topics
+            .values()
+            .map(|topic| (topic.id, Arc::from(topic.name.as_str())))
+            .collect_tree()
     };
     let mut names = by_id(cluster);
     if partitions.iter().any(|(id, _)| !names.contains_key(id)) {

@@ -20,6 +20,7 @@ use crate::types::Offset;
 use ledger::Ledger;
 use letters::Pending;
 use log::Log;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
@@ -130,7 +131,7 @@ impl DeadLetters {
         let Some(topic) = topic else { return Ok(None) };
         let partitions = cluster.require_topic(&topic).await?.partitions.len();
         let sources =
-            admin.share_offsets(group).await?.into_keys().map(|(topic, _)| topic).collect();
+            admin.share_offsets(group).await?.into_keys().map(|(topic, _)| topic).collect_tree();
         Ok(Some(Self { cluster, group: group.to_owned(), topic, partitions, sources }))
     }
 

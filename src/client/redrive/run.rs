@@ -13,6 +13,7 @@ use crate::client::partitioner::Partitioner;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, BatchHeader, record_bytes};
 use crate::types::Offset;
+use purlin_base::ordered::CollectTree as _;
 use purlin_messages::types::redrive::{Attempt, Done, Intent, Step};
 use std::mem::take;
 use std::sync::Arc;
@@ -148,7 +149,7 @@ impl Pass<'_> {
     async fn open_letters(&self, log: &Log, intent: &Intent) -> Result<Vec<Letter>, Error> {
         let mut letters = Vec::new();
         for stored in
-            log.records(intent.letters().iter().copied().collect(), true).await?.into_values()
+            log.records(intent.letters().iter().copied().collect_tree(), true).await?.into_values()
         {
             if let Some(letter) = Letter::of(&self.of.group, stored)
                 && self.done.next_open(letter.record.offset) == letter.record.offset

@@ -8,6 +8,7 @@ use crate::client::consumer::Isolation;
 use crate::client::{Admin, Cluster, Error, bulk};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hasher as _};
@@ -86,13 +87,13 @@ impl Sources {
         };
         let is_compacted =
             self.config(&target.0, "cleanup.policy").await?.map(|it| it.contains("compact"));
-        let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect();
+        let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect_tree();
         let log = Log::open(&self.cluster, target, Isolation::ReadCommitted).await?;
         let whole = Log::open(&self.cluster, target, Isolation::ReadUncommitted).await?;
         let mut committed = log.records(wanted.clone(), true).await?;
         // Another producer's open transaction hides the records after it.
         committed.extend(
-            whole.records(wanted.range(log.offsets().end..).copied().collect(), false).await?,
+            whole.records(wanted.range(log.offsets().end..).copied().collect_tree(), false).await?,
         );
         wanted.retain(|offset| !committed.contains_key(offset));
         let uncommitted = whole.records(wanted, true).await?;
@@ -134,7 +135,7 @@ impl Sources {
         if let Some(&(from, _)) =
             keys.iter().min().filter(|_| !self.forces && is_compacted != Some(false))
         {
-            let wanted = keys.iter().map(|it| it.1).collect();
+            let wanted = keys.iter().map(|it| it.1).collect_tree();
             let latest = self.read_keys(target, [&log, &whole], from, &wanted).await?;
             for one in &mut all {
                 if let Ok(((record, _), from)) = one

@@ -2,6 +2,7 @@
 
 use super::Partition;
 use crate::client::Error;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::Offset;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -138,7 +139,7 @@ impl Pending {
             }
             batches
         };
-        self.0.iter().map(|(partition, ranges)| (partition.clone(), merge(ranges))).collect()
+        self.0.iter().map(|(partition, ranges)| (partition.clone(), merge(ranges))).collect_tree()
     }
 }
 

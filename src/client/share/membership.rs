@@ -8,6 +8,7 @@ use crate::client::group::coordinator::Coordinator;
 use crate::client::{Cluster, Error, bulk};
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::{rng, spawn};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::TopicId;
@@ -172,7 +173,7 @@ impl Heartbeats {
             let all = assignment.topic_partitions.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| (topic.topic_id, partition.0))
             });
-            self.shared.standing().assignment = Arc::new(all.collect());
+            self.shared.standing().assignment = Arc::new(all.collect_tree());
         }
         Ok(())
     }

@@ -28,6 +28,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use membership::Membership;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{NodeId, TopicId};
 use requests::{Caller, Purpose, Request, Response};
@@ -208,7 +209,7 @@ impl ShareConsumer {
     pub fn assignment(&self) -> Vec<TopicPartition> {
         let known = self.assigned().into_iter().filter_map(Result::ok);
         let mut all: Vec<_> = known.map(|(one, _)| (one.topic.to_string(), one.index)).collect();
-        all.sort();
+        all.sort_dyn();
         all
     }
 
@@ -338,8 +339,9 @@ impl ShareConsumer {
     /// Each assigned partition with its leader; or its id, if the metadata lacks it.
     fn assigned(&self) -> Vec<Result<(Partition, Option<NodeId>), PartitionId>> {
         let infos = self.options.topics.iter().filter_map(|name| self.caller.cluster.topic(name));
-        let topics: BTreeMap<_, _> =
-            infos.map(|info| (info.id, (Arc::<str>::from(info.name.as_str()), info))).collect();
+        let topics: BTreeMap<_, _> = infos
+            .map(|info| (info.id, (Arc::<str>::from(info.name.as_str()), info)))
+            .collect_tree();
         let find = |&(topic_id, index): &PartitionId| {
             let (topic, info) = topics.get(&topic_id).ok_or((topic_id, index))?;
             let leader = info.partition(index).ok_or((topic_id, index))?.leader;

@@ -4,6 +4,7 @@ use super::acquired::{Acquired, Span};
 use super::{Partition, ShareOptions};
 use crate::client::connection::Connection;
 use crate::client::{Cluster, Error, bulk};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
@@ -117,7 +118,7 @@ impl Request {
     }
 
     fn by_id(&self) -> BTreeMap<(TopicId, i32), &Partition> {
-        self.partitions().map(|it| ((it.topic_id, it.index), it)).collect()
+        self.partitions().map(|it| ((it.topic_id, it.index), it)).collect_tree()
     }
 
     /// The named partitions by topic, each as `entry` makes it.

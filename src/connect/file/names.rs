@@ -7,6 +7,7 @@
 use crate::connect::error::Error;
 use crate::limits::connect as limits;
 use glob::{MatchOptions, Pattern};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -181,7 +182,7 @@ fn sorted_names(directory: &Path) -> io::Result<Vec<String>> {
     let entries = fs::read_dir(directory)?.flatten();
     let mut names: Vec<String> =
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.sort_unstable();
+    names.sort_dyn();
     Ok(names)
 }
 

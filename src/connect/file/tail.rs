@@ -11,6 +11,7 @@ use crate::env::descriptors::has_writer;
 use crate::limits::connect as limits;
 use crate::typed::csv;
 use bytes::Bytes;
+use purlin_base::ordered::Tree as _;
 use std::fs::{File, Metadata};
 use std::io::{self, BufRead as _};
 use std::ops::Range;
@@ -290,11 +291,11 @@ impl Tail {
                 let mut position =
                     Position { in_long_line: false, has_unread: true, ..before.clone() };
                 position.advance(&buffer, (byte - mark.offset) as usize);
-                PositionChanges::from([(key.clone(), Some(position.to_json()))])
+                PositionChanges::of([(key.clone(), Some(position.to_json()))])
             };
             return Ok(Read::Batch(Batch {
                 records,
-                positions: PositionChanges::from([self.store()]),
+                positions: PositionChanges::of([self.store()]),
                 positions_before: Some(Box::new(positions_before)),
                 ..Batch::default()
             }));

@@ -19,6 +19,7 @@ use crate::protocol::messages::offset_for_leader_epoch::{
 use crate::types::bounds::EPOCH_GAP;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use futures::future::join_all;
+use purlin_base::ordered::Tree as _;
 use std::collections::BTreeMap;
 
 /// Epochs that are further apart have a cut-over or a forced recovery between them.
@@ -212,8 +213,8 @@ async fn ask(
         })
     });
     let forks = epoch_ends(lookup.cluster, node, lookup.topic, questions.collect()).await?;
-    let mut starts = BTreeMap::from_iter(lookup.at_leader(node, led, OffsetQuery::Earliest).await?);
-    let mut ends = BTreeMap::from_iter(lookup.at_leader(node, led, OffsetQuery::Latest).await?);
+    let mut starts = BTreeMap::of(lookup.at_leader(node, led, OffsetQuery::Earliest).await?);
+    let mut ends = BTreeMap::of(lookup.at_leader(node, led, OffsetQuery::Latest).await?);
     let mut logs = Vec::new();
     for &(index, epoch) in led {
         let (Some(start), Some(end)) = (starts.remove(&index), ends.remove(&index)) else {

@@ -4,6 +4,7 @@ use super::{Call, Error, to_json};
 use crate::client::requests::none_if;
 use crate::protocol::ErrorCode;
 use crate::security::access::{Acl, AclFilter, Operation, Principal, Resource};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -74,7 +75,7 @@ pub(super) async fn acls(call: &Call<'_>) -> Result<String, Error> {
         principal.is_none_or(|principal| acl.principal == principal)
             && (matches(&acl.principal) || matches(&acl.name))
     });
-    shown.sort_by_key(|acl| &acl.principal);
+    shown.sort_dyn_by_key(|acl| &acl.principal);
     let has_groups = all.iter().flatten().any(|acl| acl.group().is_some());
     to_json(&json!({
         "acls": params.page(shown)?.map(acl_row),
@@ -91,7 +92,7 @@ pub(super) async fn quotas(call: &Call<'_>) -> Result<String, Error> {
     all.retain(|quota| quota.entity.parts().any(|(kind, name)| matches(name.unwrap_or(kind))));
     let page = params.page(all)?.map(|quota| {
         json!({
-            "entity": quota.entity.parts().collect::<BTreeMap<_, _>>(),
+            "entity": quota.entity.parts().collect_tree::<BTreeMap<_, _>>(),
             "quota": quota.kind.key(),
             "value": quota.rate.get(),
         })

@@ -13,6 +13,7 @@ use crate::types::tags::POSITION_TAG;
 use crate::types::{NodeId, Offset};
 use futures::StreamExt as _;
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,7 +149,7 @@ impl Progress {
             "state": group.state,
             "coordinator": group.coordinator,
             "members": members,
-            "topics": offsets.map(|(topic, _)| topic).collect::<BTreeSet<_>>(),
+            "topics": offsets.map(|(topic, _)| topic).collect_tree::<BTreeSet<_>>(),
             "lag": position.lag,
             "age_ms": position.age_ms,
             "deleted_unread": position.deleted_unread,
@@ -252,7 +253,7 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     let progress = Progress::of(call, &session, &snapshot, &listed, &assigned).await;
     let no_offsets = Offsets::new();
     let offsets = progress.committed.get(id).unwrap_or(&no_offsets);
-    let places: BTreeSet<&TopicPartition> = offsets.keys().chain(&assigned).collect();
+    let places: BTreeSet<&TopicPartition> = offsets.keys().chain(&assigned).collect_tree();
     let mut places: Vec<&TopicPartition> = places.into_iter().collect();
     let position = |place: &TopicPartition| {
         let known =

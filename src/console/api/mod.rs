@@ -28,6 +28,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use purlin_base::ordered::Tree as _;
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -152,7 +153,7 @@ fn info(call: &Call<'_>) -> Result<String, Error> {
         "nodes": call.local.image.brokers().map(|broker| broker.id).collect::<Vec<_>>(),
         "has_schemas": call.local.has_schemas,
         "actions_refused": actions::check_enabled(call).err().map(|error| error.to_json()),
-        "risks": BTreeMap::from_iter(risks::ALL.iter().map(|risk| (risk.name, risk.text))),
+        "risks": BTreeMap::of(risks::ALL.iter().map(|risk| (risk.name, risk.text))),
         "may": {
             "cluster": call.may.operations(Resource::CLUSTER),
             "see_topics": sees(ResourceType::Topic),

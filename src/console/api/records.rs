@@ -20,6 +20,7 @@ use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
 use decode::Decoding;
 use futures::future::join_all;
+use purlin_base::ordered::SortDyn as _;
 use read::{Plan, Run};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -158,7 +159,7 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
         };
         failed.extend(partitions.iter().map(|partition| (*partition, cause.clone())));
     }
-    runs.sort_by_key(|run| run.partition);
+    runs.sort_dyn_by_key(|run| run.partition);
     let records = merge::take(&mut runs, limit, seek.is_backward());
     respond(&seek, &runs, &records, &failed)
 }

@@ -9,6 +9,7 @@ use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
 use crate::types::queues::{ClusterQueues, QueueFigures};
 use futures::future::join_all;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ fn by_group<'a>(
         }
     }
     for partitions in all.values_mut() {
-        partitions.sort_by_key(|one| (&one.topic, one.partition));
+        partitions.sort_dyn_by_key(|one| (&one.topic, one.partition));
         // Two nodes may report one partition while its leader changes.
         partitions.dedup_by_key(|one| (&one.topic, one.partition));
     }
@@ -51,7 +52,7 @@ fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFig
         "state": group.state,
         "coordinator": group.coordinator,
         "members": members,
-        "topics": partitions.iter().map(|one| &one.topic).collect::<BTreeSet<_>>(),
+        "topics": partitions.iter().map(|one| &one.topic).collect_tree::<BTreeSet<_>>(),
         "backlog": sum(|one| one.backlog),
         "in_flight": sum(|one| one.in_flight),
         "backing_off": sum(|one| one.backing_off),
@@ -69,7 +70,7 @@ fn summary(group: &GroupListing, members: Option<usize>, partitions: &[&QueueFig
 }
 
 fn missing_nodes(coordinators: Vec<NodeId>, queues: &ClusterQueues) -> BTreeSet<NodeId> {
-    coordinators.into_iter().chain(queues.unreachable.iter().copied()).collect()
+    coordinators.into_iter().chain(queues.unreachable.iter().copied()).collect_tree()
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
@@ -112,13 +113,13 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
     };
     let configs = configs.map(|all| {
         let own = all.into_iter().filter(|one| one.source == "group");
-        own.map(|one| (one.name, one.value)).collect::<BTreeMap<_, _>>()
+        own.map(|one| (one.name, one.value)).collect_tree::<BTreeMap<_, _>>()
     });
     let mut partitions = by_group(call, &queues, None).remove(id).unwrap_or_default();
     let group = summary(&listed, Some(info.members.len()), &partitions);
     match sort {
-        "backlog" => partitions.sort_by_key(|one| Reverse(one.backlog)),
-        "age" => partitions.sort_by_key(|one| Reverse(one.oldest_age_ms)),
+        "backlog" => partitions.sort_dyn_by_key(|one| Reverse(one.backlog)),
+        "age" => partitions.sort_dyn_by_key(|one| Reverse(one.oldest_age_ms)),
         _ => {}
     }
     let partitions = params.page(partitions)?.map(|one| {

@@ -9,6 +9,7 @@ use crate::console::session::Session;
 use crate::console::survey::{self, Bounds, ByPartition, Disks};
 use crate::security::access::{Operation, Resource};
 use crate::types::tier_usage::TierUsage;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 use serde_json::json;
 use std::cmp::Reverse;
@@ -112,9 +113,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         }
     }
     match sort {
-        "partitions" => all.sort_by_key(|topic| Reverse(topic.partitions)),
-        "bytes" => all.sort_by_key(|topic| Reverse(topic.bytes)),
-        "state" => all.sort_by_key(|topic| Reverse(topic.state)),
+        "partitions" => all.sort_dyn_by_key(|topic| Reverse(topic.partitions)),
+        "bytes" => all.sort_dyn_by_key(|topic| Reverse(topic.bytes)),
+        "state" => all.sort_dyn_by_key(|topic| Reverse(topic.state)),
         _ => {}
     }
     let mut page = params.page(all)?;

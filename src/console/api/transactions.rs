@@ -11,6 +11,7 @@ use crate::protocol::messages::list_transactions::ListTransactionsRequest;
 use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
 use futures::future::join_all;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -43,7 +44,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
             && call.may.allows(Operation::Describe, Resource::transactional_id(id))
     });
     let mut all: Vec<TransactionListing> = by_id.into_values().collect();
-    all.sort_by_key(|one| !is_open(one));
+    all.sort_dyn_by_key(|one| !is_open(one));
     let page = params.page(all)?;
 
     let mut requests: BTreeMap<NodeId, DescribeTransactionsRequest> = BTreeMap::new();
@@ -58,7 +59,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let states: BTreeMap<&str, &TransactionState> = states
         .filter(|one| one.error_code.is_ok())
         .map(|one| (&*one.transactional_id, one))
-        .collect();
+        .collect_tree();
     let page = page.map(|one| row(call, &one, states.get(one.transactional_id.as_str()).copied()));
     to_json(&json!({ "transactions": page, "missing_nodes": missing }))
 }

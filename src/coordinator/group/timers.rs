@@ -1,6 +1,7 @@
 //! What becomes due when. Each timer has one time; setting it again moves it.
 
 use crate::protocol::Str;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Something that happens by itself.
@@ -87,7 +88,8 @@ impl Timers {
         for due_ms in self.due_ms.values_mut() {
             *due_ms = due_ms.saturating_add(by_ms);
         }
-        self.by_time = self.due_ms.iter().map(|(timer, due_ms)| (*due_ms, timer.clone())).collect();
+        self.by_time =
+            self.due_ms.iter().map(|(timer, due_ms)| (*due_ms, timer.clone())).collect_tree();
     }
 }
 

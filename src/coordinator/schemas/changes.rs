@@ -6,6 +6,7 @@ use super::subject::{Name, context_of, is_within};
 use super::{Error, code};
 use crate::limits::registry::{ENTRIES_PER_STEP_MAX, STORE_BYTES_MAX};
 use crate::schema::Guid;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -281,7 +282,7 @@ fn delete_subject(store: &Store, subject: &Name, permanent: bool) -> Result<Plan
 
 /// Deletes versions of one subject, and the text of each id that loses its last one.
 fn delete(store: &Store, versions: &[&VersionEntry], permanent: bool, has_more: bool) -> Plan {
-    let numbers: BTreeSet<i32> = versions.iter().map(|it| it.version).collect();
+    let numbers: BTreeSet<i32> = versions.iter().map(|it| it.version).collect_tree();
     let mut plan =
         Plan::of(Outcome::Deleted { versions: numbers.iter().copied().collect(), has_more });
     for version in versions.iter().copied() {

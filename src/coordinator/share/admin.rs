@@ -18,6 +18,7 @@ use crate::types::tags::RECEIPT_TAG;
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -216,7 +217,8 @@ impl Shares {
         let calls = by_leader.iter().map(|(node, led)| self.bounds_from(*node, led.clone()));
         let responses = join_all(calls).await;
         let bounds = by_leader.into_values().zip(responses);
-        let bounds: BTreeMap<_, _> = bounds.flat_map(|(led, it)| led.into_iter().zip(it)).collect();
+        let bounds: BTreeMap<_, _> =
+            bounds.flat_map(|(led, it)| led.into_iter().zip(it)).collect_tree();
         let complete = |mut row: Progress| {
             let bounds = bounds.get(&(row.topic, row.partition)).copied().flatten();
             let lag = bounds.and_then(|(log_start, end)| row.lag(log_start, end));

@@ -4,6 +4,7 @@ use super::api::Key;
 use crate::env::sync::Mutex;
 use crate::limits::share::{BACKLOG_REPORT_MS, SHARED_PARTITIONS_MAX};
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -28,6 +29,6 @@ impl Backlogs {
         own.filter(|(_, until)| now < **until)
             .map(|(key, _)| (key.topic, key.partition))
             .take(SHARED_PARTITIONS_MAX)
-            .collect()
+            .collect_tree()
     }
 }

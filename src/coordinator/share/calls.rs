@@ -16,6 +16,7 @@ use crate::limits::share::{
 };
 use crate::rpc::{self, Payload};
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::ordered::SortDyn as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
@@ -207,7 +208,7 @@ impl Shares {
         let lists = shards.iter().filter_map(|shard| shard.inspect(|store| store.list(&is_led)));
         let mut listed: Vec<Listed> = lists.flatten().collect();
         // Dead letters make progress only if their leader learns of them.
-        listed.sort_by_key(|row| !row.has_archiving);
+        listed.sort_dyn_by_key(|row| !row.has_archiving);
         let mut bytes = 0;
         listed.retain(|row| {
             bytes += ROW_BYTES + row.key.group.len();

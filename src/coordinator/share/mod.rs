@@ -52,6 +52,7 @@ use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicId};
 use api::{Operation, Outcome};
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::Store;
@@ -238,7 +239,8 @@ impl Shares {
     pub async fn led_here(self: &Arc<Self>) -> Vec<Listed> {
         let image = self.runtime.local.metadata.image();
         let Some(topic) = image.topic_by_name(SHARE_STATE_TOPIC) else { return Vec::new() };
-        let nodes: BTreeSet<NodeId> = topic.partitions().filter_map(|(_, it)| it.leader).collect();
+        let nodes: BTreeSet<NodeId> =
+            topic.partitions().filter_map(|(_, it)| it.leader).collect_tree();
         let lists = join_all(nodes.into_iter().map(|node| self.list_from(node))).await;
         lists.into_iter().flatten().collect()
     }

@@ -4,6 +4,7 @@ use super::json;
 use crate::read::{find_places, find_topic};
 use crate::{Call, Error, Response};
 use futures::FutureExt as _;
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client::cluster::{PartitionInfo, TopicInfo};
@@ -34,7 +35,7 @@ pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     let response = session.cluster.ask_any(&requests::metadata(None, false)).boxed().await?;
     let topics = response.topics.iter().filter(|topic| !topic.is_internal);
     let mut names: Vec<&str> = topics.filter_map(|topic| topic.name.as_deref()).collect();
-    names.sort_unstable();
+    names.sort_dyn();
     Ok(json(&names.into()))
 }
 

@@ -6,6 +6,7 @@ use super::{group_of, refusal};
 use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use purlin_client::internal::receipts::{Ack, Source};
 use purlin_messages::types::receipts::{RECEIPTS_MAX, Verb};
 use purlin_security::security::access::{Operation, Resource};
@@ -43,7 +44,8 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let group = group_of(&call)?;
     call.caller().require(Operation::Read, Resource::group(group))?;
     let items = parse(group, &call.body().await?)?;
-    let sources: BTreeSet<&Source> = items.iter().map(|(receipt, _)| &receipt.source).collect();
+    let sources: BTreeSet<&Source> =
+        items.iter().map(|(receipt, _)| &receipt.source).collect_tree();
     if sources.len() > TOPICS_MAX {
         return Err(Error::too_large(format!(
             "a request has receipts of at most {TOPICS_MAX} topics"

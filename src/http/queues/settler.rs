@@ -3,6 +3,7 @@
 use crate::leaders::Leaders;
 use crate::{Host, Session};
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client::Error;
@@ -47,7 +48,7 @@ impl Settler {
     /// Sends acknowledgements until each partition has a final result, or the time is up.
     pub(super) async fn settle(&self, host: &dyn Host, source: &Source, mut open: Acks) -> Results {
         let silent = || Err(Error::refused("acknowledging", ErrorCode::RequestTimedOut, None));
-        let mut results: Results = open.keys().map(|index| (*index, silent())).collect();
+        let mut results: Results = open.keys().map(|index| (*index, silent())).collect_tree();
         let attempts = async {
             let mut cached =
                 self.leaders.cluster().topic(&source.topic).filter(|it| it.id == source.topic_id);
@@ -87,7 +88,7 @@ impl Settler {
                 return acks
                     .iter()
                     .map(|(index, acks)| (*index, Ok(vec![true; acks.len()])))
-                    .collect();
+                    .collect_tree();
             }
             Err(error) => return all_failed(acks, &error),
         };
@@ -99,7 +100,7 @@ impl Settler {
         let calls = parts.into_iter().map(|(node, acks)| async move {
             self.send(source, node, &acks).await.unwrap_or_else(|error| all_failed(&acks, &error))
         });
-        join_all(calls).await.into_iter().flatten().collect()
+        join_all(calls).await.into_iter().flatten().collect_tree()
     }
 
     async fn send(
@@ -125,5 +126,5 @@ async fn is_deleted(host: &dyn Host, source: &Source) -> bool {
 }
 
 fn all_failed(acks: &Acks, error: &Error) -> Results {
-    acks.keys().map(|index| (*index, Err(error.clone()))).collect()
+    acks.keys().map(|index| (*index, Err(error.clone()))).collect_tree()
 }

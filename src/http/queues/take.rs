@@ -6,6 +6,7 @@ use super::settler::Acks;
 use crate::Port;
 use crate::read::Reservation;
 use purlin_base::env::{rng, spawn};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::fetch::PartitionData;
 use purlin_base::protocol::messages::share_fetch::ShareFetchedPartition;
 use purlin_base::protocol::records::{BatchError, BatchHeader};
@@ -215,7 +216,7 @@ fn acquired(row: &ShareFetchedPartition) -> BTreeMap<Offset, i16> {
     let offsets = row.acquired_records.iter().flat_map(|span| {
         (span.first_offset.0..=span.last_offset.0).map(|at| (Offset(at), span.delivery_count))
     });
-    offsets.take(RECEIPTS_MAX).collect()
+    offsets.take(RECEIPTS_MAX).collect_tree()
 }
 
 fn size(record: &ConsumerRecord) -> usize {

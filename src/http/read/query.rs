@@ -9,6 +9,7 @@ use crate::{Call, Caller, Error, Session};
 use axum::http::StatusCode;
 use futures::FutureExt as _;
 use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
 use purlin_client::consumer::ConsumerRecord;
@@ -86,7 +87,7 @@ impl Query {
             let invalid = || Error::bad_request("partition must be numbers from 0, as in 0,1,2");
             partitions.push(number.ok_or_else(invalid)?);
         }
-        partitions.sort_unstable();
+        partitions.sort_dyn();
         partitions.dedup();
         check_count(call.name(0), partitions.len())?;
         let Scope { topic, key, decodes } = Scope::of(call, &params)?;

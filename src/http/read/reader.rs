@@ -10,6 +10,7 @@ use crate::{Caller, Error, Session};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::BatchError;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset};
@@ -469,7 +470,7 @@ impl Reader {
             asked.push(self.ask(*node, rows, bytes_max).boxed());
         }
         let responses = join_all(asked).await;
-        let mut responses: BTreeMap<_, _> = rows.into_keys().zip(responses).collect();
+        let mut responses: BTreeMap<_, _> = rows.into_keys().zip(responses).collect_tree();
         let mut slices = Vec::new();
         for (lane, leader @ (node, _)) in order {
             let outcome = responses.get_mut(&node).and_then(VecDeque::pop_front);

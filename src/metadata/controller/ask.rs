@@ -12,6 +12,7 @@ use super::service::Service;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::rpc;
 use crate::types::NodeId;
+use purlin_base::ordered::SortDyn as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -186,7 +187,7 @@ impl Asker {
         let image = self.proposer.publisher.image();
         let mut all: Vec<NodeId> =
             members.chain(image.state().brokers().map(|broker| broker.id)).collect();
-        all.sort_unstable();
+        all.sort_dyn();
         all.dedup();
         all.retain(|node| *node != self.proposer.node_id);
         all.get(tries.checked_rem(all.len())?).copied()

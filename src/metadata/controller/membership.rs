@@ -15,6 +15,7 @@ use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, MEMBERSHIP_CHECK_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
 use crate::types::NodeId;
 use openraft::ChangeMembers;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::MutexGuard;
@@ -119,7 +120,7 @@ pub(super) fn next_change(view: &View) -> Option<Change> {
         .keys()
         .filter(|id| view.is_removed(**id) && !last.contains(id))
         .copied()
-        .collect();
+        .collect_tree();
     (!leaving.is_empty()).then_some(Change::Remove(leaving))
 }
 
@@ -130,7 +131,7 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let is_dead = |id: &u64| *id != view.own && view.nodes.get(id).is_some_and(|node| node.dead);
     let (dead, mut ranked): (Vec<u64>, Vec<u64>) = staying.partition(is_dead);
     // The leader first: should there be too many, it is not the one to go. Those that are down are.
-    ranked.sort_by_key(|id| (*id != view.own, !view.is_promotable(*id), *id));
+    ranked.sort_dyn_by_key(|id| (*id != view.own, !view.is_promotable(*id), *id));
     let rack = |id: &u64| view.nodes.get(id).and_then(|node| node.rack.as_deref());
     while ranked.len() < view.target {
         let joining = view.members.keys().copied();
@@ -150,7 +151,7 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
         return voters.clone();
     }
     ranked.truncate(count);
-    ranked.into_iter().collect()
+    ranked.into_iter().collect_tree()
 }
 
 /// The voters that take over from a node that is about to be removed, or `None` while too few of
@@ -216,8 +217,8 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     View {
         own,
         target,
-        nodes: nodes.collect(),
-        members: members.collect(),
+        nodes: nodes.collect_tree(),
+        members: members.collect_tree(),
         voters: membership.get_joint_config().clone(),
     }
 }
@@ -284,9 +285,9 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
 async fn carry_out(proposer: &Proposer, change: Change) {
     purlin_base::info!(?change, "changing the members of the metadata quorum");
     let (members, retain) = match change.clone() {
-        Change::Add(id, peer) => (ChangeMembers::AddNodes(BTreeMap::from([(id, peer)])), true),
+        Change::Add(id, peer) => (ChangeMembers::AddNodes(BTreeMap::of([(id, peer)])), true),
         // The handshake of every connection proves that it is this node that is reached there.
-        Change::Move(id, peer) => (ChangeMembers::SetNodes(BTreeMap::from([(id, peer)])), true),
+        Change::Move(id, peer) => (ChangeMembers::SetNodes(BTreeMap::of([(id, peer)])), true),
         Change::Voters(voters) => (ChangeMembers::ReplaceAllVoters(voters), true),
         Change::Remove(ids) => (ChangeMembers::RemoveNodes(ids), false),
     };

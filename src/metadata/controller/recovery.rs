@@ -17,6 +17,7 @@ use crate::env::{pulse, spawn};
 use crate::limits::recovery::REPEAT_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::rpc::Alive;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +87,7 @@ impl Elector {
     /// Runs an operator's unclean election. The most complete log wins wherever one is reported.
     pub(super) async fn force(&self, command: ElectLeaders) -> Result<Written, Error> {
         let named: Option<BTreeSet<_>> = (command.partitions.as_ref())
-            .map(|all| all.iter().map(|(topic, index)| (topic.as_str(), *index)).collect());
+            .map(|all| all.iter().map(|(topic, index)| (topic.as_str(), *index)).collect_tree());
         let image = self.proposer.publisher.image();
         let forced =
             self.recovery.lock().forced(image.state(), self.clock.now(), |topic, index| {
@@ -103,7 +104,7 @@ impl Elector {
             Response::ElectLeaders(results) if is_for_all => results.extend(elected),
             Response::ElectLeaders(results) => {
                 let done: BTreeSet<_> =
-                    elected.into_iter().map(|one| (one.topic, one.partition)).collect();
+                    elected.into_iter().map(|one| (one.topic, one.partition)).collect_tree();
                 for result in results {
                     if done.contains(&(result.topic.clone(), result.partition)) {
                         result.outcome = Ok(());

@@ -4,6 +4,7 @@
 //! the ELR. If another is dead, the third would be a sole witness, and wait for minutes.
 
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// The unfenced brokers whose fate a controller that has just started does not know yet.
@@ -14,7 +15,7 @@ pub(super) struct RollCall {
 
 impl RollCall {
     pub(super) fn of(brokers: impl Iterator<Item = NodeId>) -> Self {
-        Self { awaited: brokers.collect() }
+        Self { awaited: brokers.collect_tree() }
     }
 
     /// Whether fencing has to wait.

@@ -13,6 +13,7 @@ use crate::metadata::raft::{self, Peer, Running};
 use crate::metadata::{Error, MetadataOptions, StartAs};
 use crate::rpc::Disconnected;
 use futures::future::BoxFuture;
+use purlin_base::ordered::Tree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     let raft = running.raft.clone();
     let founder = options.start_as == StartAs::Founder;
     if founder && !raft.is_initialized().await.map_err(|error| failed(error.to_string()))? {
-        let members = BTreeMap::from([(node, Peer { rpc: options.rpc.clone() })]);
+        let members = BTreeMap::of([(node, Peer { rpc: options.rpc.clone() })]);
         raft.initialize(members).await.map_err(|error| failed(error.to_string()))?;
     }
     let handle = Handle::new(&options, running, publisher);

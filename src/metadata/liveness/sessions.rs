@@ -5,6 +5,7 @@ use super::{
 };
 use crate::limits::links::FENCING_HOLD_MS_MAX;
 use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// The sessions of all brokers. Does nothing outside of a term.
@@ -98,7 +99,7 @@ impl Liveness {
         match input {
             Input::TermStarted(brokers) => {
                 let session = |view: BrokerView| (view.node_id, Session::new(view, now_ms));
-                self.sessions = Some(brokers.into_iter().map(session).collect());
+                self.sessions = Some(brokers.into_iter().map(session).collect_tree());
                 Vec::new()
             }
             Input::TermEnded => {

@@ -4,6 +4,7 @@
 use super::Process;
 use crate::types::NodeId;
 use crate::types::mutant::Planted;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// The processes of this cluster that responded in one round.
@@ -41,7 +42,8 @@ impl CopyCheck {
     /// Judges the next round. `may_wait` is false once silent seeds have had their time to start.
     pub fn observe(&mut self, round: &Round, may_wait: bool) -> Verdict {
         let responded = round.at_seeds.union(&round.at_stored_addresses).copied();
-        let others: BTreeSet<Process> = responded.filter(|process| *process != self.own).collect();
+        let others: BTreeSet<Process> =
+            responded.filter(|process| *process != self.own).collect_tree();
         // This process was alive throughout, so one response proves the overlap.
         if others.iter().any(|process| process.node == self.own.node) {
             return Verdict::Duplicate(self.own.node);

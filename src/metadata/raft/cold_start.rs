@@ -13,6 +13,7 @@ use crate::env::sync::Mutex;
 use crate::types::TimestampMs;
 use futures::future::join_all;
 use openraft::raft::VoteRequest;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,7 +91,7 @@ impl ColdStart {
     }
 
     pub(super) fn remember_serving(&self, nodes: impl Iterator<Item = u64>) {
-        self.serving.get_or_init(|| nodes.collect());
+        self.serving.get_or_init(|| nodes.collect_tree());
     }
 
     pub(super) fn end(&self) {

@@ -13,6 +13,7 @@ use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::types::NodeId;
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use tokio::time::timeout;
 
 impl History {
@@ -24,7 +25,7 @@ impl History {
         let applied = voter.raft.data_metrics().borrow().last_applied;
         let image = voter.log().image();
         let brokers = image.iter().flat_map(|image| image.brokers());
-        let epochs = brokers.map(|broker| (broker.id, broker.epoch)).collect();
+        let epochs = brokers.map(|broker| (broker.id, broker.epoch)).collect_tree();
         Self { last: voter.log().last(), applied, counterpart, epochs }
     }
 }

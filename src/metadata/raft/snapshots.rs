@@ -23,6 +23,7 @@ use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
 use crate::limits::METADATA_SNAPSHOTS_KEPT;
 use crate::types::ClusterId;
+use purlin_base::ordered::SortDyn as _;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl Snapshots {
         let mut kept = self.kept.lock();
         kept.retain(|other| file_name(other) != file_name(meta));
         kept.push(meta.clone());
-        kept.sort_by_key(file_name);
+        kept.sort_dyn_by_key(file_name);
         if kept.last() == Some(meta) {
             *self.spare.lock() = Some((meta.clone(), payload.to_vec()));
         }

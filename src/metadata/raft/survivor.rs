@@ -15,6 +15,7 @@ use crate::rpc;
 use crate::types::{ClusterId, NodeId};
 use openraft::LogIdOptionExt as _;
 use openraft::raft::VoteResponse;
+use purlin_base::ordered::{CollectTree as _, Tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -76,7 +77,7 @@ impl Survivor {
     }
 
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.applied.membership.voter_ids().map(node_id).collect()
+        self.applied.membership.voter_ids().map(node_id).collect_tree()
     }
 
     pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
@@ -117,9 +118,9 @@ impl Survivor {
         let last =
             Some(LogId::new(vote.leader_id, self.applied.last.next_index() + FORCED_INDEX_GAP));
         let rpc = state.node(self.node).map(|node| node.rpc.clone()).unwrap_or_default();
-        let members = BTreeMap::from([(own, Peer { rpc })]);
+        let members = BTreeMap::of([(own, Peer { rpc })]);
         let membership =
-            Membership::new(last, openraft::Membership::new(vec![[own].into()], members));
+            Membership::new(last, openraft::Membership::new(vec![Tree::of([own])], members));
         let base = Applied { last, membership, state };
         let owner = Owner { cluster_id, node_id: self.node };
         Salvage { base, entries: BTreeMap::new(), vote }.install(disk, dir, owner)

@@ -3,6 +3,7 @@
 use super::voter::Voter;
 use crate::env::pulse;
 use crate::limits::METADATA_QUORUM_LOOK_MS;
+use purlin_base::ordered::Tree;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ impl Voter {
         let membership = self.membership();
         let voters = membership.membership().get_joint_config();
         let applied = self.raft.data_metrics().borrow().last_applied;
-        let recorded = self.log().snapshot_voters().unwrap_or_else(|| vec![[self.id].into()]);
+        let recorded = self.log().snapshot_voters().unwrap_or_else(|| vec![Tree::of([self.id])]);
         if voters.len() == 1 && applied >= *membership.log_id() && recorded != *voters {
             let _ = self.raft.trigger().snapshot().await;
         }

@@ -9,6 +9,7 @@ use super::{partitions, topics};
 use crate::limits::storage::NODE_PARTITIONS_MAX;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 pub const INTERNAL_TOPICS: [&str; 4] =
@@ -43,7 +44,7 @@ impl Load {
     ) -> BTreeMap<NodeId, Refusal> {
         let Some(counts) = self.counts(state, topic, new.len()) else { return BTreeMap::new() };
         let check = |(node, more)| Some((node, check(counts, node, more).err()?));
-        count(new.iter()).into_iter().filter_map(check).collect()
+        count(new.iter()).into_iter().filter_map(check).collect_tree()
     }
 
     /// Counts new partitions of `topic`, unless they take a node above the limit.

@@ -3,6 +3,7 @@
 use super::configs::ConfigResource;
 use super::model::State;
 use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Names everything that differs between two states, not how: the later state says that. Two
@@ -41,12 +42,12 @@ impl Delta {
     #[must_use]
     pub fn everything(state: &State) -> Self {
         Self {
-            topics: state.topics().map(|topic| (topic.id, TopicChange::Created)).collect(),
+            topics: state.topics().map(|topic| (topic.id, TopicChange::Created)).collect_tree(),
             configs: (state.all_configs().map(|(resource, _)| resource.clone()))
                 .chain(state.rebalance_throttle().map(|_| ConfigResource::BrokerDefault))
-                .collect(),
-            nodes: state.nodes().map(|node| node.id).collect(),
-            brokers: state.brokers().map(|broker| broker.id).collect(),
+                .collect_tree(),
+            nodes: state.nodes().map(|node| node.id).collect_tree(),
+            brokers: state.brokers().map(|broker| broker.id).collect_tree(),
             features: true,
             producer_ids: true,
             controller: true,
@@ -113,19 +114,21 @@ impl Delta {
             delta.delete_topic(topic.id, topic.name.clone());
         }
         let resources = before.all_configs().chain(after.all_configs()).map(|(name, _)| name);
-        delta.configs =
-            resources.filter(|name| before.configs(name) != after.configs(name)).cloned().collect();
+        delta.configs = resources
+            .filter(|name| before.configs(name) != after.configs(name))
+            .cloned()
+            .collect_tree();
         if before.rebalance_throttle() != after.rebalance_throttle() {
             delta.configs.insert(ConfigResource::BrokerDefault);
         }
         let nodes = before.nodes().chain(after.nodes()).map(|node| node.id);
-        delta.nodes = nodes.filter(|id| before.node(*id) != after.node(*id)).collect();
+        delta.nodes = nodes.filter(|id| before.node(*id) != after.node(*id)).collect_tree();
         let brokers = before.brokers().chain(after.brokers()).map(|broker| broker.id);
         let differs = |id: &NodeId| {
             before.broker(*id) != after.broker(*id)
                 || before.last_served(*id) != after.last_served(*id)
         };
-        delta.brokers = brokers.filter(differs).collect();
+        delta.brokers = brokers.filter(differs).collect_tree();
         delta
     }
 

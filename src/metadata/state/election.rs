@@ -28,6 +28,7 @@ use super::model::{Partition, State};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -71,7 +72,7 @@ impl Standings {
             draining: state.is_avoided(broker.id),
             slow: Condition::of(state, broker.id) == Some(Condition::Slow),
         };
-        let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect();
+        let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect_tree();
         Self {
             brokers,
             need_reports: state.holds_recovery_elections(),

@@ -9,6 +9,7 @@ use super::response::{Refusal, RefusalKind};
 use super::sweep;
 use crate::types::mutant::Mutant;
 use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// Changes ISRs as their leader asks, each on its own, as far as the leader is up to date
@@ -93,7 +94,7 @@ fn check_epochs(partition: &Partition, asker: NodeId, change: &IsrChange) -> Res
 
 fn check_members(partition: &Partition, asker: NodeId, change: &IsrChange) -> Result<(), Refusal> {
     let refuse = |message: String| Err(Refusal::new(RefusalKind::InvalidRequest, message));
-    let members: BTreeSet<NodeId> = change.isr.iter().map(|(id, _)| *id).collect();
+    let members: BTreeSet<NodeId> = change.isr.iter().map(|(id, _)| *id).collect_tree();
     if members.len() != change.isr.len() {
         return refuse("a broker stands in the new ISR more than once".to_owned());
     }

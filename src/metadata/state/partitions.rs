@@ -11,6 +11,7 @@ use super::response::{Refusal, RefusalKind, TopicResult};
 use super::topics::check_bounds;
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
 use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 /// Adds partitions, topic by topic.
@@ -244,7 +245,7 @@ pub(super) fn check_assignment(
         return refuse("a partition was given an empty list of replicas".into());
     }
     let mut sorted = replicas.to_vec();
-    sorted.sort_unstable();
+    sorted.sort_dyn();
     if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
         return refuse(format!("a partition was given broker {} more than once", pair[0]));
     }

@@ -3,6 +3,7 @@
 
 use super::model::State;
 use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
+use purlin_base::ordered::SortDyn as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ pub(super) fn note(state: &mut State, mut deletions: Receipts) {
     let all = Arc::make_mut(&mut state.receipts);
     all.extend(deletions);
     let mut by_age = Vec::from_iter(all.iter().map(|(id, deletion)| (deletion.at, *id)));
-    by_age.sort_unstable();
+    by_age.sort_dyn();
     for (_, id) in by_age.iter().rev().skip(TOPICS_MAX) {
         all.remove(id);
     }

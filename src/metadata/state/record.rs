@@ -57,6 +57,7 @@ use crate::types::bounds::LogBounds;
 use crate::types::{
     LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
 };
+use purlin_base::ordered::CollectTree as _;
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -358,7 +359,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     }
     if delta.features {
         let names = before.features().chain(after.features()).map(|(name, _)| name);
-        let names: BTreeSet<&str> = names.collect();
+        let names: BTreeSet<&str> = names.collect_tree();
         for name in names {
             let of = |state: &State| value(state.features.get(name));
             push(feature_key(name), of(before), of(after));

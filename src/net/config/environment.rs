@@ -6,6 +6,7 @@ use super::{Error, kafka_names, suggestion_text};
 use purlin_base::development::{
     ALTERNATE_FLUSHES_VARIABLE, BUG_VARIABLE, CONFIRMATION, HAS_BUGS, IS_ON, PORTABLE_VARIABLE,
 };
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "PURLIN_";
@@ -62,7 +63,7 @@ pub(super) fn read(
     problems: &mut Problems,
 ) -> Layer {
     let keys: BTreeMap<String, &str> =
-        names.iter().chain(&["config"]).map(|key| (variable_of(key), *key)).collect();
+        names.iter().chain(&["config"]).map(|key| (variable_of(key), *key)).collect_tree();
     // A misspelled PURLIN_SECURE must not start an open node.
     let security = || SECURITY_VARIABLES.iter().filter_map(|name| name.strip_prefix(PREFIX));
     let variables = || keys.keys().map(String::as_str).chain(security().map(|name| name as &str));

@@ -4,6 +4,7 @@ use super::layer::{Layer, Problems, Setting, excerpt, is_known, misspelled, near
 use super::listener_security::per_listener;
 use crate::settings::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::settings::entries as items;
+use purlin_base::ordered::SortDyn as _;
 
 /// Kafka's keys with ours. Of two keys for the same setting, the first wins.
 const RENAMED: [(&str, &str); 4] = [
@@ -126,7 +127,7 @@ fn keep_client_listeners(layer: &mut Layer) {
         let Some(setting) = layer.get_mut(key) else { continue };
         let mut kept: Vec<&str> =
             items(&setting.value).filter(|item| !is_among(item, &controllers)).collect();
-        kept.sort_by_key(|item| is_among(item, &brokers));
+        kept.sort_dyn_by_key(|item| is_among(item, &brokers));
         setting.value = kept.join(",");
     }
 }

@@ -5,6 +5,7 @@
 
 use super::layer::{Layer, Origin, Setting, excerpt, is_known};
 use super::{Error, file, released};
+use purlin_base::ordered::CollectTree as _;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -56,7 +57,8 @@ pub(super) fn read(
     let setting =
         |value| Setting { saved: true, ..Setting::new(value, &source_name, Origin::Unknown) };
     let entries = file::parse_toml(&text).map_err(|reason| file::syntax(path, reason))?;
-    let mut layer: Layer = entries.into_iter().map(|(key, value)| (key, setting(value))).collect();
+    let mut layer: Layer =
+        entries.into_iter().map(|(key, value)| (key, setting(value))).collect_tree();
     for (index, line) in text.lines().enumerate() {
         let hidden = line.strip_prefix(HIDDEN);
         let note = NOTES.iter().find(|(_, note)| line.trim_end().ends_with(note));

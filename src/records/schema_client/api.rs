@@ -7,6 +7,7 @@ use crate::limits::schema_client::{SHORT_LIST_MAX, SUBJECTS_MAX};
 use crate::schema::{Format, Reference, SchemaId, Source};
 use crate::types::registry::Request;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use purlin_base::ordered::SortDyn as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -244,7 +245,7 @@ impl Registry {
     pub async fn versions(&self, subject: &str, deleted: bool) -> Result<Vec<i32>, Error> {
         let path = format!("/subjects/{}/versions?deleted={deleted}", encoded(subject));
         let mut numbers: Vec<i32> = self.get(path).await?;
-        numbers.sort_unstable();
+        numbers.sort_dyn();
         Ok(numbers)
     }
 

@@ -4,6 +4,7 @@
 use super::import::{Place, reservation, unless_refused};
 use super::{Error, Registry, Version, context};
 use crate::schema::Guid;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The GUID of a reserved id whose schema is unknown.
@@ -60,7 +61,7 @@ impl Ids {
 
     /// The highest id of each context.
     pub(super) fn highest(&self) -> BTreeMap<&str, i32> {
-        self.guids.keys().map(|(context, id)| (context.as_str(), *id)).collect()
+        self.guids.keys().map(|(context, id)| (context.as_str(), *id)).collect_tree()
     }
 }
 
@@ -92,9 +93,9 @@ pub(super) fn copies(
 ) -> BTreeSet<String> {
     let differing =
         target.iter().filter(|(place, held)| source.get(*place).is_none_or(|it| it.id != held.id));
-    let differing = BTreeSet::from_iter(differing.map(|((subject, _), _)| subject));
+    let differing = BTreeSet::of(differing.map(|((subject, _), _)| subject));
     let all = source.keys().chain(target.keys()).map(|(subject, _)| subject);
-    all.filter(|it| known.contains(*it) || !differing.contains(it)).cloned().collect()
+    all.filter(|it| known.contains(*it) || !differing.contains(it)).cloned().collect_tree()
 }
 
 /// The target's versions that have to go before it can have the source's. A subject that the source
@@ -104,7 +105,7 @@ pub(super) fn replaced(
     [source_ids, target_ids]: [&Ids; 2],
     copies: &BTreeSet<String>,
 ) -> Vec<Place> {
-    let subjects = BTreeSet::from_iter(source.keys().map(|(subject, _)| subject));
+    let subjects = BTreeSet::of(source.keys().map(|(subject, _)| subject));
     let goes = |(place, held): &(&Place, &Version)| {
         let id = id_of(held);
         let evidence = Evidence {

@@ -11,6 +11,7 @@ use crate::limits::schema_client::{IMPORT_BYTES_MAX, READS_MAX};
 use crate::schema::{Guid, Level, Policy};
 use futures::StreamExt as _;
 use futures::future::{join, try_join};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_schema::limits::schema::{REFERENCES_MAX, TEXT_BYTES_MAX};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,7 +73,8 @@ impl Contents {
     /// Goes on after a subject or config that is refused.
     async fn read_allowed(registry: &Registry) -> Result<Self, Error> {
         let names = registry.subjects(true).await?;
-        let mut contexts: BTreeSet<String> = names.iter().map(|name| beside(name, "")).collect();
+        let mut contexts: BTreeSet<String> =
+            names.iter().map(|name| beside(name, "")).collect_tree();
         contexts.remove("");
         let mut contents = Self {
             registry: registry.clone(),
@@ -153,10 +155,12 @@ impl Contents {
     /// Ids above all listed ones, each with its context. Records may still name them.
     async fn lost_ids(&self) -> Result<Vec<(String, i32)>, Error> {
         let mut versions: Vec<_> = self.versions.values().collect();
-        versions.sort_by_key(|version| version.id);
+        versions.sort_dyn_by_key(|version| version.id);
         let mut lost = Vec::new();
-        for (name, highest) in
-            versions.into_iter().map(|it| (context(&it.subject), it)).collect::<BTreeMap<_, _>>()
+        for (name, highest) in versions
+            .into_iter()
+            .map(|it| (context(&it.subject), it))
+            .collect_tree::<BTreeMap<_, _>>()
         {
             lost.extend(
                 unless_refused(self.registry.highest_lost_id(highest).await)?
@@ -234,7 +238,7 @@ impl Plan {
     /// Only adds to the target.
     pub async fn new(source: Contents, target: &Registry) -> Result<Self, Error> {
         let (held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
-        let lost = source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect();
+        let lost = source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect_tree();
         Self::between(source, held, &ids.unwrap_or_default(), lost).await
     }
 
@@ -251,14 +255,14 @@ impl Plan {
         let (mut held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
         let lost = match &their_ids {
             Some(theirs) => theirs.guids.clone(),
-            None => source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect(),
+            None => source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect_tree(),
         };
         let (their_ids, mut ids) = (their_ids.unwrap_or_default(), ids.unwrap_or_default());
         let versions = [&source.versions, &held.versions];
         let copies = follow::copies(versions, copies);
         let replaced = follow::replaced(versions, [&their_ids, &ids], &copies);
         let mut removals =
-            ordered(replaced.iter().filter_map(|it| held.versions.remove_entry(it)).collect());
+            ordered(replaced.iter().filter_map(|it| held.versions.remove_entry(it)).collect_tree());
         removals.reverse();
         // An id that was reserved for the source's schema is free for that schema.
         ids.retired.retain(|id| their_ids.guids.get(id) != ids.guids.get(id));
@@ -294,8 +298,7 @@ impl Plan {
 
     /// Leaves the target's side of each conflict as it is. The source's ids are still kept from use.
     fn spare_conflicting(&mut self) {
-        let spared =
-            BTreeSet::from_iter(self.conflicts.iter().filter_map(|it| it.subject.as_ref()));
+        let spared = BTreeSet::of(self.conflicts.iter().filter_map(|it| it.subject.as_ref()));
         self.deletions.retain(|it| !spared.contains(&it.subject));
         self.removals.retain(|it| !spared.contains(&it.subject));
         self.resets.retain(|it| !spared.contains(it));
@@ -320,7 +323,8 @@ impl Plan {
         mut used: BTreeMap<follow::Id, Guid>,
     ) -> Result<Self, Error> {
         let (target, mut plan, mut missing) = (&held.registry, Self::default(), BTreeSet::new());
-        let by_id: BTreeMap<_, _> = held.versions.values().map(|one| (id_of(one), one)).collect();
+        let by_id: BTreeMap<_, _> =
+            held.versions.values().map(|one| (id_of(one), one)).collect_tree();
         for (place, version) in &source.versions {
             let (name, id) = (named(version), version.id);
             used.remove(&id_of(version));
@@ -343,7 +347,7 @@ impl Plan {
             }
         }
         let live = held.versions.values().filter(|it| !it.is_deleted).map(|it| it.subject.clone());
-        plan.surplus = live.filter(|it| !plan.subjects.contains(it)).collect();
+        plan.surplus = live.filter(|it| !plan.subjects.contains(it)).collect_tree();
         used.retain(|id, _| !by_id.contains_key(id) && !ids.guids.contains_key(id));
         plan.reservations
             .extend(used.iter().map(|((name, id), guid)| reservation(name, *id, *guid)));
@@ -425,7 +429,7 @@ impl Plan {
         let all = changed
             .map(|name| (name, false))
             .chain(self.versions.iter().map(|it| (&it.subject, true)));
-        for (subject, gains_versions) in all.collect::<BTreeMap<_, _>>() {
+        for (subject, gains_versions) in all.collect_tree::<BTreeMap<_, _>>() {
             for scope in
                 [subject.clone(), beside(subject, "")].iter().filter(|scope| !scope.is_empty())
             {

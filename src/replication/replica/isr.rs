@@ -4,6 +4,7 @@ use super::chase::Chase;
 use super::{Counting, Effect, Leader, Role, State, retained, watermark};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// The ISR as decided, and at most one open proposal.
@@ -116,7 +117,8 @@ pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     }
     let stay = leader.isr.decided.iter().copied();
     let join = leader.waiting(log_end, high_watermark, counting);
-    let wanted = stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect();
+    let wanted =
+        stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
     propose_changes(leader, wanted, high_watermark, effects);
 }
 
@@ -164,7 +166,8 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     };
     let stay = leader.isr.decided.iter().copied().filter(|node| !late(node));
     let join = leader.waiting(log_end, high_watermark, counting);
-    let wanted = stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect();
+    let wanted =
+        stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect_tree();
     propose_changes(leader, wanted, high_watermark, effects);
 }
 

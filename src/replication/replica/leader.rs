@@ -5,6 +5,7 @@ use super::isr::Isr;
 use super::{Counting, Effect, LogView, Role, State, isr, watermark};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of one leadership.
@@ -76,7 +77,7 @@ impl Leader {
     /// The ISR together with an open proposal: all that must have a record before it counts.
     #[must_use]
     pub fn isr_maximal(&self) -> BTreeSet<NodeId> {
-        self.isr.maximal().collect()
+        self.isr.maximal().collect_tree()
     }
 
     /// Whether `node` is in [`Self::isr_maximal`].
@@ -212,7 +213,7 @@ pub(super) fn lead(
                 let unknown = || Progress::unknown(*broker_epoch, now_ms);
                 (*node, kept(node, *broker_epoch).unwrap_or_else(unknown))
             })
-            .collect();
+            .collect_tree();
         // A proposal is refused while a follower stops. That says nothing of its next start.
         let was_registered = |(node, now): (&NodeId, &Progress)| {
             leader.followers.get(node).is_some_and(|was| was.broker_epoch == now.broker_epoch)
@@ -227,7 +228,7 @@ pub(super) fn lead(
         }
         let mut followers: BTreeMap<_, _> = others
             .map(|(node, broker_epoch)| (*node, Progress::unknown(*broker_epoch, now_ms)))
-            .collect();
+            .collect_tree();
         if Mutant::ProgressKeptOverEpochs.is_active() {
             followers.extend(state.leader().into_iter().flat_map(|old| old.followers.clone()));
         }

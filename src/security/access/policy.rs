@@ -4,6 +4,7 @@ use super::{
     Acl, Operation, PatternType, Permission, Principal, Resource, ResourceType, Rules, Session,
     WILDCARD, audit,
 };
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -90,7 +91,10 @@ impl Policy {
         let super_users = value("super.users").split(';').map(str::trim);
         Self {
             is_enabled: !value("authorizer.class.name").is_empty(),
-            super_users: super_users.filter(|name| !name.is_empty()).map(str::to_owned).collect(),
+            super_users: super_users
+                .filter(|name| !name.is_empty())
+                .map(str::to_owned)
+                .collect_tree(),
             allows_without_acls: value("allow.everyone.if.no.acl.found")
                 .eq_ignore_ascii_case("true"),
         }

@@ -39,6 +39,7 @@ pub use trust_store::TrustStore;
 pub use verifier::Anchor;
 pub use verifier::verifier;
 
+use purlin_base::ordered::SortDyn as _;
 use rustls::CipherSuite;
 use rustls::crypto::CryptoProvider;
 use std::sync::{Arc, LazyLock};
@@ -47,7 +48,7 @@ use std::sync::{Arc, LazyLock};
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-        provider.cipher_suites.sort_by_key(|suite| match suite.suite() {
+        provider.cipher_suites.sort_dyn_by_key(|suite| match suite.suite() {
             CipherSuite::TLS13_AES_128_GCM_SHA256 => 0,
             _ if suite.tls13().is_some() => 1,
             CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256

@@ -16,6 +16,7 @@ use crate::security::access::{
 };
 use crate::types::text::shell_word;
 use crate::types::version::Feature;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why an ACL of the source stays there.
@@ -80,8 +81,10 @@ impl<'a> Plan<'a> {
         let users = rules.credentials().map(|(user, ..)| format!("user:{user}"));
         let present = users.chain(rules.acls().iter().map(|it| name_of(it)));
         let present = present.chain(rules.memberships().iter().map(memberships::name_of));
-        let shared =
-            present.filter(|it| shared.contains_key(it)).map(|it| (it, String::new())).collect();
+        let shared = present
+            .filter(|it| shared.contains_key(it))
+            .map(|it| (it, String::new()))
+            .collect_tree();
         Self { mirror, rules, shared, changes: Vec::new(), items: Vec::new() }
     }
 
@@ -106,7 +109,7 @@ impl<'a> Plan<'a> {
         };
         // Denials first, because a long list takes several entries.
         let mut wanted = Vec::from_iter(theirs.iter().filter(follows).filter(is_relevant));
-        wanted.sort_by_key(|it| it.permission == Permission::Allow);
+        wanted.sort_dyn_by_key(|it| it.permission == Permission::Allow);
         for acl in wanted {
             match exclusion(acl).filter(|_| !own.contains(acl)) {
                 Some(cause) if acl.check().is_err() => {
@@ -143,7 +146,7 @@ impl<'a> Plan<'a> {
             own: self.rules.memberships(),
             added,
             shared: &self.shared,
-            administrators: acls.filter(administers).filter_map(Acl::group).collect(),
+            administrators: acls.filter(administers).filter_map(Acl::group).collect_tree(),
             can_store,
         };
         let (changes, items) = target.follow(theirs);
@@ -158,7 +161,7 @@ impl<'a> Plan<'a> {
         for (user, mechanism, stored) in self.rules.credentials() {
             own.entry(user.to_owned()).or_default().insert(mechanism, Some(stored.clone()));
         }
-        for user in BTreeSet::from_iter(own.keys().chain(theirs.keys())) {
+        for user in BTreeSet::of(own.keys().chain(theirs.keys())) {
             let [own, theirs] = [&own, theirs].map(|it| it.get(user).unwrap_or(&none));
             if !is_super(user) {
                 self.user(user, own, theirs);
@@ -268,10 +271,10 @@ pub(super) async fn copy(
                 .state()
                 .mirrored(&task.name)
                 .filter(|(_, link)| matches!(link.phase, Phase::Ending | Phase::Open));
-            let opened = opened.map(|(topic, _)| topic.name.as_str()).collect();
+            let opened = opened.map(|(topic, _)| topic.name.as_str()).collect_tree();
             plan.acls(
-                &acls.into_iter().collect(),
-                &topics.keys().map(String::as_str).collect(),
+                &acls.into_iter().collect_tree(),
+                &topics.keys().map(String::as_str).collect_tree(),
                 &opened,
             );
         }

@@ -8,6 +8,7 @@ use crate::client::{bulk, requests};
 use crate::settings::{self, Dynamic};
 use crate::types::NodeId;
 use crate::types::text::shell_word;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Kafka's numbers for the resource type of a broker, and for a config that nobody has set.
@@ -276,7 +277,7 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
     let own = own.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
-    let (own, theirs): (Values, Values) = (own.collect(), theirs.collect());
+    let (own, theirs): (Values, Values) = (own.collect_tree(), theirs.collect_tree());
     let opens_data = !source.settings.without_access
         && has_authorizer(&theirs)
         && !has_authorizer(&own)

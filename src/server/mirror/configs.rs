@@ -12,6 +12,7 @@ use crate::settings::topic::names::{
 };
 use crate::settings::{self, Setting};
 use crate::types::restore::HIDDEN_CONFIGS;
+use purlin_base::ordered::Tree;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -25,9 +26,10 @@ pub(super) struct Configs {
 
 /// For a topic whose configs are unknown.
 pub(super) fn keep_everything() -> ConfigMap {
-    [(CLEANUP_POLICY, "delete"), (RETENTION_BYTES, "-1"), (RETENTION_MS, "-1")]
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .into()
+    Tree::of(
+        [(CLEANUP_POLICY, "delete"), (RETENTION_BYTES, "-1"), (RETENTION_MS, "-1")]
+            .map(|(key, value)| (key.to_owned(), value.to_owned())),
+    )
 }
 
 /// Topics whose configs the mirror's user may not read are left out.

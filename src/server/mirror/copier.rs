@@ -15,6 +15,7 @@ use crate::types::memory::Pool;
 use crate::types::{NodeId, TimestampMs, TopicId};
 use futures::channel::mpsc;
 use futures::{FutureExt, SinkExt, StreamExt};
+use purlin_base::ordered::CollectTree as _;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -64,7 +65,7 @@ impl Copier {
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
             fetch_bytes.set(bytes.min(pace::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
             let progress =
-                slots.borrow().iter().map(|(place, it)| (*place, it.progress())).collect();
+                slots.borrow().iter().map(|(place, it)| (*place, it.progress())).collect_tree();
             task.board(|it| it.partitions = progress);
             sleep(TICK).await;
         }
@@ -100,7 +101,7 @@ impl Copier {
         loop {
             let now = Instant::now();
             let names: BTreeSet<_> =
-                slots.borrow().values().filter_map(|it| it.unrouted(now)).collect();
+                slots.borrow().values().filter_map(|it| it.unrouted(now)).collect_tree();
             if !names.is_empty() {
                 let found: Result<_> = async {
                     let source = match connected.take() {
@@ -122,7 +123,8 @@ impl Copier {
                     }
                 }
             }
-            let brokers: BTreeSet<_> = slots.borrow().values().filter_map(Slot::broker).collect();
+            let brokers: BTreeSet<_> =
+                slots.borrow().values().filter_map(Slot::broker).collect_tree();
             for (source, broker) in connected.iter().cycle().zip(brokers) {
                 if self.fetching.borrow_mut().insert(broker)
                     && starts.send((Rc::clone(source), broker)).await.is_err()
@@ -207,7 +209,7 @@ impl Copier {
         let found: BTreeMap<_, _> = (self.shared.slots.borrow().iter())
             .filter(|((topic, _), _)| lacks_id(*topic))
             .filter_map(|((topic, _), slot)| Some((*topic, slot.confirmed_id()?)))
-            .collect();
+            .collect_tree();
         if found.is_empty() || !site::is_enabled(&image) {
             return Ok(());
         }

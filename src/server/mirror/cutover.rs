@@ -7,6 +7,7 @@ use crate::client::bulk::Bound;
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Fork, Phase, Step};
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Fails with what it waits for.
@@ -98,13 +99,13 @@ pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
         .mirrored(&task.name)
         .filter(|it| it.1.is_promoted)
         .map(|(topic, link)| (topic.name.as_str(), (topic.id, link)))
-        .collect();
+        .collect_tree();
     let listed = source.topics(Some(&Vec::from_iter(links.keys().copied()))).await?;
     let same = links
         .iter()
         .filter_map(|(name, (_, link))| same_topic(&listed, name, link.source_id).ok())
         .map(|it| (it.name.clone(), it.clone()))
-        .collect();
+        .collect_tree();
     let (mut problems, mut overrun) = (Vec::new(), Vec::new());
     for ((topic, index), end) in source.offsets(&same, Bound::HighWatermark).await? {
         let Some((id, link)) = links.get(&*topic) else { continue };

@@ -11,6 +11,7 @@ use super::{
 use crate::backup::inventory::{INVENTORY, Kind};
 use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::metadata::state::mirror::{Intake, Mirror, Phase};
+use purlin_base::ordered::CollectTree as _;
 use std::cell::RefCell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -222,7 +223,9 @@ impl Director {
                     topic.partitions().map(|(index, _)| end(index).map(|it| i128::from(it.0)));
                 Some((topic.name.to_string(), ends.sum::<Option<i128>>()?))
             });
-            self.sightings.borrow_mut().note(task.node.host.clock.monotonic_ms(), ends.collect());
+            self.sightings
+                .borrow_mut()
+                .note(task.node.host.clock.monotonic_ms(), ends.collect_tree());
             sleep((20 * began.elapsed()).clamp(ROUND_INTERVAL / 2, RETRY_TIMEOUT)).await;
         }
     }

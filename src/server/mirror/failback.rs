@@ -17,6 +17,7 @@ use crate::tiering::{self, Tiering};
 use crate::types::Offset;
 use crate::types::tier::Pointer;
 use crate::types::version::Feature;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -99,7 +100,7 @@ pub(super) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
         let end = |index| found.get(&(topic.id, index)).map_or(Offset(i64::MAX), |it| it.committed);
         (topic.name.to_string(), topic.partitions().map(|(index, _)| end(index)).collect())
     });
-    plan(&image, split, &ends.collect())
+    plan(&image, split, &ends.collect_tree())
 }
 
 fn check(

@@ -18,6 +18,7 @@ use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Fence, Intake, Link, Mirror, Phase, Step};
 use crate::types::TopicId;
 use futures::FutureExt;
+use purlin_base::ordered::Tree as _;
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -186,7 +187,7 @@ async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<See
     let (listed, lineages) = (source.topics(None).await?, source.lineages().await?);
     // Reaching the source takes a while, in which the operator may have withdrawn an order.
     let image = task.node.image();
-    let current = BTreeMap::from_iter(image.state().mirrors().fences());
+    let current = BTreeMap::of(image.state().mirrors().fences());
     let (mut seen, mut due) = (Vec::new(), BTreeMap::new());
     for (at, Row { topic, link, .. }) in rows.iter().enumerate() {
         seen.push(match same_topic(&listed, topic.name.as_str(), link.source_id) {

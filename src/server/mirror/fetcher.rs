@@ -19,6 +19,7 @@ use crate::protocol::records::BatchIter;
 use crate::types::tags::KNOWN_PARTITIONS_TAG;
 use crate::types::{NodeId, Offset, TimestampMs, TopicId};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,7 +88,8 @@ pub(super) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
 impl Fetcher<'_> {
     /// Checks the ids of the cluster and of these topics, with the broker that serves the records.
     async fn confirm(&self, topics: impl Iterator<Item = &Wanted>) -> Result<()> {
-        let ids: BTreeMap<_, _> = topics.map(|it| (Some(it.topic.clone()), it.topic_id)).collect();
+        let ids: BTreeMap<_, _> =
+            topics.map(|it| (Some(it.topic.clone()), it.topic_id)).collect_tree();
         let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
         let response = self.connection.call(&metadata(Some(&names), false)).await?;
         // While the source's protocol is being raised, this broker may not know an id yet.
@@ -206,7 +208,7 @@ impl Fetcher<'_> {
             .map(|(place, it)| {
                 (if is_by_name { (&*it.topic, TopicId::ZERO) } else { ("", it.topic_id) }, place.0)
             })
-            .collect();
+            .collect_tree();
         let mut rows = BTreeMap::new();
         for topic in response.responses {
             let Some(&id) = local_ids.get(&(&*topic.topic, topic.topic_id)) else { continue };

@@ -15,6 +15,7 @@ use crate::metadata::state::{ConfigChange, ConfigMap};
 use crate::protocol::ErrorCode;
 use crate::settings::Only;
 use crate::settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
+use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics in which each of the source's groups has a position.
@@ -34,7 +35,7 @@ pub(super) async fn copy(
     if mirror.intake == Intake::Closed {
         return Ok(Vec::new());
     }
-    let mut names = BTreeSet::from_iter(mirror.group_configs.keys().cloned());
+    let mut names = BTreeSet::of(mirror.group_configs.keys().cloned());
     match source.session().resource_names(Resource::Group).await {
         Err(error) if is_denied(&error) => {
             names.extend(consumers.keys().chain(queues.keys()).map(|it| it.to_string()));
@@ -144,7 +145,7 @@ impl Configs {
         theirs: &ConfigMap,
         refuse: impl Fn(&ConfigMap) -> Option<E>,
     ) -> (Self, Vec<E>) {
-        let mut keys = BTreeSet::from_iter(theirs.keys().chain(self.copied.keys()));
+        let mut keys = BTreeSet::of(theirs.keys().chain(self.copied.keys()));
         keys.retain(|key| {
             let [own, copied, theirs] = [&self.own, &self.copied, theirs].map(|it| it.get(*key));
             let follows = own.is_none() || own == copied;

@@ -4,6 +4,7 @@ use super::items::{Item, Standing};
 use crate::metadata::state::mirror::Notes;
 use crate::types::text::shell_word;
 use crate::types::{Offset, PartitionIndex};
+use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One group's committed offsets or start offsets, by topic and partition.
@@ -50,7 +51,7 @@ pub(super) fn diverged(
 /// The stored gaps of the groups that a round could not compare. Only they tell that a group was rehearsed.
 pub(super) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
     let pending = items.iter().filter(|it| it.state == Standing::Behind || !it.is_waivable);
-    let pending = BTreeSet::from_iter(pending.map(|it| it.name.as_str()));
+    let pending = BTreeSet::of(pending.map(|it| it.name.as_str()));
     let mut kept = stored.clone();
     kept.retain(|name, _| {
         name.starts_with("group:")

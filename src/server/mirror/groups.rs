@@ -20,6 +20,7 @@ use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::{CommittedOffset, Positions, SharePosition};
 use crate::types::{Offset, TopicId};
 use futures::StreamExt;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -68,7 +69,7 @@ impl SourceGroups {
         )?;
         all.groups = groups.into_iter().filter_map(|(name, it)| all.open(name, it)).collect();
         all.shares = shares.into_iter().filter_map(|(name, it)| all.open(name, it)).collect();
-        all.listed = listed.into_iter().map(|it| (it.group.clone(), it)).collect();
+        all.listed = listed.into_iter().map(|it| (it.group.clone(), it)).collect_tree();
         Ok(all)
     }
 
@@ -103,15 +104,15 @@ impl SourceGroups {
     pub(super) fn consumers(&self) -> Readers<'_> {
         self.groups
             .iter()
-            .map(|it| (&*it.name, it.offsets.iter().map(|it| &*it.topic).collect()))
-            .collect()
+            .map(|it| (&*it.name, it.offsets.iter().map(|it| &*it.topic).collect_tree()))
+            .collect_tree()
     }
 
     pub(super) fn queues(&self) -> Readers<'_> {
         self.shares
             .iter()
-            .map(|it| (&*it.name, it.partitions.iter().map(|it| &*it.topic).collect()))
-            .collect()
+            .map(|it| (&*it.name, it.partitions.iter().map(|it| &*it.topic).collect_tree()))
+            .collect_tree()
     }
 
     fn is_idle(&self, group: &str) -> bool {
@@ -140,7 +141,7 @@ impl SourceGroups {
                 digest(group.partitions.iter().map(|it| (&it.topic, it.partition, it.start))),
             )
         });
-        groups.chain(shares).collect()
+        groups.chain(shares).collect_tree()
     }
 
     /// The positions in the partitions that have a limit, lowered to it.
@@ -223,7 +224,7 @@ async fn limits(
     let of_topic = |it: &Topic| {
         (it.name.to_string(), it.partitions().map(|(index, _)| limit((it.id, index))).collect())
     };
-    Ok(topics.iter().map(of_topic).collect())
+    Ok(topics.iter().map(of_topic).collect_tree())
 }
 
 /// Returns the groups of the topics that are not cut over. If topics are `required`, it copies only those,
@@ -231,7 +232,7 @@ async fn limits(
 pub(super) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
     let (theirs, image) = (SourceGroups::read(source).await?, task.node.image());
     let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
-    let copying = BTreeSet::from_iter(copying.map(|(topic, _)| topic.name.as_str()));
+    let copying = BTreeSet::of(copying.map(|(topic, _)| topic.name.as_str()));
     let configs = Box::pin(group_configs::copy(task, source, &theirs, &copying, None)).await;
     let mut items =
         [theirs.gaps(), readiness::or_gap(source, "group-configs", configs).await?].concat();
@@ -307,7 +308,7 @@ fn offsets_of<'a>(
         limits.get(topic.name.as_str())?.get(usize::try_from(index.0).ok()?)?.as_ref()?;
         Some(((topic.name.as_str(), index), offset.max(topic.bounds(index).start())))
     });
-    rows.collect()
+    rows.collect_tree()
 }
 
 /// This cluster's positions, unless a coordinator is unavailable.
@@ -345,7 +346,7 @@ async fn read_back(
     };
     let (sent, image, mut items) = (theirs.positions(limits), task.node.image(), Vec::new());
     let own = stored.offsets.keys().chain(stored.shares.keys()).filter(|it| !theirs.is_closed(it));
-    let mut readers: Readers<'_> = own.map(|it| (it.as_str(), BTreeSet::new())).collect();
+    let mut readers: Readers<'_> = own.map(|it| (it.as_str(), BTreeSet::new())).collect_tree();
     readers.extend(theirs.consumers().into_iter().chain(theirs.queues()));
     for (group, mut topics) in readers {
         topics.retain(|it| limits.contains_key(*it));
@@ -396,7 +397,7 @@ pub(super) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result
     let Some(mut positions) = export(task, reclaims).await? else {
         return fail("a group coordinator is unavailable");
     };
-    let topics: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it)).collect();
+    let topics: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it)).collect_tree();
     let end = |topic, index| Some(topics.get(&topic)?.bounds(index).rewind?.end);
     for rows in positions.offsets.values_mut() {
         rows.retain_mut(|it| {
@@ -468,7 +469,7 @@ async fn send(
     };
     let outcomes: Vec<_> =
         futures::stream::iter(copies).map(send).buffer_unordered(CONCURRENCY).collect().await;
-    Ok(outcomes.into_iter().flatten().collect())
+    Ok(outcomes.into_iter().flatten().collect_tree())
 }
 
 /// On the group's coordinator. Returns a refusal that a retry would not change.
@@ -510,7 +511,7 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
         described => (described?.group_epoch > 1, shares.progress(&group, true).await?),
     };
     let stored: BTreeMap<_, _> =
-        stored.into_iter().map(|(it, _)| ((it.topic, it.partition), it)).collect();
+        stored.into_iter().map(|(it, _)| ((it.topic, it.partition), it)).collect_tree();
     let (mut resets, is_redrive) = (Vec::new(), redrives::advances_unjoined(&group));
     for SharePosition { topic_id: topic, partition, start, finished } in copy.shares {
         let own = stored.get(&(topic, partition)).filter(|it| it.start.is_some());

@@ -6,6 +6,7 @@
 use super::api::{State, TopicRow};
 use crate::limits::mirror::{FAILING_MS, ITEMS_MAX};
 use crate::types::text::shell_word;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -167,7 +168,7 @@ impl Names {
     pub(super) fn new(texts: &[String]) -> Self {
         let patterns = texts.iter().filter(|it| it.contains(['*', '?', '[']));
         Self {
-            exact: texts.iter().cloned().collect(),
+            exact: texts.iter().cloned().collect_tree(),
             patterns: patterns.filter_map(|it| glob::Pattern::new(it).ok()).collect(),
         }
     }
@@ -226,7 +227,7 @@ impl Readiness {
                 self.items.push(item.clone());
             }
         }
-        self.items.sort();
+        self.items.sort_dyn();
         self.items.dedup();
         self.omitted += self.items.len().saturating_sub(ITEMS_MAX);
         self.items.truncate(ITEMS_MAX);

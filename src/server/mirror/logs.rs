@@ -10,6 +10,7 @@ use crate::partition::{Isolation, ReadRequest};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,7 +29,8 @@ pub(super) struct End {
 pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let end = partition.offsets()?.log_end;
     let open = partition.producers()?.into_iter().filter(|it| it.transaction_start.is_some());
-    let open = open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect();
+    let open =
+        open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect_tree();
     let has_keys = partition.ask_log(|log| log.home().supports(Feature::IdempotencyKeys));
     Ok(Rewriter::continuing(end, open).keeping_keys(has_keys))
 }

@@ -9,6 +9,7 @@ use crate::client;
 use crate::metadata::state::mirror::Notes;
 use crate::security::access::{Change, Membership, Memberships};
 use crate::types::text::shell_word;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 pub(super) fn name_of(Membership { user, group }: &Membership) -> String {
@@ -24,7 +25,7 @@ pub(super) async fn read(
     }
     match source.admin.memberships().await {
         Err(error) if is_denied(&error) => Ok(None),
-        list => Ok(list?.map(|list| list.memberships.into_iter().collect())),
+        list => Ok(list?.map(|list| list.memberships.into_iter().collect_tree())),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::metadata::Image;
 use crate::metadata::state::mirror::Place;
 use crate::partition::fetcher::Throttle;
 use futures::future::join_all;
+use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -44,7 +45,7 @@ fn share(task: &Task, image: &Image) -> Option<u64> {
     let leaders = topics()
         .filter(|(_, link)| link.phase.copies() == copies)
         .flat_map(|(topic, _)| topic.partitions().filter_map(|(_, it)| it.leader));
-    Some(total.div_ceil(BTreeSet::from_iter(leaders).len().max(1) as u64))
+    Some(total.div_ceil(BTreeSet::of(leaders).len().max(1) as u64))
 }
 
 /// `edit` also gets the monotonic time in milliseconds.

@@ -12,6 +12,7 @@ use crate::metadata::state::mirror::Place;
 use crate::rpc::{self, Declined, Message, Payload, Request, Service};
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -119,5 +120,5 @@ pub(super) async fn ends(task: &Task, topics: &[Topic], aborts: bool) -> BTreeMa
     let asked = by_leader
         .into_iter()
         .map(|(node, led)| call(task, node, move |reply| Call::Ends { led, aborts, reply }));
-    join_all(asked).await.into_iter().flatten().flatten().collect()
+    join_all(asked).await.into_iter().flatten().flatten().collect_tree()
 }

@@ -14,6 +14,7 @@ use crate::limits::mirror::STILLNESS;
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Intake, Phase, Step};
 use crate::types::TopicId;
+use purlin_base::ordered::{SortDyn as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -146,9 +147,9 @@ impl Promotion<'_> {
         if !is_purlin? {
             rhythms.iter_mut().for_each(|(_, it)| it.assume_hidden_producer());
         }
-        rhythms.sort_by_key(|(_, it)| it.wait_ms());
+        rhythms.sort_dyn_by_key(|(_, it)| it.wait_ms());
         let wait_ms = rhythms.last().map_or(0, |(_, it)| it.wait_ms());
-        let alive = BTreeMap::from_iter(rhythms);
+        let alive = BTreeMap::of(rhythms);
         let alive = alive.iter().filter(|(_, it)| it.wait_ms() > writers::WAIT_MS_MAX);
         items.extend(alive.map(|(topic, it)| it.item(topic)));
         self.require(&items, Standing::LeftOut)?;

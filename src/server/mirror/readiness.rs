@@ -10,6 +10,7 @@ use super::{Error, Result, Task, fail, group_items};
 use crate::limits::mirror::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use crate::metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
 use crate::types::version::Feature;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -95,7 +96,8 @@ pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) ->
 /// That a producer has stopped says nothing about the next promotion.
 pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     let old = notes(task, Sheet::Waivers);
-    let new = old.clone().into_iter().filter(|(name, _)| !name.starts_with("producer")).collect();
+    let new =
+        old.clone().into_iter().filter(|(name, _)| !name.starts_with("producer")).collect_tree();
     rewrite(task, Sheet::Waivers, &old, &new).await
 }
 
@@ -199,7 +201,8 @@ async fn of_director(task: &Task, board: &Board, scope: &Scope) -> Readiness {
     let problems = SECTIONS.iter().filter_map(|(duty, _)| board.problems.get(duty)).flatten();
     let named =
         problems.map(|it| it.split_once(": ").unwrap_or((it, "see purlin mirror describe")));
-    let gaps = as_items(named.map(|(name, cause)| (name.to_owned(), cause.to_owned())).collect());
+    let gaps =
+        as_items(named.map(|(name, cause)| (name.to_owned(), cause.to_owned())).collect_tree());
     Readiness::of(&Vec::from_iter(gaps), scope)
 }
 

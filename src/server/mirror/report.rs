@@ -14,6 +14,7 @@ use crate::client::bulk::{self, Bound, Offsets, or_empty};
 use crate::limits::mirror::STALL_TIMEOUT;
 use crate::protocol::records::BatchError;
 use futures::StreamExt;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 
@@ -52,7 +53,7 @@ async fn preview(
                 let read = async {
                     let groups = SourceGroups::read(source).await?;
                     report.groups = groups.count();
-                    let topics = survey.selected.keys().map(String::as_str).collect();
+                    let topics = survey.selected.keys().map(String::as_str).collect_tree();
                     let configs =
                         group_configs::copy(task, source, &groups, &topics, Some(&preview.mirror))
                             .await?;

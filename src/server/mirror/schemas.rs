@@ -8,6 +8,7 @@ use crate::schema_client::import::{Plan, Problem};
 use crate::schema_client::{Mode, Registry};
 use crate::types::registry::Reply;
 use crate::types::text::shell_word;
+use purlin_base::ordered::{CollectTree as _, Tree};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -97,14 +98,14 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
     let noted = readiness::notes(task, Sheet::CopiedSubjects);
     // While the registry was open, clients may have added versions to the copies.
     let is_held = task.mirror(&task.node.image()).is_ok_and(|it| it.holds_registry);
-    let known = noted.keys().filter(|_| is_held).cloned().collect();
+    let known = noted.keys().filter(|_| is_held).cloned().collect_tree();
     let plan = Plan::following(&registry, &target, &known).await?;
     source.confirm().await?;
     let versions = plan.versions.len() + plan.present;
     if dry_run {
         return Ok((items(&plan, &plan.refused), versions));
     }
-    let copies = plan.copies.iter().map(|it| (it.clone(), String::new())).collect();
+    let copies = plan.copies.iter().map(|it| (it.clone(), String::new())).collect_tree();
     readiness::rewrite(task, Sheet::CopiedSubjects, &noted, &copies).await?;
     if !task.mirror(&task.node.image())?.holds_registry {
         task.commit(Step::HoldRegistry(true)).await?;
@@ -151,7 +152,7 @@ pub(super) async fn release(task: &Task) -> Result<()> {
                     "subjects".to_owned(),
                     format!("the source's ids could not be reserved: {error}"),
                 )];
-                readiness::rewrite(task, Sheet::FailoverGaps, &Default::default(), &gap.into())
+                readiness::rewrite(task, Sheet::FailoverGaps, &Default::default(), &Tree::of(gap))
                     .await?;
             }
             skipped => skipped?,

@@ -17,6 +17,7 @@ use crate::protocol::messages::fetch::PartitionData;
 use crate::schema_client::{self, Outside, Registry};
 use crate::types::restore::may_be_same_topic;
 use crate::types::{Offset, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -195,7 +196,7 @@ impl Source {
 
     pub(super) async fn lineages(&self) -> Result<BTreeMap<TopicId, Lineage>> {
         let all: Option<Vec<Lineage>> = self.ask("", Command::Lineages).await?;
-        Ok(all.into_iter().flatten().map(|it| (it.topic, it)).collect())
+        Ok(all.into_iter().flatten().map(|it| (it.topic, it)).collect_tree())
     }
 
     /// `None` if there is none to copy.

@@ -11,6 +11,7 @@ use crate::metadata::state::mirror::{
 };
 use crate::types::{LeaderEpoch, PartitionIndex, TimestampMs};
 use futures::future::join_all;
+use purlin_base::ordered::SortDyn as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -218,7 +219,7 @@ pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Descri
     let view = View { mirror, board: &board, now: task.now() };
     let mut topics: Vec<_> =
         image.state().mirrored(&task.name).map(|(topic, link)| view.topic(topic, link)).collect();
-    topics.sort_by(|a, b| a.topic.cmp(&b.topic));
+    topics.sort_dyn_by(|a, b| a.topic.cmp(&b.topic));
     let own = match mirror.intake {
         Intake::Closed if mirror.holds_registry => State::CuttingOver,
         Intake::Closed => State::Promoted,

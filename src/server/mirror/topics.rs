@@ -17,6 +17,7 @@ use crate::metadata::state::{
     CreatePartitions, CreateTopics, MorePartitions, NewTopic, Response, Topic,
 };
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;
@@ -116,7 +117,7 @@ impl Survey {
         Origin {
             local_id,
             source_id: theirs.id,
-            lineage: earlier.chain([&self.source]).cloned().collect(),
+            lineage: earlier.chain([&self.source]).cloned().collect_tree(),
             leader_epoch: theirs
                 .partitions
                 .iter()
@@ -128,7 +129,7 @@ impl Survey {
                 .get(&theirs.name)
                 .iter()
                 .flat_map(|it| it.copied.keys().cloned())
-                .collect(),
+                .collect_tree(),
         }
     }
 
@@ -390,7 +391,7 @@ fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
 async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
     let names = items.iter().flat_map(|it| &it.topics);
     let theirs: Topics =
-        names.filter_map(|it| Some((it.clone(), Arc::clone(listed.get(it)?)))).collect();
+        names.filter_map(|it| Some((it.clone(), Arc::clone(listed.get(it)?)))).collect_tree();
     if !theirs.is_empty()
         && let Ok(starts) = source.offsets(&theirs, Bound::Start).await
         && let Ok(mut ends) = source.offsets(&theirs, Bound::HighWatermark).await
@@ -498,5 +499,5 @@ pub(super) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<St
     Ok(outcomes
         .into_iter()
         .filter_map(|(name, outcome)| Some((name, outcome.err()?.message)))
-        .collect())
+        .collect_tree())
 }

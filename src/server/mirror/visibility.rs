@@ -12,6 +12,7 @@ use crate::security::access::{
     Acl, AclFilter, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
 use crate::types::TopicName;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Stands for the unknown part of a name.
@@ -65,7 +66,7 @@ fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
     let is_wanted = |name: &str| {
         settings.selects(name) && TopicName::new(name).is_ok() && !INTERNAL_TOPICS.contains(&name)
     };
-    patterns.map(|it| (example(&it), it)).filter(|(name, _)| is_wanted(name)).collect()
+    patterns.map(|it| (example(&it), it)).filter(|(name, _)| is_wanted(name)).collect_tree()
 }
 
 /// The selected topics that the login may not describe, whether or not they exist.

@@ -10,6 +10,7 @@ use crate::client::bulk::{self, BROKER_TIMEOUT_MS, Bulk, PARTITIONS_PER_REQUEST}
 use crate::client::{self, requests};
 use crate::types::TimestampMs;
 use futures::future::try_join_all;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Older writes say nothing about a running producer.
@@ -54,7 +55,7 @@ impl Rhythm {
 
     fn pause_ms(&self) -> i64 {
         let mut sorted = Vec::from(self.pauses_ms.clone());
-        sorted.sort_unstable();
+        sorted.sort_dyn();
         let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
         // Probes underestimate most pauses, so the longest counts, unless it is an outlier.
         let longest = usual.map_or(0, |it| 4 * it).max(SHORT_MS);
@@ -194,10 +195,7 @@ pub(super) async fn probe(
             ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
         (topic.clone(), Rhythm::from_probes(probes))
     };
-    Ok(BTreeSet::from_iter(earliest.keys().map(|(topic, _)| topic))
-        .into_iter()
-        .map(rhythm)
-        .collect())
+    Ok(BTreeSet::of(earliest.keys().map(|(topic, _)| topic)).into_iter().map(rhythm).collect_tree())
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use purlin_base::ordered::SortDyn as _;
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -177,7 +178,7 @@ async fn assess(State(probes): State<Arc<Probes>>) -> Response {
         Some(services) => (Some(services.broker.node_id()), health::findings(services).await),
         None => (None, probes.starting()),
     };
-    findings.sort_by_key(|finding| Reverse(finding.impact));
+    findings.sort_dyn_by_key(|finding| Reverse(finding.impact));
     let status = match findings.first().map(|worst| worst.impact) {
         None | Some(Impact::Notice) => "healthy",
         Some(Impact::Degraded) => "degraded",

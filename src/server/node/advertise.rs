@@ -11,6 +11,7 @@ use crate::settings::broker::ADVERTISED_PROXY_ENABLE;
 use crate::types::NodeId;
 use crate::types::findings::ADDRESS_SHARED;
 use crate::types::health::Finding;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -145,7 +146,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
         let sharing = image.brokers_alive().filter(|other| {
             endpoints(image.state(), other).iter().any(|theirs| is_same_address(endpoint, theirs))
         });
-        let ids: BTreeSet<NodeId> = sharing.map(|other| other.id).collect();
+        let ids: BTreeSet<NodeId> = sharing.map(|other| other.id).collect_tree();
         let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
         (ids.len() > 1).then(|| ADDRESS_SHARED.finding(format!(
                 "nodes {} advertise the same address {}:{}, so clients reach only one of them; give \

@@ -9,6 +9,7 @@ use crate::metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange}
 use crate::metadata::{self, Delta, Image};
 use crate::settings::broker::PUBLISHED_DEFAULTS;
 use crate::types::{NodeId, PartitionIndex};
+use purlin_base::ordered::CollectTree as _;
 use purlin_coordinator::limits::metrics::LOGGED_CHANGES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -115,7 +116,7 @@ impl Update<'_> {
         }
         let [old, new] = [self.before, self.after].map(|image| image.state().configs(resource));
         let keys: BTreeSet<&String> =
-            old.into_iter().chain(new).flat_map(|map| map.keys()).collect();
+            old.into_iter().chain(new).flat_map(|map| map.keys()).collect_tree();
         for key in keys {
             let [from, to] = [old, new].map(|map| map.and_then(|map| map.get(key)));
             // Every new node publishes its defaults, which nobody has changed.

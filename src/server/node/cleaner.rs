@@ -8,6 +8,7 @@ use super::running::Services;
 use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
 use crate::settings::broker;
 use crate::types::memory::Pool;
+use purlin_base::ordered::SortDyn as _;
 
 use super::history;
 use super::reconcile::Reconciler;
@@ -116,7 +117,7 @@ fn take_turn(
             ),
         }
     }
-    due.sort_by(|(a, ..), (b, ..)| {
+    due.sort_dyn_by(|(a, ..), (b, ..)| {
         b.is_overdue.cmp(&a.is_overdue).then(b.ratio().total_cmp(&a.ratio()))
     });
     let mut compacted_any = false;

@@ -22,6 +22,7 @@ use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -94,7 +95,7 @@ fn agree(a_ms: i64, b_ms: i64) -> bool {
 impl Readings {
     fn median(&self) -> Option<i64> {
         let mut origins: Vec<i64> = self.by_node.values().map(|one| one.origin_ms).collect();
-        origins.sort_unstable();
+        origins.sort_dyn();
         origins.get(origins.len() / 2).copied()
     }
 

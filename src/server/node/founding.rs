@@ -11,6 +11,7 @@ use crate::config::{HostPort, NodeConfig};
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
 use crate::rpc;
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 
@@ -38,7 +39,7 @@ async fn await_voters(seeds: &[HostPort]) -> Result<(), Error> {
         tokio::time::sleep(PAUSE).await;
     }
     let tried = seeds.iter().map(|seed| (seed.to_string(), "too few of the voters run".to_owned()));
-    Err(no_seed_answers(tried.collect(), begun))
+    Err(no_seed_answers(tried.collect_tree(), begun))
 }
 
 /// Asks the seeds, all at the same time, who they are.

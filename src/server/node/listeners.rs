@@ -13,6 +13,7 @@ use crate::security::login::TokenValidator;
 use crate::security::tls::{Acceptor, ClientAuth};
 use crate::settings::broker::{LISTENERS, SSL_KEYSTORE_LOCATION};
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -271,7 +272,7 @@ impl Listeners {
                             &advertised_endpoints(image.state(), other),
                         )
                     })
-                    .collect();
+                    .collect_tree();
                 found.difference(&reported).for_each(|conflict| purlin_base::warn!("{conflict}"));
                 reported = found;
             }

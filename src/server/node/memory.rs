@@ -16,6 +16,7 @@ use crate::types::findings as codes;
 use crate::types::health::Finding;
 use crate::types::memory::Pool;
 use crate::types::text::printable;
+use purlin_base::ordered::SortDyn as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -135,7 +136,7 @@ fn limit_state(services: &Services, resident: u64) {
 
 /// The highest limit on each count that keeps their sum within `total`.
 pub(super) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
-    counts.sort_unstable();
+    counts.sort_dyn();
     for (place, count) in counts.iter().enumerate() {
         let even = total / (counts.len() - place);
         if *count > even {

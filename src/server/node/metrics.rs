@@ -14,6 +14,7 @@ use crate::tiering::{PartitionStatus, Status};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
 use crate::types::queues::QueueFigures;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
@@ -23,8 +24,8 @@ const SERIES_MAX: usize = 10_000;
 /// Keeps the [`SERIES_MAX`] largest values, in the order of their labels.
 fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L, V> {
     let mut rows: Vec<_> = rows.into_iter().collect();
-    rows.sort_by(|a, b| b.1.cmp(&a.1));
-    rows.into_iter().take(SERIES_MAX).collect()
+    rows.sort_dyn_by(|a, b| b.1.cmp(&a.1));
+    rows.into_iter().take(SERIES_MAX).collect_tree()
 }
 
 /// Drops the counters of deleted topics, which are otherwise kept for the node's whole run.
@@ -129,7 +130,7 @@ fn health(out: &mut Page, findings: &[Finding]) {
     out.flag("purlin_ready", "Whether /readyz reports ready.", is_ready(findings));
     let healthy = findings.iter().all(|finding| finding.impact == Impact::Notice);
     out.flag("purlin_healthy", "Whether /healthz returns 200.", healthy);
-    let codes: BTreeSet<&str> = findings.iter().map(|finding| finding.code.as_str()).collect();
+    let codes: BTreeSet<&str> = findings.iter().map(|finding| finding.code.as_str()).collect_tree();
     let rows = codes.into_iter().map(|code| ([code.to_owned()], 1));
     out.gauges("purlin_health_finding", "1 for each current finding of this node.", ["code"], rows);
 }

@@ -12,6 +12,7 @@ use crate::rpc::Alive;
 use crate::settings::broker::READS_WITHOUT_QUORUM_ENABLE;
 use crate::types::NodeId;
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use purlin_broker::limits::read_only::CHECK_MS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -138,7 +139,7 @@ async fn probe(services: &Services) {
             );
             is_up.then_some(broker.id)
         });
-        let reachable = join_all(probes).await.into_iter().flatten().collect();
+        let reachable = join_all(probes).await.into_iter().flatten().collect_tree();
         services.outage.reachable.send_replace(reachable);
         sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
     }

@@ -10,6 +10,7 @@ use crate::metadata::state::{ConfigMap, CreateTopics, NewTopic, RefusalKind};
 use crate::metadata::{Command, Response};
 use crate::settings::topic::CLEANUP_POLICY;
 use crate::types::TopicId;
+use purlin_base::ordered::CollectTree as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ impl Provisioner {
         let text = String::from_utf8_lossy(&bytes);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         let earlier = (!is_new)
-            .then(|| pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+            .then(|| pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree());
         Self {
             file,
             earlier,

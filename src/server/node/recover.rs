@@ -25,6 +25,7 @@ use crate::security::trust::Trust;
 use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{ClusterId, IncarnationId, NodeId, TopicPartition};
 use futures::future::join_all;
+use purlin_base::ordered::{CollectTree as _, Tree};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -127,14 +128,14 @@ impl Stopped {
         let own = self.identity.node_id;
         let members = self.members(found, keep)?;
         let running = self.survey(found).await?;
-        let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect();
+        let mut survivors: BTreeSet<NodeId> = running.keys().chain(keep).copied().collect_tree();
         survivors.insert(own);
         let votes = |id| survivors.contains(&id) && running.get(&id) != Some(&Compared::Abstains);
         // A sole voter cannot otherwise give up a lost node that held the only replica of something.
-        let sole_voter_drops = found.voters() == [own].into() && survivors != members;
+        let sole_voter_drops = found.voters() == Tree::of([own]) && survivors != members;
         if found.is_quorum(votes) && !sole_voter_drops {
             let voters: BTreeSet<NodeId> =
-                found.voters().intersection(&survivors).copied().collect();
+                found.voters().intersection(&survivors).copied().collect_tree();
             return refused(
                 format!(
                     "no recovery is needed: the surviving voters ({}) are a quorum",
@@ -157,7 +158,7 @@ impl Stopped {
     fn members(&self, found: &Survivor, keep: &[NodeId]) -> Result<BTreeSet<NodeId>, Refused> {
         let own = self.identity.node_id;
         let members: BTreeSet<NodeId> =
-            found.state().nodes().filter(|node| !node.removed).map(|node| node.id).collect();
+            found.state().nodes().filter(|node| !node.removed).map(|node| node.id).collect_tree();
         match keep.iter().find(|id| !members.contains(id)) {
             Some(unknown) => refused(
                 format!("node {own} knows no node {unknown}; the members are {}", list(&members)),
@@ -273,7 +274,7 @@ impl Stopped {
             show(name);
             !logs.inspect(name).is_ok_and(|found| found.damage.is_empty())
         };
-        Ok(logs.partitions().iter().filter(is_corrupt).cloned().collect())
+        Ok(logs.partitions().iter().filter(is_corrupt).cloned().collect_tree())
     }
 
     fn plan_topic(
@@ -310,7 +311,7 @@ impl Stopped {
 
     /// Carries out a plan, and returns the new cluster id.
     pub fn recover(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
-        let survivors = plan.survivors.iter().copied().chain([plan.node]).collect();
+        let survivors = plan.survivors.iter().copied().chain([plan.node]).collect_tree();
         let mut state = forced::recover(found.state(), plan.node, &survivors);
         bucket::catch_up(&mut state, &plan.adoptions);
         let cluster_id = self.identity.cluster_id.next_generation(rng::id_bytes());

@@ -7,6 +7,7 @@ use crate::metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
 use crate::tiering::{Removal, Saver, Saving};
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::{BoxFuture, join_all};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +39,12 @@ impl Saver for Services {
         removals.retain(|removal| is_enabled && removal.is_undoable(&image));
         Box::pin(async move {
             let states = removals.into_iter().map(|it| (it, Saving::Blocked(Obstacle::NoLeader)));
-            let mut job =
-                Job { services: self, deadline, states: states.collect(), ends: SavedEnds::new() };
+            let mut job = Job {
+                services: self,
+                deadline,
+                states: states.collect_tree(),
+                ends: SavedEnds::new(),
+            };
             if timeout_at(deadline, job.run()).await.is_err() {
                 // Tiers may have finished while the keeper took its time.
                 let _ = timeout(PAUSE_MAX, job.ask_leaders()).await;
@@ -52,7 +57,7 @@ impl Saver for Services {
 /// The topics to be deleted whose name a restore may find in the bucket. Snapshots that were turned
 /// off leave no trace here, so a restore trusts those only with a receipt.
 fn topics_with_traces(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
-    let names = BTreeSet::from_iter(image.state().receipts().values().map(|it| it.name.as_str()));
+    let names = BTreeSet::of(image.state().receipts().values().map(|it| it.name.as_str()));
     let found = removals.iter().filter(|removal| removal.upto.is_none()).filter(|removal| {
         image.topic_by_id(removal.topic).is_some_and(|topic| {
             image.uses_bucket(topic)
@@ -60,7 +65,7 @@ fn topics_with_traces(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> 
                 || names.contains(topic.name.as_str())
         })
     });
-    found.map(|removal| removal.topic).collect()
+    found.map(|removal| removal.topic).collect_tree()
 }
 
 /// The removals of one request.
@@ -135,7 +140,7 @@ impl Job {
     /// For the `deleted` topics, and for all whose records were not saved.
     fn receipts(&self, deleted: &BTreeSet<TopicId>) -> Receipts {
         let (image, at) = (self.services.metadata.image(), self.services.reconciler.clock.now());
-        let awaited = BTreeSet::from_iter(self.states.keys().map(|it| it.topic));
+        let awaited = BTreeSet::of(self.states.keys().map(|it| it.topic));
         let unsaved = self
             .obstacles()
             .map(|(it, obstacle)| (it.topic, Coverage::Unsaved(it.index, obstacle)));
@@ -163,7 +168,11 @@ async fn ends_in_point(
         return SavedEnds::new();
     }
     let ends = saved_ends(services, wanted.clone()).await.unwrap_or_default();
-    wanted.into_iter().zip(ends).map(|((topic, index, _), end)| ((topic, index), end)).collect()
+    wanted
+        .into_iter()
+        .zip(ends)
+        .map(|((topic, index, _), end)| ((topic, index), end))
+        .collect_tree()
 }
 
 /// How far retention may go in the led partitions that have snapshots; `None` if it need not wait.

@@ -16,6 +16,7 @@ use crate::metadata;
 use crate::security::trust::store;
 use crate::settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 use crate::settings::{self, ConfigDef, Listed, Owner, Setting};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -99,7 +100,7 @@ pub(super) fn inspect_in(flags: &NodeFlags, is_secure: bool, is_image: bool) -> 
 /// The error for a port that two of a pod's listeners want. A start would find it taken.
 fn shared_port(config: &config::NodeConfig) -> Option<config::Error> {
     let listeners = config.listeners().unwrap_or_default();
-    let mut taken = BTreeSet::from([config.rpc.port, config.admin.port]);
+    let mut taken = BTreeSet::of([config.rpc.port, config.admin.port]);
     taken.extend(listeners.iter().map(|listener| listener.bind.port));
     [settings::broker::HTTP_LISTENER.name, settings::broker::SCHEMA_REGISTRY_LISTENER.name]
         .into_iter()
@@ -253,7 +254,7 @@ impl Reloader {
             return Err("data-dir changed, which needs a restart".to_owned());
         }
         let wanted = config.values();
-        let keys: BTreeSet<&String> = wanted.keys().chain(self.running.keys()).collect();
+        let keys: BTreeSet<&String> = wanted.keys().chain(self.running.keys()).collect_tree();
         let (changes, deferred): (BTreeMap<_, _>, BTreeMap<_, _>) = keys
             .into_iter()
             .filter(|key| wanted.get(*key) != self.running.get(*key))

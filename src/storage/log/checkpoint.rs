@@ -9,6 +9,7 @@ use super::files;
 use crate::env::disk::{Disk, OpenMode};
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{ClusterId, DirectoryId, NodeId, Offset, TopicId, TopicPartition};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -68,7 +69,7 @@ impl MetaProperties {
             .filter(|line| !line.trim_start().starts_with(['#', '!']))
             .filter_map(|line| line.split_once('='))
             .map(|(key, value)| (key.trim(), value.trim()))
-            .collect();
+            .collect_tree();
         let value = |key: &str| {
             values.get(key).copied().ok_or_else(|| malformed(format!("{key} is missing")))
         };

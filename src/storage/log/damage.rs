@@ -8,6 +8,7 @@ use super::quarantine::Reason;
 use crate::env::spawn;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
+use purlin_base::ordered::SortDyn as _;
 use std::io;
 
 /// How certain it is that a range held durable records.
@@ -48,7 +49,7 @@ impl Log {
         let kind = DamageKind::Corrupt;
         let reported = self.damage.reported().map(|from| Damage { from, upto: from.next(), kind });
         let mut all: Vec<_> = self.holes().chain(reported).chain(self.missing_tail()).collect();
-        all.sort_by_key(|damage| damage.from);
+        all.sort_dyn_by_key(|damage| damage.from);
         all
     }
 

@@ -14,6 +14,7 @@ use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ impl EpochStarts {
     pub(super) fn of(&self, log: Option<Key>) -> Result<Starts, Error> {
         let Some(log) = log else { return Ok(Starts::new()) };
         let entries = self.slots.entries((log, Offset::ZERO)..(log, Offset(i64::MAX)))?;
-        Ok(entries.into_iter().map(|((_, start), epoch)| (start, epoch)).collect())
+        Ok(entries.into_iter().map(|((_, start), epoch)| (start, epoch)).collect_tree())
     }
 
     /// Opens the file, so that no append needs a descriptor for it.

@@ -20,6 +20,7 @@ use crate::env::clock::Clock;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::env::sync::Mutex;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -90,15 +91,15 @@ impl OfflineLogs {
         let id_of = |name: &TopicPartition| Some((self.locate(name).1.topic_id?, name.clone()));
         let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
         let mut topics: BTreeMap<_, _> =
-            identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect();
+            identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect_tree();
         for (name, stream) in &self.wal.lock().streams {
             topics.extend(TopicPartition::parse(name).map(|name| (stream.topic_id, name.topic)));
         }
-        let present: BTreeSet<_> = self.partitions.iter().cloned().collect();
+        let present: BTreeSet<_> = self.partitions.iter().cloned().collect_tree();
         let known: BTreeSet<_> =
-            identified.iter().map(|(id, name)| (*id, name.partition)).collect();
+            identified.iter().map(|(id, name)| (*id, name.partition)).collect_tree();
         let checkpointed = self.flushed.iter().filter(|(name, _)| !present.contains(*name));
-        let mut checkpointed: BTreeMap<_, _> = checkpointed.collect();
+        let mut checkpointed: BTreeMap<_, _> = checkpointed.collect_tree();
         let mut unnamed = Vec::new();
         let entries = self.shared.durable.entries(..)?;
         for (key, entry) in entries.iter().copied() {
@@ -128,15 +129,15 @@ impl OfflineLogs {
             }
         }
         // A directory whose `partition.metadata` is corrupt may be the one that an entry means.
-        let named: BTreeSet<_> = identified.iter().map(|(_, name)| name).collect();
-        let stored: BTreeSet<_> = entries.iter().map(|one| one.0).collect();
+        let named: BTreeSet<_> = identified.iter().map(|(_, name)| name).collect_tree();
+        let stored: BTreeSet<_> = entries.iter().map(|one| one.0).collect_tree();
         let unmatched =
             identified.iter().filter(|(id, name)| !stored.contains(&(*id, name.partition)));
         let doubtful = present.iter().filter(|name| !named.contains(name));
         let explained: BTreeSet<_> = (doubtful.chain(unmatched.map(|one| &one.1)))
             .chain(self.missing.keys())
             .map(|name| name.partition)
-            .collect();
+            .collect_tree();
         unnamed.retain(|(key, entry)| entry.flushed > entry.start && !explained.contains(&key.1));
         self.unnamed = unnamed.into_iter().map(|(key, _)| key).collect();
         self.partitions.extend(self.missing.keys().cloned());

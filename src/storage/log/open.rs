@@ -27,6 +27,7 @@ use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::types::version::Feature;
 use crate::types::{Offset, TopicId, TopicPartition};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -45,8 +46,11 @@ impl Listing {
     /// A missing directory is empty.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
         let entries = unless_missing(disk.list(dir)).map_err(Error::io(dir))?;
-        let names =
-            entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect();
+        let names = entries
+            .into_iter()
+            .filter(|entry| !entry.is_dir)
+            .map(|entry| entry.name)
+            .collect_tree();
         let mut listing = Self { names, bases: Vec::new() };
         listing.bases = listing.offsets_of(FileKind::Log).collect();
         Ok(listing)
@@ -313,7 +317,7 @@ impl Recovery {
     /// Earlier stops left snapshots in the middle of segments; only the newest of them is of use.
     fn remove_stray_snapshots(&self) -> Result<(), Error> {
         let newest = self.log.dir.snapshot_offsets()?.last().copied();
-        let bases: BTreeSet<Offset> = self.log.segments.iter().map(Segment::base).collect();
+        let bases: BTreeSet<Offset> = self.log.segments.iter().map(Segment::base).collect_tree();
         self.log.dir.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
     }
 

@@ -20,6 +20,7 @@ use crate::limits::storage::{
 };
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
+use purlin_base::ordered::SortDyn as _;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -154,7 +155,7 @@ pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Q
             files.push(Quarantined { log, from, upto: from, time, reason, bytes, path });
         }
     }
-    files.sort_by_key(|file| file.from);
+    files.sort_dyn_by_key(|file| file.from);
     Ok(files)
 }
 
@@ -325,7 +326,7 @@ impl Quarantine {
         reason: Reason,
         wanted: u64,
     ) -> io::Result<Option<u64>> {
-        files.sort_by_key(|file| (file.reason, file.time));
+        files.sort_dyn_by_key(|file| (file.reason, file.time));
         let mut used: u64 = files.iter().map(|file| file.bytes).sum();
         let mut at = 0;
         while at < files.len() && files[at].reason <= reason {

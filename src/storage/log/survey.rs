@@ -14,6 +14,7 @@ use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use crate::protocol::records::{BatchHeader, Compression};
 use crate::types::Offset;
 use crate::types::mutant::Planted;
+use purlin_base::ordered::SortDyn as _;
 use std::io;
 
 const SECTOR_BYTES: u64 = 512;
@@ -160,7 +161,7 @@ impl Survey {
             let shape = if is_torn { Shape::Torn } else { Shape::Altered(count) };
             self.findings.push(Finding { base: segment, hole, shape });
         }
-        self.findings.sort_by_key(|finding| (finding.base, finding.hole.bytes.start));
+        self.findings.sort_dyn_by_key(|finding| (finding.base, finding.hole.bytes.start));
     }
 
     pub(super) fn decide(self, evidence: &Evidence) -> Plan {

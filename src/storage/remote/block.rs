@@ -8,6 +8,7 @@ use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::tier::ObjectId;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Collects the batches of one block.
@@ -117,7 +118,7 @@ impl BlockBuilder {
             entry.newest = now;
         }
         let later = aborted.iter().filter(|one| one.last_offset >= entry.end);
-        let later: BTreeSet<ProducerId> = later.map(|one| one.producer_id).collect();
+        let later: BTreeSet<ProducerId> = later.map(|one| one.producer_id).collect_tree();
         let transactions = transactions.into_iter().map(|(producer_id, open)| {
             let is_aborted = later.contains(&producer_id);
             let unfinished =
@@ -125,7 +126,7 @@ impl BlockBuilder {
             (producer_id, open.map(unfinished))
         });
         let (has_gaps, transactions) =
-            (records < entry.end.since(entry.start), transactions.collect());
+            (records < entry.end.since(entry.start), transactions.collect_tree());
         (Summary { entry, has_gaps, epochs, transactions, transactions_end, keys }, chunks)
     }
 }

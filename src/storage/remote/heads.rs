@@ -9,6 +9,7 @@ use crate::limits::remote::HEAD_READS_MAX;
 use crate::types::tier::Head;
 use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Listings of one partition, while a live cluster keeps replacing its head.
@@ -22,7 +23,7 @@ pub async fn generations(
     // In the order of names, so the highest comes last.
     let names = store.list(directory).await?;
     let ids = names.keys().filter_map(|name| head_id(name));
-    Ok(ids.map(|(topic, index, generation)| ((topic, index), generation)).collect())
+    Ok(ids.map(|(topic, index, generation)| ((topic, index), generation)).collect_tree())
 }
 
 async fn read(store: &Store, name: String) -> Result<Option<Head>, Error> {
@@ -62,7 +63,7 @@ pub async fn all(
         Ok::<_, Error>(head.map(|head| ((topic, index), head)))
     });
     let heads: Vec<_> = reads.buffer_unordered(HEAD_READS_MAX).try_collect().await?;
-    Ok(heads.into_iter().flatten().collect())
+    Ok(heads.into_iter().flatten().collect_tree())
 }
 
 /// A retired head, as its name describes it.

@@ -5,6 +5,7 @@ use super::{Entry, Error, Home, Manifest, Store};
 use crate::types::tier::Pointer;
 use crate::types::{Offset, PartitionIndex};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -90,8 +91,11 @@ impl Objects<'_> {
         let mut lost = Vec::new();
         for run in Vec::from_iter(blocks.chunk_by(|one, next| one.home == next.home)) {
             let home = run[0].home.as_deref().unwrap_or(self.home);
-            let unlisted =
-                run.iter().map(|it| self.name(it)).filter(|it| !listed.contains_key(it)).collect();
+            let unlisted = run
+                .iter()
+                .map(|it| self.name(it))
+                .filter(|it| !listed.contains_key(it))
+                .collect_tree();
             let sizes = self.store.of(home)?.sizes(&home.objects(self.index), unlisted).await?;
             for block in run {
                 let (name, end) =

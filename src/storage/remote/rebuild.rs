@@ -10,6 +10,7 @@ use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::tier::{ObjectId, Pointer};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -93,9 +94,10 @@ fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<Listed>, Ve
     };
     let mut all: Vec<_> = sizes.iter().filter_map(listed).collect();
     all.retain(|it| it.id.generation <= lost.generation && it.id.leader_epoch <= lost.leader_epoch);
-    all.sort_by_key(|it| it.id);
+    all.sort_dyn_by_key(|it| it.id);
     let ids = all.iter().map(|it| it.id).chain([lost]);
-    let last: BTreeMap<u64, LeaderEpoch> = ids.map(|id| (id.generation, id.leader_epoch)).collect();
+    let last: BTreeMap<u64, LeaderEpoch> =
+        ids.map(|id| (id.generation, id.leader_epoch)).collect_tree();
     all.retain(|it| last[&it.id.generation] == it.id.leader_epoch);
     let (data, mut indexes): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|it| it.name.ends_with(".data"));
@@ -140,7 +142,7 @@ async fn read(
 fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
     let mut ranges =
         Vec::from_iter(rounds.values().flatten().map(|it| (it.entry.start, it.entry.end)));
-    ranges.sort_unstable();
+    ranges.sort_dyn();
     !ranges.is_sorted_by(|one, next| one.1 <= next.0)
 }
 
@@ -154,7 +156,7 @@ fn add(manifest: &mut Manifest, blocks: Vec<Summary>, bridges: bool) {
 
 /// Appends the blocks, up to a gap unless it `bridges` those. Repeated uploads overlap.
 fn extend(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
-    blocks.sort_by_key(|it| it.entry.start);
+    blocks.sort_dyn_by_key(|it| it.entry.start);
     for mut block in blocks {
         let end = manifest.end();
         if end < block.entry.end && (bridges || block.entry.start <= end) {

@@ -5,6 +5,7 @@ use crate::env::spawn;
 use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::protocol::records::{BatchIter, scan_records};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::ordered::SortDyn as _;
 use std::cmp::Reverse;
 use std::ops::Range;
 
@@ -49,7 +50,7 @@ impl Source {
             }
             if !entry.is_block() {
                 open.extend_from_slice(settled(|| self.page(&entry)).await?.entries());
-                open.sort_by_key(|it| rank(it.max_timestamp, it.start));
+                open.sort_dyn_by_key(|it| rank(it.max_timestamp, it.start));
                 continue;
             }
             let cached = settled(|| self.block(&entry, 1)).await?;

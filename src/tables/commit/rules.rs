@@ -1,6 +1,7 @@
 //! A pipeline's position, and what a writer may do given the stored one. Pure.
 
 use super::Bug;
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_connect::connect::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use serde::Deserialize as _;
@@ -58,7 +59,7 @@ impl Position {
     }
 
     pub(crate) fn topics(&self) -> StoredTopics {
-        self.topics.iter().map(|(id, topic)| (*id, Some(topic.name.clone()))).collect()
+        self.topics.iter().map(|(id, topic)| (*id, Some(topic.name.clone()))).collect_tree()
     }
 
     pub(crate) fn offset(&self, partition: &Partition) -> Option<Offset> {

@@ -8,6 +8,7 @@
 use super::Position;
 use crate::store::Store;
 use bytes::Bytes;
+use purlin_base::ordered::SortDyn as _;
 use purlin_connect::connect::Error;
 
 pub(crate) struct Stamps {
@@ -38,7 +39,7 @@ impl Stamps {
         let names = self.store.names(&self.directory).await?;
         let count = |name: &String| name.strip_prefix(&self.prefix)?.parse().ok();
         let mut counts: Vec<u64> = names.iter().filter_map(count).collect();
-        counts.sort_unstable();
+        counts.sort_dyn();
         Ok(counts)
     }
 

@@ -8,6 +8,7 @@ use super::instance::dropped;
 use super::{Bug, Instance};
 use crate::store::Store;
 use bytes::Bytes;
+use purlin_base::ordered::SortDyn as _;
 use purlin_connect::connect::Error;
 use purlin_storage::bucket::Version;
 
@@ -78,7 +79,7 @@ impl Versions {
     pub(crate) async fn highest(&mut self) -> Result<u64, Error> {
         let mut names = self.store.names(&self.directory).await?;
         self.listed = names.iter().filter_map(|name| self.parse(name)).collect();
-        self.listed.sort_unstable();
+        self.listed.sort_dyn();
         names.retain(|name| name.ends_with(self.suffix) && self.parse(name).is_none());
         self.others = names;
         Ok(self.listed.last().copied().unwrap_or(0))

@@ -4,6 +4,7 @@ use super::contents::Contents;
 use crate::commit::Bug;
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
+use purlin_base::ordered::CollectTree as _;
 use purlin_connect::connect::Advance;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -28,7 +29,7 @@ pub(crate) struct Change {
 
 impl Change {
     pub(super) fn removed(&self) -> BTreeSet<&str> {
-        self.removed.iter().map(String::as_str).collect()
+        self.removed.iter().map(String::as_str).collect_tree()
     }
 
     /// Whether a change that was made for the files `planned` is right for the files `now`.

@@ -4,6 +4,7 @@ use super::manifest::{self, Format, Group, Listed, LiveFile, Manifest};
 use super::metadata::Metadata;
 use crate::store::Store;
 use bytes::Bytes;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_connect::connect::Error;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +67,7 @@ impl Contents {
             return Ok(Self::default());
         };
         let known: BTreeMap<&str, _> =
-            self.manifests.iter().map(|it| (it.listed.url(), it)).collect();
+            self.manifests.iter().map(|it| (it.listed.url(), it)).collect_tree();
         let (mut manifests, mut unknown, mut formats) =
             (Vec::new(), Vec::new(), Formats::default());
         for listed in manifest::read_list(store.get(&list).await?).ok_or_else(|| corrupt(&list))? {
@@ -98,7 +99,7 @@ impl Contents {
     pub(super) fn difference<'a>(&'a self, other: &'a Self) -> Vec<&'a LiveFile> {
         let mut files = Vec::new();
         for (one, other) in [(self, other), (other, self)] {
-            let paths: BTreeSet<&str> = other.files().map(|file| &*file.path).collect();
+            let paths: BTreeSet<&str> = other.files().map(|file| &*file.path).collect_tree();
             files.extend(
                 one.files().filter(|file| !paths.contains(&*file.path)).map(|file| &**file),
             );
@@ -127,7 +128,7 @@ impl Contents {
 
 /// Divides manifests into sets that each fit into one.
 pub(super) fn bins(mut manifests: Vec<Arc<Manifest>>) -> Vec<Vec<Arc<Manifest>>> {
-    manifests.sort_by_key(|it| it.listed.group());
+    manifests.sort_dyn_by_key(|it| it.listed.group());
     let mut bins: Vec<(Group, i64, Vec<_>)> = Vec::new();
     for manifest in manifests {
         let (group, bytes) =

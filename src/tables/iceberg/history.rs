@@ -10,6 +10,7 @@ use super::retention::{self, AGE_PROPERTY, COUNT_PROPERTY, DAY_MS};
 use super::view::{POSITION_PREFIX, View};
 use crate::commit::Names;
 use crate::store::is_below;
+use purlin_base::ordered::SortDyn as _;
 use purlin_connect::connect::Error;
 
 /// What upkeep may delete from one version of a table.
@@ -59,7 +60,7 @@ impl Custody {
     pub(super) fn time_of_expiry(&self, metadata: &Metadata, now_ms: i64) -> i64 {
         let recent_from = now_ms.saturating_sub(retention::age_ms(metadata));
         let mut snapshots = metadata.snapshots().to_vec();
-        snapshots.sort_unstable_by_key(|snapshot| snapshot.sequence);
+        snapshots.sort_dyn_by_key(|snapshot| snapshot.sequence);
         let pause_ms = snapshots.windows(2).rev().find_map(|pair| {
             let pause_ms = pair[1].timestamp_ms.saturating_sub(pair[0].timestamp_ms);
             let is_recent = (recent_from..=now_ms).contains(&pair[1].timestamp_ms);

@@ -4,6 +4,7 @@
 //! commit only copies the history.
 
 use super::cursor::Cursor;
+use purlin_base::ordered::CollectTree as _;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -157,7 +158,7 @@ impl Metadata {
             Value::Object(_) => Ok(value),
             _ => Err(CORRUPT),
         };
-        let members = members.into_iter().map(|(key, value)| (key, value.into())).collect();
+        let members = members.into_iter().map(|(key, value)| (key, value.into())).collect_tree();
         let mut metadata =
             Self { members, properties: object(properties)?, refs: object(refs)?, snapshots };
         let current = metadata.get("current-snapshot-id").as_i64().filter(|id| *id != -1);

@@ -2,6 +2,7 @@
 
 use super::metadata::{MAIN, Metadata, Snapshot, Update};
 use crate::commit::{Bug, CLOCK_TOLERANCE_MS};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const AGE_PROPERTY: &str = "history.expire.max-snapshot-age-ms";
@@ -31,7 +32,7 @@ fn corrected_times(metadata: &Metadata, now_ms: i64) -> BTreeMap<i64, i64> {
     let is_ahead = |time_ms: i64| time_ms.saturating_sub(now_ms) > CLOCK_TOLERANCE_MS;
     let mut ahead =
         Vec::from_iter(metadata.snapshots().iter().filter(|it| is_ahead(it.timestamp_ms)));
-    ahead.sort_unstable_by_key(|snapshot| snapshot.sequence);
+    ahead.sort_dyn_by_key(|snapshot| snapshot.sequence);
     let (mut times, mut time_ms) = (BTreeMap::new(), i64::MAX);
     for snapshot in ahead.into_iter().rev() {
         time_ms = time_ms.min(snapshot.clock_ms().unwrap_or(snapshot.timestamp_ms));
@@ -60,7 +61,7 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
         now_ms.saturating_sub(corrected.get(&snapshot.id).copied().unwrap_or(snapshot.timestamp_ms))
     };
     let by_id: BTreeMap<i64, &Snapshot> =
-        metadata.snapshots().iter().map(|it| (it.id, &**it)).collect();
+        metadata.snapshots().iter().map(|it| (it.id, &**it)).collect_tree();
     let table_age_ms = self::age_ms(metadata);
     // For each snapshot that a reference leads to, whether any keeps it.
     let (mut reached, mut updates) = (BTreeMap::new(), Vec::new());
@@ -104,8 +105,9 @@ pub(super) fn expire(metadata: &Metadata, now_ms: i64, kept_from: Option<i64>) -
     };
     let mut expired: Vec<_> =
         by_id.values().filter(|it| !is_kept(it)).map(|it| (it.sequence, it.id)).collect();
-    expired.sort_unstable();
-    let expired: BTreeSet<i64> = expired.into_iter().take(EXPIRED_MAX).map(|(_, id)| id).collect();
+    expired.sort_dyn();
+    let expired: BTreeSet<i64> =
+        expired.into_iter().take(EXPIRED_MAX).map(|(_, id)| id).collect_tree();
     if !expired.is_empty() || !updates.is_empty() {
         updates.push(Update::RemoveSnapshots(expired));
     }

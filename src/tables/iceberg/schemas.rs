@@ -2,6 +2,7 @@
 
 use super::metadata::{Metadata, Update, items};
 use crate::types::Schema;
+use purlin_base::ordered::{SortDyn as _, Tree as _};
 use std::collections::BTreeSet;
 
 /// The ids of the columns that pipelines have dropped to follow their sources, as a JSON array.
@@ -13,7 +14,7 @@ fn history(metadata: &Metadata) -> Vec<Schema> {
     let schemas = metadata.get("schemas");
     let mut all =
         Vec::from_iter(items(&schemas).iter().filter_map(|it| Schema::from_json(it).ok()));
-    all.sort_by_key(|schema| schema.id);
+    all.sort_dyn_by_key(|schema| schema.id);
     all
 }
 
@@ -47,7 +48,7 @@ pub(super) fn change_to(metadata: &Metadata, next: &Schema) -> Vec<Update> {
     }];
     let before = history.iter().find(|it| i64::from(it.id) == metadata.number("current-schema-id"));
     let ids = before.iter().flat_map(|schema| &schema.fields).map(|field| field.id);
-    let mut dropped = BTreeSet::from_iter(ids.filter(|id| next.field(*id).is_none()));
+    let mut dropped = BTreeSet::of(ids.filter(|id| next.field(*id).is_none()));
     if !dropped.is_empty() {
         dropped.append(&mut own_drops(metadata));
         let list = serde_json::json!(dropped).to_string();

@@ -2,6 +2,7 @@
 
 use crate::files::Content;
 use crate::iceberg::{LiveFile, Table};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ impl Inventory {
     fn new(files: Vec<Arc<LiveFile>>) -> Self {
         let (mut data, deletes): (Vec<_>, Vec<_>) =
             files.into_iter().partition(|file| file.content == Content::Data);
-        data.sort_by_key(|file| file.sequence);
+        data.sort_dyn_by_key(|file| file.sequence);
         // Most delete files name one data file, and need no comparison with the others.
         let mut by_target: BTreeMap<Option<&[u8]>, Vec<Arc<LiveFile>>> = BTreeMap::new();
         for delete in &deletes {
@@ -61,8 +62,10 @@ impl Inventory {
     /// The position delete files that apply to no data file but those in `settled`.
     pub(super) fn spent_deletes(&self, settled: &BTreeSet<&str>) -> Vec<String> {
         let others = self.data.iter().filter(|item| !settled.contains(item.file.path.as_str()));
-        let needed: BTreeSet<&str> =
-            others.flat_map(|item| &item.position_deletes).map(|it| it.path.as_str()).collect();
+        let needed: BTreeSet<&str> = others
+            .flat_map(|item| &item.position_deletes)
+            .map(|it| it.path.as_str())
+            .collect_tree();
         let deletes = self.deletes.iter().filter(|it| it.content == Content::PositionDeletes);
         deletes.filter(|it| !needed.contains(it.path.as_str())).map(|it| it.path.clone()).collect()
     }

@@ -5,6 +5,7 @@
 
 use super::wanted::check_names;
 use super::{Field, Incompatible, Reserved, Schema, Type, Wanted, path_of};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Schema {
@@ -65,7 +66,7 @@ impl Schema {
         history.for_each(|schema| note_holders(&schema.fields, -1, &mut holders));
         note_holders(&self.fields, -1, &mut holders);
         let mut names = BTreeMap::<_, Vec<_>>::new();
-        let live: BTreeSet<i32> = self.all_fields().map(|field| field.id).collect();
+        let live: BTreeSet<i32> = self.all_fields().map(|field| field.id).collect_tree();
         for ((parent, name), id) in holders {
             if !live.contains(&id) && !own_drops.contains(&id) {
                 self.note_dropped(parent, &name);

@@ -2,6 +2,7 @@
 
 use super::evolution::can_unite;
 use super::{Field, Schema, Wanted};
+use purlin_base::ordered::SortDyn as _;
 
 impl Schema {
     /// This schema without the columns that are `gone`, and without those that `wanted` describes
@@ -23,7 +24,7 @@ impl Schema {
     pub(crate) fn sort_like(&mut self, wanted: &Wanted) {
         let place =
             |field: &Field| wanted.fields().iter().position(|new| field.has_name(&new.name));
-        self.fields.sort_by_key(|field| place(field).unwrap_or(usize::MAX));
+        self.fields.sort_dyn_by_key(|field| place(field).unwrap_or(usize::MAX));
     }
 
     /// Makes these columns the identifier fields, which Iceberg wants to be required.

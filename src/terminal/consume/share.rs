@@ -14,6 +14,7 @@ use crate::terminal::interrupt::Interrupts;
 use crate::terminal::progress::note;
 use crate::terminal::text::counted;
 use crate::types::Offset;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -68,7 +69,7 @@ async fn seed(
     }
     let places = lookup.progress().into_iter();
     let mut offsets: Offsets =
-        places.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect();
+        places.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect_tree();
     let keep_new = async |offsets: &mut Offsets| {
         let known = or_no_group(admin.share_offsets(group).await)?;
         offsets.retain(|place, _| known.get(place).is_none_or(|at| at.start.is_none()));

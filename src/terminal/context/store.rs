@@ -3,6 +3,7 @@
 use crate::config::read_client_file;
 use crate::security::trust::store::{PRIVATE, replace};
 use crate::terminal::failure::{Failure, did_you_mean};
+use purlin_base::ordered::SortDyn as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -66,7 +67,7 @@ impl Store {
             let file = entry?.file_name();
             names.extend(file.to_str().and_then(|file| name(file.strip_suffix(EXTENSION)?).ok()));
         }
-        names.sort_unstable();
+        names.sort_dyn();
         Ok(names)
     }
 

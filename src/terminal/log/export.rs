@@ -13,6 +13,7 @@ use crate::terminal::text::counted;
 use crate::types::{Offset, TopicPartition};
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_base::ordered::SortDyn as _;
 use purlin_records::json_record::{self, Schemas};
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
@@ -61,7 +62,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     let mut files = files.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
     let strays = list_strays(&RealDisk, &args.data_dir.join("logs"));
     files.extend(strays.map_err(|error| Failure::new(error.to_string(), "check the disk"))?);
-    files.sort_by(|a, b| (&a.log, a.from, a.time).cmp(&(&b.log, b.from, b.time)));
+    files.sort_dyn_by(|a, b| (&a.log, a.from, a.time).cmp(&(&b.log, b.from, b.time)));
     let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout().lock());
     let mut omitted = 0;
     for file in &files {

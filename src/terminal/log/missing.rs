@@ -18,6 +18,7 @@ use crate::log::{OfflineLogs, Quarantined, list_segments};
 use crate::terminal::connect::Connect;
 use crate::terminal::failure::Failure;
 use crate::types::{Offset, TopicPartition};
+use purlin_base::ordered::SortDyn as _;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io::{self, BufWriter};
 use std::ops::Range;
@@ -42,7 +43,7 @@ pub(super) async fn export(
     }
     let mut names = if chosen.is_empty() { logs.partitions() } else { chosen }.to_vec();
     names.retain(|name| !chosen.is_empty() || !name.topic.as_str().starts_with("__"));
-    names.sort();
+    names.sort_dyn();
     let mut out = BufWriter::with_capacity(CLI_WRITE_BUFFER_BYTES, io::stdout());
     for name in &names {
         let dir = data_dir.join("logs").join(name.to_string());

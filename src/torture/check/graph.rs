@@ -3,6 +3,7 @@
 use petgraph::algo::{astar, kosaraju_scc};
 use petgraph::graph::{DiGraph, NodeIndex};
 use petgraph::visit::NodeFiltered;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::BTreeSet;
 
 /// A dependency graph whose nodes are numbered from 0.
@@ -40,7 +41,7 @@ pub(super) fn short_circles(graph: &Graph, count: usize) -> Vec<Vec<usize>> {
 
 /// A short circle within a component, through an edge between two operations: there is one in each.
 fn circle_of(graph: &Graph, component: &[usize], count: usize) -> Vec<usize> {
-    let inside: BTreeSet<usize> = component.iter().copied().collect();
+    let inside: BTreeSet<usize> = component.iter().copied().collect_tree();
     let mut operations = component.iter().copied().filter(|node| *node < count);
     let edge = operations.find_map(|from| {
         let mut next = graph.0.neighbors(from.into()).map(NodeIndex::index);
@@ -57,7 +58,7 @@ pub(super) fn circles(graph: &Graph) -> Vec<Vec<usize>> {
     // Unlike petgraph's Tarjan, this is iterative: a long history would overflow the stack.
     let components = kosaraju_scc(&graph.0).into_iter().filter(|nodes| nodes.len() > 1);
     let sorted = |mut nodes: Vec<NodeIndex<usize>>| {
-        nodes.sort_unstable();
+        nodes.sort_dyn();
         nodes.into_iter().map(NodeIndex::index).collect()
     };
     components.map(sorted).collect()

@@ -4,6 +4,7 @@ use super::records::Records;
 use super::rising::Rising;
 use super::{Anomaly, Verdict};
 use crate::torture::history::{Action, Key, Kind, LogOffset, Offsets, Op, Own, Process, Value};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A key of a group.
@@ -246,7 +247,8 @@ fn check_handled(ops: &[Op], records: &Records, known: &Known, verdict: &mut Ver
     }
     for (group, members) in members {
         let seen = records.seen.iter().filter(|seen| members.contains(&seen.process));
-        let handled: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect();
+        let handled: BTreeSet<(Key, Value)> =
+            seen.map(|seen| (seen.key, seen.value)).collect_tree();
         for ((_, key), (committed, since)) in known.iter().filter(|((of, _), _)| of == group) {
             let Some(versions) = records.versions.get(key) else { continue };
             let passed = versions.at.range(..(*committed, Value::MIN));

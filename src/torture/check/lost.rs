@@ -3,6 +3,7 @@
 use super::records::Records;
 use super::{Anomaly, Verdict};
 use crate::torture::history::{Action, Key, Kind, Op, Value};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict) {
@@ -67,7 +68,7 @@ pub(super) fn check(records: &Records, was_all_read: bool, verdict: &mut Verdict
 pub(super) fn check_gone(records: &Records, last: &Op, verdict: &mut Verdict) {
     let Action::Assign(assign) = &last.action else { return };
     let seen = records.seen.iter().filter(|seen| seen.process == last.process);
-    let there: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect();
+    let there: BTreeSet<(Key, Value)> = seen.map(|seen| (seen.key, seen.value)).collect_tree();
     for ((key, value), reader) in &records.readers {
         if assign.keys.contains(key) && !there.contains(&(*key, *value)) {
             verdict.found(Anomaly::LostWrite, &[*reader, last.index], || {
@@ -98,5 +99,5 @@ fn visible_transactions(records: &Records) -> BTreeSet<u64> {
     let sent = records.sent.iter();
     sent.filter(|(of, sent)| sent.is_atomic && records.readers.contains_key(of))
         .map(|(_, sent)| sent.invoked)
-        .collect()
+        .collect_tree()
 }

@@ -3,6 +3,7 @@
 use super::records::{Records, Versions};
 use super::{Anomaly, Verdict};
 use crate::torture::history::{Action, Key, Kind, LogOffset, Op, Process, Step, Value};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The rank that a reader should see next, and the entry that says so.
@@ -131,7 +132,7 @@ fn check_sends(
 /// A transaction does not see its own writes before it has committed them.
 fn check_own_writes(op: &Op, steps: &[Step], verdict: &mut Verdict) {
     let own: BTreeSet<(Key, Value)> =
-        steps.iter().filter_map(Step::sent).map(|(key, value, _)| (key, value)).collect();
+        steps.iter().filter_map(Step::sent).map(|(key, value, _)| (key, value)).collect_tree();
     if own.is_empty() {
         return;
     }

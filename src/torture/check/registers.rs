@@ -8,6 +8,7 @@
 use super::graph::{Graph, circles};
 use super::{Anomaly, Verdict};
 use crate::torture::history::{Action, Key, Kind, LogOffset, Op, Process};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 /// Epochs of a key's leaders that are told apart; older ones count as one.
@@ -114,7 +115,7 @@ impl Story {
             if places.len() < 2 {
                 continue;
             }
-            places.sort_unstable_by_key(|place| std::cmp::Reverse(self.shown[*place].last()));
+            places.sort_dyn_by_key(|place| std::cmp::Reverse(self.shown[*place].last()));
             let ops: Vec<u64> =
                 places.iter().flat_map(|place| self.shown[*place].iter().rev()).copied().collect();
             verdict.found(Anomaly::StaleRead, &ops, || {

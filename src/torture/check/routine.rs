@@ -4,6 +4,7 @@ use super::starvation::{Overdue, Starvation};
 use super::{Anomaly, FINDINGS_KEPT, Finding, Verdict, injection};
 use crate::torture::history::{Action, Key, Kind, Op, Step};
 use crate::types::findings::Code;
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -89,13 +90,13 @@ impl Flow {
 
 /// Whether these entries show every partition written and read, a transaction and a commit.
 pub(in crate::torture) fn is_all_served(ops: &[Op], keys: u32) -> bool {
-    let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect();
+    let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect_tree();
     Flow::all(keys).all(|flow| served.contains(&flow))
 }
 
 /// Whether these entries show a write to each of these keys.
 pub(in crate::torture) fn is_all_written(ops: &[Op], keys: &[Key]) -> bool {
-    let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect();
+    let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect_tree();
     keys.iter().all(|key| served.contains(&Flow::Writes(*key)))
 }
 
@@ -190,7 +191,7 @@ impl<'a> Judge<'a> {
             Event::Open { keys, stall_ms_max } => {
                 self.stall_max = Duration::from_millis(stall_ms_max);
                 self.opened_ns = op.time_ns;
-                self.latest = Flow::all(keys).map(|flow| (flow, op)).collect();
+                self.latest = Flow::all(keys).map(|flow| (flow, op)).collect_tree();
             }
             Event::Closed => {
                 for (flow, from) in std::mem::take(&mut self.latest) {

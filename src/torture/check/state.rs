@@ -7,6 +7,7 @@ use crate::torture::model::tier::{Seek, TierRead};
 use crate::torture::model::{
     Commit, Kind, Model, OffsetRead, Outcome, Partition, Policy, Reach, Seen, View, Write,
 };
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rare states that are listed even if a run never reaches them.
@@ -282,7 +283,8 @@ impl Replay {
     fn torn(&self, readings: &[Reading], later: &[u64]) -> Option<String> {
         let rows = readings.iter().flat_map(|reading| &reading.records);
         let ids = rows.map(|row| row.1).chain(later.iter().copied());
-        let shown: BTreeSet<u64> = ids.filter_map(|id| self.writes.get(&id)?.transaction).collect();
+        let shown: BTreeSet<u64> =
+            ids.filter_map(|id| self.writes.get(&id)?.transaction).collect_tree();
         self.writes.iter().find_map(|(id, write)| {
             let transaction = write.transaction.filter(|it| shown.contains(it))?;
             let reading = readings.iter().find(|reading| reading.place == write.place)?;
@@ -305,7 +307,7 @@ pub fn rare_states(ops: &[Op]) -> String {
     ];
     let expected = workloads.into_iter().filter(|(name, _)| marks(ops, name).next().is_some());
     let mut counts: BTreeMap<&str, usize> =
-        expected.flat_map(|(_, states)| states).map(|name| (*name, 0)).collect();
+        expected.flat_map(|(_, states)| states).map(|name| (*name, 0)).collect_tree();
     if marks(ops, REACHED).any(|(_, name)| name == TIERED) {
         counts.extend(EXPECTED_TIERED.map(|name| (name, 0)));
     }

@@ -9,6 +9,7 @@ use super::Cut;
 use super::content::{Content, Survival};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng::Seeded;
+use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::OpenOptions;
@@ -596,7 +597,7 @@ impl Volume {
 
     /// Drops what no list of names and no open handle leads to.
     fn forget_unreachable(&mut self) -> io::Result<()> {
-        let mut found = BTreeSet::from([ROOT]);
+        let mut found = BTreeSet::of([ROOT]);
         let mut open: Vec<Ino> = vec![ROOT];
         for (ino, inode) in self.inodes.iter().filter(|(_, inode)| inode.open > 0) {
             open.push(*ino);

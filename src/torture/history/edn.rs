@@ -7,6 +7,7 @@
 //! with the next one, as `:rebalance-log`.
 
 use super::{Action, Assign, Key, Kind, Op, Process, Step};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -88,7 +89,7 @@ impl<Out: Write> Writer<'_, Out> {
             Action::Crash => "nil".to_owned(),
             Action::Fault(fault) => quoted(&fault.what),
             Action::Own(own) => {
-                let now: BTreeSet<Key> = own.from.keys().copied().collect();
+                let now: BTreeSet<Key> = own.from.keys().copied().collect_tree();
                 let (epoch, before) =
                     self.owned.insert(op.process, (own.epoch, now.clone())).unwrap_or_default();
                 // A key may have gone and come back between two epochs.
@@ -122,7 +123,7 @@ impl<Out: Write> Writer<'_, Out> {
             .flat_map(|outcome| outcome.steps())
             .filter_map(Step::sent)
             .map(|(key, value, _)| (key, value))
-            .collect();
+            .collect_tree();
         let is_certain = |step: &&Step| {
             step.sent().is_some_and(|(key, value, _)| certain.contains(&(key, value)))
         };

@@ -4,6 +4,7 @@ use super::{
     Action, Assign, Fault, Key, Kind, LogOffset, Offsets, Op, Own, Process, Register, Step, Value,
     Watermark,
 };
+use purlin_base::ordered::CollectTree as _;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::{Error, Value as Json, json};
@@ -107,7 +108,8 @@ impl From<&Op> for Line {
 }
 
 fn value_of(action: &Action) -> Json {
-    let by_key = |of: &BTreeMap<Key, LogOffset>| of.iter().map(|(key, at)| (key.0, *at)).collect();
+    let by_key =
+        |of: &BTreeMap<Key, LogOffset>| of.iter().map(|(key, at)| (key.0, *at)).collect_tree();
     match action.clone() {
         Action::Steps(steps) | Action::Txn(steps) => {
             json!(steps.into_iter().map(StepRow::from).collect::<Vec<_>>())
@@ -139,7 +141,7 @@ impl From<Step> for StepRow {
             Step::Poll(seen) if seen.is_empty() => Self::Poll([PollTag::Poll]),
             Step::Poll(seen) => {
                 let seen = seen.into_iter().map(|(key, rows)| (key.to_string(), rows));
-                Self::Polled(PollTag::Poll, Some(seen.collect()))
+                Self::Polled(PollTag::Poll, Some(seen.collect_tree()))
             }
         }
     }
@@ -182,8 +184,9 @@ impl TryFrom<Line> for Op {
 
 fn client_action(line: &Line) -> Result<Action, Error> {
     let value = &line.value;
-    let by_key =
-        |of: BTreeMap<u32, LogOffset>| of.into_iter().map(|(key, at)| (Key(key), at)).collect();
+    let by_key = |of: BTreeMap<u32, LogOffset>| {
+        of.into_iter().map(|(key, at)| (Key(key), at)).collect_tree()
+    };
     let keys = || Vec::deserialize(value).map(|keys| keys.into_iter().map(Key).collect());
     let steps = || -> Result<Vec<Step>, Error> {
         Vec::<StepRow>::deserialize(value)?.into_iter().map(Step::try_from).collect()

@@ -1,6 +1,7 @@
 //! The rules for views of records.
 
 use super::{Anomaly, Entry, Kind, Ledger, Model, Outcome, Reach, Seen, View};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The first violation of each kind.
@@ -31,7 +32,7 @@ impl Model {
                 let entries = view.records.iter().filter_map(|seen| ledger.writes.get(&seen.id));
                 entries.filter_map(|entry| entry.write.transaction)
             })
-            .collect();
+            .collect_tree();
         let torn = ledgers().filter_map(|(view, ledger)| {
             ledger.offsets.range(view.end..).find_map(|(offset, id)| {
                 let transaction = ledger.writes.get(id)?.write.transaction?;
@@ -85,7 +86,7 @@ impl Model {
     }
 
     fn missing_records(&self, ledger: &Ledger, view: &View) -> Vec<(Kind, String)> {
-        let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect();
+        let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect_tree();
         let latest = latest_by_key(&view.records);
         let excused = self.compactable(ledger, view);
         let deletions = ledger.deletions.iter().filter(|(_, sent)| *sent <= view.ended);
@@ -218,7 +219,7 @@ fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
     let live = |view: &View| -> BTreeSet<(u64, i64)> {
         let latest = latest_by_key(&view.records).into_values();
         let live = latest.filter(|seen| !seen.tombstone && seen.offset >= start);
-        live.map(|seen| (seen.key, seen.offset)).collect()
+        live.map(|seen| (seen.key, seen.offset)).collect_tree()
     };
     let (key, offset) = live(view).symmetric_difference(&live(other)).next().copied()?;
     let observer = &other.observer;

@@ -3,6 +3,7 @@
 use super::take;
 use crate::env::rng::Seeded;
 use crate::limits::SEGMENT_ROOM_BYTES_MAX;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -187,7 +188,7 @@ fn files(data: &Path, folder: &Path) -> io::Result<Vec<PathBuf>> {
             found.push(path);
         }
     }
-    found.sort();
+    found.sort_dyn();
     Ok(found)
 }
 

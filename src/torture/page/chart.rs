@@ -7,6 +7,7 @@ use super::timeline::{Ack, Injected, Lane, Span, Timeline, seconds};
 use super::words::{clipped, count, counted};
 use crate::torture::check::Verdict;
 use crate::torture::site::State;
+use purlin_base::ordered::SortDyn as _;
 
 const WIDTH: f64 = 1_088.0;
 /// The left and right ends of the time axis.
@@ -350,7 +351,7 @@ fn label_width(label: &str) -> f64 {
 
 fn percentile_ms(acks: &[Ack], percent: usize) -> Option<f64> {
     let mut took_ms: Vec<f64> = acks.iter().map(|ack| ack.took_ms).collect();
-    took_ms.sort_unstable_by(f64::total_cmp);
+    took_ms.sort_dyn_by(f64::total_cmp);
     took_ms.get((took_ms.len() * percent).div_ceil(100).checked_sub(1)?).copied()
 }
 

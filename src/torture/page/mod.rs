@@ -22,6 +22,7 @@ use super::check::{self, Anomaly, Verdict};
 use super::history::Op;
 use super::note::Setup;
 use chart::Chart;
+use purlin_base::ordered::SortDyn as _;
 use timeline::{Span, Timeline};
 use words::{count, counted, meaning, text};
 
@@ -212,7 +213,7 @@ fn charts(timeline: &Timeline, verdict: &Verdict) -> String {
             let from_s = f64::from(number) * part_s;
             let part = Span { from_s, to_s: from_s + part_s };
             let mut names: Vec<&str> = timeline.faults_in(part).map(|fault| &*fault.name).collect();
-            names.sort_unstable();
+            names.sort_dyn();
             names.dedup();
             let summary = format!(
                 "<strong>{from_s:.0} to {:.0} s</strong> <span class=\"muted\">{}</span>",

@@ -5,6 +5,7 @@ use super::words::{count, counted, meaning, numbers_after, text};
 use super::{card, folded, table};
 use crate::torture::check::{Anomaly, Finding, Verdict};
 use crate::torture::history::{self, Action, Key, Kind, LogOffset, Op, Process, Step, Value};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 const OPS_SHOWN: usize = 8;
@@ -47,7 +48,7 @@ pub(super) fn findings(ops: &[Op], timeline: &Timeline, verdict: &Verdict) -> St
 fn prove(finding: &Finding, ops: &[Op], timeline: &Timeline) -> String {
     let entries = finding.ops.iter().filter_map(|index| ops.get(usize::try_from(*index).ok()?));
     let mut entries: Vec<&Op> = entries.collect();
-    entries.sort_unstable_by_key(|op| op.index);
+    entries.sort_dyn_by_key(|op| op.index);
     entries.dedup_by_key(|op| op.index);
     let from_s = seconds(entries.first().map_or(finding.time_ns, |op| op.time_ns));
     let span = Span { from_s, to_s: seconds(finding.time_ns) };

@@ -3,6 +3,7 @@
 
 use crate::torture::history::Key;
 use crate::torture::workload::pairs::{Acks, Lane};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// With no more nodes than this, the quorum ends when two of them have stopped.
@@ -29,7 +30,7 @@ impl Promises {
 
     /// These nodes stop at once, so any of them may be the last.
     pub(super) fn stop(&mut self, ids: &[i32]) {
-        let stopped: BTreeSet<i32> = self.away.keys().chain(ids).copied().collect();
+        let stopped: BTreeSet<i32> = self.away.keys().chain(ids).copied().collect_tree();
         self.away.extend(ids.iter().map(|id| (*id, stopped.clone())));
     }
 

@@ -19,6 +19,7 @@ use crate::protocol::records::{BatchIter, decode_records};
 use crate::torture::check::{RESET, STRANDED};
 use crate::torture::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -121,7 +122,7 @@ impl Pinned {
     /// Writes and reads until it has read a new record of every key, which only the majority has.
     pub(in crate::torture) async fn escape(mut self, world: &World, until: Instant) {
         let first_new: BTreeMap<Key, Value> =
-            self.keys.iter().map(|&key| (key, world.next_value(key))).collect();
+            self.keys.iter().map(|&key| (key, world.next_value(key))).collect_tree();
         let sender = &self.sender;
         let write = |key: Key| async move {
             let process = world.new_process();
@@ -135,7 +136,7 @@ impl Pinned {
         };
         let writing = futures::future::join_all(first_new.keys().copied().map(write));
         let reading = async {
-            let mut unread: BTreeSet<Key> = first_new.keys().copied().collect();
+            let mut unread: BTreeSet<Key> = first_new.keys().copied().collect_tree();
             while !unread.is_empty() && Instant::now() < until {
                 for (key, rows) in poll(world, self.reader, &mut self.consumer).await {
                     if rows.iter().any(|(_, value)| Some(value) > first_new.get(&key)) {
@@ -233,7 +234,8 @@ impl Probe {
             served: 0,
         };
         world.recorder.look(|ops| probe.learn_ends(ops));
-        probe.positions = probe.ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect();
+        probe.positions =
+            probe.ends.iter().map(|(key, end)| (*key, (end - 20).max(0))).collect_tree();
         assign(world, probe.process, world.keys());
         probe
     }
@@ -305,7 +307,7 @@ impl Probe {
             // Skipping transactions is not a gap in the order.
             assign(world, self.process, Vec::new());
             note_poll(world, self.process, Kind::Invoke, Seen::new(), None);
-            note_poll(world, self.process, Kind::Ok, Seen::from([(key, rows.collect())]), None);
+            note_poll(world, self.process, Kind::Ok, Seen::of([(key, rows.collect())]), None);
         }
     }
 }

@@ -66,6 +66,7 @@ use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -582,5 +583,5 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
 /// Rows by key, from places of which some belong to other workloads.
 fn by_key<T>(world: &World, rows: impl Iterator<Item = ((String, i32), T)>) -> BTreeMap<Key, T> {
     rows.filter_map(|((topic, partition), row)| Some((world.key(&topic, partition)?, row)))
-        .collect()
+        .collect_tree()
 }

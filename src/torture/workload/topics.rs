@@ -8,6 +8,7 @@ use crate::client::{Admin, Cluster, Error, requests};
 use crate::protocol::ErrorCode;
 use crate::torture::history::{Action, Kind, Op, Process, Register};
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -189,5 +190,5 @@ async fn all(world: &World, cluster: &Cluster, node: NodeId) -> Result<BTreeSet<
     let answer = cluster.broker(node).await?.call(&requests::metadata(None, false)).await?;
     let prefix = prefix(world);
     let names = answer.topics.iter().filter_map(|topic| topic.name.as_deref());
-    Ok(names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect())
+    Ok(names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect_tree())
 }

@@ -4,6 +4,7 @@ use super::OpKind;
 use super::content::Content;
 use crate::env::disk::{DirEntry, DiskSpace, OpenMode};
 use crate::env::rng::Seeded;
+use crate::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -122,7 +123,7 @@ impl Default for State {
     fn default() -> Self {
         Self {
             files: BTreeMap::new(),
-            dirs: BTreeMap::from([(ROOT, Directory::default())]),
+            dirs: BTreeMap::of([(ROOT, Directory::default())]),
             next_id: ROOT + 1,
             boot: 0,
             changes: 0,
@@ -573,7 +574,7 @@ impl State {
 
     fn forget_unreachable(&mut self) {
         let mut files = BTreeSet::new();
-        let mut dirs = BTreeSet::from([ROOT]);
+        let mut dirs = BTreeSet::of([ROOT]);
         let mut open = vec![ROOT];
         while let Some(id) = open.pop() {
             for entry in self.dirs.get(&id).into_iter().flat_map(|dir| dir.current.values()) {

@@ -3,6 +3,7 @@
 use super::entry::Handle;
 use super::{FileCache, lock, sort_key};
 use crate::env::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
+use crate::ordered::SortDyn as _;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ impl CachedDisk {
         if let Some(source) = source {
             entries.extend(self.cache.registry().named(source));
         }
-        entries.sort_unstable_by_key(|entry| entry.id);
+        entries.sort_dyn_by_key(|entry| entry.id);
         entries.dedup_by_key(|entry| entry.id);
         let mut names: Vec<_> = entries.iter().map(|entry| (entry, lock(&entry.name))).collect();
         if let Err(error) = change() {

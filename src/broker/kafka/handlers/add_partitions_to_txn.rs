@@ -11,6 +11,7 @@ use crate::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnTransaction,
 };
 use crate::types::TopicPartition;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 const FENCED_SINCE: i16 = 2;
@@ -115,7 +116,7 @@ async fn operate(
     let connection = (call.version < BATCHED_SINCE).then(|| &**call.producer_connection());
     let coordinator = transactions::coordinator(broker)?;
     match coordinator.call(&asked.transactional_id, &operation, None, connection).await? {
-        Response::Missing(partitions) => Ok(partitions.into_iter().collect()),
+        Response::Missing(partitions) => Ok(partitions.into_iter().collect_tree()),
         _ => Ok(BTreeSet::new()),
     }
 }

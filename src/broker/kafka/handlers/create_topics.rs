@@ -1,6 +1,7 @@
 //! CreateTopics: new topics, answered once they can be written to (KIP-4, KIP-464, KIP-525).
 
 use crate::settings::broker::NUM_PARTITIONS;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::HashMap;
 
 use super::{common, mutations};
@@ -157,7 +158,7 @@ fn succeeded(
 ) -> CreatableTopicResult {
     let context = &broker.context;
     // Not from the image: when only validating, the topic is not in there.
-    let set: ConfigMap = created.configs.into_iter().collect();
+    let set: ConfigMap = created.configs.into_iter().collect_tree();
     let statics = context.statics();
     let layers = ConfigLayers {
         topic: Some(&set),

@@ -1,5 +1,6 @@
 //! DeleteAcls: removes the ACLs that match filters, and lists them (KIP-140).
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -50,7 +51,8 @@ async fn delete(
         // Each filter visits every ACL.
         tokio::task::yield_now().await;
     }
-    let matched: BTreeSet<&Acl> = results.iter().flatten().flatten().map(|acl| &**acl).collect();
+    let matched: BTreeSet<&Acl> =
+        results.iter().flatten().flatten().map(|acl| &**acl).collect_tree();
     let changes = matched.into_iter().cloned().map(Change::RemoveAcl).collect();
     commit(broker, call, ApiKey::DeleteAcls, changes).await?;
     Ok(results)

@@ -12,6 +12,7 @@ use crate::protocol::messages::describe_cluster::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::NodeId;
+use purlin_base::ordered::SortDyn as _;
 
 use super::common;
 
@@ -79,7 +80,7 @@ fn describe(
                 let missing: Vec<&state::Broker> =
                     known.filter(|known| brokers.iter().all(|row| row.id != known.id)).collect();
                 brokers.extend(missing);
-                brokers.sort_by_key(|known| known.id);
+                brokers.sort_dyn_by_key(|known| known.id);
             }
             (brokers, view.controller())
         }

@@ -1,6 +1,7 @@
 //! DescribeLogDirs: what the partitions take on disk here, and how much room is left (KIP-113,
 //! KIP-827).
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kafka::dispatch::{Broker, Call};
@@ -26,7 +27,7 @@ pub(in crate::kafka) async fn handle(
         topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|index| (&*topic.topic, *index)))
-            .collect()
+            .collect_tree()
     });
     let image = context.metadata.image();
     let pending = request.unknown_tagged_fields.get(TIER_USAGE_TAG).map(|_| pending_bytes(broker));
@@ -81,7 +82,7 @@ fn row(partition: &Partition) -> DescribeLogDirsPartition {
 /// The bytes that are not uploaded, of the tiered partitions that this node leads.
 fn pending_bytes(broker: &Broker) -> BTreeMap<TopicPartition, u64> {
     let led = broker.hooks.tiering.iter().flat_map(|tiering| tiering.status().partitions);
-    led.map(|it| (it.name, it.lag_bytes)).collect()
+    led.map(|it| (it.name, it.lag_bytes)).collect_tree()
 }
 
 fn tier_usage(

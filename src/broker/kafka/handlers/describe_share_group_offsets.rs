@@ -11,6 +11,7 @@ use crate::protocol::messages::describe_share_group_offsets::{
 };
 use crate::types::{Offset, PartitionIndex, TopicId};
 use purlin_base::limits::ARRAY_ENTRIES_MAX;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 pub(in crate::kafka) async fn handle(
@@ -84,7 +85,7 @@ fn topics(
                 ..Default::default()
             });
         }
-        rows.sort_by(|one, other| one.topic_name.cmp(&other.topic_name));
+        rows.sort_dyn_by(|one, other| one.topic_name.cmp(&other.topic_name));
         return rows;
     };
     for topic in topics {

@@ -1,5 +1,6 @@
 //! DescribeTopicPartitions: topics with their eligible leader replicas, in pages (KIP-966).
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 use super::common;
@@ -24,9 +25,9 @@ pub(in crate::kafka) async fn handle(
     let image = broker.context.metadata.image();
     let mut wanted: BTreeSet<&str> = if request.topics.is_empty() {
         let all = image.topics().map(|topic| topic.name.as_str());
-        all.filter(|name| call.access.sees_topic(name)).collect()
+        all.filter(|name| call.access.sees_topic(name)).collect_tree()
     } else {
-        request.topics.iter().map(|topic| &*topic.name).collect()
+        request.topics.iter().map(|topic| &*topic.name).collect_tree()
     };
     if let Some(cursor) = &request.cursor
         && (cursor.partition_index.0 < 0

@@ -1,6 +1,7 @@
 //! DescribeUserScramCredentials: users and their mechanisms (KIP-554). A backup also asks for the
 //! stored credentials, with a tagged field. Another one asks for the memberships of groups instead.
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 use super::access_changes::applied;
@@ -34,7 +35,7 @@ pub(in crate::kafka) async fn handle(
         *times_named.entry(&user.name).or_default() += 1;
     }
     if times_named.is_empty() {
-        times_named = rules.credentials().map(|(user, ..)| (user, 1)).collect();
+        times_named = rules.credentials().map(|(user, ..)| (user, 1)).collect_tree();
     }
     let results = times_named.into_iter().map(|(user, times)| {
         let infos = credentials(&rules, user, exports);

@@ -1,6 +1,7 @@
 //! ElectLeaders: gives partitions back to their preferred leaders, or to any replica that is left
 //! (KIP-183, KIP-460).
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::kafka::dispatch::{Broker, Call};
@@ -28,7 +29,7 @@ pub(in crate::kafka) async fn handle(
         let rows = topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|index| (topic.topic.as_str().to_owned(), *index))
         });
-        rows.collect()
+        rows.collect_tree()
     });
     let Some(kind) = kind(request.election_type, call.version) else {
         let message = format!("there is no kind of election {}", request.election_type);

@@ -8,6 +8,7 @@ use crate::protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 use crate::protocol::{ErrorCode, Str};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -38,11 +39,11 @@ async fn list(
     let mut pattern = pattern.map(compile).transpose()?;
     let mut states: Vec<_> =
         request.state_filters.iter().filter_map(|it| State::by_name(it)).collect();
-    states.sort_unstable_by_key(|state| *state as u8);
+    states.sort_dyn_by_key(|state| *state as u8);
     states.dedup();
     let filter = Filter {
         states: (!request.state_filters.is_empty()).then_some(states),
-        producer_ids: request.producer_id_filters.iter().copied().collect(),
+        producer_ids: request.producer_id_filters.iter().copied().collect_tree(),
         older_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     };
     let mut rows = Vec::new();

@@ -3,6 +3,7 @@
 
 use crate::env::sync::Mutex;
 use crate::settings::broker::{AUTO_CREATE_TOPICS_ENABLE, NUM_PARTITIONS};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -162,7 +163,7 @@ impl Lookup<'_> {
             AutoCreations::begin(self.broker, self.call, missing);
             return rows;
         }
-        let refused: BTreeSet<&str> = missing.iter().map(TopicName::as_str).collect();
+        let refused: BTreeSet<&str> = missing.iter().map(TopicName::as_str).collect_tree();
         for row in &mut rows {
             if row.name.as_deref().is_some_and(|name| refused.contains(name)) {
                 row.error_code = ErrorCode::PolicyViolation;

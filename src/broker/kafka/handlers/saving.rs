@@ -10,6 +10,7 @@ use crate::protocol::ErrorCode;
 use crate::tiering::Removal;
 use crate::types::TopicId;
 use crate::types::version::Feature;
+use purlin_base::ordered::CollectTree as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ impl Shortfall {
         let receipts = saver.save(removals, wait).await;
         let mut shortfall = Self { receipts: receipts.clone(), keeps_unsaved, failure: None };
         let accepted: Receipts =
-            receipts.into_iter().filter(|(id, _)| shortfall.refusal(*id).is_none()).collect();
+            receipts.into_iter().filter(|(id, _)| shortfall.refusal(*id).is_none()).collect_tree();
         if !accepted.is_empty() {
             let causes = Vec::from_iter(accepted.keys().filter_map(|id| shortfall.text(*id)));
             let stored = broker.context.metadata.change_bucket(Change::Receipts(accepted)).await;

@@ -10,6 +10,7 @@ use crate::protocol::messages::share_acknowledge::{
     ShareAcknowledgedTopic,
 };
 use crate::types::tags::RECEIPT_TAG;
+use purlin_base::ordered::CollectTree as _;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -48,7 +49,7 @@ async fn acknowledge(
         receipts::redeem(&scope, &acks).await
     } else {
         let failures = scope.acknowledge(&acks, request.is_renew_ack).await;
-        failures.into_iter().map(|(id, refusal)| (id, Err(refusal))).collect()
+        failures.into_iter().map(|(id, refusal)| (id, Err(refusal))).collect_tree()
     };
     delivery.end(&scope.member);
 

@@ -1,6 +1,7 @@
 //! ShareFetch: applies a member's acknowledgements, and then acquires records for it (KIP-932,
 //! KIP-1206, KIP-1222).
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -117,7 +118,7 @@ async fn fetch(
     };
 
     let mut rows: BTreeMap<PartitionId, ShareFetchedPartition> =
-        acks.keys().map(|id| (*id, ShareFetchedPartition::default())).collect();
+        acks.keys().map(|id| (*id, ShareFetchedPartition::default())).collect_tree();
     for (id, refusal) in failures {
         let row = rows.entry(id).or_default();
         (row.acknowledge_error_code, row.acknowledge_error_message) =

@@ -40,6 +40,7 @@ use crate::protocol::messages::list_partition_reassignments::{
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, Resource};
 use crate::types::tags::CREDENTIAL_TAG;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
@@ -211,7 +212,7 @@ pub(in crate::kafka) fn alter_credentials(
     unless(call, Operation::Alter, || {
         let deleted = request.deletions.iter().map(|item| &item.name);
         let users: BTreeSet<&Str> =
-            deleted.chain(request.upsertions.iter().map(|item| &item.name)).collect();
+            deleted.chain(request.upsertions.iter().map(|item| &item.name)).collect_tree();
         let rows = users.into_iter().map(|user| AlterUserScramCredentialsResult {
             user: user.clone(),
             error_code: DENIED,

@@ -6,6 +6,7 @@ use crate::env::sync::Mutex;
 use crate::limits::registry::{KNOWN_BYTES_MAX, KNOWN_IDS_MAX, REVALIDATE_MS, SUBJECTS_PER_ID_MAX};
 use crate::registry::leader::Bundle;
 use crate::schema::{Guid, Schema, SchemaId};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -72,14 +73,14 @@ pub(in crate::registry) fn find(store: &Store, lookup: &Lookup) -> Result<Found,
                 let message = format!("it is not registered under subject '{name}'");
                 return Err(Error::new(code::NO_SCHEMA, message));
             }
-            [Arc::clone(name)].into()
+            Tree::of([Arc::clone(name)])
         }
         Subjects::Prefixed(prefix) => {
             let names = schemas.iter().flat_map(|it| store.uses("", it.id)).map(|it| &it.subject);
             let mut names: Vec<&Name> = names.filter(|name| name.starts_with(&**prefix)).collect();
             // A popular schema has a subject for each topic, and those rarely name a record.
-            names.sort_by_key(|name| name.ends_with("-key") || name.ends_with("-value"));
-            names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect()
+            names.sort_dyn_by_key(|name| name.ends_with("-key") || name.ends_with("-value"));
+            names.into_iter().take(SUBJECTS_PER_ID_MAX).cloned().collect_tree()
         }
     };
     let bundle = lookup.wants_schema.then(|| Bundle::new(store, "", content)).transpose()?;

@@ -20,6 +20,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ErrorCode, Request, Str, Writer};
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -149,7 +150,7 @@ impl<'a> Group<'a> {
 
     fn topics(&self) -> Vec<Str> {
         let partitions = self.info.members.iter().flat_map(|it| &it.partitions);
-        let topics: BTreeSet<&str> = partitions.map(|(topic, _)| topic.as_str()).collect();
+        let topics: BTreeSet<&str> = partitions.map(|(topic, _)| topic.as_str()).collect_tree();
         topics.into_iter().map(Str::from).collect()
     }
 

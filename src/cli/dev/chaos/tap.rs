@@ -18,6 +18,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ApiKey, ErrorCode, Message as _, Reader, Request, RequestHeader, Writer};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -245,7 +246,7 @@ impl Exchange {
                 let (request, response) = self.decode::<ConsumerGroupHeartbeatRequest>()?;
                 let owned = response.assignment.map(|assignment| {
                     let topics = assignment.topic_partitions.iter();
-                    topics.flat_map(|it| named(&it.topic_id, &it.partitions)).collect()
+                    topics.flat_map(|it| named(&it.topic_id, &it.partitions)).collect_tree()
                 });
                 let id = response.member_id.unwrap_or(request.member_id);
                 self.membership(&request.group_id, &id, owned)
@@ -253,7 +254,10 @@ impl Exchange {
             ApiKey::StreamsGroupHeartbeat => {
                 let (request, response) = self.decode::<StreamsGroupHeartbeatRequest>()?;
                 let owned = response.active_tasks.map(|tasks| {
-                    tasks.iter().flat_map(|it| named(&it.subtopology_id, &it.partitions)).collect()
+                    tasks
+                        .iter()
+                        .flat_map(|it| named(&it.subtopology_id, &it.partitions))
+                        .collect_tree()
                 });
                 self.membership(&request.group_id, &request.member_id, owned)
             }

@@ -4,6 +4,7 @@ use super::Assessor;
 use crate::client::StartAt;
 use crate::client::consumer::{Isolation, Lookup, tail};
 use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_base::types::{Offset, TimestampMs};
 use purlin_messages::types::losses::Loss;
 use purlin_messages::types::tier_usage::TierUsage;
@@ -59,7 +60,8 @@ impl Assessor<'_> {
     pub(super) async fn held(self, topic: &str) -> Option<Ranges> {
         let known = self.admin.known_offsets(topic).await.ok()?;
         let is_complete = known.len() == self.admin.cluster.topic(topic)?.partitions.len();
-        is_complete.then(|| known.into_iter().map(|(at, (start, end))| (at, start..end)).collect())
+        is_complete
+            .then(|| known.into_iter().map(|(at, (start, end))| (at, start..end)).collect_tree())
     }
 
     /// The committed records at these offsets.
@@ -126,7 +128,7 @@ impl Assessor<'_> {
     async fn usage(self, topic: &str) -> Option<Vec<(i32, i64, Option<TierUsage>)>> {
         let info = self.admin.cluster.topic(topic)?;
         let mut all = Vec::new();
-        for node in BTreeSet::from_iter(info.partitions.iter().filter_map(|one| one.leader)) {
+        for node in BTreeSet::of(info.partitions.iter().filter_map(|one| one.leader)) {
             let leads = |index| info.partition(index).is_some_and(|one| one.leader == Some(node));
             let replicas = self.admin.topic_usage(node, &info).await.ok()?;
             all.extend(replicas.into_iter().filter(|(index, ..)| leads(*index)));

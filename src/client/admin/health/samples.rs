@@ -4,6 +4,7 @@ use super::*;
 use crate::client::Address;
 use crate::client::admin::{ClusterBroker, QuorumMember};
 use crate::client::cluster::TopicInfo;
+use purlin_base::ordered::Tree as _;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{LeaderEpoch, TopicId};
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub(super) fn facts(fenced: &[i32], isr: &[i32], min_isr: usize) -> Facts {
             brokers: nodes.map(broker).to_vec(),
         },
         topics,
-        unreachable: ids(fenced).into_iter().collect(),
+        unreachable: ids(fenced).into_iter().collect_tree(),
         quorum: Some(QuorumInfo {
             leader: Some(NodeId(1)),
             term: 1,
@@ -53,7 +54,7 @@ pub(super) fn facts(fenced: &[i32], isr: &[i32], min_isr: usize) -> Facts {
             voters: nodes.map(member).to_vec(),
             learners: Vec::new(),
         }),
-        min_isr: BTreeMap::from([("orders".to_owned(), min_isr)]),
+        min_isr: BTreeMap::of([("orders".to_owned(), min_isr)]),
         reports: BTreeMap::new(),
         healing: HealingStatus::default(),
     }
@@ -78,5 +79,5 @@ pub(super) fn report() -> Report {
 pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
     let findings = vec![Finding { code: "c".into(), impact, message: message.into() }];
     let report = Report { findings, ..report() };
-    judge(&Facts { reports: BTreeMap::from([(NodeId(2), report)]), ..facts(&[], isr, 2) })
+    judge(&Facts { reports: BTreeMap::of([(NodeId(2), report)]), ..facts(&[], isr, 2) })
 }

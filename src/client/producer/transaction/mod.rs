@@ -18,6 +18,7 @@ pub(super) use session::{Partitions, Session, Transaction};
 use super::accumulator::Identity;
 use super::{Delivery, Producer, ProducerOptions, ProducerRecord, Totals};
 use crate::client::{Cluster, Error};
+use purlin_base::ordered::Tree;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{ProducerEpoch, ProducerId};
 use std::sync::Arc;
@@ -248,7 +249,7 @@ impl TransactionalProducer {
     ) -> Result<(), TransactionError> {
         self.begin().await?;
         self.is_started = true;
-        let partitions = Partitions::from([(topic.into(), [partition].into())]);
+        let partitions = Partitions::of([(topic.into(), Tree::of([partition]))]);
         if let Err(error) = self.session.register(self.identity, &partitions).await {
             return Err(self.fail(error).await);
         }

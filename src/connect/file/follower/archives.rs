@@ -8,6 +8,7 @@ use crate::connect::file::names::{self, Entry};
 use crate::connect::file::position::{Mark, Position};
 use crate::connect::file::tail::Stamp;
 use crate::limits::connect as limits;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -37,7 +38,7 @@ impl Follower {
             });
             unknown.map(|(key, archive)| (key.clone(), archive.clone())).collect()
         };
-        unknown.sort_by_key(|(_, archive)| Stamp::of(&archive.metadata).modified_ns);
+        unknown.sort_dyn_by_key(|(_, archive)| Stamp::of(&archive.metadata).modified_ns);
         let mut resumed = Vec::new();
         for (key, archive) in unknown {
             match self.read_archive(&archive, &mut scan.new) {

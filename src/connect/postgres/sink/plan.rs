@@ -8,6 +8,7 @@
 
 use super::changes::{Action, Cell, Change};
 use crate::connect::postgres::catalog::{Table, list, quote};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::HashMap;
 
 /// A statement with its parameters.
@@ -123,7 +124,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
             }
         }
     }
-    truncated.sort_unstable();
+    truncated.sort_dyn();
     truncated.dedup();
     groups.steps.extend(truncate_step(tables, &truncated, condition));
     for effect in &effects {

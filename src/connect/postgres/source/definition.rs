@@ -9,6 +9,7 @@ use crate::connect::error::Error;
 use crate::connect::postgres::catalog;
 use crate::connect::postgres::database::OrCannot;
 use pg_walstream::ColumnInfo;
+use purlin_base::ordered::SortDyn as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tokio_postgres::Client;
@@ -99,7 +100,7 @@ impl Definition {
     pub(super) async fn load(client: &Client, oids: &[u32]) -> Result<BTreeMap<u32, Self>, Error> {
         let rows = client.query(QUERY, &[&oids]).await.or_cannot("read the catalog")?;
         let mut type_oids: Vec<u32> = rows.iter().map(|row| row.get(7)).collect();
-        type_oids.sort_unstable();
+        type_oids.sort_dyn();
         type_oids.dedup();
         let formats = catalog::types(client, &type_oids).await?;
         let mut definitions = BTreeMap::new();

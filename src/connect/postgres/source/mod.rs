@@ -40,6 +40,7 @@ use events::{Events, Identity};
 use pg_walstream::ColumnData;
 use position::{Known, Lsn, Position};
 use probe::Probe;
+use purlin_base::ordered::SortDyn as _;
 use replication::Feed;
 use scope::Scope;
 use seal::Seal;
@@ -538,7 +539,7 @@ impl Reader {
             !position.copied.contains(&table.oid) || position.alterations.is_stale(&table.label())
         };
         let mut pending: Vec<&Table> = tables.iter().filter(is_pending).collect();
-        pending.sort_by_key(|table| position.copying(table.oid).is_none());
+        pending.sort_dyn_by_key(|table| position.copying(table.oid).is_none());
         if !pending.is_empty() {
             let now_ms = SystemClock.now().0;
             let snapshot = Snapshot::take(database, &self.scope, &pending, now_ms).await?;

@@ -19,6 +19,7 @@ use bytes::{Buf, Bytes};
 use pg_walstream::{
     ColumnData, ColumnInfo, LogicalReplicationMessage as Message, LogicalReplicationParser,
 };
+use purlin_base::ordered::SortDyn as _;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -331,7 +332,7 @@ impl Relation {
         }
         // In the order of the index, as in the schema of the copy.
         let order = definition.map(Definition::key_names).unwrap_or_default();
-        description.key.sort_by_key(|name| order.iter().position(|part| part == name));
+        description.key.sort_dyn_by_key(|name| order.iter().position(|part| part == name));
         let mut layout = Layout::new(&scope.identity, schema, name, fields);
         scope.describe(&mut layout, &label, description, position, false).await?;
         Ok(Some(Self {

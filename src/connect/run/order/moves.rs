@@ -10,6 +10,7 @@ use super::gates::Gates;
 use crate::client::partitioner::Partitioner;
 use crate::connect::events::Sequence;
 use crate::types::Offset;
+use purlin_base::ordered::SortDyn as _;
 use std::cmp::Ordering;
 use std::collections::HashMap;
 
@@ -208,7 +209,7 @@ impl Moves {
 
     /// Keeps the same one on every run.
     fn note_conflict(&mut self, mut records: [Sighting; 2]) {
-        records.sort_unstable_by_key(|record| record.partition);
+        records.sort_dyn_by_key(|record| record.partition);
         let place = |records: &[Sighting; 2]| records.map(|one| (one.partition, one.offset));
         if self.conflict.is_none_or(|known| place(&records) < place(&known)) {
             self.conflict = Some(records);

@@ -7,6 +7,7 @@ use crate::client::consumer::{Isolation, Lookup};
 use crate::client::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use crate::limits::console::{FETCH_PARTITION_BYTES, NODE_WAIT_MS};
 use crate::types::{Offset, TimestampMs};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -133,7 +134,7 @@ impl Plan<'_> {
         start: StartAt,
     ) -> Result<super::Cursor, Error> {
         consumer.assign(self.topic, partitions, start).await?;
-        Ok(consumer.progress().iter().map(|one| (one.partition, one.position.0)).collect())
+        Ok(consumer.progress().iter().map(|one| (one.partition, one.position.0)).collect_tree())
     }
 
     /// Reads `from..to` of each run, and narrows that range to the records that it keeps.

@@ -9,6 +9,7 @@ use crate::protocol::messages::join_group::{JoinGroupMember, JoinGroupResponse};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TimestampMs;
 use bytes::Bytes;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -338,7 +339,7 @@ impl ClassicGroup {
         self.state_time = time;
         self.first = None;
         self.learn_topics();
-        self.unsynced = self.members.keys().cloned().collect();
+        self.unsynced = self.members.keys().cloned().collect_tree();
         self.joining = 0;
         let mut joined = Vec::new();
         for (id, member) in &mut self.members {
@@ -410,7 +411,7 @@ impl ClassicGroup {
                 topics.extend(Subscription::topics(&metadata)?.iter().map(|topic| hash(topic)));
             }
         }
-        topics.sort_unstable();
+        topics.sort_dyn();
         topics.dedup();
         topics.shrink_to_fit();
         Some(topics)

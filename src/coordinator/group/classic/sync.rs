@@ -12,6 +12,7 @@ use crate::protocol::messages::sync_group::{
 };
 use crate::protocol::{ErrorCode, Str};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// From this version on a member has to name the protocol that it goes by (KIP-559).
@@ -124,7 +125,7 @@ impl Groups {
     fn assign(&mut self, step: &mut Step<'_>, name: &Str, assignments: &[SyncGroupAssignment]) {
         let Some(group) = classic_group(&mut self.groups, name) else { return };
         let assignments: BTreeMap<&Str, &Bytes> =
-            assignments.iter().map(|one| (&one.member_id, &one.assignment)).collect();
+            assignments.iter().map(|one| (&one.member_id, &one.assignment)).collect_tree();
         let mut value = group.to_value(step.now.time);
         let mut bytes = 0;
         for member in &mut value.members {

@@ -25,6 +25,7 @@ use crate::protocol::messages::leave_group::{
 use crate::protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use crate::protocol::{ErrorCode, Str};
 use bytes::Bytes;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::BTreeSet;
 
 /// From this version on several members leave at once.
@@ -374,7 +375,7 @@ fn wish(
     old: Option<&Member>,
 ) -> MemberValue {
     let Subscription { mut topics, rack, .. } = subscription;
-    topics.sort_unstable();
+    topics.sort_dyn();
     topics.dedup();
     let protocols = request.protocols.iter().map(|protocol| ClassicProtocol {
         name: protocol.name.clone(),
@@ -404,7 +405,7 @@ pub(super) fn to_partitions(named: &[subscription::Partitions], topics: &dyn Top
     let partitions = found.flat_map(|(id, entry)| {
         entry.partitions.iter().map(move |index| -> Partition { (id, *index) })
     });
-    partitions.collect()
+    partitions.collect_tree()
 }
 
 /// An assignment as consumers of the classic protocol read it.

@@ -10,6 +10,7 @@ use crate::protocol::messages::consumer_group_describe::{
     DescribedAssignment, DescribedConsumerGroup, DescribedConsumerGroupMember,
     DescribedTopicPartitions,
 };
+use purlin_base::ordered::CollectTree as _;
 
 impl Groups {
     /// Answers ConsumerGroupDescribe for one group.
@@ -44,7 +45,7 @@ impl Groups {
 
 fn describe(id: &Str, member: &Member, topics: &dyn Topics) -> DescribedConsumerGroupMember {
     // A member owns what it must revoke until it confirms.
-    let assigned = member.current.as_ref().map(|current| current.held().copied().collect());
+    let assigned = member.current.as_ref().map(|current| current.held().copied().collect_tree());
     let wish = &member.wish;
     DescribedConsumerGroupMember {
         member_id: id.clone(),

@@ -18,6 +18,7 @@ use crate::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
 use crate::protocol::{ErrorCode, Str};
+use purlin_base::ordered::SortDyn as _;
 
 /// The epoch with which a member joins.
 const EPOCH_JOIN: i32 = 0;
@@ -262,7 +263,7 @@ fn new_wish(
     let old_wish = old.map_or(&absent, |old| &old.wish);
     let names = request.subscribed_topic_names.as_ref().map(|names| {
         let mut names = names.clone();
-        names.sort_unstable();
+        names.sort_dyn();
         names.dedup();
         names
     });

@@ -3,6 +3,7 @@
 use super::partitions::{Partition, Partitions, from_record, to_record};
 use crate::coordinator::group::record::{CurrentMemberValue, MemberValue, TopicPartitions};
 use crate::protocol::Str;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// The epoch of a static member that is away and will be back.
@@ -85,7 +86,7 @@ impl Current {
             },
             assigned: from_record(&value.assigned),
             revoking: from_record(&value.pending_revocation),
-            held_since: held_since.collect(),
+            held_since: held_since.collect_tree(),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::coordinator::group::timers::Timer;
 use crate::coordinator::group::{Group, Groups};
 use crate::protocol::Str;
 use crate::types::TopicId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 impl Groups {
@@ -79,7 +80,7 @@ impl Groups {
         let pattern = member.wish.pattern.as_ref().and_then(|pattern| group.patterns.get(pattern));
         let names = member.wish.topics.iter().chain(pattern.into_iter().flat_map(|it| &it.topics));
         let subscribed: BTreeSet<TopicId> =
-            names.filter_map(|name| Some(step.topics.by_name(name)?.id)).collect();
+            names.filter_map(|name| Some(step.topics.by_name(name)?.id)).collect_tree();
         let mut current = member.current.clone()?;
         let (kept, lost): (Partitions, Partitions) =
             current.assigned.iter().copied().partition(|(topic, _)| subscribed.contains(topic));

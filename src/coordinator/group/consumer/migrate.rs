@@ -23,6 +23,7 @@ use crate::limits::{CONSUMER_BYTES_MAX, CONSUMER_GROUP_BYTES_MAX};
 use crate::protocol::messages::join_group::JoinGroupResponse;
 use crate::protocol::messages::sync_group::SyncGroupResponse;
 use crate::protocol::{ErrorCode, Str};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::BTreeMap;
 
 /// A classic member as it will be in the consumer group.
@@ -191,12 +192,12 @@ fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>
         };
         // It joined with these and may not have been told yet to give them up.
         let owned = to_partitions(&subscription.owned, topics);
-        let revoking: Partitions = owned.difference(&assigned).copied().collect();
+        let revoking: Partitions = owned.difference(&assigned).copied().collect_tree();
         let current = Current {
             epoch: group.generation,
             previous_epoch: group.generation,
             state: if revoking.is_empty() { State::Stable } else { State::Revoking },
-            held_since: assigned.union(&revoking).map(|it| (*it, group.generation)).collect(),
+            held_since: assigned.union(&revoking).map(|it| (*it, group.generation)).collect_tree(),
             assigned,
             revoking,
         };
@@ -207,7 +208,7 @@ fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>
 
 fn to_wish(member: &ClassicMember, subscription: Subscription) -> MemberValue {
     let Subscription { mut topics, rack, .. } = subscription;
-    topics.sort_unstable();
+    topics.sort_dyn();
     topics.dedup();
     MemberValue {
         instance: member.instance.clone(),
@@ -244,7 +245,7 @@ fn to_classic(
     let members = others().map(|(id, member)| {
         let wish = &member.wish;
         let own = protocols(member)?.into_iter().find(|own| own.name == *name)?;
-        let held = member.current.iter().flat_map(Current::held).copied().collect();
+        let held = member.current.iter().flat_map(Current::held).copied().collect_tree();
         let version = Subscription::parse(&own.metadata).map_or(0, |(version, _)| version);
         Some(ClassicMemberValue {
             member: id.clone(),

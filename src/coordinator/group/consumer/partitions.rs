@@ -3,6 +3,7 @@
 use crate::coordinator::group::record::TopicPartitions;
 use crate::protocol::messages::consumer_group_heartbeat::AssignedTopicPartitions;
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// One partition of one incarnation of a topic.
@@ -35,7 +36,7 @@ pub(super) fn to_record(partitions: &Partitions) -> Vec<TopicPartitions> {
 pub(super) fn from_record(topics: &[TopicPartitions]) -> Partitions {
     let partitions =
         topics.iter().flat_map(|entry| entry.partitions.iter().map(|index| (entry.topic, *index)));
-    partitions.collect()
+    partitions.collect_tree()
 }
 
 /// As heartbeats have them.
@@ -55,5 +56,5 @@ pub(super) fn from_wire(topics: &[AssignedTopicPartitions]) -> Partitions {
     let partitions = topics
         .iter()
         .flat_map(|entry| entry.partitions.iter().map(|index| (entry.topic_id, *index)));
-    partitions.collect()
+    partitions.collect_tree()
 }

@@ -12,6 +12,7 @@ use crate::limits::{
     GROUP_PATTERN_WORK_PER_STEP,
 };
 use crate::protocol::Str;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// A look at the names of all topics, under way.
@@ -85,7 +86,7 @@ impl Scan {
 impl ConsumerGroup {
     /// The patterns that members have.
     pub(super) fn wanted_patterns(&self) -> BTreeSet<Str> {
-        self.members.values().filter_map(|member| member.wish.pattern.clone()).collect()
+        self.members.values().filter_map(|member| member.wish.pattern.clone()).collect_tree()
     }
 }
 
@@ -134,7 +135,7 @@ impl Groups {
         let Some(scan) = group.scan.take() else { return false };
         let wanted = group.wanted_patterns();
         let mut changed = Vec::new();
-        let mut known: BTreeSet<Str> = group.patterns.keys().cloned().collect();
+        let mut known: BTreeSet<Str> = group.patterns.keys().cloned().collect_tree();
         for Search { text, topics, .. } in scan.searches {
             known.insert(text.clone());
             let old = group.patterns.get(&text).map(|old| &old.topics);

@@ -5,6 +5,7 @@
 use super::member::{Current, State};
 use super::partitions::{Partition, Partitions};
 use crate::types::mutant::Mutant;
+use purlin_base::ordered::CollectTree as _;
 
 /// What a member has after it was heard of.
 ///
@@ -30,8 +31,8 @@ pub(super) fn reconcile(
         State::Unknown => return None,
     };
 
-    let mut assigned: Partitions = current.assigned.intersection(target).copied().collect();
-    let revoking: Partitions = current.assigned.difference(target).copied().collect();
+    let mut assigned: Partitions = current.assigned.intersection(target).copied().collect_tree();
+    let revoking: Partitions = current.assigned.difference(target).copied().collect_tree();
     let (epoch, state, revoking) = if !revoking.is_empty() && still_has(&revoking) {
         (epoch, State::Revoking, revoking)
     } else {
@@ -52,6 +53,6 @@ pub(super) fn reconcile(
             current.held_since.get(partition).filter(|_| current.assigned.contains(partition));
         (*partition, kept.copied().unwrap_or(epoch))
     };
-    let held_since = assigned.iter().chain(&revoking).map(since).collect();
+    let held_since = assigned.iter().chain(&revoking).map(since).collect_tree();
     Some(Current { epoch, previous_epoch, state, assigned, revoking, held_since })
 }

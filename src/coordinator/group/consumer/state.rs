@@ -19,6 +19,7 @@ use crate::coordinator::group::{Group, Topic, free_if_empty, record};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TimestampMs;
 use crate::types::mutant::Mutant;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 /// A consumer group.
@@ -359,7 +360,7 @@ impl Groups {
         let Some(group) = self.replayed_group(&group, value.is_some()) else { return };
         match value {
             Some(mut value) => {
-                value.topics.sort_unstable();
+                value.topics.sort_dyn();
                 group.patterns.insert(pattern, value)
             }
             None => group.patterns.remove(&pattern),

@@ -10,16 +10,17 @@ use crate::coordinator::group::step::{Step, Topic, Topics};
 use crate::coordinator::group::{GroupConfig, Groups};
 use crate::protocol::Str;
 use crate::types::hash::fnv1a;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl ConsumerGroup {
     /// The topics that members read, by names and patterns, as far as they exist.
     fn topics(&self, topics: &dyn Topics) -> BTreeMap<Str, Topic> {
         let of_patterns = self.patterns.values().flat_map(|pattern| &pattern.topics);
-        let names: BTreeSet<&Str> = self.named_topics().chain(of_patterns).collect();
+        let names: BTreeSet<&Str> = self.named_topics().chain(of_patterns).collect_tree();
         let found =
             names.into_iter().filter_map(|name| Some((name.clone(), topics.by_name(name)?)));
-        found.collect()
+        found.collect_tree()
     }
 
     /// A number that changes when a topic that the group reads comes, goes or grows.
@@ -62,7 +63,7 @@ impl ConsumerGroup {
             let pattern = wish.pattern.as_ref().and_then(|pattern| self.patterns.get(pattern));
             let of_pattern = pattern.into_iter().flat_map(|pattern| &pattern.topics);
             let wanted: BTreeSet<usize> =
-                wish.topics.iter().chain(of_pattern).filter_map(place).collect();
+                wish.topics.iter().chain(of_pattern).filter_map(place).collect_tree();
             wanted.into_iter().collect::<Vec<_>>()
         };
         // Most members want the same, in the same words.

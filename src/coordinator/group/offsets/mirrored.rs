@@ -10,6 +10,7 @@ use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::CommittedOffset;
 use crate::types::tags::MIRROR_TAG;
 use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -80,7 +81,7 @@ impl super::Offsets {
             .of_group(group, None)
             .filter(|(_, _, it)| it.author() == Author::Mirror && topics.is_cut_over(it.topic_id()))
             .map(|(_, index, it)| (it.topic_id(), index))
-            .collect()
+            .collect_tree()
     }
 
     pub(in crate::coordinator::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
@@ -136,7 +137,7 @@ impl Groups {
             .of_group(group, None)
             .filter(|it| !overrides && it.2.author() != Author::Mirror)
             .map(|it| it.2.topic_id())
-            .collect();
+            .collect_tree();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
             let stored = self.offsets.store.get(group, &topic, partition);
             // Written again in time, so that it does not expire while the source keeps it.

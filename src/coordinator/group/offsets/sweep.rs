@@ -15,6 +15,7 @@ use crate::coordinator::group::{Group, Groups};
 use crate::limits::{GROUP_SWEEP_OFFSETS_PER_STEP, GROUP_SWEEP_PAUSE_MS};
 use crate::protocol::Str;
 use crate::types::{PartitionIndex, TimestampMs, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -70,7 +71,7 @@ impl Groups {
         deleted: &BTreeSet<(Str, TopicId)>,
     ) {
         let known = deleted.iter().filter(|(name, _)| self.offsets.store.knows(name));
-        let names: BTreeSet<Str> = known.map(|(name, _)| name.detach()).collect();
+        let names: BTreeSet<Str> = known.map(|(name, _)| name.detach()).collect_tree();
         if !names.is_empty() {
             self.want_sweep(step, names);
         }

@@ -4,6 +4,7 @@
 //! differ by at most one, and members keep their partitions as far as that allows.
 
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member's partitions.
@@ -39,7 +40,8 @@ fn assign_pool(
     let sharing = members.len().div_ceil(partitions.len());
     let slots = sharing * partitions.len();
     let (quota, mut extras) = (slots / members.len(), slots % members.len());
-    let mut vacancies: BTreeMap<_, usize> = partitions.iter().map(|it| (*it, sharing)).collect();
+    let mut vacancies: BTreeMap<_, usize> =
+        partitions.iter().map(|it| (*it, sharing)).collect_tree();
     // Partitions in this pool, partitions in other pools, member.
     let mut by_load = BTreeSet::new();
     for &member in members {

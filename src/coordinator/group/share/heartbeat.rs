@@ -26,6 +26,7 @@ use crate::types::hash::fnv1a;
 use crate::types::receipts::MEMBER_SESSION_MS;
 use crate::types::tags::RECEIPT_TAG;
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 const EPOCH_JOIN: i32 = 0;
@@ -178,9 +179,9 @@ impl Groups {
         let subscription = member.metadata.as_ref().map_or(&[][..], |it| it.topics.as_slice());
         let subscribed: Vec<_> =
             subscription.iter().filter_map(|name| step.topics.by_name(name)).collect();
-        let ids: BTreeSet<_> = subscribed.iter().map(|it| it.id).collect();
+        let ids: BTreeSet<_> = subscribed.iter().map(|it| it.id).collect_tree();
         let mut assigned: Assignment =
-            member.target.iter().filter(|(id, _)| ids.contains(id)).copied().collect();
+            member.target.iter().filter(|(id, _)| ids.contains(id)).copied().collect_tree();
         if member.has_receipts() {
             for topic in &subscribed {
                 assigned
@@ -300,7 +301,7 @@ fn metadata(
 ) -> ShareMemberValue {
     let topics = request.subscribed_topic_names.as_ref().or(old.map(|old| &old.topics));
     let mut topics = topics.cloned().unwrap_or_default();
-    topics.sort_unstable();
+    topics.sort_dyn();
     topics.dedup();
     ShareMemberValue {
         rack: request.rack_id.clone().or_else(|| old?.rack.clone()),
@@ -324,7 +325,7 @@ fn with_receipts(
     let Some(mut joint) = old.filter(|old| old.has_receipts).cloned() else { return new };
     joint.topics.retain(|name| topics.by_name(name).is_some());
     joint.topics.extend(new.topics.iter().cloned());
-    joint.topics.sort_unstable();
+    joint.topics.sort_dyn();
     joint.topics.dedup();
     if member_bytes(&joint) <= MEMBER_BYTES_MAX { joint } else { new }
 }

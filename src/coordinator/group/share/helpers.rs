@@ -7,6 +7,7 @@ use super::assignor::Assignment;
 use crate::coordinator::group::{Topic, Topics};
 use crate::limits::share::SHARED_PARTITIONS_MAX;
 use crate::types::PartitionIndex;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// Adds to a member's own partitions. Returns whether it still lacks some.
@@ -19,7 +20,7 @@ pub(super) fn widen(
     let total: usize = subscribed.iter().map(|it| it.partition_count as usize).sum();
     if total <= SHARED_PARTITIONS_MAX {
         let nodes: BTreeSet<_> =
-            assigned.iter().filter_map(|it| topics.leader(it.0, it.1)).collect();
+            assigned.iter().filter_map(|it| topics.leader(it.0, it.1)).collect_tree();
         let all = subscribed
             .iter()
             .flat_map(|it| (0..it.partition_count).map(|index| (it.id, PartitionIndex(index))));

@@ -8,6 +8,7 @@ use crate::coordinator::group::step::Step;
 use crate::coordinator::group::{Group, Groups};
 use crate::protocol::Str;
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// Bytes that a name takes besides its text: in memory, and in the records of an assignment.
@@ -63,7 +64,7 @@ pub(super) fn to_stored(assignment: &Assignment) -> Vec<TopicPartitions> {
 }
 
 fn from_stored(topics: &[TopicPartitions]) -> Assignment {
-    topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index))).collect()
+    topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index))).collect_tree()
 }
 
 impl Member {

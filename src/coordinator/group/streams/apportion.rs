@@ -4,6 +4,7 @@
 //! down. Each holder gets the rounded-down shares; the choice is who gets each stage's remainder. That is a
 //! bipartite matching, which starts from the holders that have the tasks, and grows by augmenting paths.
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A stage and a holder, by position.
@@ -49,7 +50,7 @@ pub(super) fn divide(
         (0..left).for_each(|_| matching.augment(stage));
     }
     let cells = (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |it| (stage, it)));
-    cells.map(|cell| (cell, matching.count(cell))).filter(|(_, count)| *count > 0).collect()
+    cells.map(|cell| (cell, matching.count(cell))).filter(|(_, count)| *count > 0).collect_tree()
 }
 
 struct Matching<'a> {

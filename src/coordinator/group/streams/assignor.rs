@@ -11,6 +11,7 @@
 
 use super::apportion::{Affinity, Cell, Holder, divide};
 use super::tasks::{Role, Task, Tasks};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,7 +175,7 @@ impl Loads {
             .into_iter()
             .filter(|(cell, count)| *count > running(cell))
             .map(|(cell, _)| cell)
-            .collect()
+            .collect_tree()
     }
 
     fn give(&mut self, placement: &mut Placement<'_>, member: usize) {

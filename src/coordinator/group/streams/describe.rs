@@ -15,6 +15,7 @@ use crate::protocol::messages::streams_group_topology_description_update::Graph;
 use crate::protocol::schema::{Layout, Wire as _};
 use crate::protocol::{Message as _, Reader, Str, Writer};
 use crate::types::hash::fnv1a;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 const GRAPH_NOT_REQUESTED: i8 = 0;
@@ -105,7 +106,7 @@ fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
 pub(super) fn directory(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
     // A client counts the listed partitions to hash a key. So a task on its way is listed with its next owner.
     let running: BTreeSet<_> =
-        group.members.values().flat_map(|it| it.current.assigned.keys()).collect();
+        group.members.values().flat_map(|it| it.current.assigned.keys()).collect_tree();
     let listed = |it: &Member| {
         let mut tasks = it.target.clone();
         tasks.retain(|task, _| !running.contains(task));

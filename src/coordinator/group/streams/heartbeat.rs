@@ -18,6 +18,7 @@ use crate::protocol::messages::streams_group_heartbeat::{
     Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, status,
 };
 use crate::protocol::{ErrorCode, Str};
+use purlin_base::ordered::SortDyn as _;
 
 const TAGS_STATUS_SINCE: i16 = 1;
 
@@ -96,7 +97,7 @@ impl Heartbeat {
         let topology = request.topology.take().map(|mut it| {
             topology::check(&it)?;
             it.subtopologies
-                .sort_by(|a, b| order(&a.subtopology_id).cmp(&order(&b.subtopology_id)));
+                .sort_dyn_by(|a, b| order(&a.subtopology_id).cmp(&order(&b.subtopology_id)));
             let value = TopologyValue {
                 epoch: it.epoch,
                 subtopologies: it.subtopologies,

@@ -4,6 +4,7 @@ use crate::coordinator::group::record::streams::StoredTasks;
 use crate::protocol::Str;
 use crate::protocol::messages::streams_group_heartbeat::TaskIds;
 use crate::types::PartitionIndex;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// A subtopology and a partition.
@@ -62,5 +63,5 @@ pub(super) fn from_wire(active: &[TaskIds], standby: &[TaskIds]) -> Tasks {
     rows.flat_map(|(row, role)| {
         row.partitions.iter().map(move |it| (((row.subtopology_id.clone(), *it), role), 0))
     })
-    .collect()
+    .collect_tree()
 }

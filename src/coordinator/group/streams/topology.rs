@@ -7,6 +7,7 @@ use crate::protocol::messages::streams_group_heartbeat::{
     CopartitionGroup, InternalTopic, Status, Subtopology, Topology, status,
 };
 use crate::types::TopicName;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 type Counts = BTreeMap<Str, i32>;
@@ -73,7 +74,7 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
         return Err(format!("subtopology {id:?} {fault}"));
     }
     let mut counts =
-        parts.iter().flat_map(|it| &it.source_topics).map(|it| (it.clone(), 1)).collect();
+        parts.iter().flat_map(|it| &it.source_topics).map(|it| (it.clone(), 1)).collect_tree();
     propagate(parts, &mut counts, &|_| 0);
     if let Some(name) =
         parts.iter().flat_map(Subtopology::inputs).find(|it| !counts.contains_key(*it))
@@ -174,8 +175,9 @@ impl Layout {
         let sources = || parts.iter().flat_map(|it| &it.source_topics);
         let mut partitions: Counts = sources()
             .filter_map(|it| Some((it.clone(), topics.by_name(it)?.partition_count)))
-            .collect();
-        let absent: BTreeSet<_> = sources().filter(|it| !partitions.contains_key(*it)).collect();
+            .collect_tree();
+        let absent: BTreeSet<_> =
+            sources().filter(|it| !partitions.contains_key(*it)).collect_tree();
         if !absent.is_empty() {
             return Err(condition(
                 status::MISSING_SOURCE,
@@ -192,7 +194,7 @@ impl Layout {
         let tasks: Counts = parts
             .iter()
             .map(|it| (it.subtopology_id.clone(), widest(it, &partitions).unwrap_or(0)))
-            .collect();
+            .collect_tree();
         for part in parts {
             for changelog in &part.state_changelog_topics {
                 let count = partitions.entry(changelog.name.clone()).or_default();
@@ -204,7 +206,7 @@ impl Layout {
             .iter()
             .flat_map(|it| it.state_changelog_topics.iter().chain(&it.repartition_source_topics));
         for (name, topic) in
-            internal.map(|it| (&it.name, layout.sized(it))).collect::<BTreeMap<_, _>>()
+            internal.map(|it| (&it.name, layout.sized(it))).collect_tree::<BTreeMap<_, _>>()
         {
             match topics.by_name(name).map(|it| it.partition_count) {
                 None => layout.missing.push(topic),

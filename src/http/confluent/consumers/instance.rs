@@ -13,6 +13,7 @@ use crate::confluent::json;
 use crate::read::{Place, Position, Reader, Wait, decoder};
 use crate::{Caller, Error, Port, Response, Session, no_content};
 use futures::FutureExt as _;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{NodeId, Offset};
 use purlin_client::internal::group::Assignee;
@@ -135,7 +136,7 @@ impl Instance {
     fn topics(&self) -> BTreeSet<&str> {
         let Some(subscription) = &self.subscription else { return BTreeSet::new() };
         let assigned = self.positions.places().map(|place| &*place.topic);
-        assigned.chain(subscription.topics.iter().map(String::as_str)).collect()
+        assigned.chain(subscription.topics.iter().map(String::as_str)).collect_tree()
     }
 
     async fn subscribe(
@@ -194,7 +195,7 @@ impl Instance {
         if self.subscription.is_some() {
             return Err(exclusive());
         }
-        partitions.sort_unstable();
+        partitions.sort_dyn();
         partitions.dedup();
         self.commit_quietly().await;
         let committed = offsets::committed(&self.session, &self.group, &partitions).await?;
@@ -247,7 +248,7 @@ impl Instance {
             }
         }
         // A client may list each record that it has processed.
-        commits.sort_by(|a, b| a.partition.cmp(&b.partition).then(b.offset.cmp(&a.offset)));
+        commits.sort_dyn_by(|a, b| a.partition.cmp(&b.partition).then(b.offset.cmp(&a.offset)));
         commits.dedup_by(|a, b| a.partition == b.partition);
         let session = caller.session().await?;
         offsets::commit(host, &session, &self.group, &mut self.member, &commits).await?;

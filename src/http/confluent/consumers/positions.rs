@@ -5,6 +5,7 @@ use super::requests::{Commit, Partition};
 use crate::confluent::error::{ILLEGAL_STATE, coded};
 use crate::read::{Place, Position, find_available_places, find_places, find_topic};
 use crate::{Caller, Error, Host};
+use purlin_base::ordered::CollectTree as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
 use purlin_security::security::access::{Operation, Resource};
@@ -63,7 +64,7 @@ impl Positions {
             }));
         }
         if self.first_ids.len() > self.places.len() + FORMER_TOPICS_MAX {
-            let assigned: BTreeSet<_> = self.places.keys().map(|(topic, _)| topic).collect();
+            let assigned: BTreeSet<_> = self.places.keys().map(|(topic, _)| topic).collect_tree();
             self.first_ids.retain(|topic, _| assigned.contains(topic));
         }
     }

@@ -5,6 +5,7 @@ use crate::confluent::formats::Format;
 use crate::{Call, Error};
 use bytes::Bytes;
 use purlin_base::env::rng;
+use purlin_base::ordered::SortDyn as _;
 use purlin_base::types::{Offset, TopicId};
 use purlin_client::StartAt;
 use serde_json::{Map, Value};
@@ -231,7 +232,7 @@ fn subscribe(body: &Object) -> Result<Command, Error> {
             topics.push(name("a topic", topic)?.to_owned());
         }
     }
-    topics.sort_unstable();
+    topics.sort_dyn();
     topics.dedup();
     match (topics.is_empty(), pattern.map(str::to_owned)) {
         (true, None) => Ok(Command::Unsubscribe),

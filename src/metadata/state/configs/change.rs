@@ -16,6 +16,7 @@ use crate::settings::{
 };
 use crate::types::restore::HIDDEN_CONFIGS;
 use crate::types::version::Feature;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -193,7 +194,7 @@ pub(super) fn merged(
             let hidden = current.iter().filter(|(name, _)| {
                 defaults::is_published(name) || HIDDEN_CONFIGS.contains(&name.as_str())
             });
-            hidden.map(|(name, value)| (name.clone(), value.clone())).collect()
+            hidden.map(|(name, value)| (name.clone(), value.clone())).collect_tree()
         }
     };
     match change {

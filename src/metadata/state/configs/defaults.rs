@@ -16,6 +16,7 @@ use crate::settings::{self, Dynamic, Key, Listed, Only, ReadOnly, Safer, Setting
 use crate::types::NodeId;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -120,7 +121,7 @@ fn own_text(statics: &StaticConfigs) -> String {
 
 fn decode(text: &str) -> StaticConfigs {
     let pairs = text.split(';').filter_map(|pair| pair.split_once('='));
-    StaticConfigs(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    StaticConfigs(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_tree())
 }
 
 fn dynamic(state: &State, node: NodeId) -> Option<&ConfigMap> {
@@ -256,7 +257,7 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
     if retained.is_empty() && others().all(is_like_own) {
         return Vec::new();
     }
-    let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect();
+    let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect_tree();
     all.insert(node, decode(&own));
     let compare = |it: &Compared| {
         if it.is_vote() && all.values().any(|statics| !statics.0.contains_key(it.name)) {

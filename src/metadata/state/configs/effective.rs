@@ -10,6 +10,7 @@ use crate::settings::{
     self, ConfigDef, ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset,
 };
 use core::net::IpAddr;
+use purlin_base::ordered::SortDyn as _;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -94,7 +95,7 @@ impl<'a> ConfigLayers<'a> {
             synonyms.extend(behind.flat_map(|it| self.broker_synonyms(it, self.replicas)));
             // Values of a more general layer count only where the more special ones are
             // silent about every synonym; within a layer the first synonym wins.
-            synonyms.sort_by_key(|it| it.source);
+            synonyms.sort_dyn_by_key(|it| it.source);
             entry(&row.definition, self.topic_value_and_source(row), synonyms)
         };
         let is_shown = |row: &&Setting| row.listed == Listed::Always || self.own(row).is_some();

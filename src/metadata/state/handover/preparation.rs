@@ -13,6 +13,7 @@ use super::{Clearance, Due, Transfer};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 /// How long successors may take to come close. A leader that responds decides a little sooner.
@@ -192,7 +193,7 @@ fn inquiries<'a>(
     transfers: impl Iterator<Item = &'a Transfer>,
 ) -> Vec<Inquiry> {
     let mut transfers: Vec<Transfer> = transfers.copied().collect();
-    transfers.sort_unstable();
+    transfers.sort_dyn();
     let by_leader = transfers.chunk_by(|one, other| one.leader == other.leader);
     let batches = by_leader.flat_map(|of_leader| of_leader.chunks(BATCH_PARTITIONS_MAX));
     let inquiry = |batch: &[Transfer]| {

@@ -11,6 +11,7 @@ use crate::types::restore::stand_in_id;
 use crate::types::tier::Pointer;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -454,7 +455,7 @@ impl Edit<'_> {
             .mirrors
             .links()
             .filter(|(id, it)| it.mirror.is_none() && self.state.topic_by_id(**id).is_none());
-        let deleted: BTreeSet<_> = deleted.map(|(id, it)| (it.since, *id)).collect();
+        let deleted: BTreeSet<_> = deleted.map(|(id, it)| (it.since, *id)).collect_tree();
         for (_, id) in deleted.iter().rev().skip(DELETED_LINKS_MAX) {
             self.state.mirrors.links.remove_mut(id);
         }

@@ -8,6 +8,7 @@ use super::super::response::{Refusal, RefusalKind};
 use super::{Layout, LayoutBroker, LayoutPartition, Load, rank};
 use crate::types::NodeId;
 use crate::types::rebalance::DiskWeight;
+use purlin_base::ordered::Tree;
 use std::collections::BTreeSet;
 
 /// Why a node cannot give up its replicas. Obstacles sort in the order in which to clear them.
@@ -65,9 +66,9 @@ pub fn plan(
     node: NodeId,
     may_lower: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<Reassignment>, BTreeSet<Obstacle>> {
-    let Some(going) = layout.broker(node) else { return Err([Obstacle::Unknown].into()) };
+    let Some(going) = layout.broker(node) else { return Err(Tree::of([Obstacle::Unknown])) };
     if !layout.brokers.iter().any(|broker| broker.id != node && broker.active) {
-        return Err([Obstacle::Alone].into());
+        return Err(Tree::of([Obstacle::Alone]));
     }
     let mut load = Load::of(layout, weights);
     let (mut plan, mut obstacles) = (Vec::new(), BTreeSet::new());

@@ -8,6 +8,7 @@ use crate::limits::rebalance::{
 };
 use crate::types::NodeId;
 use crate::types::rebalance::DiskWeight;
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -116,7 +117,7 @@ pub(in super::super) fn shares(
 ) -> BTreeMap<NodeId, u64> {
     let sizes: Vec<_> = sizes.collect();
     let mut known: Vec<u64> = sizes.iter().filter_map(|(_, size)| *size).collect();
-    known.sort_unstable();
+    known.sort_dyn();
     let Some(median) = known.get(known.len() / 2).copied() else { return BTreeMap::new() };
     // Each class is named by its smallest size.
     let mut classes = known;
@@ -127,7 +128,7 @@ pub(in super::super) fn shares(
         let share = u128::from(*class) * u128::from(SHARE_MAX) / u128::from(largest);
         u64::try_from(share).unwrap_or(SHARE_MAX).max(1)
     };
-    sizes.into_iter().map(|(id, size)| (id, share(size.unwrap_or(median)))).collect()
+    sizes.into_iter().map(|(id, size)| (id, share(size.unwrap_or(median)))).collect_tree()
 }
 
 /// The usage of each disk once the copies in flight are complete.

@@ -8,6 +8,7 @@ use super::run::Move;
 use crate::metadata::state::links::Links;
 use crate::types::rebalance::{NodeLoad, NodeRow, Preview};
 use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 /// The size of each partition's largest replica.
@@ -71,7 +72,7 @@ fn capacity(state: &State, sizes: &Sizes) -> Capacity {
     let free = disks()
         .map(|(id, disk)| (id, if all_tight { Some(disk.available_bytes / 4) } else { spare(id) }));
     let shares = disks::shares(nodes.iter().map(|id| (*id, state.disk_size(*id))));
-    Capacity { shares, free: free.collect() }
+    Capacity { shares, free: free.collect_tree() }
 }
 
 impl Plan {
@@ -117,7 +118,7 @@ impl Plan {
     /// The plan for people. Partitions that are moving count where they will be.
     pub(crate) fn preview(&self, state: &State, sizes: &Sizes) -> Preview {
         let targets: BTreeMap<_, _> =
-            self.moves.iter().map(|one| ((one.topic, one.partition), &one.to)).collect();
+            self.moves.iter().map(|one| ((one.topic, one.partition), &one.to)).collect_tree();
         let (mut before, mut after) = (BTreeMap::new(), BTreeMap::new());
         let (mut pinned, mut unavailable) = (0, 0);
         for (_, topic, index, partition) in partitions(state) {

@@ -14,6 +14,7 @@ use super::pins;
 use crate::types::rebalance::{HealingStatus, MoveRow, Phase, Status, Work};
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -151,7 +152,7 @@ impl State {
     }
 
     pub(super) fn usable_nodes(&self) -> BTreeSet<NodeId> {
-        self.brokers().map(|broker| broker.id).filter(|id| self.takes_replicas(*id)).collect()
+        self.brokers().map(|broker| broker.id).filter(|id| self.takes_replicas(*id)).collect_tree()
     }
 
     /// Whether a join starts a rebalance, given the setting.
@@ -220,7 +221,7 @@ pub(in super::super) fn note_finalized(state: &mut State) {
 /// Call before a topic is created. Nodes that joined an empty cluster need no rebalance.
 pub(in super::super) fn note_first_topic(state: &mut State) {
     if state.topic_count() == 0 && state.metadata_version().supports(Feature::Rebalance) {
-        let served = state.served.keys().copied().collect();
+        let served = state.served.keys().copied().collect_tree();
         Arc::make_mut(&mut state.rebalancing).nodes = served;
     }
 }
@@ -263,7 +264,7 @@ pub(in super::super) fn apply(state: &mut State, change: Change, delta: &mut Del
             next.run.queued = next.run.queued + moving.iter().map(Move::work).sum();
             next.run.phase = Phase::Cancelled;
             // Only a later join starts the next run.
-            next.nodes = state.brokers().map(|broker| broker.id).collect();
+            next.nodes = state.brokers().map(|broker| broker.id).collect_tree();
         }
         Change::Start { .. } | Change::Step(_) | Change::Cancel => {}
     }

@@ -5,6 +5,7 @@ use crate::limits::recovery::RISK_REPORTED_MS;
 use crate::types::bounds::Commit;
 use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName};
+use purlin_base::ordered::SortDyn as _;
 use serde::{Deserialize, Serialize};
 
 /// Why an election may have lost acknowledged records, in order of severity.
@@ -98,7 +99,7 @@ impl State {
             if let Some(earlier) = topic.open_risk(index) {
                 new.risk = new.risk.max(earlier.risk);
                 new.absent.extend(&earlier.absent);
-                new.absent.sort_unstable();
+                new.absent.sort_dyn();
                 new.absent.dedup();
             }
         } else if topic

@@ -5,6 +5,7 @@ use crate::config::{HostPort, Provisions};
 use crate::env::platform;
 use crate::settings::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
 use crate::settings::entries as items;
+use purlin_base::ordered::SortDyn as _;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
@@ -81,7 +82,7 @@ pub(super) fn translate(
     for (key, mut list) in [(LISTENERS, bound), (ADVERTISED, advertised)] {
         list.retain(|listener| !listener.is_among(&controllers));
         // The first listener gives its host to the other ports, so it must be one that the nodes reach.
-        list.sort_by_key(|listener| !listener.is_among(&between_brokers));
+        list.sort_dyn_by_key(|listener| !listener.is_among(&between_brokers));
         let list: Vec<String> = list.into_iter().map(|listener| listener.0).collect();
         if let Some(source) = layer.remove(key).filter(|_| !list.is_empty()) {
             layer.insert(key.to_owned(), with_value(&source, list.join(",")));
@@ -143,7 +144,7 @@ impl Quorum {
             return None;
         };
         // All nodes must agree on the first, in whatever order each lists them.
-        voters.sort_by_key(|(id, address)| (*id, address.to_string()));
+        voters.sort_dyn_by_key(|(id, address)| (*id, address.to_string()));
         Some(Self { voters, source })
     }
 

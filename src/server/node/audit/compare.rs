@@ -9,6 +9,7 @@ use crate::partition::inspect::{Obstacle, Position};
 use crate::types::audit::{Outcome, Status};
 use crate::types::{NodeId, Offset};
 use futures::future::join_all;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -274,7 +275,7 @@ impl Audit<'_> {
                 }
             }
             if responses.len() == self.nodes.len() {
-                responses.sort_by_key(|(node, _)| *node != self.auditor.reconciler.node);
+                responses.sort_dyn_by_key(|(node, _)| *node != self.auditor.reconciler.node);
                 return Ok(responses);
             }
             sleep(Duration::from_millis(BUSY_RETRY_MS)).await;
@@ -320,7 +321,7 @@ impl Audit<'_> {
             }
         };
         let details: Vec<String> = found.into_iter().chain(self.obstacles).collect();
-        self.nodes.sort();
+        self.nodes.sort_dyn();
         Outcome {
             status,
             compared: if self.scope.is_some() { self.nodes } else { Vec::new() },

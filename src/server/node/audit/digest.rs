@@ -9,6 +9,7 @@ use crate::partition::inspect::{Chunk, Obstacle};
 use crate::protocol::records::{BatchHeader, BatchIter, RawRecords, unpack_records};
 use crate::types::{Offset, ProducerId};
 use aws_lc_rs::digest::{Context, SHA256, digest};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,7 +32,7 @@ fn truncated(hash: &aws_lc_rs::digest::Digest) -> u128 {
 fn batches(chunk: &Chunk) -> impl Iterator<Item = (BatchHeader, &[u8], bool)> {
     let by_marker: BTreeMap<(ProducerId, Offset), Offset> = (chunk.aborted.iter())
         .map(|one| ((one.producer_id, one.last_offset), one.first_offset))
-        .collect();
+        .collect_tree();
     BatchIter::new(&chunk.batches).map_while(Result::ok).map(move |(header, bytes)| {
         let (id, base) = (header.producer_id, header.base_offset);
         let next_abort = by_marker.range((id, base)..).next();

@@ -16,6 +16,7 @@ use crate::tiering::{Led, Surveyed};
 use crate::types::positions::Positions;
 use crate::types::{NodeId, Offset, TopicId};
 use futures::future::{join_all, try_join_all};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -96,7 +97,7 @@ impl Leaders {
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))
         });
-        Ok(try_join_all(asked).await?.into_iter().flatten().collect())
+        Ok(try_join_all(asked).await?.into_iter().flatten().collect_tree())
     }
 
     /// Waits for all responses, as [`tell`] does.
@@ -118,7 +119,7 @@ impl Leaders {
             join_all(calls).await.into_iter().collect::<Result<_, String>>()?;
         let ends = ends.ok_or(Failure::StuckCommit)?;
         let shards = self.transactions.values().flatten().map(|it| it.index.0);
-        Ok(shards.zip(ends.into_iter().flatten()).collect())
+        Ok(shards.zip(ends.into_iter().flatten()).collect_tree())
     }
 
     /// The transactions that committed between two cuts.
@@ -140,7 +141,7 @@ impl Leaders {
         let found = try_join_all(reads).await.map_err(|cause| {
             format!("{}, and their transactions cannot be read: {cause}", self.lag.describe())
         })?;
-        Ok(found.into_iter().flatten().collect())
+        Ok(found.into_iter().flatten().collect_tree())
     }
 
     pub(super) async fn cut(

@@ -13,6 +13,7 @@ use crate::settings;
 use crate::settings::topic::CLEANUP_POLICY;
 use crate::types::NodeId;
 use crate::types::tier::TopicFacts;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::BTreeMap;
 
 /// Topics, configs, users, memberships, ACLs and quotas.
@@ -48,7 +49,7 @@ fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<Stri
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
         let keys = settings::TOPIC.iter().filter(|it| it.protects_records());
-        ConfigMap::from_iter(keys.map(|row| (row.name().to_owned(), layers.topic_text(row))))
+        ConfigMap::of(keys.map(|row| (row.name().to_owned(), layers.topic_text(row))))
     };
     let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());
     let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
@@ -78,7 +79,7 @@ fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<Stri
         configs.extend(set.cloned().unwrap_or_default());
         (it.id.to_string(), topic(it, configs))
     });
-    topics.collect()
+    topics.collect_tree()
 }
 
 fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
@@ -113,6 +114,6 @@ fn topic(topic: &Topic, configs: ConfigMap) -> CatalogTopic {
             configs,
         },
         uploaded: uploaded.into_iter().map(|(index, _)| index).collect(),
-        retired: retired.into_iter().map(|(index, tier)| (index, tier.generation)).collect(),
+        retired: retired.into_iter().map(|(index, tier)| (index, tier.generation)).collect_tree(),
     }
 }

@@ -19,6 +19,7 @@ use crate::tiering::{Copied, Led, Order};
 use crate::types::version::Feature;
 use crate::types::{ClusterId, NodeId};
 use futures::future::{join_all, try_join_all};
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -269,7 +270,7 @@ impl Taker {
         let ask = |node: &NodeId| call(services, *node, |reply| Call::Uploading(point.id, reply));
         // The next step notices a leader that fails.
         let Ok(running) = try_join_all(orders.keys().map(ask)).await else { return false };
-        let running = running.into_iter().flatten().collect();
+        let running = running.into_iter().flatten().collect_tree();
         if !self.slow.set_aside(point.id, orders, &running, *begun..Instant::now(), interval) {
             return false;
         }
@@ -336,7 +337,7 @@ impl Taker {
             .and_then(|_| self.laggards.lag(image));
         let mut unsaved = BTreeSet::new();
         self.backlog = None;
-        let slow = BTreeSet::from_iter(self.slow.topics().filter(|_| allows_lag));
+        let slow = BTreeSet::of(self.slow.topics().filter(|_| allows_lag));
         let slow = Vec::from_iter(saved_topics(image).filter(|topic| slow.contains(&topic.id)));
         if let Some(first) = slow.first() {
             let others = match slow.len() - 1 {

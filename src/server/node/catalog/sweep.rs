@@ -9,6 +9,7 @@ use crate::client::bulk::concurrently;
 use crate::limits::backup::{CATALOG_STALE_MS, SNAPSHOT_REMOVALS_MAX, SUPERSEDED_SNAPSHOT_MS_MAX};
 use crate::remote::Store;
 use crate::types::ClusterId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -99,7 +100,7 @@ impl Sweeper {
         let is_whole = read.iter().all(|(_, snapshots)| snapshots.is_some());
         self.kept.extend(read.into_iter().map(|(part, it)| (part, it.unwrap_or_default())));
         self.kept.retain(|part, _| roots.contains(part));
-        let named = roots.iter().chain(self.kept.values().flatten()).copied().collect();
+        let named = roots.iter().chain(self.kept.values().flatten()).copied().collect_tree();
         let before = std::mem::replace(&mut self.named, named);
         self.note(before, if is_whole { SUPERSEDED_SNAPSHOT_MS_MAX } else { u64::MAX });
         self.roots = roots;

@@ -12,6 +12,7 @@ use crate::limits::remote::RETRY_MS;
 use crate::remote::Store;
 use crate::types::ClusterId;
 use crate::types::tier::TierSettings;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -143,8 +144,12 @@ impl Writer {
         (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
         // An adopted catalog can list a topic that only another copy of the cluster has deleted.
-        next.deleted =
-            known.deleted.iter().filter(|id| !next.topics.contains_key(*id)).cloned().collect();
+        next.deleted = known
+            .deleted
+            .iter()
+            .filter(|id| !next.topics.contains_key(*id))
+            .cloned()
+            .collect_tree();
         let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
@@ -245,7 +250,7 @@ impl Writer {
         if !next.deleted.is_empty()
             && let Ok(left) = self.bucket.directories(&format!("{}/heads", self.cluster)).await
         {
-            next.deleted = left.into_iter().filter(|id| next.deleted.contains(id)).collect();
+            next.deleted = left.into_iter().filter(|id| next.deleted.contains(id)).collect_tree();
         }
         let gone = self.known.topics.keys().filter(|id| !next.topics.contains_key(*id));
         next.deleted.extend(gone.cloned());

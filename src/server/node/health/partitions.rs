@@ -8,6 +8,7 @@ use crate::metadata::Image;
 use crate::types::findings as codes;
 use crate::types::health::Finding;
 use crate::types::{NodeId, Offset, TimestampMs};
+use purlin_base::ordered::SortDyn as _;
 use std::fmt::Display;
 
 /// Items that one finding names.
@@ -182,7 +183,7 @@ pub(in crate::node) fn listing(
     mut items: Vec<String>,
     next: &str,
 ) -> Option<Finding> {
-    items.sort();
+    items.sort_dyn();
     let omitted = items.len().saturating_sub(FINDING_ITEMS_MAX);
     items.truncate(FINDING_ITEMS_MAX);
     items.extend((omitted > 0).then(|| format!("and {omitted} more")));

@@ -12,6 +12,7 @@ use crate::settings::broker::REMOTE_URL;
 use crate::tiering::{PartitionStatus, Status};
 use crate::types::findings as codes;
 use crate::types::health::Finding;
+use purlin_base::ordered::CollectTree as _;
 
 /// Milliseconds for which an upload may be due before it counts as lagging.
 const UPLOAD_LAG_MS_MAX: u64 = 300_000;
@@ -144,7 +145,7 @@ fn unsaved_deletions(services: &Services) -> Option<Finding> {
 
 fn differing_urls(state: &State) -> Option<Finding> {
     let votes = Some(remote_url::configured(state)).filter(|votes| votes.len() > 1)?;
-    let nodes = votes.into_iter().map(|(url, ids)| (url.to_owned(), ids)).collect();
+    let nodes = votes.into_iter().map(|(url, ids)| (url.to_owned(), ids)).collect_tree();
     let kept = remote_url::in_force(state)?.to_owned();
     let message = format!(
         "the nodes name different object stores, and the most common one applies: {}; restart the \

@@ -33,6 +33,7 @@ use crate::types::version::Feature;
 use crate::types::{PartitionIndex, TimestampMs, TopicId};
 use leader::Extent;
 use next_records::NextRecords;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,7 @@ impl Lags {
         if !has_calls(&node.metadata.image()) {
             return Vec::new();
         }
-        let places = offsets.iter().map(|(place, _)| *place).collect();
+        let places = offsets.iter().map(|(place, _)| *place).collect_tree();
         let extents = leader::extents(node, places).await;
         self.read_missing(node, &extents, offsets.iter().copied()).await;
         let (known, now) = (self.next_records.lock(), node.clock.now());

@@ -5,6 +5,7 @@ use super::{Extents, Place};
 use crate::kafka::CommittedAt;
 use crate::limits::GROUP_LAG_OFFSETS_MAX;
 use crate::types::{Offset, TimestampMs, lag};
+use purlin_base::ordered::SortDyn as _;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -62,7 +63,7 @@ impl NextRecords {
                 _ => {}
             }
         }
-        missing.sort_unstable();
+        missing.sort_dyn();
         missing.dedup();
         missing.into_iter().map(|(_, place, from)| (place, from)).collect()
     }

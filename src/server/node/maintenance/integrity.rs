@@ -11,6 +11,7 @@ use crate::partition::{Partition, Sweep, fetcher};
 use crate::rpc::replica::RangeRequest;
 use crate::settings::broker::SCRUB_BYTES_PER_SECOND;
 use crate::types::{PartitionIndex, TopicId};
+use purlin_base::ordered::SortDyn as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -110,7 +111,7 @@ fn repair_one(
     let mut peers: Vec<_> =
         others.filter_map(|id| image.broker(*id)).filter(|peer| !peer.fenced).collect();
     // The leader is the busiest, and the only peer that would pass a loss on.
-    peers.sort_by_key(|peer| decided.leader == Some(peer.id));
+    peers.sort_dyn_by_key(|peer| decided.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
     let throttles = || reconciler.throttles(&metadata.image());
     let rate = || throttles().rate(partition.topic_id(), name.partition).bytes_per_second;

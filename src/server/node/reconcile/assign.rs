@@ -12,6 +12,7 @@ use crate::replica::Settings;
 use crate::settings::broker::{PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -116,8 +117,8 @@ impl<F: Fetchers> Reconciler<F> {
                 leader_epoch: decided.leader_epoch,
                 partition_epoch: decided.partition_epoch,
                 replicas: decided.replicas.iter().map(|id| (*id, registration(id))).collect(),
-                isr: decided.isr.iter().copied().collect(),
-                elr: decided.elr.iter().copied().collect(),
+                isr: decided.isr.iter().copied().collect_tree(),
+                elr: decided.elr.iter().copied().collect_tree(),
             },
         );
         // The registration came after all that an earlier process has heard of, and written.

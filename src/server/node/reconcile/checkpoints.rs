@@ -8,6 +8,7 @@ use crate::metadata::Image;
 use crate::partition::{Checkpoint, Partition};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -111,7 +112,7 @@ impl<F: Fetchers> Reconciler<F> {
             return Ok(());
         }
         let mut known: BTreeMap<_, _> =
-            self.failed().values().map(|one| (one.name.clone(), one.known)).collect();
+            self.failed().values().map(|one| (one.name.clone(), one.known)).collect_tree();
         for partition in self.table.all() {
             let name = partition.topic_partition();
             let Some(found) = found.get(name) else { continue };
@@ -122,7 +123,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let write = |file: &str, column: fn(&Known) -> Option<Offset>| {
             let rows = known.iter().filter_map(|(name, row)| Some((name.clone(), column(row)?)));
-            checkpoint::write_offsets(&self.disk, &self.logs_dir, file, &rows.collect())
+            checkpoint::write_offsets(&self.disk, &self.logs_dir, file, &rows.collect_tree())
         };
         write(RECOVERY_POINT, |row| row.flushed)?;
         write(HIGH_WATERMARK, |row| row.high_watermark)?;

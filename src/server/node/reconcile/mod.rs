@@ -44,6 +44,7 @@ use crate::types::{IncarnationId, PartitionIndex, TopicId};
 use checked::Known;
 use checkpoints::Checkpoints;
 use open::{Moment, Unopened};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -187,8 +188,10 @@ impl<F: Fetchers> Reconciler<F> {
             let concerned = self.concerned(topic, change).into_iter();
             openings.extend(concerned.filter(missing).map(|index| (topic, index)));
         }
-        let removed: BTreeSet<_> =
-            doomed.iter().map(|one| (one.topic_id(), one.topic_partition().partition)).collect();
+        let removed: BTreeSet<_> = doomed
+            .iter()
+            .map(|one| (one.topic_id(), one.topic_partition().partition))
+            .collect_tree();
         // Names are free again before a new topic takes one of them.
         let doomed: Vec<PathBuf> =
             doomed.iter().filter_map(|partition| self.set_aside(partition)).collect();

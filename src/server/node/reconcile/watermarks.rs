@@ -11,6 +11,7 @@ use crate::partition::Watermark;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::{Buf as _, BufMut as _};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -99,7 +100,7 @@ fn decode(bytes: &[u8]) -> Watermarks {
         let is_intact = rest.get_u32_le() == crc32c::crc32c(&row[..CHECKED_BYTES]);
         (is_intact && offset > Offset::ZERO).then_some((place, Watermark { offset, epoch }))
     });
-    rows.collect()
+    rows.collect_tree()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::metadata::Survivor;
 use crate::metadata::state::forced;
 use crate::node::data_dir::address;
 use crate::types::{ClusterId, NodeId};
+use purlin_base::ordered::Tree as _;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -32,14 +33,14 @@ impl Stopped {
             return refused(cause, START_IT);
         }
         let members = self.members(found, keep)?;
-        let mut survivors = BTreeSet::from([self.identity.node_id]);
+        let mut survivors = BTreeSet::of([self.identity.node_id]);
         survivors.extend(keep);
         Ok(self.plan_for(found, &members, survivors, &BTreeSet::new()))
     }
 
     /// Carries out a plan of [`Self::plan_separation`], and returns the new cluster id.
     pub fn separate(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
-        let mut survivors = BTreeSet::from([plan.node]);
+        let mut survivors = BTreeSet::of([plan.node]);
         survivors.extend(&plan.survivors);
         let cluster_id = self.identity.cluster_id.separated(rng::id_bytes());
         let state = forced::separate(found.state(), plan.node, &survivors, cluster_id);

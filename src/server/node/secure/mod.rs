@@ -23,6 +23,7 @@ use crate::security::trust::{
 use crate::settings::broker;
 use crate::types::NodeId;
 use crate::types::version::Feature;
+use purlin_base::ordered::SortDyn as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -292,7 +293,7 @@ fn certificate_names(hosts: impl Iterator<Item = String>) -> Vec<String> {
             && name.is_ascii()
             && !name.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
     });
-    names.sort();
+    names.sort_dyn();
     names.dedup();
     names
 }

@@ -16,6 +16,7 @@ use crate::protocol::records::{
 };
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::ordered::CollectTree as _;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -54,7 +55,7 @@ pub(super) struct Aborted(BTreeMap<(ProducerId, Offset), AbortedTransaction>);
 impl Aborted {
     pub(super) fn new(transactions: Vec<AbortedTransaction>) -> Self {
         let by_marker = |one: AbortedTransaction| ((one.producer_id, one.last_offset), one);
-        Self(transactions.into_iter().map(by_marker).collect())
+        Self(transactions.into_iter().map(by_marker).collect_tree())
     }
 
     /// Whether the batch holds records of an aborted transaction.

@@ -2,6 +2,7 @@
 
 use super::{Producer, Producers, Seen};
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
 
 /// Part of a file format: the order of the fields is fixed.
@@ -44,7 +45,7 @@ impl Producers {
     }
 
     pub(in crate::log) fn from_stored(stored: Stored, now: TimestampMs) -> Self {
-        let mut all = Self { ended: stored.ended.into_iter().collect(), ..Self::default() };
+        let mut all = Self { ended: stored.ended.into_iter().collect_tree(), ..Self::default() };
         let batch = |(first_sequence, last_sequence, first_offset, last_offset, timestamp)| Seen {
             first_sequence,
             last_sequence,

@@ -10,6 +10,7 @@ use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
 use crate::log::error::{Error, is_descriptor_shortage};
 use crate::log::files::unless_missing;
 use crate::types::mutant::Planted;
+use purlin_base::ordered::SortDyn as _;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -104,7 +105,7 @@ impl Wal {
         };
         if count > 0 && !Planted::WalReleasedEarly.is_active() {
             // A simulation must repeat the order of its syncs.
-            members.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+            members.sort_dyn_by(|one, other| one.name.cmp(&other.name));
             self.sync_segments(&members, is_busy)?;
         }
         let reuses = reuses && self.has_space_for(bytes);

@@ -4,6 +4,7 @@
 //! keeps fewer than ten files of each class.
 
 use crate::sink::FILE_BYTES;
+use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
 
 const MIB: u64 = 1 << 20;
@@ -35,7 +36,7 @@ pub(super) fn plan(files: &[Candidate]) -> Vec<Vec<usize>> {
     }
     let mut merges: Vec<_> = classes.into_values().filter(|it| it.len() >= FILES_MIN).collect();
     // The longest first, so that a busy pipeline neglects no class or partition.
-    merges.sort_by_key(|inputs| std::cmp::Reverse(inputs.len()));
+    merges.sort_dyn_by_key(|inputs| std::cmp::Reverse(inputs.len()));
     for inputs in &mut merges {
         let mut bytes = 0;
         inputs.truncate(FILES_MAX);

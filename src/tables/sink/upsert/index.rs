@@ -9,6 +9,7 @@ use crate::sink::inventory::{Inventory, Item};
 use crate::sink::stored_file::{StoredFile, deleted_rows, unreadable};
 use crate::store::Store;
 use crate::types::Transform;
+use purlin_base::ordered::{CollectTree as _, Tree as _};
 use purlin_connect::connect::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -107,7 +108,7 @@ impl Index {
     /// Notes a committed delete file, which saves reading it back.
     pub(super) fn set_deleted(&mut self, number: u32, delete_file: String, deleted: Vec<u64>) {
         let file = self.files.get_mut(&number).expect("invariant: deletes are for indexed files");
-        (file.deleted, file.delete_files) = (deleted, BTreeSet::from([delete_file]));
+        (file.deleted, file.delete_files) = (deleted, BTreeSet::of([delete_file]));
     }
 
     /// Reads the files and deletes that are new, and forgets those that are gone.
@@ -176,7 +177,7 @@ async fn with_deletes(
     item: &Item,
     old: Option<(u32, IndexedFile)>,
 ) -> Result<(Option<u32>, IndexedFile), Error> {
-    let delete_files = item.position_deletes.iter().map(|it| it.path.clone()).collect();
+    let delete_files = item.position_deletes.iter().map(|it| it.path.clone()).collect_tree();
     let file = item.file.clone();
     match old {
         Some((number, old)) if old.delete_files == delete_files => {

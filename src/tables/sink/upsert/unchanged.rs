@@ -9,6 +9,7 @@ use crate::sink::mapper::Mapper;
 use crate::sink::open_files::OpenFiles;
 use crate::sink::stored_file::{StoredFile, unreadable};
 use crate::types::{Reserved, Schema};
+use purlin_base::ordered::CollectTree as _;
 use purlin_connect::connect::Error;
 use purlin_connect::connect::events::Object;
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,7 +49,8 @@ pub(super) async fn complete(
             let mut rows: Vec<usize> =
                 here.iter().map(|it| it.old.position as usize - start).collect();
             rows.dedup();
-            let names = here.iter().flat_map(|it| &it.partial.names).map(String::as_str).collect();
+            let names =
+                here.iter().flat_map(|it| &it.partial.names).map(String::as_str).collect_tree();
             let columns = read(&stored, file, group, format.schema(), names, &rows).await?;
             for Lookup { old, json, partial } in here {
                 let mut members = members_of(&Object::parse(json).map_err(fatal)?);

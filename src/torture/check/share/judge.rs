@@ -6,6 +6,7 @@
 //! needs only its time.
 
 use super::events::{Ack, At, Event, Job, Queue, Session};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Allows for timers that round, in microseconds.
@@ -174,7 +175,7 @@ impl History {
                 term.and_modify(|span| span.1 = asked).or_insert((received, asked));
             }
             Event::Drained { queue, ends, records, dead_letters: letters } => {
-                let records = records.into_iter().map(|job| (job.0, job)).collect();
+                let records = records.into_iter().map(|job| (job.0, job)).collect_tree();
                 let mut dead_letters: BTreeMap<At, Vec<_>> = BTreeMap::new();
                 for (at, count, copy) in letters {
                     dead_letters.entry(at).or_default().push((count, copy));
@@ -368,12 +369,12 @@ impl History {
     /// The jobs that some leader may have compacted away before their delivery.
     fn replaced(&self, queue: &Queue, drained: &Drained) -> BTreeSet<At> {
         let latest: BTreeMap<_, i64> =
-            drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect();
+            drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect_tree();
         let mut all = self.committed(queue, Some(drained));
         all.retain(|at, (_, (_, _, key))| {
             queue.is_compacted && latest.get(&(at.1, *key)).is_some_and(|last| *last > at.2)
         });
-        all.into_keys().collect()
+        all.into_keys().collect_tree()
     }
 
     fn check_finished(
@@ -453,8 +454,11 @@ impl History {
         drained: Option<&Drained>,
         found: &mut impl FnMut(Kind, &[u64], String),
     ) {
-        let mut keys: BTreeMap<At, Option<u64>> =
-            self.committed(queue, drained).into_iter().map(|(at, (_, job))| (at, job.2)).collect();
+        let mut keys: BTreeMap<At, Option<u64>> = self
+            .committed(queue, drained)
+            .into_iter()
+            .map(|(at, (_, job))| (at, job.2))
+            .collect_tree();
         let delivered = self.deliveries.values().flatten().map(|one| (one.job.0, one.job.2));
         keys.extend(delivered.filter(|(at, _)| at.0 == queue.number));
         let mut previous: BTreeMap<(i32, u64), At> = BTreeMap::new();

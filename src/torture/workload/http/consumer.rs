@@ -16,6 +16,7 @@ use crate::torture::check::injection;
 use crate::types::Offset;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use purlin_base::ordered::CollectTree as _;
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -210,7 +211,7 @@ impl Consumer {
         self.observe().await?;
         let topic = &self.run.topic;
         let offsets = self.committed.iter().map(|(at, next)| ((topic.clone(), *at), Offset(*next)));
-        let offsets = offsets.collect();
+        let offsets = offsets.collect_tree();
         let successor = self.group_name(self.group + 1);
         if !self.committed.is_empty() {
             self.admin().await?.commit(&successor, &offsets).await?;
@@ -296,5 +297,5 @@ impl Consumer {
 
 async fn commits_of(admin: &Admin, group: &str) -> Result<Offsets, Failure> {
     let committed = admin.committed(group).await?.into_iter();
-    Ok(committed.map(|((_, partition), commit)| (partition, commit.offset.0)).collect())
+    Ok(committed.map(|((_, partition), commit)| (partition, commit.offset.0)).collect_tree())
 }

@@ -8,6 +8,7 @@ use crate::env::rng::Seeded;
 use crate::protocol::ErrorCode;
 use crate::torture::check::share::events::{Ack, At, Event, Session};
 use crate::torture::history::Process;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -141,7 +142,7 @@ impl Member<'_> {
         for (session, acks) in by_session {
             // The last of two for one record replaces the first, also in the client.
             let last: BTreeMap<At, Ack> =
-                acks.iter().map(|(it, ack)| (run.job(it).0, *ack)).collect();
+                acks.iter().map(|(it, ack)| (run.job(it).0, *ack)).collect_tree();
             let (sent, noted) = (run.now(), last.into_iter().collect());
             run.note(&Event::Acknowledging { session, sent, acks: noted });
             for (record, ack) in acks {

@@ -9,6 +9,7 @@ use crate::protocol::ErrorCode;
 use crate::torture::check::{AUDIT_ALARM, Event, UNHEALTHY};
 use crate::torture::nemesis::take;
 use crate::types::{NodeId, Offset};
+use purlin_base::ordered::Tree as _;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -50,7 +51,7 @@ impl Run {
         let half = (bounds.end - bounds.start).max(0).unsigned_abs() / 2;
         let offset = bounds.start + (half - chance.below(half + 1)).cast_signed();
         self.note(&Event::Deleting { place: place.clone(), offset });
-        let before = BTreeMap::from([(place.index, Offset(offset))]);
+        let before = BTreeMap::of([(place.index, Offset(offset))]);
         for outcome in Admin::new(cluster).delete_records(&topic.name, &before).await.into_values()
         {
             self.note(&Event::Starts { place: place.clone(), offset: outcome?.0 });

@@ -4,6 +4,7 @@ use super::backups::{Failure, Manifest, SavedPartition, SavedTopic, connect_to_t
 use super::{Role, Run};
 use crate::torture::check::{BAD_BACKUP, DOUBT};
 use bytes::Bytes;
+use purlin_base::ordered::CollectTree as _;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
@@ -37,7 +38,7 @@ impl Run {
     pub(super) async fn restore_points_often(self) {
         let mut chance = self.chance();
         while self.rest(5_000 + chance.below(20_000)).await {
-            let objects = self.state.tools.bucket.iter().flat_map(|it| it.objects()).collect();
+            let objects = self.state.tools.bucket.iter().flat_map(|it| it.objects()).collect_tree();
             if let Err(error) = self.restore_point(&objects).await {
                 // Its files are left as they are.
                 return self.world.recorder.fault(

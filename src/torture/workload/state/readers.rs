@@ -9,6 +9,7 @@ use crate::client::{Admin, Cluster, Error};
 use crate::protocol::ErrorCode;
 use crate::torture::check::{CORRUPT_READ, Event, Place, Reading, Source};
 use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -179,7 +180,8 @@ impl Run {
         if scan.start > 0 {
             self.reached("log start advanced");
         }
-        let latest: BTreeMap<u64, i64> = scan.records.iter().map(|row| (row.2, row.0)).collect();
+        let latest: BTreeMap<u64, i64> =
+            scan.records.iter().map(|row| (row.2, row.0)).collect_tree();
         self.known().tombstones.retain(|_, tombstone| {
             if tombstone.place != *place || tombstone.offset >= scan.end {
                 return true;

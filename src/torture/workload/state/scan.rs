@@ -12,6 +12,7 @@ use crate::protocol::records::{
 };
 use crate::torture::check::Row;
 use crate::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::ordered::SortDyn as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -135,7 +136,7 @@ impl Scan {
     /// Adds a response, without the transactions that it lists as aborted (KIP-98).
     fn add(&mut self, data: &PartitionData) -> Result<(), BatchError> {
         let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
-        aborted.sort_by_key(|transaction| transaction.first_offset);
+        aborted.sort_dyn_by_key(|transaction| transaction.first_offset);
         let mut aborted = aborted.into_iter().peekable();
         let mut skipping = BTreeMap::new();
         let bytes = data.records.clone().unwrap_or_default();

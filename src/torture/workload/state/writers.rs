@@ -13,6 +13,7 @@ use crate::protocol::records::Header;
 use crate::torture::check::{Event, Place};
 use crate::types::Offset;
 use bytes::Bytes;
+use purlin_base::ordered::Tree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -224,7 +225,7 @@ impl Run {
     async fn commit_offset(&self, admin: &Admin, place: Place, offset: i64) {
         let (id, group) = (self.next_id(), self.group("plain"));
         self.known().groups.insert(group.clone());
-        let offsets = BTreeMap::from([((place.topic.clone(), place.index), Offset(offset))]);
+        let offsets = BTreeMap::of([((place.topic.clone(), place.index), Offset(offset))]);
         self.note(&Event::OffsetSent {
             id,
             group: group.clone(),

@@ -2,6 +2,7 @@
 
 use crate::log::compact::occupied::Audience;
 use crate::log::{BatchLimit, Outgoing};
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -493,7 +494,7 @@ fn racks(view: View<'_>, state: &state::Partition) -> BTreeMap<NodeId, String> {
         view.endpoint(broker)?;
         Some((*id, broker.rack.clone()?))
     });
-    known.collect()
+    known.collect_tree()
 }
 
 /// The partition that is meant, and its topic if that exists.

@@ -1,5 +1,6 @@
 //! The parts of ShareFetch and ShareAcknowledge that only requests with receipts have.
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ pub(in crate::kafka::handlers) async fn redeem(
         all.push(redeem_in(scope, *id, batches));
     }
     let results = join_all(all).await;
-    acks.keys().copied().zip(results).collect()
+    acks.keys().copied().zip(results).collect_tree()
 }
 
 async fn redeem_in(

@@ -1,5 +1,6 @@
 //! What ShareFetch and ShareAcknowledge have in common: admission, acknowledgements, error codes.
 
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,7 +191,7 @@ impl Scope<'_> {
         for (id, batches) in acks.iter().filter(|(_, batches)| !batches.is_empty()) {
             all.push(self.acknowledge_one(*id, batches, may_renew));
         }
-        join_all(all).await.into_iter().flatten().collect()
+        join_all(all).await.into_iter().flatten().collect_tree()
     }
 
     async fn acknowledge_one(

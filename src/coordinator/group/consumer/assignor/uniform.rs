@@ -4,6 +4,7 @@
 use super::Problem;
 use crate::coordinator::group::consumer::partitions::Partitions;
 use crate::types::PartitionIndex;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// Rounds of balancing. One is enough when all members want the same; Kafka stops after as many.
@@ -105,7 +106,7 @@ impl Balance {
     /// The member with the least load of each class that wants a topic, by load.
     fn least_loaded(&self, topic: usize) -> BTreeSet<(usize, usize)> {
         let classes = self.classes[topic].iter();
-        classes.filter_map(|class| self.by_load[*class].first().copied()).collect()
+        classes.filter_map(|class| self.by_load[*class].first().copied()).collect_tree()
     }
 
     fn set_load(&mut self, member: usize, load: usize) {
@@ -205,7 +206,7 @@ impl Balance {
                 }
             }
         }
-        result.into_iter().map(|partitions| partitions.into_iter().collect()).collect()
+        result.into_iter().map(|partitions| partitions.into_iter().collect_tree()).collect()
     }
 }
 

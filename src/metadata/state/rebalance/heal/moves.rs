@@ -8,6 +8,7 @@ use super::failed::Replica;
 use crate::limits::rebalance::{BLOCKED_EXAMPLES_MAX, COPIES_PER_NODE_MAX, MOVES_MAX};
 use crate::types::rebalance::{Blocked, Obstacle, Progress};
 use crate::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy)]
@@ -61,15 +62,15 @@ pub(super) struct Planner<'a> {
 impl<'a> Planner<'a> {
     pub(super) fn new(state: &'a State, sizes: &'a Sizes) -> Self {
         let ids = || state.brokers().map(|broker| broker.id);
-        let dead: BTreeSet<NodeId> = ids().filter(|id| state.is_dead(*id)).collect();
+        let dead: BTreeSet<NodeId> = ids().filter(|id| state.is_dead(*id)).collect_tree();
         let sources: BTreeSet<NodeId> =
-            ids().filter(|id| dead.contains(id) || state.sheds(*id)).collect();
+            ids().filter(|id| dead.contains(id) || state.sheds(*id)).collect_tree();
         let usable = state.usable_nodes();
         let mut this = Self {
             state,
             sizes,
             usage: Usage::of(state, sizes),
-            progress: sources.iter().map(|id| (*id, Progress::default())).collect(),
+            progress: sources.iter().map(|id| (*id, Progress::default())).collect_tree(),
             shares: disks::shares(usable.iter().map(|id| (*id, state.disk_size(*id)))),
             dead,
             sources,
@@ -116,7 +117,7 @@ impl<'a> Planner<'a> {
         };
         let all = places(self.state).map(|place| (place, lost(&place)));
         let mut due: Vec<_> = all.filter(|(_, lost)| !lost.is_empty()).collect();
-        due.sort_by_key(|(place, _)| place.partition.isr.len());
+        due.sort_dyn_by_key(|(place, _)| place.partition.isr.len());
         for (place, lost) in due {
             let mut to = place.partition.target();
             for id in lost {
@@ -195,7 +196,7 @@ impl<'a> Planner<'a> {
         let sized =
             held.filter_map(|place| Some((self.sizes.get(place.topic.id, place.index)?, place)));
         let mut candidates: Vec<_> = sized.filter(|(bytes, _)| *bytes > 0).collect();
-        candidates.sort_by_key(|(bytes, _)| *bytes);
+        candidates.sort_dyn_by_key(|(bytes, _)| *bytes);
         let mut delayed = Vec::new();
         while excess > 0 && !candidates.is_empty() {
             // The smallest replica that is enough, or else the largest.

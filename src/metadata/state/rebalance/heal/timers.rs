@@ -15,6 +15,7 @@ use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use crate::types::NodeId;
 use crate::types::rebalance::DownState;
 use crate::types::version::Feature;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The timeout of one node or of the cluster, unless replacement is off.
@@ -107,7 +108,7 @@ impl Timers {
     /// The nodes that have been down for longer than a restart takes.
     pub(super) fn overdue(&self) -> BTreeSet<NodeId> {
         let overdue = self.running.iter().filter(|(_, timer)| timer.down_ms >= SETTLE_MS_MAX);
-        overdue.map(|(id, _)| *id).collect()
+        overdue.map(|(id, _)| *id).collect_tree()
     }
 
     /// The stage of a missing node that is not dead, and the time that it has left.

@@ -4,6 +4,7 @@ use super::Counted as _;
 use super::replicas::Board;
 use crate::limits::rebalance::{BYTES_TOLERANCE_MIN, BYTES_TOLERANCE_PERCENT};
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
 /// An exchange must narrow the gap between two nodes by at least 1/N of the bytes that it copies.
@@ -63,7 +64,7 @@ impl Board<'_> {
         };
         let returning: BTreeSet<(Option<usize>, u64, usize)> = (self.movable(light, heavy))
             .flat_map(|item| groups(item, light, heavy).map(move |group| (group, size(item), item)))
-            .collect();
+            .collect_tree();
         let mut exchanges: Vec<Exchange> = Vec::new();
         for large in self.movable(heavy, light) {
             for group in groups(large, heavy, light) {

@@ -12,6 +12,7 @@ mod replicas;
 use super::super::plan::LayoutBroker;
 use crate::limits::rebalance::ROUNDS_MAX;
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub(in super::super) use leaders::balance_leaders;
@@ -61,7 +62,7 @@ pub(super) fn balance(
 }
 
 fn usable(brokers: &[LayoutBroker]) -> BTreeSet<NodeId> {
-    brokers.iter().filter(|broker| broker.active && !broker.draining).map(|b| b.id).collect()
+    brokers.iter().filter(|broker| broker.active && !broker.draining).map(|b| b.id).collect_tree()
 }
 
 /// The items that each node holds or leads.
@@ -87,10 +88,10 @@ impl Tally {
 
     /// Call once all items are added.
     fn divide(&mut self, shares: &BTreeMap<NodeId, u64>) {
-        self.shares = shares.iter().map(|(id, share)| (*id, share.cast_signed())).collect();
+        self.shares = shares.iter().map(|(id, share)| (*id, share.cast_signed())).collect_tree();
         self.unit = self.shares.values().sum::<i64>().max(1);
         let sum = |scope| (scope, shares.keys().map(|id| self.held(scope, *id)).sum());
-        self.sums = (0..self.by_topic.len()).map(Some).chain([None]).map(sum).collect();
+        self.sums = (0..self.by_topic.len()).map(Some).chain([None]).map(sum).collect_tree();
     }
 
     fn held(&self, topic: Option<usize>, node: NodeId) -> i64 {

@@ -3,6 +3,7 @@
 use super::{Capacity, Counted, Item, LayoutBroker, Tally, usable};
 use crate::limits::rebalance::{BYTES_SEARCH_MAX, CANDIDATES_MAX};
 use crate::types::NodeId;
+use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A layout while it is being balanced.
@@ -40,14 +41,14 @@ impl<'a> Board<'a> {
         let largest = capacity.shares.values().copied().max().unwrap_or(0);
         let handicap = |(id, share): (&NodeId, &u64)| (*id, (largest - share) * per_share);
         Self {
-            handicaps: capacity.shares.iter().map(handicap).collect(),
+            handicaps: capacity.shares.iter().map(handicap).collect_tree(),
             free: capacity.free.clone(),
             items,
             nodes: usable(brokers),
             held,
             moves: 0,
             search_budget: BYTES_SEARCH_MAX,
-            racks: brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect(),
+            racks: brokers.iter().filter_map(|b| Some((b.id, b.rack.as_deref()?))).collect_tree(),
             replicas: items.iter().map(|item| item.replicas.clone()).collect(),
             bytes,
             next_topic: 0,

@@ -1,0 +1,94 @@
+//! Sorting and B-trees that are cheap to compile.
+//!
+//! The standard sort is compiled anew for each element type and comparison, and `collect` into a B-tree
+//! brings one along. Keep the standard ones where each record pays for them.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub trait Tree<Item>: Default + Extend<Item> {
+    /// As `from_iter`.
+    fn of(items: impl IntoIterator<Item = Item>) -> Self {
+        let mut tree = Self::default();
+        tree.extend(items);
+        tree
+    }
+}
+
+impl<K: Ord, V> Tree<(K, V)> for BTreeMap<K, V> {}
+
+impl<T: Ord> Tree<T> for BTreeSet<T> {}
+
+pub trait CollectTree: Iterator + Sized {
+    /// As `collect`.
+    fn collect_tree<T: Tree<Self::Item>>(self) -> T {
+        T::of(self)
+    }
+}
+
+impl<I: Iterator> CollectTree for I {}
+
+/// Stable sorts that share one copy of the algorithm, and compare through dynamic calls.
+pub trait SortDyn<T> {
+    fn sort_dyn_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
+
+    fn sort_dyn(&mut self)
+    where
+        T: Ord,
+    {
+        self.sort_dyn_by(T::cmp);
+    }
+
+    fn sort_dyn_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
+        self.sort_dyn_by(|a, b| key(a).cmp(&key(b)));
+    }
+}
+
+impl<T> SortDyn<T> for [T] {
+    fn sort_dyn_by(&mut self, mut compare: impl FnMut(&T, &T) -> Ordering) {
+        let places = sorted_places(self.len(), &mut |a, b| compare(&self[a], &self[b]));
+        permute(places, &mut |a, b| self.swap(a, b));
+    }
+}
+
+#[inline(never)]
+fn sorted_places(count: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut places = Vec::from_iter(0..count);
+    places.sort_by(|a, b| compare(*a, *b));
+    places
+}
+
+/// Brings the item at `sources[place]` to each place, by following the cycles.
+#[inline(never)]
+fn permute(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
+    for first in 0..sources.len() {
+        let mut place = first;
+        loop {
+            let source = std::mem::replace(&mut sources[place], place);
+            if source == first || source == place {
+                break;
+            }
+            swap(place, source);
+            place = source;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::rng::Seeded;
+
+    #[test]
+    fn results_are_those_of_the_standard_library() {
+        let mut rng = Seeded::new(1);
+        for count in 0..200 {
+            let mut items = Vec::from_iter((0..count).map(|place| (rng.below(20), place)));
+            let mut expected = items.clone();
+            assert_eq!(BTreeMap::of(items.clone()), BTreeMap::from_iter(items.clone()));
+            items.sort_dyn_by_key(|item| item.0);
+            expected.sort_by_key(|item| item.0);
+            assert_eq!(items, expected);
+        }
+    }
+}
