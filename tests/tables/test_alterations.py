@@ -679,7 +679,7 @@ def test_a_truncated_partition_leaves_the_copies(shop):
 
     shop.configure('on_alter = "stop"')
     shop.source.sql("INSERT INTO stock VALUES (4); TRUNCATE units")
-    assert "partition public.units was truncated" in shop.run("capture", 1).stderr
+    assert "partition units was truncated" in shop.run("capture", 1).stderr
     for setting in ("ignore", "stop"):
         shop.configure(f'on_alter = "{setting}"')
         shop.run("capture")

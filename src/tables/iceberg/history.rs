@@ -13,6 +13,9 @@ use crate::store::is_below;
 use purlin_base::ordered::SortDyn as _;
 use purlin_connect::connect::Error;
 
+/// Quiet weekends and daily runs stay below it.
+const USUAL_PAUSE_MS_MAX: i64 = 7 * DAY_MS;
+
 /// What upkeep may delete from one version of a table.
 pub(super) struct Custody {
     /// Of every pipeline that has written to the table.
@@ -64,7 +67,7 @@ impl Custody {
         let pause_ms = snapshots.windows(2).rev().find_map(|pair| {
             let pause_ms = pair[1].timestamp_ms.saturating_sub(pair[0].timestamp_ms);
             let is_recent = (recent_from..=now_ms).contains(&pair[1].timestamp_ms);
-            (is_recent && pause_ms > DAY_MS && self.is_ours(&pair[0].manifest_list))
+            (is_recent && pause_ms > USUAL_PAUSE_MS_MAX && self.is_ours(&pair[0].manifest_list))
                 .then_some(pause_ms)
         });
         now_ms.saturating_sub(pause_ms.unwrap_or(0))
