@@ -6,6 +6,7 @@ use super::format::{Partition, Snapshot, Topic};
 use super::source::{Fetched, Source};
 use super::{Error, Session, Store};
 use crate::client::cluster::TopicInfo;
+use crate::copying::overlapping;
 use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::restore::stand_in_id;
 use crate::types::{Offset, TopicId};
@@ -60,8 +61,8 @@ async fn late_batch(
     let Some(chunk) = saved.chunks.last() else { return Ok(None) };
     let mut reader = ChunkReader::open(store, topic, index, chunk).await?;
     while let Some(batches) = reader.next_batches().await? {
-        let mut headers = BatchIter::new(&batches).flatten().map(|(header, _)| header);
-        if let Some(header) = headers.find(|header| header.base_offset >= start) {
+        let mut headers = BatchIter::new(overlapping(&batches, start..chunk.next).0).flatten();
+        if let Some((header, _)) = headers.find(|(header, _)| header.base_offset >= start) {
             return Ok(Some(header));
         }
     }

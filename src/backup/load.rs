@@ -47,11 +47,7 @@ impl Loader<'_> {
         for chunk in &partition.chunks {
             let mut reader = ChunkReader::open(store, self.topic.id, self.index, chunk).await?;
             while let Some(batches) = reader.next_batches().await? {
-                let mut rest = rewriter.push_within(&batches, self.session.request_bytes());
-                while !rest.is_empty() {
-                    loaded.sent_bytes += self.send(rewriter.take()).await?;
-                    rest = rewriter.push_within(rest, self.session.request_bytes());
-                }
+                loaded.sent_bytes += self.push(&mut rewriter, &batches).await?;
                 self.session.meter.advance(batches.len() as u64, batches.len() as u64);
             }
             // Nothing above waits while restored batches are skipped.
@@ -61,6 +57,22 @@ impl Loader<'_> {
         loaded.sent_bytes += self.send(rewriter.take()).await?;
         self.set_start(partition.start).await?;
         Ok(loaded)
+    }
+
+    /// Adds verified batches to `rewriter`, and sends each request that they fill. Returns the bytes sent.
+    pub(super) async fn push(
+        &self,
+        rewriter: &mut Rewriter,
+        batches: &[u8],
+    ) -> Result<u64, client::Error> {
+        let (mut rest, mut sent_bytes) = (batches, 0);
+        loop {
+            rest = rewriter.push_within(rest, self.session.request_bytes());
+            if rest.is_empty() {
+                return Ok(sent_bytes);
+            }
+            sent_bytes += self.send(rewriter.take()).await?;
+        }
     }
 
     pub(super) async fn set_start(&self, start: Offset) -> Result<(), client::Error> {

@@ -637,6 +637,9 @@ def test_routine_partitioning_copies_nothing(shop):
     for script in (
         f"BEGIN; {TEENS}; COMMIT; ALTER TABLE units RENAME TO digits",
         "BEGIN; CREATE TABLE spare (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION spare FOR VALUES FROM (20) TO (30); COMMIT",
+        "CREATE TABLE owned PARTITION OF {t} FOR VALUES FROM (30) TO (40); ALTER TABLE owned OWNER TO pg_monitor; INSERT INTO {t} VALUES (31)",
+        "CREATE TABLE ahead (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION ahead FOR VALUES FROM (40) TO (50)",
+        "TRUNCATE ahead",
         "VACUUM FULL {t}",
         "CLUSTER teens USING teens_pkey; INSERT INTO {t} VALUES (12)",
         "TRUNCATE {t}; INSERT INTO {t} VALUES (2); TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13)",
@@ -648,20 +651,36 @@ def test_routine_partitioning_copies_nothing(shop):
     assert shop.truncations("stock") == 2
 
 
-@pytest.mark.parametrize("begin", ["", "BEGIN;"])
-def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop, begin):
-    create_partitioned(shop)
-    assert "was attached" in shop.alter(f"""{begin} CREATE TABLE loaded (id int PRIMARY KEY, note text); INSERT INTO loaded VALUES (21);
-        ALTER TABLE {{t}} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30); INSERT INTO {{t}} VALUES (22); {begin and "COMMIT;"} {TEENS}""")
-    shop.run("mirror")
-    shop.assert_mirrored()
-    assert_logged(shop, [1, 11, 21, 22])
+CREATE, LOAD = "CREATE TABLE loaded (id int PRIMARY KEY, note text);", "INSERT INTO loaded VALUES (21), (22);"
+ATTACH = "ALTER TABLE {t} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30);"
+LATER = "INSERT INTO {t} VALUES (23);"
+ATTACHMENTS = {
+    "apart": f"{CREATE} {LOAD} {ATTACH} {LATER}",
+    "together": f"BEGIN; {CREATE} {LOAD} {ATTACH} {LATER} COMMIT;",
+    "renamed": f"{CREATE} {LOAD} ALTER TABLE loaded RENAME TO staged; BEGIN; ALTER TABLE staged RENAME TO loaded; {ATTACH} COMMIT; {LATER}",
+    "savepoint": f"BEGIN; {CREATE} SAVEPOINT s; {LOAD} INSERT INTO loaded VALUES (23); RELEASE s; {ATTACH} COMMIT;",
+}
 
-    assert "was attached" in shop.alter("""ALTER TABLE {t} DETACH PARTITION loaded; DELETE FROM loaded WHERE id = 22;
-        ALTER TABLE {t} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30)""")
+
+@pytest.mark.parametrize("way", ATTACHMENTS)
+def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop, way):
+    create_partitioned(shop)
+    assert "was attached" in shop.alter(ATTACHMENTS[way] + TEENS)
     shop.run("mirror")
     shop.assert_mirrored()
-    assert_logged(shop, [1, 11, 21, 22])
+    assert_logged(shop, [1, 11, 21, 22, 23])
+
+
+def test_a_partition_that_returns_is_copied_but_not_added_twice(shop):
+    create_partitioned(shop)
+    shop.alter("INSERT INTO {t} VALUES (2), (3)")
+    detach, attach = "ALTER TABLE {t} DETACH PARTITION units;", "ALTER TABLE {t} ATTACH PARTITION units FOR VALUES FROM (0) TO (10)"
+    assert "attached again" in shop.alter(f"{detach} DELETE FROM units WHERE id = 2; {attach}")
+    shop.alter(f"{detach} DELETE FROM units WHERE id = 3")
+    assert "attached again" in shop.alter(attach)
+    shop.run("mirror")
+    shop.assert_mirrored()
+    assert_logged(shop, [1, 2, 3])
 
 
 def test_a_truncated_partition_leaves_the_copies(shop):

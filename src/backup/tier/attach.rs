@@ -10,7 +10,7 @@ use crate::backup::load::{Loaded, Loader};
 use crate::backup::source::{Fetched, Source};
 use crate::client::bulk::{Resource, described};
 use crate::client::requests::none_if;
-use crate::copying::Rewriter;
+use crate::copying::{Rewriter, overlapping};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlKind};
@@ -140,25 +140,18 @@ impl Attachments<'_> {
             for block in &blocks.entries {
                 let batches =
                     blocks.objects().batches(block).await.map_err(|it| self.failed(it))?;
-                for (header, batch) in BatchIter::new(&batches).flatten() {
-                    // A manifest may use only a part of a block.
-                    if header.next_offset() <= next.max(block.start)
-                        || header.base_offset >= block.end.min(extent.end)
-                    {
-                        continue;
-                    }
-                    if let Some(marker) = marker.take_if(|it| it.base_offset < header.next_offset())
-                        && !extent.gaps.iter().any(|it| it.contains(&marker.base_offset))
-                        && !(header.is_control() && header.max_timestamp == marker.max_timestamp)
-                    {
-                        return Err(changed(loader));
-                    }
-                    if rewriter.buffered() + batch.len() > loader.session.request_bytes() {
-                        sent_bytes += loader.send(rewriter.take()).await?;
-                    }
-                    rewriter.push(&header, batch);
-                    next = header.next_offset();
+                // A manifest may use only a part of a block.
+                let used = next.max(block.start)..block.end.min(extent.end);
+                let (batches, Some(end)) = overlapping(&batches, used) else { continue };
+                if let Some(marker) = marker.take_if(|it| it.base_offset < end)
+                    && !extent.gaps.iter().any(|it| it.contains(&marker.base_offset))
+                    && !BatchHeader::parse(overlapping(batches, marker.base_offset..end).0)
+                        .is_ok_and(|it| it.is_control() && it.max_timestamp == marker.max_timestamp)
+                {
+                    return Err(changed(loader));
                 }
+                sent_bytes += loader.push(rewriter, batches).await?;
+                next = end;
             }
             // Otherwise a later marker would decide the transactions whose markers are missing.
             let end = blocks.entries.last().map(|it| it.end);

@@ -36,7 +36,10 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 /// Time that a statement waits for a lock.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same for a look at a partition that may have been truncated. It is tried again later.
+/// Former partitions of a table that are recognised if they are attached again.
+pub(crate) const DETACHED_PARTITIONS_MAX: usize = 256;
+
+/// Time that a statement waits for a lock in a look at a partition that may have been truncated. It is tried again later.
 pub(crate) const PROBE_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Time after which the server ends the open transaction of a frozen sink, and frees its locks.

@@ -6,4 +6,4 @@ mod rewrite;
 mod select;
 
 pub use rewrite::Rewriter;
-pub use select::{Selection, check, select};
+pub use select::{Selection, check, overlapping, select};

@@ -92,3 +92,20 @@ pub fn check(bytes: &[u8], offsets: &mut Range<Offset>) -> Result<usize, BatchEr
         }
     }
 }
+
+/// The batches that have any of these `offsets`, and the offset after them. `bytes` are verified.
+pub fn overlapping(bytes: &[u8], offsets: Range<Offset>) -> (&[u8], Option<Offset>) {
+    let (mut range, mut next) = (0..0, None);
+    for (header, batch) in BatchIter::new(bytes).flatten() {
+        if header.base_offset >= offsets.end {
+            break;
+        }
+        range.end += batch.len();
+        if header.next_offset() <= offsets.start {
+            range.start = range.end;
+        } else {
+            next = Some(header.next_offset());
+        }
+    }
+    (&bytes[range], next)
+}

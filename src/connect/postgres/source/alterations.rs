@@ -92,21 +92,23 @@ impl Alterations {
     }
 
     /// Records that a copy of the table begins, or that its changes are published from now on.
-    pub(super) fn begin(&mut self, label: &str, now: &Definition) {
+    /// The `empty` partitions have no rows now.
+    pub(super) fn begin(&mut self, label: &str, now: &Definition, empty: Vec<u32>) {
         let is_altered = self.0.get(label).is_some_and(|entry| entry.alteration(now).is_some());
         if let Some(entry) = self.entry(label) {
             entry.was_altered |= is_altered || entry.is_stale;
             entry.is_stale = false;
             entry.adopt(now, None);
-            return entry.doubts.begin_copy();
+            return entry.doubts.begin_copy(empty);
         }
-        let entry = Entry {
+        let mut entry = Entry {
             definition: now.clone(),
             history: Alteration::default(),
             was_altered: false,
             is_stale: false,
             doubts: Doubts::default(),
         };
+        entry.doubts.begin_copy(empty);
         Arc::make_mut(&mut self.0).insert(label.to_owned(), Arc::new(entry));
     }
 
@@ -120,6 +122,13 @@ impl Alterations {
     /// `None` for a stale table, since its new copy settles them.
     pub(super) fn doubts(&self, label: &str) -> Option<&Doubts> {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
+    }
+
+    /// Records that the stream has a change of this partition.
+    pub(super) fn write(&mut self, label: &str, partition: u32) {
+        if let Some(entry) = self.entry(label) {
+            entry.doubts.write(partition, &entry.definition.tree);
+        }
     }
 
     /// Records that transaction `xid` has emptied a partitioned table.
@@ -158,7 +167,7 @@ impl Alterations {
         let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
             // Old partitions are dropped as a routine, often because a copy keeps their rows.
-            if now.tree.has_lost_since(&entry.definition.tree) {
+            if entry.definition.tree.without(&now.tree).next().is_some() {
                 purlin_base::warn!(
                     "table {label}: a partition was detached or dropped, and its rows stay in the table's copies"
                 );
@@ -192,7 +201,7 @@ impl Alterations {
         altered: Option<&str>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
-        self.begin(label, now);
+        self.begin(label, now, Vec::new());
         let Some(name) = altered else { return Ok(None) };
         let cause = self.judge(label, &format!("column {name} was altered"), policy)?;
         if let Some(entry) = self.entry(label) {
@@ -232,6 +241,9 @@ impl Entry {
     fn alteration(&self, now: &Definition) -> Option<String> {
         if now.table != self.definition.table {
             return Some("another table has taken its name".to_owned());
+        }
+        if self.doubts.has_returned(&self.definition.tree, &now.tree) {
+            return Some("a partition was attached again".to_owned());
         }
         now.alteration_since(&self.definition, |name| self.history.gone.contains_key(name))
     }

@@ -66,14 +66,11 @@ const QUERY: &str = "
                 WHERE k.conrelid = c.oid AND k.contype = 'p' AND c.relreplident = 'f'), 0::oid) AS pk,
             (SELECT json_strip_nulls(json_build_object(
                     'links', json_agg(ARRAY[p.oid::int8, h.xmin::text::int8] ORDER BY p.oid),
-                    'attached', json_agg(p.oid::int8 ORDER BY p.oid)
-                        FILTER (WHERE NOT h.xmin = y.xmin AND NOT h.inhdetachpending),
                     'files', json_agg(ARRAY[p.oid::int8, p.relfilenode::int8, p.xmin::text::int8] ORDER BY p.oid)
-                        FILTER (WHERE p.relfilenode NOT IN (0, p.oid)),
-                    'unused', json_agg(json_build_array(p.oid::int8, p.reltuples = 0) ORDER BY p.oid)
-                        FILTER (WHERE p.relpages = 0 AND pg_stat_get_tuples_inserted(p.oid) = 0)))::text
-                FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid JOIN pg_type y ON y.oid = p.reltype
-                WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid) AS partitions
+                        FILTER (WHERE p.relfilenode NOT IN (0, p.oid))))::text
+                FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid
+                WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid AND NOT h.inhdetachpending
+            ) AS partitions
         FROM (SELECT root, array_agg(part ORDER BY part) AS parts,
                     hashtext(string_agg(p.relfilenode::text, ',' ORDER BY part)) AS storage
                 FROM tree JOIN pg_class p ON p.oid = part GROUP BY root) files
@@ -210,9 +207,6 @@ impl Definition {
             if added.is_backfilled || is_rewritten || *number <= old.last_number {
                 return Some(format!("column {name} was added, and older rows may have values"));
             }
-        }
-        if self.tree.has_attached_since(&old.tree) {
-            return Some("a partition was attached".to_owned());
         }
         let is_new_key = self.key != old.key
             || (self.key_constraint != old.key_constraint

@@ -528,8 +528,10 @@ impl Reader {
             let mut oids: Vec<u32> = skipped.map(|table| table.oid).collect();
             oids.retain(|oid| !position.copied.contains(oid));
             for (oid, definition) in Definition::load(connection, &oids).await? {
-                let label = self.scope.table(oid).label();
-                position.alterations.begin(&label, &definition);
+                let table = self.scope.table(oid);
+                let (label, empty) =
+                    (table.label(), probe::empty_partitions(connection, table).await?);
+                position.alterations.begin(&label, &definition, empty);
                 position.alterations.end(&label);
             }
             position.copying.take_if(|copying| oids.contains(&copying.table));

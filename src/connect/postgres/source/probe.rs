@@ -2,7 +2,7 @@
 
 use super::position::{Lsn, Position};
 use super::scope::Scope;
-use super::tree::Doubts;
+use super::tree::{Doubts, Rewrite};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::{Database, OrCannot};
@@ -18,6 +18,8 @@ pub(super) struct Probe {
     round: Vec<(u32, Doubts)>,
     /// Up to here, the WAL may have a truncation of the whole table that explains them.
     end: Lsn,
+    /// The first transaction that had not begun by then.
+    next_xid: u32,
     /// When a partition that was locked is tried again.
     retry_at: Option<Instant>,
 }
@@ -35,8 +37,13 @@ impl Probe {
             if self.round.is_empty() {
                 return Ok(None);
             }
-            let row = scope.connection.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await;
-            self.end = Lsn(row.or_cannot("read the end of the WAL")?.get::<_, PgLsn>(0).into());
+            let query = "SELECT pg_snapshot_xmax(pg_current_snapshot())::xid::text::oid, pg_current_wal_flush_lsn()";
+            let row = scope
+                .connection
+                .query_one(query, &[])
+                .await
+                .or_cannot("read the end of the WAL")?;
+            (self.next_xid, self.end) = (row.get(0), Lsn(row.get::<_, PgLsn>(1).into()));
         }
         if position.lsn < Some(self.end) || self.retry_at.is_some_and(|at| Instant::now() < at) {
             return Ok(None);
@@ -48,14 +55,9 @@ impl Probe {
         for (oid, doubts) in std::mem::take(&mut self.round) {
             let table = scope.table(oid);
             let label = table.label();
-            if position
-                .alterations
-                .doubts(&label)
-                .is_none_or(|now| now.was_truncated_since(&doubts))
-            {
-                continue;
-            }
-            let fault = match examine(&connection, table, &doubts).await {
+            let now = position.alterations.doubts(&label);
+            let Some(now) = now.filter(|now| !now.was_truncated_since(&doubts)) else { continue };
+            let fault = match examine(&connection, table, &doubts, now, self.next_xid).await {
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     self.retry_at = Some(Instant::now() + limits::MONITOR_INTERVAL);
                     continue;
@@ -84,44 +86,115 @@ pub(super) fn open_doubts<'a>(
     })
 }
 
-/// An SQL condition for the rows that these partitions had before they became partitions.
-pub(super) async fn earlier_rows(
-    client: &Client,
-    partitions: &[u32],
-) -> Result<String, tokio_postgres::Error> {
-    // The id of a frozen row may be so old that its age is negative.
+/// The partitions that have no rows.
+pub(super) async fn empty_partitions(client: &Client, table: &Table) -> Result<Vec<u32>, Error> {
     const QUERY: &str = "
-        SELECT coalesce(string_agg(format(
-                '(tableoid = ANY(%1$L::oid[]) AND (xmin = %2$L::xid AND cmin::text::int8 < %3$s
-                    OR %4$L AND age(xmin) NOT BETWEEN 0 AND age(%2$L::xid)))',
-                ARRAY(SELECT relid::oid FROM pg_partition_tree(p.oid)), h.xmin, h.cmin,
-                NOT h.xmin = y.xmin), ' OR '), 'false')
-        FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid JOIN pg_type y ON y.oid = p.reltype
-        WHERE p.oid = ANY($1)";
-    Ok(client.query_one(QUERY, &[&partitions]).await?.get(0))
+        SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE isleaf AND pg_relation_size(relid) = 0)";
+    if !table.is_partitioned {
+        return Ok(Vec::new());
+    }
+    let row = client.query_one(QUERY, &[&table.oid]).await;
+    Ok(row.or_cannot(&format!("read the partitions of table {}", table.label()))?.get(0))
 }
 
-/// Why the table's published rows are wrong, if they are.
+/// How a table became a partition. Its methods return SQL conditions for rows of the whole table.
+struct Link {
+    /// Its OID, and those of its own partitions, as an array.
+    members: String,
+    xid: u32,
+    /// The commands that created the table and that attached it, if one transaction ran both.
+    commands: Option<(u32, u32)>,
+    /// The condition for rows that the attaching transaction wrote before.
+    loaded: String,
+}
+
+impl Link {
+    async fn load(client: &Client, oid: u32) -> Result<Option<Self>, tokio_postgres::Error> {
+        // Unlike the table's own row, that of a system column stays as it was created.
+        const QUERY: &str = "
+            SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(h.inhrelid))::text, h.xmin::text::oid,
+                h.xmin = a.xmin, a.cmin::text::oid, h.cmin::text::oid
+            FROM pg_inherits h JOIN pg_attribute a ON (a.attrelid, a.attnum) = (h.inhrelid, -1)
+            WHERE h.inhrelid = $1";
+        Ok(client.query_opt(QUERY, &[&oid]).await?.map(|row| {
+            let (xid, attaching): (u32, u32) = (row.get(1), row.get(4));
+            Self {
+                members: row.get(0),
+                xid,
+                commands: row.get::<_, bool>(2).then(|| (row.get(3), attaching)),
+                loaded: format!("xmin = '{xid}'::xid AND cmin::text::int8 < {attaching}"),
+            }
+        }))
+    }
+
+    /// The rows that it had before, as far as their transaction ids tell.
+    fn earlier_rows(&self) -> String {
+        let older = if self.commands.is_some() { "false".to_owned() } else { older_than(self.xid) };
+        format!("tableoid = ANY('{}') AND ({} OR {older})", self.members, self.loaded)
+    }
+
+    /// The rows that it may have had before. The stream has had no change of it from a transaction
+    /// before `unwritten_until`.
+    fn suspect_rows(&self, unwritten_until: Option<u32>) -> String {
+        let loaded = &self.loaded;
+        let rows = match (self.commands, unwritten_until) {
+            (None, _) => "true".to_owned(),
+            (Some(_), None) => loaded.clone(),
+            // A savepoint has a transaction id of its own, but shares the count of commands.
+            (Some((created, attached)), Some(xid)) => format!(
+                "{loaded} OR cmin::text::int8 BETWEEN {created} + 1 AND {attached} - 1 AND {}",
+                older_than(xid)
+            ),
+        };
+        format!("tableoid = ANY('{}') AND ({rows})", self.members)
+    }
+}
+
+/// The id of a frozen row may be so old that its age is negative.
+fn older_than(xid: u32) -> String {
+    format!("age(xmin) NOT BETWEEN 0 AND age('{xid}'::xid)")
+}
+
+/// An SQL condition for the rows that [`Doubts::unsent`] describes.
+pub(super) async fn unsent_rows(
+    client: &Client,
+    partitions: &[(u32, bool)],
+) -> Result<String, tokio_postgres::Error> {
+    let mut condition = "false".to_owned();
+    for &(oid, is_whole) in partitions {
+        if is_whole {
+            condition += &format!(" OR tableoid = {oid}");
+        }
+        if let Some(link) = Link::load(client, oid).await? {
+            condition += &format!(" OR {}", link.earlier_rows());
+        }
+    }
+    Ok(condition)
+}
+
+/// Why the table's published rows are wrong, if they are. `now` has what the stream has added to `doubts`.
 async fn examine(
     client: &Client,
     table: &Table,
     doubts: &Doubts,
+    now: &Doubts,
+    next_xid: u32,
 ) -> Result<Option<String>, tokio_postgres::Error> {
     for &oid in doubts.joined() {
-        let condition = earlier_rows(client, &[oid]).await?;
+        let Some(link) = Link::load(client, oid).await? else { continue };
+        let condition = link.suspect_rows(now.is_unwritten(oid).then_some(next_xid));
         if let Some((name, true)) = has_row(client, table, oid, &condition).await? {
-            return Ok(Some(format!("partition {name} was attached with rows")));
+            return Ok(Some(format!("partition {name} was attached, and has rows")));
         }
     }
-    for rewrite in doubts.rewritten() {
-        let is_old = rewrite.horizon.map_or("false".to_owned(), |horizon| {
-            format!(
-                "tableoid = {} AND age(xmin) NOT BETWEEN 0 AND age('{horizon}'::xid)",
-                rewrite.oid
-            )
-        });
-        if let Some((name, false)) = has_row(client, table, rewrite.oid, &is_old).await? {
-            return Ok(Some(format!("partition {name} was truncated")));
+    for &Rewrite { oid, horizon, .. } in doubts.rewritten() {
+        if now.is_unwritten(oid) {
+            continue;
+        }
+        let is_old =
+            format!("tableoid = {oid} AND {}", horizon.map_or("false".to_owned(), older_than));
+        if let Some((name, false)) = has_row(client, table, oid, &is_old).await? {
+            return Ok(Some(format!("partition {name} was truncated or rewritten")));
         }
     }
     Ok(None)

@@ -119,7 +119,8 @@ impl Snapshot {
                     || position.copying(table.oid).is_some_and(|copying| copying.is_repeat);
                 if position.copying(table.oid).is_none() {
                     position.reset(table.oid);
-                    position.alterations.begin(&label, definition);
+                    let empty = probe::empty_partitions(&self.connection, table).await?;
+                    position.alterations.begin(&label, definition, empty);
                 }
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
@@ -177,7 +178,7 @@ impl Scan {
         identity: &Identity,
         table: &Table,
         after: Option<&Copying>,
-        unsent: Option<&[u32]>,
+        unsent: Option<&[(u32, bool)]>,
     ) -> Result<Self, tokio_postgres::Error> {
         let mut filter = String::new();
         if let Some(after) = after {
@@ -197,7 +198,7 @@ impl Scan {
         let order = if key.is_empty() { "" } else { "ORDER BY" };
         let is_unsent = match unsent {
             None | Some([]) => None,
-            Some(partitions) => Some(probe::earlier_rows(connection, partitions).await?),
+            Some(partitions) => Some(probe::unsent_rows(connection, partitions).await?),
         };
         let tells_unsent = is_unsent.is_some();
         let statement = format!(

@@ -139,6 +139,7 @@ impl Stream {
             && let Some(relation) = self.relations.get_mut(&table)
         {
             relation.describe_partition(&partition)?;
+            output.position.alterations.write(&output.scope.table(table).label(), partition.oid);
         }
         match message {
             Message::Begin { final_lsn, timestamp, xid } => {

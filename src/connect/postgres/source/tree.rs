@@ -2,23 +2,20 @@
 //!
 //! The server publishes neither the `TRUNCATE` of a partition, nor the rows that a table had before it
 //! became one. The catalog shows both only as [`Doubts`], because `VACUUM FULL` also replaces a file, and
-//! most new partitions are empty. The rows themselves settle them.
+//! most new partitions are empty. The stream and the rows themselves settle them.
 
+use crate::limits::postgres::DETACHED_PARTITIONS_MAX;
 use serde::{Deserialize, Serialize};
 
 /// One reading of the catalog. Each list is in the order of the partitions' OIDs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Tree {
-    /// The OID of each partition, and the transaction that made it one.
+    /// The OID of each partition, and the transaction that made it one. One that is being detached is absent.
     links: Vec<(u32, u32)>,
-    /// Those that may have been tables of their own in an earlier transaction.
-    attached: Vec<u32>,
     /// For those that no longer have their first file: the OID, the file, and the transaction that last
     /// wrote their row in `pg_class`.
     files: Vec<(u32, u32, u32)>,
-    /// Those that have never had a row by the statistics, and whether a scan has confirmed that.
-    unused: Vec<(u32, bool)>,
 }
 
 impl Tree {
@@ -26,14 +23,9 @@ impl Tree {
         self.links.is_empty()
     }
 
-    /// Whether a table of its own has become a partition since `old`, even if it was one before.
-    pub(super) fn has_attached_since(&self, old: &Self) -> bool {
-        self.attached.iter().any(|oid| self.link(*oid) != old.link(*oid))
-    }
-
-    /// Whether a partition of `old` was detached or dropped.
-    pub(super) fn has_lost_since(&self, old: &Self) -> bool {
-        old.links.iter().any(|(oid, _)| self.link(*oid).is_none())
+    /// The partitions that `other` lacks.
+    pub(super) fn without(&self, other: &Self) -> impl Iterator<Item = u32> {
+        self.links.iter().map(|it| it.0).filter(|oid| other.link(*oid).is_none())
     }
 
     fn link(&self, oid: u32) -> Option<u32> {
@@ -42,10 +34,6 @@ impl Tree {
 
     fn file(&self, oid: u32) -> u32 {
         self.files.binary_search_by_key(&oid, |it| it.0).map_or(oid, |place| self.files[place].1)
-    }
-
-    fn is_unused(&self, oid: u32) -> bool {
-        self.link(oid).is_none() || self.unused.binary_search_by_key(&oid, |it| it.0).is_ok()
     }
 }
 
@@ -66,8 +54,15 @@ pub(super) struct Doubts {
     /// New partitions, which may have rows from before.
     joined: Vec<u32>,
     rewritten: Vec<Rewrite>,
-    /// The new partitions whose earlier rows the copy in progress sends for the first time.
-    unsent: Vec<u32>,
+    /// The partitions of which no row was ever published.
+    unwritten: Vec<u32>,
+    /// Those that the stream has named before the catalog did.
+    early: Vec<u32>,
+    /// The latest that have left the table. Their rows were published.
+    detached: Vec<u32>,
+    /// The new partitions whose earlier rows the copy in progress sends for the first time, and
+    /// whether those are all their rows.
+    unsent: Vec<(u32, bool)>,
     /// The last transaction that truncated the whole table, which is published.
     truncated_by: Option<u32>,
 }
@@ -89,16 +84,33 @@ impl Doubts {
         &self.rewritten
     }
 
-    pub(super) fn unsent(&self) -> &[u32] {
+    pub(super) fn unsent(&self) -> &[(u32, bool)] {
         &self.unsent
+    }
+
+    pub(super) fn is_unwritten(&self, oid: u32) -> bool {
+        self.unwritten.contains(&oid)
+    }
+
+    /// Whether a former partition is one again. Its changes meanwhile are unknown.
+    pub(super) fn has_returned(&self, old: &Tree, now: &Tree) -> bool {
+        now.links.iter().any(|&(oid, xid)| match old.link(oid) {
+            Some(before) => before != xid,
+            None => self.detached.contains(&oid),
+        })
     }
 
     /// Adds what has changed between two readings. See [`Rewrite::horizon`].
     pub(super) fn note(&mut self, old: &Tree, now: &Tree, horizon: Option<u32>) {
-        self.joined.extend(now.links.iter().map(|it| it.0).filter(|oid| old.link(*oid).is_none()));
+        for oid in now.without(old).filter(|oid| !self.detached.contains(oid)) {
+            self.joined.push(oid);
+            self.unwritten.extend((!self.early.contains(&oid)).then_some(oid));
+        }
+        self.early.clear();
+        self.detached.extend(old.without(now));
+        self.detached.drain(..self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX));
         for &(oid, file, xid) in &now.files {
-            let was_empty = old.is_unused(oid) && now.unused.binary_search(&(oid, true)).is_ok();
-            if file == old.file(oid) || Some(xid) == self.truncated_by || was_empty {
+            if file == old.file(oid) || Some(xid) == self.truncated_by {
                 continue;
             }
             match self.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
@@ -107,7 +119,17 @@ impl Doubts {
             }
         }
         self.joined.retain(|oid| now.link(*oid).is_some());
+        self.unwritten.retain(|oid| now.link(*oid).is_some());
         self.rewritten.retain(|rewrite| now.link(rewrite.oid).is_some());
+    }
+
+    /// Records that the stream has a change of this partition. `known` is the last reading.
+    pub(super) fn write(&mut self, oid: u32, known: &Tree) {
+        self.unwritten.retain(|other| *other != oid);
+        self.unsent.iter_mut().filter(|it| it.0 == oid).for_each(|it| it.1 = false);
+        if known.link(oid).is_none() && !self.early.contains(&oid) {
+            self.early.push(oid);
+        }
     }
 
     /// Records that transaction `xid` has emptied the whole table. The catalog may be read before or after.
@@ -126,10 +148,11 @@ impl Doubts {
         self.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
     }
 
-    /// A copy of the table settles all of them.
-    pub(super) fn begin_copy(&mut self) {
-        self.unsent.append(&mut self.joined);
+    /// A copy of the table settles all of them. It has no rows of the `empty` partitions.
+    pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
+        self.unsent.extend(self.joined.drain(..).map(|oid| (oid, self.unwritten.contains(&oid))));
         self.rewritten.clear();
+        self.unwritten = empty;
     }
 
     pub(super) fn end_copy(&mut self) {
@@ -143,7 +166,7 @@ mod tests {
 
     #[test]
     fn only_a_truncation_of_the_whole_table_explains_a_new_file() {
-        let tree = |files| Tree { links: vec![(1, 7), (2, 7)], files, ..Tree::default() };
+        let tree = |files| Tree { links: vec![(1, 7), (2, 7)], files };
         // The whole table in the last transaction before a wraparound, and then partition 2 alone.
         let (old, now) = (tree(Vec::new()), tree(vec![(1, 11, u32::MAX), (2, 13, 3)]));
         for is_stream_first in [false, true] {
