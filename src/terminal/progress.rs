@@ -76,6 +76,12 @@ impl Progress {
 #[derive(Debug)]
 pub struct StatusLine(Option<ProgressBar>);
 
+impl Default for StatusLine {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl StatusLine {
     /// Shown when stderr is a terminal.
     pub fn new() -> Self {
