@@ -600,18 +600,22 @@ def test_repeated_rows_in_a_compacted_topic_need_a_decision(shop):
     assert_logged(shop, range(1, 11))
 
 
+def interrupt_copy(shop: Shop) -> None:
+    """A row of over 10,000 bytes stops the copy. Each batch before it is committed, however fast the machine is."""
+    capture = shop.folder / "capture"
+    capture.write_text("max_record_bytes = 10000\n" + capture.read_text().replace("100ms", "1ms"))
+    shop.run("capture", 1)
+    shop.configure()
+
+
 @pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
 def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows(shop, key):
     count = 1500
     shop.create(["stock"], script=f"""CREATE TABLE {{t}} (id int {key}, note text); ALTER TABLE {{t}} REPLICA IDENTITY FULL;
         INSERT INTO {{t}} SELECT n, repeat('n', CASE n WHEN {count} THEN 20000 ELSE 2000 END) FROM generate_series(1, {count}) n;""")
     shop.source.sql("ALTER TABLE stock ALTER note TYPE text USING upper(note)")
-    # The last row stops the copy.
-    capture = shop.folder / "capture"
-    capture.write_text("max_record_bytes = 10000\n" + capture.read_text())
-    shop.run("capture", 1)
+    interrupt_copy(shop)
     assert shop.truncations("stock") == 1
-    shop.configure()
     shop.alter(f"INSERT INTO {{t}} VALUES (0, 'first'), ({count + 1}, 'last')")
     add_logs(shop)
     assert_logged(shop, range(count + 2))
@@ -640,6 +644,8 @@ def test_routine_partitioning_copies_nothing(shop):
         "CREATE TABLE owned PARTITION OF {t} FOR VALUES FROM (30) TO (40); ALTER TABLE owned OWNER TO pg_monitor; INSERT INTO {t} VALUES (31)",
         "CREATE TABLE ahead (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION ahead FOR VALUES FROM (40) TO (50)",
         "TRUNCATE ahead",
+        "CREATE TABLE mid PARTITION OF {t} FOR VALUES FROM (50) TO (60) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT;"
+        + "BEGIN;" + "".join(f"INSERT INTO {{t}} VALUES ({id});" for id in range(50, 55)) + "COMMIT",
         "VACUUM FULL {t}",
         "CLUSTER teens USING teens_pkey; INSERT INTO {t} VALUES (12)",
         "TRUNCATE {t}; INSERT INTO {t} VALUES (2); TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13)",
@@ -678,9 +684,34 @@ def test_a_partition_that_returns_is_copied_but_not_added_twice(shop):
     assert "attached again" in shop.alter(f"{detach} DELETE FROM units WHERE id = 2; {attach}")
     shop.alter(f"{detach} DELETE FROM units WHERE id = 3")
     assert "attached again" in shop.alter(attach)
+    assert "attached again" in shop.alter(f"""{detach} CREATE TABLE mid (LIKE {{t}} INCLUDING ALL) PARTITION BY RANGE (id);
+        ALTER TABLE mid ATTACH PARTITION units DEFAULT; {attach.replace("units", "mid")}""")
     shop.run("mirror")
     shop.assert_mirrored()
     assert_logged(shop, [1, 2, 3])
+
+
+def test_an_unlogged_partition_stops_the_source_until_its_rows_can_follow(shop):
+    create_partitioned(shop)
+    shop.alter("CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20)")
+    shop.source.sql("ALTER TABLE teens SET UNLOGGED; INSERT INTO stock VALUES (11)")
+    shop.alter(re.search("run: (.*)", shop.run("capture", 1).stderr)[1])
+    shop.run("mirror")
+    shop.assert_mirrored()
+    assert_logged(shop, [1, 11])
+
+
+def test_a_partition_that_is_attached_during_an_interrupted_copy_is_added_once(shop):
+    count, shop.tables = 1500, ["stock"]
+    shop.source.sql(f"""CREATE TABLE stock (id int PRIMARY KEY, note text) PARTITION BY RANGE (id);
+        CREATE TABLE low PARTITION OF stock FOR VALUES FROM (0) TO (2000);
+        INSERT INTO stock SELECT n, repeat('n', CASE n WHEN {count} THEN 20000 ELSE 2000 END) FROM generate_series(1, {count}) n;""")
+    shop.configure()
+    interrupt_copy(shop)
+    assert shop.cluster.consume(shop.topic("stock"))
+    shop.alter("CREATE TABLE high (LIKE {t} INCLUDING ALL); INSERT INTO high VALUES (2001); ALTER TABLE {t} ATTACH PARTITION high DEFAULT")
+    add_logs(shop)
+    assert_logged(shop, [*range(1, count + 1), 2001])
 
 
 def test_a_truncated_partition_leaves_the_copies(shop):

@@ -4,7 +4,7 @@ use super::position::{Lsn, Position};
 use super::scope::Scope;
 use super::tree::{Doubts, Rewrite};
 use crate::connect::error::Error;
-use crate::connect::postgres::catalog::Table;
+use crate::connect::postgres::catalog::{Table, list};
 use crate::connect::postgres::database::{Database, OrCannot};
 use crate::limits::postgres as limits;
 use tokio::time::Instant;
@@ -99,8 +99,8 @@ pub(super) async fn empty_partitions(client: &Client, table: &Table) -> Result<V
 
 /// How a table became a partition. Its methods return SQL conditions for rows of the whole table.
 struct Link {
-    /// Its OID, and those of its own partitions, as an array.
-    members: String,
+    /// Those of itself and its own partitions that are new to the table.
+    members: Vec<u32>,
     xid: u32,
     /// The commands that created the table and that attached it, if one transaction ran both.
     commands: Option<(u32, u32)>,
@@ -109,14 +109,18 @@ struct Link {
 }
 
 impl Link {
-    async fn load(client: &Client, oid: u32) -> Result<Option<Self>, tokio_postgres::Error> {
+    async fn load(
+        client: &Client,
+        oid: u32,
+        new: &[u32],
+    ) -> Result<Option<Self>, tokio_postgres::Error> {
         // Unlike the table's own row, that of a system column stays as it was created.
         const QUERY: &str = "
-            SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(h.inhrelid))::text, h.xmin::text::oid,
-                h.xmin = a.xmin, a.cmin::text::oid, h.cmin::text::oid
+            SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(h.inhrelid) WHERE relid::oid = ANY($2)),
+                h.xmin::text::oid, h.xmin = a.xmin, a.cmin::text::oid, h.cmin::text::oid
             FROM pg_inherits h JOIN pg_attribute a ON (a.attrelid, a.attnum) = (h.inhrelid, -1)
             WHERE h.inhrelid = $1";
-        Ok(client.query_opt(QUERY, &[&oid]).await?.map(|row| {
+        Ok(client.query_opt(QUERY, &[&oid, &new]).await?.map(|row| {
             let (xid, attaching): (u32, u32) = (row.get(1), row.get(4));
             Self {
                 members: row.get(0),
@@ -130,24 +134,25 @@ impl Link {
     /// The rows that it had before, as far as their transaction ids tell.
     fn earlier_rows(&self) -> String {
         let older = if self.commands.is_some() { "false".to_owned() } else { older_than(self.xid) };
-        format!("tableoid = ANY('{}') AND ({} OR {older})", self.members, self.loaded)
+        format!("{} AND ({} OR {older})", within(self.members.iter()), self.loaded)
     }
 
-    /// The rows that it may have had before. The stream has had no change of it from a transaction
-    /// before `unwritten_until`.
-    fn suspect_rows(&self, unwritten_until: Option<u32>) -> String {
-        let loaded = &self.loaded;
-        let rows = match (self.commands, unwritten_until) {
-            (None, _) => "true".to_owned(),
-            (Some(_), None) => loaded.clone(),
-            // A savepoint has a transaction id of its own, but shares the count of commands.
-            (Some((created, attached)), Some(xid)) => format!(
-                "{loaded} OR cmin::text::int8 BETWEEN {created} + 1 AND {attached} - 1 AND {}",
-                older_than(xid)
-            ),
-        };
-        format!("tableoid = ANY('{}') AND ({rows})", self.members)
+    /// The rows that it may have had before. The stream has brought all transactions before `next_xid`.
+    fn suspect_rows(&self, doubts: &Doubts, next_xid: u32) -> String {
+        let members = within(self.members.iter());
+        let Some((created, attached)) = self.commands else { return members };
+        // A savepoint has a transaction id of its own, but shares the count of commands.
+        format!(
+            "{members} AND ({} OR {} AND cmin::text::int8 BETWEEN {created} + 1 AND {attached} - 1 AND {})",
+            self.loaded,
+            within(self.members.iter().filter(|oid| doubts.is_unwritten(**oid))),
+            older_than(next_xid)
+        )
     }
+}
+
+fn within<'a>(partitions: impl Iterator<Item = &'a u32>) -> String {
+    format!("tableoid = ANY('{{{}}}')", list(partitions.map(u32::to_string)))
 }
 
 /// The id of a frozen row may be so old that its age is negative.
@@ -155,17 +160,18 @@ fn older_than(xid: u32) -> String {
     format!("age(xmin) NOT BETWEEN 0 AND age('{xid}'::xid)")
 }
 
-/// An SQL condition for the rows that [`Doubts::unsent`] describes.
+/// An SQL condition for the rows that [`Doubts::unpublished`] describes.
 pub(super) async fn unsent_rows(
     client: &Client,
     partitions: &[(u32, bool)],
 ) -> Result<String, tokio_postgres::Error> {
     let mut condition = "false".to_owned();
+    let new = Vec::from_iter(partitions.iter().map(|(oid, _)| *oid));
     for &(oid, is_whole) in partitions {
         if is_whole {
             condition += &format!(" OR tableoid = {oid}");
         }
-        if let Some(link) = Link::load(client, oid).await? {
+        if let Some(link) = Link::load(client, oid, &new).await? {
             condition += &format!(" OR {}", link.earlier_rows());
         }
     }
@@ -181,19 +187,21 @@ async fn examine(
     next_xid: u32,
 ) -> Result<Option<String>, tokio_postgres::Error> {
     for &oid in doubts.joined() {
-        let Some(link) = Link::load(client, oid).await? else { continue };
-        let condition = link.suspect_rows(now.is_unwritten(oid).then_some(next_xid));
+        let Some(link) = Link::load(client, oid, doubts.joined()).await? else { continue };
+        let condition = link.suspect_rows(now, next_xid);
         if let Some((name, true)) = has_row(client, table, oid, &condition).await? {
             return Ok(Some(format!("partition {name} was attached, and has rows")));
         }
     }
     for &Rewrite { oid, horizon, .. } in doubts.rewritten() {
-        if now.is_unwritten(oid) {
-            continue;
-        }
+        // One that was never written must have no row, and any other must have an old one.
+        let is_unwritten = now.is_unwritten(oid);
+        let horizon = if is_unwritten { Some(next_xid) } else { horizon };
         let is_old =
             format!("tableoid = {oid} AND {}", horizon.map_or("false".to_owned(), older_than));
-        if let Some((name, false)) = has_row(client, table, oid, &is_old).await? {
+        if let Some((name, has_old_row)) = has_row(client, table, oid, &is_old).await?
+            && has_old_row == is_unwritten
+        {
             return Ok(Some(format!("partition {name} was truncated or rewritten")));
         }
     }

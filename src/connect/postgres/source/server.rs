@@ -36,7 +36,10 @@ pub(super) async fn check_table(
     all: &[Table],
 ) -> Result<(), Error> {
     const QUERY: &str = "
-        SELECT c.relpersistence <> 'p', row_security_active(c.oid),
+        SELECT (SELECT p.oid::regclass::text FROM pg_class p WHERE p.relpersistence <> 'p'
+                AND p.oid IN (SELECT c.oid UNION SELECT relid::oid FROM pg_partition_tree(c.oid) WHERE isleaf)
+                LIMIT 1),
+            row_security_active(c.oid),
             (SELECT a.relid::text FROM pg_partition_ancestors(c.oid) a
              WHERE a.relid <> c.oid AND a.relid::oid = ANY($2) LIMIT 1),
             CASE WHEN c.relreplident = 'n' THEN c.oid::regclass::text ELSE
@@ -67,8 +70,8 @@ pub(super) async fn check_table(
             table.sql()
         ));
     }
-    if row.get(0) {
-        return refuse(&format!("is not in the WAL; run: ALTER TABLE {} SET LOGGED", table.sql()));
+    if let Some(name) = row.get::<_, Option<&str>>(0) {
+        return refuse(&format!("is not in the WAL; run: ALTER TABLE {name} SET LOGGED"));
     }
     if row.get(1) {
         return refuse("has row security, which would hide rows; give the role BYPASSRLS");

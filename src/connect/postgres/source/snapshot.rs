@@ -124,10 +124,16 @@ impl Snapshot {
                 }
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
-                let doubts = position.alterations.doubts(&label);
-                let unsent = is_repeat.then(|| doubts.map_or(&[][..], Doubts::unsent));
-                let scan =
-                    Scan::start(&self.connection, &scope.identity, table, after, unsent).await;
+                let doubts = position.alterations.doubts(&label).cloned().unwrap_or_default();
+                let scan = Scan::start(
+                    &self.connection,
+                    &scope.identity,
+                    table,
+                    after,
+                    &doubts,
+                    is_repeat,
+                )
+                .await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
                 scan.layout.set_repeated(is_repeat);
                 let description = definition.description();
@@ -172,13 +178,13 @@ impl Snapshot {
 }
 
 impl Scan {
-    /// With `unsent`, the topic has all rows already, but for the earlier ones of those partitions.
     async fn start(
         connection: &Connection,
         identity: &Identity,
         table: &Table,
         after: Option<&Copying>,
-        unsent: Option<&[(u32, bool)]>,
+        doubts: &Doubts,
+        is_repeat: bool,
     ) -> Result<Self, tokio_postgres::Error> {
         let mut filter = String::new();
         if let Some(after) = after {
@@ -188,7 +194,9 @@ impl Scan {
                 connection.execute("SELECT set_config($1, $2, true)", &[&name, value]).await?;
             }
             let key = table.key_from(|part| format!("current_setting('purlin.key{part}')"));
-            filter = format!("WHERE ({}) > {key}", table.key_sql());
+            // The rows that a partition has brought since the copy began are left to the next one.
+            let brought = probe::unsent_rows(connection, &doubts.unpublished()).await?;
+            filter = format!("WHERE ({}) > {key} AND NOT ({brought})", table.key_sql());
         }
         let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
         let key: Vec<usize> = table
@@ -196,11 +204,11 @@ impl Scan {
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
         let order = if key.is_empty() { "" } else { "ORDER BY" };
-        let is_unsent = match unsent {
-            None | Some([]) => None,
-            Some(partitions) => Some(probe::unsent_rows(connection, partitions).await?),
+        let tells_unsent = is_repeat && !doubts.unsent().is_empty();
+        let is_unsent = match tells_unsent {
+            true => Some(probe::unsent_rows(connection, doubts.unsent()).await?),
+            false => None,
         };
-        let tells_unsent = is_unsent.is_some();
         let statement = format!(
             "COPY (SELECT {} FROM {} {filter} {order} {}) TO STDOUT",
             list(columns.iter().map(|column| quote(&column.name)).chain(is_unsent)),
@@ -214,7 +222,7 @@ impl Scan {
             rows: Box::pin(connection.copy_out(&statement).await?),
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
-            is_repeat: unsent.is_some(),
+            is_repeat,
             tells_unsent,
         })
     }

@@ -148,9 +148,23 @@ impl Doubts {
         self.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
     }
 
+    /// The partitions that may have rows which were never published, and whether those are all their rows.
+    /// `SET LOGGED` gives such a partition a new file.
+    pub(super) fn unpublished(&self) -> Vec<(u32, bool)> {
+        let rewritten =
+            self.rewritten.iter().map(|it| it.oid).filter(|oid| self.is_unwritten(*oid));
+        self.joined
+            .iter()
+            .copied()
+            .chain(rewritten)
+            .map(|oid| (oid, self.is_unwritten(oid)))
+            .collect()
+    }
+
     /// A copy of the table settles all of them. It has no rows of the `empty` partitions.
     pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
-        self.unsent.extend(self.joined.drain(..).map(|oid| (oid, self.unwritten.contains(&oid))));
+        self.unsent.extend(self.unpublished());
+        self.joined.clear();
         self.rewritten.clear();
         self.unwritten = empty;
     }
