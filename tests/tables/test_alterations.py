@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import random
 import re
 import shutil
 from pathlib import Path
@@ -765,3 +766,39 @@ def test_a_sink_that_began_after_the_first_copy_expired_needs_a_decision(shop):
     add_logs(shop, 'repeated_rows = "write"')
     shop.run("appended")
     assert set(shop.readers.load(shop.folder / "tables/log").scan().to_arrow()["id"].to_pylist()) == set(range(1, 11))
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 13))])
+def test_a_copy_follows_random_changes_of_partitions(shop, seed):
+    rng, history = random.Random(seed), []
+    starts = {"units": 0}
+
+    def bounds(name):
+        return f"FOR VALUES FROM ({starts[name]}) TO ({starts[name] + 10})"
+
+    def insert(table, name):
+        return f"INSERT INTO {table} VALUES ({starts[name] + rng.randrange(10)}) ON CONFLICT (id) DO UPDATE SET note = '{rng.random()}';"
+
+    def add():
+        starts[name := f"p{len(starts)}"] = 10 * len(starts)
+        load = f"CREATE TABLE {name} (LIKE stock INCLUDING ALL); {insert(name, name) * rng.randrange(2)}"
+        attach = f"{load} ALTER TABLE stock ATTACH PARTITION {name} {bounds(name)};"
+        return rng.choice((f"CREATE TABLE {name} PARTITION OF stock {bounds(name)};", attach, f"BEGIN; {attach} COMMIT;"))
+
+    def change():
+        name = rng.choice(list(starts)[-3:])
+        again = f"ALTER TABLE stock DETACH PARTITION {name}; {insert(name, name)} ALTER TABLE stock ATTACH PARTITION {name} {bounds(name)};"
+        scripts = (insert("stock", name), f"DELETE FROM {name} WHERE id % 3 = 0;", f"TRUNCATE {name};", "TRUNCATE stock;", f"VACUUM FULL {name};", again)
+        return add() if rng.random() < 0.15 else rng.choices(scripts, (12, 2, 3, 1, 2, 1))[0]
+
+    create_partitioned(shop)
+    for _ in range(8):
+        with shop.spawn("capture") if rng.random() < 0.4 else contextlib.nullcontext() as capture:
+            if capture:
+                capture.wait_for("ready")
+            for _ in range(rng.randint(1, 6)):
+                history.append(change())
+                shop.source.sql(history[-1])
+        shop.run("capture")
+        shop.run("mirror")
+        assert sorted(map(str, shop.rows(shop.copy, "stock"))) == sorted(map(str, shop.rows(shop.source, "stock"))), "\n".join(history)
