@@ -51,15 +51,13 @@ pub(crate) enum Outcome {
     Conflict,
 }
 
-/// A cause, and the error that it becomes if it lasts.
-type Refusal = (String, fn(String) -> Error);
-
 pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Result<Outcome, Error> {
     let (mut races, mut failures, mut refusals) = (0, 0, 0);
-    let mut refusal: Option<Refusal> = None;
+    // After a denial, the few refusals beside it prove nothing.
+    let (mut refusal, mut error): (Option<String>, fn(String) -> Error) = (None, invalid);
     while let Step::Write(to) = proposal.step(ledger.stored()).map_err(stopped)? {
         // This follows a reload, since a gateway's own retry can be refused after its first try has committed.
-        if let Some((cause, error)) = refusal.take().filter(|_| refusals > REFUSALS_MAX) {
+        if let Some(cause) = refusal.take().filter(|_| refusals > REFUSALS_MAX) {
             return Err(error(give_up(ledger, &cause, failures > 0).await));
         }
         match ledger.attempt(to).await {
@@ -71,8 +69,8 @@ pub(crate) async fn drive(ledger: &mut dyn Ledger, proposal: &Proposal) -> Resul
                     "other writers committed first, {RACES_MAX} times in a row"
                 )));
             }
-            Ok(Attempt::Refused(cause)) => refusal = Some((cause, invalid)),
-            Ok(Attempt::Denied(cause)) => refusal = Some((cause, Error::Outage)),
+            Ok(Attempt::Refused(cause)) => refusal = Some(cause),
+            Ok(Attempt::Denied(cause)) => (refusal, error) = (Some(cause), Error::Outage),
             Err(Error::Outage(cause)) if failures < FAILURES_MAX => {
                 purlin_base::debug!("a commit is in doubt: {cause}");
                 tokio::time::sleep(BACKOFF * failures).await;
