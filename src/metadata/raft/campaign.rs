@@ -94,10 +94,12 @@ impl Voter {
         };
         attempts.surveys = attempts.surveys.saturating_add(1);
         let verdict = candidate.decide(&voters, &waived);
-        let stands = verdict != Verdict::Wait && self.cold_start.permits(self, &survey).await;
+        let is_due = || self.time_left(attempts.elections) == Some(Duration::ZERO);
+        let stands =
+            verdict != Verdict::Wait && self.cold_start.permits(self, &survey, is_due).await;
         // A write in flight is a vote for another candidate, or an entry from a leader.
         let busy = self.log().activity().wrote_within(Duration::ZERO);
-        if !stands || busy || self.time_left(attempts.elections) != Some(Duration::ZERO) {
+        if !stands || busy || !is_due() {
             return sleep(backed_off(PAUSE, attempts.surveys - 1).min(self.timing().lease() / 2))
                 .await;
         }

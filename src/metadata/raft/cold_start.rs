@@ -108,14 +108,23 @@ impl ColdStart {
         if self.is_over() { Vec::new() } else { awaited.clone() }
     }
 
-    /// Whether `voter`, which has a quorum in `survey`, may stand.
-    pub(super) async fn permits(&self, voter: &Voter, survey: &Survey) -> bool {
+    /// Whether `voter`, which has a quorum in `survey`, may stand in an election that `is_due`.
+    pub(super) async fn permits(
+        &self,
+        voter: &Voter,
+        survey: &Survey,
+        is_due: impl Fn() -> bool,
+    ) -> bool {
         let waited = self.since.get_or_init(RunningInstant::now).elapsed();
         let audience = self.audience.get().copied().unwrap_or_default();
         if !audience.is_heard(!self.is_over()) {
             return true;
         }
         let awaited = hear(voter, survey, audience, waited).await;
+        // A rival that has won meanwhile ends the others' cold starts, so their stops no longer look clean.
+        if !is_due() {
+            return false;
+        }
         let mut known = self.awaited.lock();
         if *known != awaited && !awaited.is_empty() {
             purlin_base::info!(nodes = ?awaited, "waiting for nodes that may have newer metadata");

@@ -87,7 +87,8 @@ fn resume(cluster: &mut Cluster, ids: &[i32]) {
 
 fn assert_no_alarm(cluster: &Cluster) {
     let logs = cluster.logs();
-    assert!(!ALARMS.iter().any(|alarm| logs.contains(alarm)), "{logs}");
+    let alarm = logs.lines().find(|line| ALARMS.iter().any(|alarm| line.contains(alarm)));
+    assert_eq!(alarm, None, "{logs}");
 }
 
 /// Starts the remaining nodes, and finds every record.
