@@ -411,6 +411,7 @@ fn a_leader_whose_disk_dies_while_its_heartbeats_live_is_replaced() {
     cluster.create_topic("orders", 1, 3, &[("segment.bytes", "1048576")]);
     let leader = cluster.view().expect("an answer")[&("orders".to_owned(), 0)].leader;
     let leader = leader.expect("a leader");
+    assert_eq!(cluster.output("consume orders --from-beginning -e -q"), "", "the log is open");
     // The next segment cannot be made where a file stands in the directory's place.
     let logs = cluster.node(leader).data().join("logs");
     std::fs::rename(logs.join("orders-0"), logs.join("elsewhere")).expect("moved");
@@ -444,6 +445,8 @@ fn a_replica_that_opens_at_the_second_try_is_in_sync_again() {
     let leader = cluster.view().expect("an answer")[&("orders".to_owned(), 0)].leader;
     let follower = cluster.ids().into_iter().find(|id| Some(*id) != leader).expect("three nodes");
     let data = cluster.node(follower).data().to_owned();
+    // A new replica is in sync before it has a directory.
+    cluster.produce("orders", "first\n");
     cluster.node(follower).kill_nine();
     let (there, elsewhere) = (data.join("logs/orders-0"), data.join("elsewhere"));
     std::fs::rename(&there, &elsewhere).expect("moved");
