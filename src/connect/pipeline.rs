@@ -54,6 +54,8 @@ pub(super) struct TopicSource {
     pub(super) moved_keys: MovedKeys,
     /// `None` leaves it to the kind of sink.
     pub(super) repeated_rows: Option<RepeatedRows>,
+    /// For those that may also be new. `None` stops a pipeline that skips the others.
+    pub(super) doubtful_rows: Option<RepeatedRows>,
 }
 
 /// Where a new pipeline begins.
@@ -139,6 +141,11 @@ impl Pipeline {
             let cause = "cannot be \"skip\" for a sink that keeps one row for each key";
             return Err(source.invalid("repeated_rows", cause));
         }
+        let doubtful_rows = route.topic_source().and_then(|from| from.doubtful_rows);
+        if doubtful_rows == Some(RepeatedRows::Skip) && !route.skips_repeats() {
+            let cause = "cannot be \"skip\" for a pipeline that writes repeated rows";
+            return Err(source.invalid("doubtful_rows", cause));
+        }
         let CommitInterval { default, min, max } =
             connector.map_or(CommitInterval::SHORT, SinkConnector::commit_interval);
         let commit_interval = commit_interval.unwrap_or(default);
@@ -190,14 +197,28 @@ impl Pipeline {
 }
 
 impl Route {
+    /// The source, if it is a topic.
+    pub(super) fn topic_source(&self) -> Option<&TopicSource> {
+        match self {
+            Self::Import(..) => None,
+            Self::Copy(source, _) | Self::Export(source, _) | Self::Post(source, _) => Some(source),
+        }
+    }
+
     /// The topics that are read.
     pub(super) fn topics(&self) -> &[String] {
-        match self {
-            Self::Import(..) => &[],
-            Self::Copy(source, _) | Self::Export(source, _) | Self::Post(source, _) => {
-                &source.topics
-            }
-        }
+        self.topic_source().map_or(&[], |source| &source.topics)
+    }
+
+    /// Whether the rows that the PostgreSQL source sends again are left out.
+    pub(super) fn skips_repeats(&self) -> bool {
+        let adds_rows = match self {
+            Self::Import(..) | Self::Copy(..) => false,
+            Self::Export(_, sink) => sink.dialect().is_some() && !sink.is_keyed(),
+            Self::Post(..) => true,
+        };
+        let setting = self.topic_source().and_then(|source| source.repeated_rows);
+        setting.map_or(adds_rows, |setting| setting == RepeatedRows::Skip)
     }
 
     /// The sink, if it is a topic.
@@ -318,6 +339,7 @@ fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error>
         start: parse_start(settings)?,
         moved_keys: settings.choice("moved_keys", &policies)?.unwrap_or(MovedKeys::Stop),
         repeated_rows: settings.choice("repeated_rows", &repeats)?,
+        doubtful_rows: settings.choice("doubtful_rows", &repeats)?,
     })
 }
 

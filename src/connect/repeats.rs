@@ -1,8 +1,8 @@
 //! Leaves out the new copy of an altered table, for a sink that would add its rows a second time.
 
-use super::columns::REPEATED_HEADER;
+use super::columns::Repetition;
 use super::error::Error;
-use super::pipeline::{Pipeline, RepeatedRows, Route};
+use super::pipeline::{Pipeline, RepeatedRows};
 use super::record::{Origin, Record};
 use super::store::{self, View};
 use super::topics;
@@ -31,6 +31,7 @@ pub(super) struct Repeats {
     pipeline: String,
     /// Whether the pipeline's file asks for it.
     is_requested: bool,
+    doubtful_rows: Option<RepeatedRows>,
     /// The topics with repeated rows, and the offsets from which on those are known to be needless.
     checked: Vec<(Arc<str>, Vec<Offset>)>,
 }
@@ -38,17 +39,12 @@ pub(super) struct Repeats {
 impl Repeats {
     /// `None` if the pipeline's sink is to get them.
     pub(super) fn of(pipeline: &Pipeline, cluster: &Arc<Cluster>) -> Option<Self> {
-        let (source, adds_rows) = match &pipeline.route {
-            Route::Import(..) => return None,
-            Route::Copy(source, _) => (source, false),
-            Route::Export(source, sink) => (source, sink.dialect().is_some() && !sink.is_keyed()),
-            Route::Post(source, _) => (source, true),
-        };
-        let is_requested = source.repeated_rows == Some(RepeatedRows::Skip);
-        (is_requested || (adds_rows && source.repeated_rows.is_none())).then(|| Self {
+        let source = pipeline.route.topic_source().filter(|_| pipeline.route.skips_repeats())?;
+        Some(Self {
             cluster: cluster.clone(),
             pipeline: pipeline.name.clone(),
-            is_requested,
+            is_requested: source.repeated_rows.is_some(),
+            doubtful_rows: source.doubtful_rows,
             checked: Vec::new(),
         })
     }
@@ -59,8 +55,22 @@ impl Repeats {
     }
 
     pub(super) async fn remove_from(&mut self, records: &mut Vec<Record>) -> Result<(), Error> {
-        for record in records.iter().filter(|record| is_repeated(record)) {
+        let doubtful_rows = self.doubtful_rows;
+        let repetition = |record: &Record| {
+            let is_written = doubtful_rows == Some(RepeatedRows::Write);
+            Repetition::of(&record.headers).filter(|it| *it == Repetition::Certain || !is_written)
+        };
+        for record in records.iter() {
+            let Some(repetition) = repetition(record) else { continue };
             let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
+            if repetition == Repetition::Doubtful && doubtful_rows.is_none() {
+                return Err(Error::Fatal(format!(
+                    "a partition of the source table was attached or rewritten, and the source cannot tell whether it has \
+                     sent the row in {} before; set doubtful_rows = \"write\" in [source] to get such rows, \
+                     perhaps twice, or doubtful_rows = \"skip\" to leave them out",
+                    record.origin
+                )));
+            }
             let known = self.checked.iter().position(|(name, _)| name == topic);
             let place = known.unwrap_or(self.checked.len());
             if known.is_none() {
@@ -81,7 +91,7 @@ impl Repeats {
             }
         }
         if !self.checked.is_empty() {
-            records.retain(|record| !is_repeated(record));
+            records.retain(|record| repetition(record).is_none());
         }
         Ok(())
     }
@@ -117,8 +127,4 @@ impl Repeats {
             positions.get(&Backlog::key(topic)).and_then(|it| Backlog::deserialize(it).ok());
         Ok(stored.filter(|it| it.topic_id == topic_id).map(|it| it.ends).unwrap_or_default())
     }
-}
-
-fn is_repeated(record: &Record) -> bool {
-    record.headers.iter().any(|header| header.key == REPEATED_HEADER)
 }

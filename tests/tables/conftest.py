@@ -6,6 +6,7 @@ from postgres import postgres  # noqa: F401
 from purlin_cluster import Cluster
 from readers import readers  # noqa: F401
 from servers import reference, seaweed  # noqa: F401
+from shops import shop  # noqa: F401
 from sinks import sink  # noqa: F401
 
 

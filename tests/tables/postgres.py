@@ -1,11 +1,12 @@
 """A PostgreSQL server on loopback, with logical replication."""
 
+import contextlib
 import copy
 import os
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -28,9 +29,24 @@ class Postgres:
         other.url = f"{self.url.rpartition('/')[0]}/{name}"
         return other
 
+    def _psql(self) -> list:
+        return [self.programs / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", self.url]
+
     def sql(self, script: str) -> str:
-        command = [self.programs / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", self.url]
-        return subprocess.check_output(command, input=script, text=True, timeout=300)
+        return subprocess.check_output(self._psql(), input=script, text=True, timeout=300)
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[Callable[[str], None]]:
+        """A transaction that has its id from the start, and commits at the end. Yields what runs a script in it."""
+        with subprocess.Popen(self._psql(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as psql:
+
+            def run(script: str) -> None:
+                print(f"{script}; SELECT 'done';", file=psql.stdin, flush=True)
+                assert "done\n" in psql.stdout, script
+
+            run("BEGIN; SET LOCAL statement_timeout = '60s'; SELECT pg_current_xact_id()")
+            yield run
+            run("COMMIT")
 
 
 @pytest.fixture(scope="session")

@@ -3,22 +3,17 @@
 import contextlib
 import json
 import os
-import random
 import re
 import shutil
-from pathlib import Path
 
 import pytest
 from lakes import full, places
-from postgres import Postgres
-from purlin_cluster import Cluster, eventually
+from purlin_cluster import eventually
+from shops import DECODE, STOCK, Shop, add_logs, assert_logged, interrupt_copy
 from sinks import follow_page
 
-STOCK = """CREATE TABLE {t} (id int PRIMARY KEY, item varchar(10), price numeric(8,2), note text);
-    INSERT INTO {t} SELECT n, 'item' || n, n * 1.25, 'note' || n FROM generate_series(1, 9) n;"""
 COLUMNS = 'columns = { id = "int", item = "string", price = "decimal(8,2)", note = "string" }'
 KEY = 'key = ["id"]'
-DECODE = "[decode]"
 
 # Each with what the stop of a copy with the old columns names.
 ALTERATIONS = {
@@ -61,109 +56,6 @@ ALTERATIONS = {
         "column price is gone",
     ),
 }
-
-
-class Shop:
-    """A source database and a copy, with a pipeline that captures each table in a topic of three partitions."""
-
-    def __init__(self, cluster: Cluster, readers, postgres: Postgres, name: str, folder: Path) -> None:
-        self.cluster, self.readers, self.name, self.folder = cluster, readers, name, folder
-        self.source, self.copy = (postgres.database(f"{name}_{role}") for role in ("source", "copy"))
-        self.tables: list[str] = []
-
-    def create(self, tables, settings: str = "", script: str = STOCK) -> None:
-        self.tables = list(tables)
-        for table in self.tables:
-            self.source.sql(script.format(t=table))
-            self.copy.sql(script.format(t=table) + f"DELETE FROM {table};")
-        self.configure(settings)
-        self.run("capture")
-
-    def configure(self, settings: str = "") -> None:
-        self.write("capture", f'type = "postgres"\nurl = "{self.source.url}"\ntables = {self.tables}\n{settings}',
-                   f'type = "topic"\ntopic = "{self.name}.{{table}}"\npartitions = 3')
-
-    def write(self, role: str, source: str, sink: str) -> None:
-        (self.folder / role).write_text(f'name = "{self.name}-{role}"\ncommit_interval = "100ms"\n[source]\n{source}\n[sink]\n{sink}\n')
-
-    def topic(self, table: str) -> str:
-        return f"{self.name}.public.{table}"
-
-    def add_sink(self, role: str, sink: str, tables=()) -> None:
-        self.write(role, f'type = "topic"\ntopics = {[self.topic(table) for table in tables or self.tables]}', sink)
-
-    def add_mirror(self, more: str = "") -> None:
-        self.add_sink("mirror", f'type = "postgres"\nurl = "{self.copy.url}"\ntables = {self.tables}\n{more}')
-
-    def add_lake(self, more: str = DECODE, tables=(), role: str = "lake") -> None:
-        self.add_sink(role, f'type = "iceberg"\nurl = "{self.folder.as_uri()}/tables/{{table}}"\nmode = "upsert"\n{more}', tables)
-
-    def run(self, role: str, status: int | None = 0):
-        return self.cluster.run("connect", "run", self.folder / role, "--exit-at-end", status=status)
-
-    def spawn(self, role: str):
-        return self.cluster.spawn("connect", "run", self.folder / role)
-
-    def alter(self, script: str) -> str:
-        self.source.sql("".join(f"{script.format(t=table)};" for table in self.tables))
-        return self.run("capture").stderr
-
-    def mirror_with_advice(self) -> str:
-        """Runs the statements that the PostgreSQL sink asks for until it ends well, and returns its errors."""
-        errors = ""
-        while (done := self.run("mirror", None)).returncode:
-            advice = re.search(r"once you run: (.*;)", done.stderr)
-            assert advice and advice[1] not in errors, done.stderr
-            errors += done.stderr
-            self.copy.sql(advice[1])
-        return errors
-
-    def lake_with_advice(self, table: str, columns: dict[str, str], key: list[str], role: str = "lake") -> str:
-        """Edits `columns` and `key` as the Iceberg sink asks until it ends well, and returns its errors."""
-        errors = ""
-        while True:
-            declared = ", ".join(f'{name} = "{kind}"' for name, kind in columns.items())
-            self.add_lake(f"key = {json.dumps(key)}\ncolumns = {{ {declared} }}", [table], role)
-            if not (done := self.run(role, None)).returncode:
-                return errors
-            advice = re.search(r"the source table was altered: (.*)", done.stderr)
-            assert advice and advice[1] not in errors, done.stderr
-            errors += done.stderr
-            for name in re.findall(r"column (\w+) (?:is gone|was renamed)", advice[1]):
-                columns.pop(name, None)
-            columns.update(re.findall(r'(\w+) = "(.*?)"', advice[1]))
-            if new_key := re.search(r"set key = (\[.*?\])", advice[1]):
-                key[:] = json.loads(new_key[1])
-            if "new table" in advice[1]:
-                shutil.rmtree(self.folder / "tables" / table)
-
-    def rows(self, database: Postgres, table: str):
-        return json.loads(database.sql(f"SELECT coalesce(json_agg({table}), '[]') FROM {table}"), parse_float=str)
-
-    def assert_mirrored(self) -> None:
-        for table in self.tables:
-            found, expected = (sorted(json.dumps(row, sort_keys=True) for row in self.rows(side, table)) for side in (self.copy, self.source))
-            assert found == expected, table
-
-    def assert_in_lake(self, *tables: str, reader: str = "duckdb", only=None) -> None:
-        """With `only`, just these columns are declared."""
-        for table in tables or self.tables:
-            # One version for all readers, since a running pipeline may change the columns meanwhile.
-            path, rows = self.readers.load(self.folder / "tables" / table).metadata_location, self.rows(self.source, table)
-            columns = [name for name in self.readers.load(path).schema().column_names if not name.startswith("_") and "." not in name]
-            assert not rows or (sorted(columns) == sorted(only or rows[0]) and set(columns) <= set(rows[0])), table
-            assert getattr(self.readers, reader)(path, columns=columns) == self.readers.normal(path, rows, columns), table
-
-    def truncations(self, table: str) -> int:
-        return sum("truncate" in str(record["key"]) for record in self.cluster.consume(self.topic(table))) // 3
-
-
-@pytest.fixture
-def shop(single, readers, postgres, name, tmp_path):
-    shop = Shop(single, readers, postgres, name, tmp_path)
-    yield shop
-    if (tmp_path / "capture").exists():
-        single.run("connect", "delete", tmp_path / "capture", "--force")
 
 
 def alter_each(shop: Shop) -> None:
@@ -558,22 +450,6 @@ def test_a_table_that_stops_the_pipeline_loses_no_dead_letter_of_another(shop):
     assert len(shop.cluster.consume(f"{shop.name}-bad")) == 4
 
 
-def add_logs(shop: Shop, source: str = "") -> None:
-    """Two sinks that only add rows."""
-    shop.copy.sql("CREATE TABLE IF NOT EXISTS stock_log (id int, note text)")
-    source = f'type = "topic"\ntopic = "{shop.topic("stock")}"\n{source}'
-    transform = '[transform]\njq = "select(.after) | .after | {id, note}"'
-    shop.write("log", source, f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock_log"\nmode = "insert"\n{transform}')
-    shop.write("appended", source, f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/tables/log"\ncolumns = {{ id = "int", note = "string" }}\n{transform}')
-
-
-def assert_logged(shop: Shop, ids) -> None:
-    for role in ("log", "appended"):
-        shop.run(role)
-    assert sorted(row["id"] for row in shop.rows(shop.copy, "stock_log")) == sorted(ids)
-    assert sorted(shop.readers.load(shop.folder / "tables/log").scan().to_arrow()["id"].to_pylist()) == sorted(ids)
-
-
 def test_a_sink_that_only_adds_rows_gets_no_row_twice(shop):
     shop.create(["stock"])
     add_logs(shop)
@@ -601,14 +477,6 @@ def test_repeated_rows_in_a_compacted_topic_need_a_decision(shop):
     assert_logged(shop, range(1, 11))
 
 
-def interrupt_copy(shop: Shop) -> None:
-    """A row of over 10,000 bytes stops the copy. Each batch before it is committed, however fast the machine is."""
-    capture = shop.folder / "capture"
-    capture.write_text("max_record_bytes = 10000\n" + capture.read_text().replace("100ms", "1ms"))
-    shop.run("capture", 1)
-    shop.configure()
-
-
 @pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
 def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows(shop, key):
     count = 1500
@@ -623,132 +491,6 @@ def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows
     shop.add_mirror()
     shop.run("mirror")
     shop.assert_mirrored()
-
-
-PARTITIONED = """CREATE TABLE {t} (id int PRIMARY KEY, note text) PARTITION BY RANGE (id);
-    CREATE TABLE units PARTITION OF {t} FOR VALUES FROM (0) TO (10); INSERT INTO {t} VALUES (1);"""
-TEENS = "CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20); INSERT INTO {t} VALUES (11)"
-
-
-def create_partitioned(shop: Shop, settings: str = "") -> None:
-    shop.create(["stock"], settings, PARTITIONED)
-    shop.copy.sql("CREATE TABLE others PARTITION OF stock DEFAULT")
-    shop.add_mirror()
-    add_logs(shop)
-
-
-def test_routine_partitioning_copies_nothing(shop):
-    create_partitioned(shop, 'on_alter = "stop"')
-    for script in (
-        f"BEGIN; {TEENS}; COMMIT; ALTER TABLE units RENAME TO digits",
-        "BEGIN; CREATE TABLE spare (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION spare FOR VALUES FROM (20) TO (30); COMMIT",
-        "CREATE TABLE owned PARTITION OF {t} FOR VALUES FROM (30) TO (40); ALTER TABLE owned OWNER TO pg_monitor; INSERT INTO {t} VALUES (31)",
-        "CREATE TABLE ahead (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION ahead FOR VALUES FROM (40) TO (50)",
-        "TRUNCATE ahead",
-        "CREATE TABLE mid PARTITION OF {t} FOR VALUES FROM (50) TO (60) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT;"
-        + "BEGIN;" + "".join(f"INSERT INTO {{t}} VALUES ({id});" for id in range(50, 55)) + "COMMIT",
-        "VACUUM FULL {t}",
-        "CLUSTER teens USING teens_pkey; INSERT INTO {t} VALUES (12)",
-        "TRUNCATE {t}; INSERT INTO {t} VALUES (2); TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13)",
-    ):
-        assert "WARN" not in shop.alter(script), script
-    shop.run("mirror")
-    shop.assert_mirrored()
-    assert "its rows stay in the table's copies" in shop.alter("ALTER TABLE {t} DETACH PARTITION digits CONCURRENTLY")
-    assert shop.truncations("stock") == 2
-
-
-CREATE, LOAD = "CREATE TABLE loaded (id int PRIMARY KEY, note text);", "INSERT INTO loaded VALUES (21), (22);"
-ATTACH = "ALTER TABLE {t} ATTACH PARTITION loaded FOR VALUES FROM (20) TO (30);"
-LATER = "INSERT INTO {t} VALUES (23);"
-ATTACHMENTS = {
-    "apart": f"{CREATE} {LOAD} {ATTACH} {LATER}",
-    "together": f"BEGIN; {CREATE} {LOAD} {ATTACH} {LATER} COMMIT;",
-    "renamed": f"{CREATE} {LOAD} ALTER TABLE loaded RENAME TO staged; BEGIN; ALTER TABLE staged RENAME TO loaded; {ATTACH} COMMIT; {LATER}",
-    "savepoint": f"BEGIN; {CREATE} SAVEPOINT s; {LOAD} INSERT INTO loaded VALUES (23); RELEASE s; {ATTACH} COMMIT;",
-}
-
-
-@pytest.mark.parametrize("way", ATTACHMENTS)
-def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop, way):
-    create_partitioned(shop)
-    assert "was attached" in shop.alter(ATTACHMENTS[way] + TEENS)
-    shop.run("mirror")
-    shop.assert_mirrored()
-    assert_logged(shop, [1, 11, 21, 22, 23])
-
-
-def test_a_partition_that_returns_is_copied_but_not_added_twice(shop):
-    create_partitioned(shop)
-    shop.alter("INSERT INTO {t} VALUES (2), (3)")
-    detach, attach = "ALTER TABLE {t} DETACH PARTITION units;", "ALTER TABLE {t} ATTACH PARTITION units FOR VALUES FROM (0) TO (10)"
-    assert "attached again" in shop.alter(f"{detach} DELETE FROM units WHERE id = 2; {attach}")
-    shop.alter(f"{detach} DELETE FROM units WHERE id = 3")
-    assert "attached again" in shop.alter(attach)
-    assert "attached again" in shop.alter(f"""{detach} CREATE TABLE mid (LIKE {{t}} INCLUDING ALL) PARTITION BY RANGE (id);
-        ALTER TABLE mid ATTACH PARTITION units DEFAULT; {attach.replace("units", "mid")}""")
-    shop.run("mirror")
-    shop.assert_mirrored()
-    assert_logged(shop, [1, 2, 3])
-
-
-def test_an_unlogged_partition_stops_the_source_until_its_rows_can_follow(shop):
-    create_partitioned(shop)
-    shop.alter("CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20)")
-    shop.source.sql("ALTER TABLE teens SET UNLOGGED; INSERT INTO stock VALUES (11)")
-    shop.alter(re.search("run: (.*)", shop.run("capture", 1).stderr)[1])
-    shop.run("mirror")
-    shop.assert_mirrored()
-    assert_logged(shop, [1, 11])
-
-
-def test_a_partition_that_is_attached_during_an_interrupted_copy_is_added_once(shop):
-    count, shop.tables = 1500, ["stock"]
-    shop.source.sql(f"""CREATE TABLE stock (id int PRIMARY KEY, note text) PARTITION BY RANGE (id);
-        CREATE TABLE low PARTITION OF stock FOR VALUES FROM (0) TO (2000);
-        INSERT INTO stock SELECT n, repeat('n', CASE n WHEN {count} THEN 20000 ELSE 2000 END) FROM generate_series(1, {count}) n;""")
-    shop.configure()
-    interrupt_copy(shop)
-    assert shop.cluster.consume(shop.topic("stock"))
-    shop.alter("CREATE TABLE high (LIKE {t} INCLUDING ALL); INSERT INTO high VALUES (2001); ALTER TABLE {t} ATTACH PARTITION high DEFAULT")
-    add_logs(shop)
-    assert_logged(shop, [*range(1, count + 1), 2001])
-
-
-def test_a_truncated_partition_leaves_the_copies(shop):
-    create_partitioned(shop)
-    for script in (
-        "TRUNCATE units; INSERT INTO {t} VALUES (2); ANALYZE {t}",
-        f"{TEENS}; TRUNCATE teens; ANALYZE teens",
-        "TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13); TRUNCATE teens",
-        "TRUNCATE units, teens",
-    ):
-        assert re.search(r"partition \S+ was truncated", shop.alter(script)), script
-        shop.run("mirror")
-        shop.assert_mirrored()
-    assert_logged(shop, [1, 2, 11, 3, 13])
-
-    shop.configure('on_alter = "stop"')
-    shop.source.sql("INSERT INTO stock VALUES (4); TRUNCATE units")
-    assert "partition units was truncated" in shop.run("capture", 1).stderr
-    for setting in ("ignore", "stop"):
-        shop.configure(f'on_alter = "{setting}"')
-        shop.run("capture")
-
-
-def test_a_running_source_follows_truncated_partitions(shop):
-    def is_mirrored() -> bool:
-        shop.assert_mirrored()
-        return True
-
-    create_partitioned(shop)
-    with shop.spawn("capture") as capture, shop.spawn("mirror"):
-        for script in (TEENS, "TRUNCATE units", "TRUNCATE {t}; INSERT INTO {t} VALUES (2)"):
-            shop.source.sql(script.format(t="stock"))
-            eventually(is_mirrored, seconds=30)
-        assert capture.end() == 0
-    shop.run("capture")
-    assert shop.truncations("stock") == 2
 
 
 def test_a_sink_that_began_after_the_first_copy_expired_needs_a_decision(shop):
@@ -766,39 +508,3 @@ def test_a_sink_that_began_after_the_first_copy_expired_needs_a_decision(shop):
     add_logs(shop, 'repeated_rows = "write"')
     shop.run("appended")
     assert set(shop.readers.load(shop.folder / "tables/log").scan().to_arrow()["id"].to_pylist()) == set(range(1, 11))
-
-
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 13))])
-def test_a_copy_follows_random_changes_of_partitions(shop, seed):
-    rng, history = random.Random(seed), []
-    starts = {"units": 0}
-
-    def bounds(name):
-        return f"FOR VALUES FROM ({starts[name]}) TO ({starts[name] + 10})"
-
-    def insert(table, name):
-        return f"INSERT INTO {table} VALUES ({starts[name] + rng.randrange(10)}) ON CONFLICT (id) DO UPDATE SET note = '{rng.random()}';"
-
-    def add():
-        starts[name := f"p{len(starts)}"] = 10 * len(starts)
-        load = f"CREATE TABLE {name} (LIKE stock INCLUDING ALL); {insert(name, name) * rng.randrange(2)}"
-        attach = f"{load} ALTER TABLE stock ATTACH PARTITION {name} {bounds(name)};"
-        return rng.choice((f"CREATE TABLE {name} PARTITION OF stock {bounds(name)};", attach, f"BEGIN; {attach} COMMIT;"))
-
-    def change():
-        name = rng.choice(list(starts)[-3:])
-        again = f"ALTER TABLE stock DETACH PARTITION {name}; {insert(name, name)} ALTER TABLE stock ATTACH PARTITION {name} {bounds(name)};"
-        scripts = (insert("stock", name), f"DELETE FROM {name} WHERE id % 3 = 0;", f"TRUNCATE {name};", "TRUNCATE stock;", f"VACUUM FULL {name};", again)
-        return add() if rng.random() < 0.15 else rng.choices(scripts, (12, 2, 3, 1, 2, 1))[0]
-
-    create_partitioned(shop)
-    for _ in range(8):
-        with shop.spawn("capture") if rng.random() < 0.4 else contextlib.nullcontext() as capture:
-            if capture:
-                capture.wait_for("ready")
-            for _ in range(rng.randint(1, 6)):
-                history.append(change())
-                shop.source.sql(history[-1])
-        shop.run("capture")
-        shop.run("mirror")
-        assert sorted(map(str, shop.rows(shop.copy, "stock"))) == sorted(map(str, shop.rows(shop.source, "stock"))), "\n".join(history)

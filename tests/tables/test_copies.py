@@ -17,7 +17,7 @@ import time
 
 import pytest
 from purlin_cluster import Cluster, eventually
-from test_alterations import DECODE, Shop
+from shops import DECODE, Shop
 
 TYPES = ("int", "bigint", "text", "numeric(9,2)", "numeric(12,4)")
 # Few, so that a column often gets a name that another one has had.

@@ -5,20 +5,19 @@
 //!
 //! - Events between the alteration and the copy have `SUPERSEDED_HEADER`, and are left out.
 //! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
-//! - They also have `REPEATED_HEADER`, by which a sink that only adds rows leaves them out.
+//! - They also have a `Repetition`, by which a sink that only adds rows leaves them out.
 //! - A registered schema holds the [`Description`] of the table that its events come from.
 
 mod alteration;
 mod description;
+mod repetition;
 
 pub use alteration::{Alteration, Retyping};
 pub use description::{ColumnType, Description, SourceColumn};
+pub(super) use repetition::Repetition;
 
 /// The header with an [`Alteration`], as JSON.
 pub(super) const ALTERATION_HEADER: &str = "purlin.altered";
 
 /// The header of an event whose table is certain to be copied again.
 pub(super) const SUPERSEDED_HEADER: &str = "purlin.superseded";
-
-/// The header of a new copy's events, if the topic's other events have every change that it holds.
-pub(super) const REPEATED_HEADER: &str = "purlin.repeated";

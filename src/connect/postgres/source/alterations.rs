@@ -4,7 +4,8 @@
 //! A stale table's changes are still published, until a new copy replaces its rows.
 
 use super::definition::Definition;
-use super::tree::Doubts;
+use super::doubts::{Changes, Doubts};
+use super::writers::Write;
 use crate::connect::columns::Alteration;
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
@@ -115,7 +116,7 @@ impl Alterations {
     /// Records that the topic has all rows of the table.
     pub(super) fn end(&mut self, label: &str) {
         if let Some(entry) = self.entry(label) {
-            entry.doubts.end_copy();
+            entry.doubts.end_copy(&entry.definition.tree);
         }
     }
 
@@ -124,10 +125,21 @@ impl Alterations {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
     }
 
-    /// Records that the stream has a change of this partition.
-    pub(super) fn write(&mut self, label: &str, partition: u32) {
+    pub(super) fn has_writers(&self, label: &str) -> bool {
+        self.0.get(label).is_some_and(|entry| entry.doubts.has_writers())
+    }
+
+    /// See [`Doubts::write`].
+    pub(super) fn write(&mut self, label: &str, write: Write, described: Option<u32>) {
         if let Some(entry) = self.entry(label) {
-            entry.doubts.write(partition, &entry.definition.tree);
+            entry.doubts.write(write, described, &entry.definition.tree);
+        }
+    }
+
+    /// Records that transaction `xid` has changed a partitioned table.
+    pub(super) fn commit(&mut self, label: &str, xid: u32) {
+        if let Some(entry) = self.entry(label) {
+            entry.doubts.commit(xid);
         }
     }
 
@@ -142,13 +154,13 @@ impl Alterations {
     pub(super) fn settle(
         &mut self,
         label: &str,
-        examined: &Doubts,
+        examined: &Changes,
         fault: Option<String>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
         let cause = fault.map(|fault| self.judge(label, &fault, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
-            entry.doubts.settle(examined);
+            entry.doubts.settle(examined, &entry.definition.tree);
         }
         Ok(cause)
     }
@@ -241,9 +253,6 @@ impl Entry {
     fn alteration(&self, now: &Definition) -> Option<String> {
         if now.table != self.definition.table {
             return Some("another table has taken its name".to_owned());
-        }
-        if self.doubts.has_returned(&self.definition.tree, &now.tree) {
-            return Some("a partition was attached again".to_owned());
         }
         now.alteration_since(&self.definition, |name| self.history.gone.contains_key(name))
     }

@@ -1,7 +1,7 @@
 //! Change events in Debezium's JSON envelope. A schema's id may precede it.
 
 use super::position::Sequence;
-use crate::connect::columns::{Alteration, Description, REPEATED_HEADER, SUPERSEDED_HEADER};
+use crate::connect::columns::{Alteration, Description, Repetition, SUPERSEDED_HEADER};
 use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
 use crate::connect::postgres::values::{self, Format, Kind};
 use crate::connect::record::{Origin, Record};
@@ -32,7 +32,7 @@ pub(super) struct Layout {
     /// Further headers for rows, and for truncations.
     row_note: Option<Header>,
     truncation_note: Option<Header>,
-    is_repeated: bool,
+    repetition: Option<Repetition>,
 }
 
 /// A column of a [`Layout`].
@@ -77,7 +77,7 @@ impl Layout {
             schema_id: None,
             row_note: None,
             truncation_note: None,
-            is_repeated: false,
+            repetition: None,
         }
     }
 
@@ -92,8 +92,8 @@ impl Layout {
     }
 
     /// Says whether the next events belong to a copy, and hold no new change.
-    pub(super) fn set_repeated(&mut self, is_repeated: bool) {
-        self.is_repeated = is_repeated;
+    pub(super) fn set_repetition(&mut self, repetition: Option<Repetition>) {
+        self.repetition = repetition;
     }
 
     /// Has truncations tell how the table was altered, and what it is now. With `is_copy`, the rows
@@ -214,7 +214,7 @@ struct Span {
     note: Option<Header>,
     unchanged: Option<Bytes>,
     is_truncate: bool,
-    is_repeated: bool,
+    repetition: Option<Repetition>,
     is_withdrawn: bool,
 }
 
@@ -299,7 +299,7 @@ impl Events {
             header: layout.header.clone(),
             note: if op == 't' { &layout.truncation_note } else { &layout.row_note }.clone(),
             is_truncate: op == 't',
-            is_repeated: layout.is_repeated,
+            repetition: layout.repetition,
             is_withdrawn: false,
         });
     }
@@ -341,7 +341,7 @@ impl Events {
                 record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
             }
             record.headers.extend(span.note);
-            record.headers.extend(span.is_repeated.then(|| flag(REPEATED_HEADER)));
+            record.headers.extend(span.repetition.map(Repetition::to_header));
             record.broadcast = span.is_truncate;
             record
         };

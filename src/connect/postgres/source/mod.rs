@@ -9,10 +9,12 @@
 
 mod alterations;
 mod definition;
+mod doubts;
 mod events;
 mod partitions;
 mod position;
 mod probe;
+mod provenance;
 mod replication;
 mod scope;
 mod seal;
@@ -22,6 +24,7 @@ mod stream;
 mod subjects;
 mod tree;
 mod walsender;
+mod writers;
 
 pub(in crate::connect) use alterations::DEFINITION_PREFIX;
 

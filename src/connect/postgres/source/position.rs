@@ -169,9 +169,14 @@ impl Position {
         self.transaction.take_if(|transaction| transaction.commit < lsn);
     }
 
-    /// Counts a change. Returns false if it was counted before a restart.
+    /// False if the change was counted before a restart.
+    pub(super) fn is_new(&self, change: Sequence) -> bool {
+        Some(change.commit) >= self.lsn && Some(change) > self.transaction
+    }
+
+    /// Counts a change, and returns whether it is new.
     pub(super) fn count(&mut self, change: Sequence) -> bool {
-        let is_new = Some(change.commit) >= self.lsn && Some(change) > self.transaction;
+        let is_new = self.is_new(change);
         if is_new {
             self.transaction = Some(change);
         }

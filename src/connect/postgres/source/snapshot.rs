@@ -1,11 +1,13 @@
 //! Reads tables in key order, in one snapshot, so that an interrupted copy can resume at a key.
 
 use super::definition::Definition;
+use super::doubts::Doubts;
 use super::events::{Change, Events, Field, Identity, Layout, Stamp};
 use super::position::{Copying, Lsn, Position, Sequence};
+use super::provenance::Provenance;
 use super::scope::Scope;
-use super::tree::Doubts;
 use super::{probe, replication};
+use crate::connect::columns::Repetition;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{Table, list, quote};
 use crate::connect::postgres::database::{Connection, Database, OrCannot};
@@ -35,8 +37,8 @@ struct Scan {
     key: Vec<usize>,
     /// See [`Copying::is_repeat`].
     is_repeat: bool,
-    /// Whether each row ends with a field that says if the topic has never had it.
-    tells_unsent: bool,
+    /// Whether each row ends with a field that says if the topic has had it, or NULL if that is in doubt.
+    tells_sent: bool,
 }
 
 impl Snapshot {
@@ -135,7 +137,7 @@ impl Snapshot {
                 )
                 .await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
-                scan.layout.set_repeated(is_repeat);
+                scan.layout.set_repetition(is_repeat.then_some(Repetition::Certain));
                 let description = definition.description();
                 scope.describe(&mut scan.layout, &label, description, position, true).await?;
                 if after.is_none() && position.known.contains_key(&label) {
@@ -158,8 +160,14 @@ impl Snapshot {
                 return Ok(());
             };
             split_line(&line, &mut row);
-            if scan.tells_unsent {
-                scan.layout.set_repeated(row.pop().is_some_and(|field| field.as_bytes() == b"f"));
+            if scan.tells_sent
+                && let Some(was_sent) = row.pop()
+            {
+                scan.layout.set_repetition(match was_sent.as_bytes() {
+                    b"t" => Some(Repetition::Certain),
+                    b"f" => None,
+                    _ => Some(Repetition::Doubtful),
+                });
             }
             if row.len() != scan.layout.width() {
                 return Err(Error::Fatal(format!("cannot {action}: a row is malformed")));
@@ -195,8 +203,8 @@ impl Scan {
             }
             let key = table.key_from(|part| format!("current_setting('purlin.key{part}')"));
             // The rows that a partition has brought since the copy began are left to the next one.
-            let brought = probe::unsent_rows(connection, &doubts.unpublished()).await?;
-            filter = format!("WHERE ({}) > {key} AND NOT ({brought})", table.key_sql());
+            let brought = Provenance::load(connection, doubts, doubts.open()).await?.unsent_rows();
+            filter = format!("WHERE ({}) > {key} AND NOT {brought}", table.key_sql());
         }
         let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
         let key: Vec<usize> = table
@@ -204,14 +212,20 @@ impl Scan {
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
         let order = if key.is_empty() { "" } else { "ORDER BY" };
-        let tells_unsent = is_repeat && !doubts.unsent().is_empty();
-        let is_unsent = match tells_unsent {
-            true => Some(probe::unsent_rows(connection, doubts.unsent()).await?),
-            false => None,
-        };
+        let tells_sent = is_repeat && doubts.copying().is_open();
+        let mut was_sent = None;
+        if tells_sent {
+            let rows = Provenance::load(connection, doubts, doubts.copying()).await?;
+            was_sent = Some(format!(
+                "CASE WHEN {} THEN {} WHEN NOT {} THEN true END",
+                rows.unsent_rows(),
+                if doubts.is_second_copy() { "NULL" } else { "false" },
+                rows.doubtful_rows()
+            ));
+        }
         let statement = format!(
             "COPY (SELECT {} FROM {} {filter} {order} {}) TO STDOUT",
-            list(columns.iter().map(|column| quote(&column.name)).chain(is_unsent)),
+            list(columns.iter().map(|column| quote(&column.name)).chain(was_sent)),
             table.only_sql(),
             table.key_sql(),
         );
@@ -223,7 +237,7 @@ impl Scan {
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
             is_repeat,
-            tells_unsent,
+            tells_sent,
         })
     }
 }

@@ -10,6 +10,7 @@ use super::partitions::{Identities, Partition};
 use super::position::{Lsn, Position, Sequence};
 use super::replication::Feed;
 use super::scope::Scope;
+use super::writers::{Write, checksum};
 use crate::connect::columns::{ColumnType, Description, SourceColumn};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{self, Table, list, quote};
@@ -34,6 +35,8 @@ pub(super) struct Stream {
     described: Option<(u32, Option<Partition>)>,
     /// The last change of the open transaction.
     transaction: Option<Stamp>,
+    /// The partitioned tables that it has changed, and whether earlier transactions have left doubts there.
+    partitioned: Vec<(u32, bool)>,
     /// The LSN at which the stream ends, if a snapshot continues from there.
     end: Option<Lsn>,
     /// Why a table has become stale. The stream cannot go on then.
@@ -73,6 +76,7 @@ impl Stream {
             relations: HashMap::new(),
             described: None,
             transaction: None,
+            partitioned: Vec::new(),
             end,
             alteration: None,
         }
@@ -133,14 +137,7 @@ impl Stream {
         frame.advance(16);
         let parsed = self.parser.parse_wal_message_bytes(frame);
         let message = parsed.map_err(|error| malformed(&error.to_string()))?.message;
-        if !matches!(message, Message::Relation { .. } | Message::Type { .. })
-            && let Some((table, Some(partition))) = self.described.take()
-            && !matches!(message, Message::Truncate { .. })
-            && let Some(relation) = self.relations.get_mut(&table)
-        {
-            relation.describe_partition(&partition)?;
-            output.position.alterations.write(&output.scope.table(table).label(), partition.oid);
-        }
+        self.follow_partitions(&message, output)?;
         match message {
             Message::Begin { final_lsn, timestamp, xid } => {
                 output.position.advance(self.clamp(final_lsn));
@@ -237,6 +234,50 @@ impl Stream {
             }
             // Unwanted tables, types and origins. The other messages need options that are off.
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// Passes on what `message` tells about the partitions of a table.
+    fn follow_partitions(
+        &mut self,
+        message: &Message,
+        output: &mut Output<'_>,
+    ) -> Result<(), Error> {
+        if matches!(message, Message::Relation { .. } | Message::Type { .. }) {
+            return Ok(());
+        }
+        let described = self.described.take();
+        let Some(Stamp { xid: Some(xid), sequence, .. }) = self.transaction else { return Ok(()) };
+        let Output { scope, position, .. } = output;
+        let (table, row) = match message {
+            Message::Insert { relation_id, tuple } => (*relation_id, tuple),
+            Message::Delete { relation_id, old_tuple, .. } => (*relation_id, old_tuple),
+            Message::Update { relation_id, old_tuple, new_tuple, .. } => {
+                (*relation_id, old_tuple.as_ref().unwrap_or(new_tuple))
+            }
+            Message::Commit { .. } => {
+                for (table, _) in self.partitioned.drain(..).filter(|it| it.1) {
+                    position.alterations.commit(&scope.table(table).label(), xid);
+                }
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let relation = self.relations.get_mut(&table);
+        let Some(relation) = relation.filter(|it| it.table.is_partitioned) else { return Ok(()) };
+        let label = || scope.table(table).label();
+        let known = self.partitioned.iter().find(|it| it.0 == table).map(|it| it.1);
+        let is_watched = known.unwrap_or_else(|| position.alterations.has_writers(&label()));
+        self.partitioned.extend(known.is_none().then_some((table, is_watched)));
+        let partition = described.filter(|it| it.0 == table).and_then(|it| it.1);
+        partition.iter().try_for_each(|partition| relation.describe_partition(partition))?;
+        if (is_watched || partition.is_some())
+            && position.is_new(Sequence { change: sequence.change + 1, ..sequence })
+        {
+            let is_insert = matches!(message, Message::Insert { .. });
+            let write = Write { xid, row: relation.checksum(&row.columns), is_insert };
+            position.alterations.write(&label(), write, partition.map(|it| it.oid));
         }
         Ok(())
     }
@@ -362,6 +403,15 @@ impl Relation {
             );
         }
         Ok(())
+    }
+
+    fn checksum(&self, row: &[ColumnData]) -> u32 {
+        match self.key.as_ref().filter(|key| !key.is_empty()) {
+            Some(key) => {
+                checksum(key.iter().filter_map(|&place| row.get(place)).map(ColumnData::as_bytes))
+            }
+            None => checksum(row.iter().map(ColumnData::as_bytes)),
+        }
     }
 
     /// Whether an old row may have only its key, although the table's identity is full.
