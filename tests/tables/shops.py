@@ -119,7 +119,7 @@ def shop(single, readers, postgres, name, tmp_path):
 
 def add_logs(shop: Shop, source: str = "") -> None:
     """Two sinks that only add rows."""
-    shop.copy.sql("CREATE TABLE IF NOT EXISTS stock_log (id int, note text)")
+    shop.copy.sql("SET client_min_messages = warning; CREATE TABLE IF NOT EXISTS stock_log (id int, note text)")
     source = f'type = "topic"\ntopic = "{shop.topic("stock")}"\n{source}'
     transform = '[transform]\njq = "select(.after) | .after | {id, note}"'
     shop.write("log", source, f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock_log"\nmode = "insert"\n{transform}')

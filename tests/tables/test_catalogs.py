@@ -247,7 +247,7 @@ def test_a_denied_commit_is_retried_and_leaves_no_files(lake: Lake, status: int)
     assert not lake.audit() and lake.ids() == [0]
 
 
-@pytest.mark.parametrize("case", ["once", "throttled", "committed", "late"])
+@pytest.mark.parametrize("case", ["once", "throttled", "denied", "committed", "late"])
 def test_a_refusal_that_proves_nothing_deletes_nothing(lake: Lake, case: str) -> None:
     commits = []
 
@@ -259,6 +259,8 @@ def test_a_refusal_that_proves_nothing_deletes_nothing(lake: Lake, case: str) ->
             return Response(504) if len(commits) == 1 else refusal(400, "busy")
         if case == "throttled":
             return refusal(400, "Rate exceeded") if len(commits) < 5 else request.forward()
+        if case == "denied":
+            return refusal(403 if len(commits) == 1 else 400, "not now") if len(commits) < 9 else request.forward()
         if case == "once":
             return refusal(400, "busy") if len(commits) == 1 else request.forward()
         if len(commits) == 3:

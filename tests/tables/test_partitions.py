@@ -10,6 +10,8 @@ from shops import Shop, add_logs, assert_logged, interrupt_copy
 
 PARTITIONED = """CREATE TABLE {t} (id int PRIMARY KEY, note text) PARTITION BY RANGE (id);
     CREATE TABLE units PARTITION OF {t} FOR VALUES FROM (0) TO (10); INSERT INTO {t} VALUES (1);"""
+PARTITION = "CREATE TABLE loaded PARTITION OF {t} FOR VALUES FROM (20) TO (30);"
+KEYLESS = PARTITIONED.replace("PRIMARY KEY", "") + "ALTER TABLE {t} REPLICA IDENTITY FULL; ALTER TABLE units REPLICA IDENTITY FULL;"
 TEENS = "CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20); INSERT INTO {t} VALUES (11)"
 
 
@@ -37,9 +39,10 @@ def test_routine_partitioning_copies_nothing(shop):
         "VACUUM FULL {t}",
         "CLUSTER teens USING teens_pkey; INSERT INTO {t} VALUES (12)",
         "TRUNCATE {t}; INSERT INTO {t} VALUES (2); TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13)",
-        # `ANALYZE` makes the server describe a partition again.
-        "BEGIN; TRUNCATE {t}; INSERT INTO {t} VALUES (2), (12); ANALYZE {t}; INSERT INTO {t} VALUES (3); UPDATE {t} SET note = 'a' WHERE id = 12; COMMIT;"
-        "INSERT INTO {t} VALUES (13)",
+        "BEGIN; TRUNCATE {t}; INSERT INTO {t} VALUES (2), (12); ANALYZE {t}; INSERT INTO {t} VALUES (3); UPDATE {t} SET note = 'a'; COMMIT",
+        "BEGIN; TRUNCATE {t}; INSERT INTO {t} VALUES (8), (7); CLUSTER digits USING units_pkey; COMMIT",
+        "BEGIN; CREATE TABLE made (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION made FOR VALUES FROM (80) TO (90); COMMIT;"
+        "BEGIN;" + "".join(saved(f"INSERT INTO {{t}} VALUES ({id})") for id in range(80, 90)) + "COMMIT",
         f"BEGIN; TRUNCATE {{t}}; {saved('INSERT INTO {t} VALUES (2)')} COMMIT; INSERT INTO {{t}} VALUES (3); UPDATE {{t}} SET note = 'b'",
         f"BEGIN; {saved('CREATE TABLE late PARTITION OF {t} FOR VALUES FROM (60) TO (70)')} INSERT INTO {{t}} VALUES (61); COMMIT;"
         f"BEGIN; INSERT INTO {{t}} VALUES (62); {saved('INSERT INTO {t} VALUES (63)')} COMMIT; DELETE FROM {{t}} WHERE id = 61",
@@ -52,7 +55,18 @@ def test_routine_partitioning_copies_nothing(shop):
     shop.run("mirror")
     shop.assert_mirrored()
     assert "its rows stay in the table's copies" in shop.alter("ALTER TABLE {t} DETACH PARTITION digits CONCURRENTLY")
-    assert shop.truncations("stock") == 4
+    assert shop.truncations("stock") == 5
+
+
+def test_a_running_source_copies_nothing_for_new_partitions_under_asynchronous_commits(shop):
+    create_partitioned(shop, 'on_alter = "stop"')
+    with shop.spawn("capture") as capture, shop.source.transaction():
+        capture.wait_for("ready")
+        shop.source.sql(f"""SET synchronous_commit = off; BEGIN; {PARTITION.format(t="stock")} {saved("INSERT INTO stock VALUES (23)")} COMMIT;
+            CREATE TABLE busy (LIKE stock INCLUDING ALL); ALTER TABLE stock ATTACH PARTITION busy FOR VALUES FROM (100) TO (9999);
+            DO $$ BEGIN FOR id IN 100..2000 LOOP INSERT INTO stock VALUES (id); COMMIT; PERFORM pg_sleep(0.001); END LOOP; END $$""")
+        assert capture.end() == 0, capture.output
+    assert "WARN" not in shop.run("capture").stderr
 
 
 CREATE, LOAD = "CREATE TABLE loaded (id int PRIMARY KEY, note text);", "INSERT INTO loaded VALUES (21), (22);"
@@ -63,6 +77,7 @@ ATTACHMENTS = {
     "together": f"BEGIN; {CREATE} {LOAD} {ATTACH} {LATER} COMMIT;",
     "renamed": f"{CREATE} {LOAD} ALTER TABLE loaded RENAME TO staged; BEGIN; ALTER TABLE staged RENAME TO loaded; {ATTACH} COMMIT; {LATER}",
     "savepoint": f"BEGIN; {CREATE} {saved(LOAD + 'INSERT INTO loaded VALUES (23)')} {ATTACH} COMMIT;",
+    "unlogged": f"BEGIN; {PARTITION.replace('CREATE', 'CREATE UNLOGGED')} {LOAD} ALTER TABLE loaded SET LOGGED; COMMIT; {LATER}",
     "savepoint_and_write": f"BEGIN; {CREATE} {saved(LOAD)} {ATTACH} COMMIT; {LATER}",
 }
 
@@ -70,7 +85,7 @@ ATTACHMENTS = {
 @pytest.mark.parametrize("way", ATTACHMENTS)
 def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop, way):
     create_partitioned(shop)
-    assert "was attached" in shop.alter(ATTACHMENTS[way] + TEENS)
+    assert "copied again" in shop.alter(ATTACHMENTS[way] + TEENS)
     shop.run("mirror")
     shop.assert_mirrored()
     assert_logged(shop, [1, 11, 21, 22, 23])
@@ -113,14 +128,16 @@ def test_a_writer_that_began_before_the_load_stops_sinks_that_only_add_rows(shop
 
 
 DETACH = "ALTER TABLE {t} DETACH PARTITION loaded;"
-PARTITION = "CREATE TABLE loaded PARTITION OF {t} FOR VALUES FROM (20) TO (30);"
+RELOG = f"ALTER TABLE loaded SET UNLOGGED; {LOAD} ALTER TABLE loaded SET LOGGED;"
 # The source runs after each script. Row 23 is published, and rows 21 and 22 are not.
 ABSENCES = {
     "unseen": ([PARTITION + LATER, DETACH + LOAD + ATTACH], [21, 22]),
     "seen": ([PARTITION + LATER, DETACH, LOAD + ATTACH], [21, 22]),
     "new": ([PARTITION + LATER + DETACH + LOAD + ATTACH], [21, 22, 23]),
     "gone_when_new": ([PARTITION + LATER + DETACH, "CREATE TABLE other PARTITION OF {t} DEFAULT", LOAD + ATTACH], [21, 22, 23]),
-    "unlogged": ([PARTITION + LATER, f"ALTER TABLE loaded SET UNLOGGED; {LOAD} ALTER TABLE loaded SET LOGGED"], [21, 22, 23]),
+    "unlogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
+    "unlogged_and_altered": ([PARTITION + LATER, RELOG + "ALTER TABLE loaded SET (fillfactor = 90)"], [21, 22, 23]),
+    "unlogged_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} COMMIT"], [21, 22, 23]),
 }
 
 
@@ -144,7 +161,7 @@ def test_an_empty_partition_that_is_loaded_while_detached_reaches_every_sink_onc
 
 
 def test_an_abandoned_copy_of_an_attached_partition_stops_sinks_that_only_add_rows(shop):
-    shop.create(["stock"], script=PARTITIONED.replace("PRIMARY KEY", "") + "ALTER TABLE {t} REPLICA IDENTITY FULL; ALTER TABLE units REPLICA IDENTITY FULL;")
+    shop.create(["stock"], script=KEYLESS)
     shop.source.sql("""CREATE TABLE loaded (LIKE stock); ALTER TABLE loaded REPLICA IDENTITY FULL;
         INSERT INTO loaded SELECT n, repeat('n', CASE n WHEN 1500 THEN 20000 ELSE 2000 END) FROM generate_series(10, 1500) n;
         ALTER TABLE stock ATTACH PARTITION loaded DEFAULT""")
@@ -155,6 +172,22 @@ def test_an_abandoned_copy_of_an_attached_partition_stops_sinks_that_only_add_ro
     add_logs(shop, 'doubtful_rows = "write"')
     shop.run("log")
     assert {row["id"] for row in shop.rows(shop.copy, "stock_log")} == {1, *range(10, 1501)}
+
+
+def test_the_rows_of_a_partition_that_has_left_can_leave_the_copies(shop):
+    create_partitioned(shop, 'detached_rows = "delete"')
+    for script, is_copied in (
+        (PARTITION, False),
+        ("DROP TABLE loaded", False),
+        (PARTITION + LATER + "DROP TABLE loaded", True),
+        ("CREATE TABLE mid PARTITION OF {t} DEFAULT PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT; INSERT INTO {t} VALUES (50)", False),
+        ("ALTER TABLE {t} DETACH PARTITION mid", True),
+        ("DROP TABLE units", True),
+    ):
+        assert ("copied again" in shop.alter(script)) == is_copied, script
+        shop.run("mirror")
+        shop.assert_mirrored()
+    assert_logged(shop, [1, 23, 50])
 
 
 def test_a_running_source_stops_at_a_new_unlogged_partition(shop):
@@ -239,6 +272,21 @@ def test_a_partition_that_is_truncated_in_place_leaves_the_copies(shop):
         shop.assert_mirrored()
 
 
+def test_a_table_without_a_key_or_an_index_is_copied_only_after_a_truncation_in_place(shop):
+    shop.create(["stock"], script=KEYLESS)
+    shop.add_mirror()
+    for script, is_copied in (("UPDATE {t} SET note = 'é%s'", False), ("TRUNCATE units; INSERT INTO {t} VALUES (2)", True)):
+        assert ("copied again" in shop.alter(f"BEGIN; TRUNCATE {{t}}; INSERT INTO {{t}} VALUES (2), (3); {script}; COMMIT")) == is_copied
+        shop.run("mirror")
+        shop.assert_mirrored()
+
+
+def test_a_change_of_type_puts_no_row_of_a_partition_in_doubt(shop):
+    create_partitioned(shop)
+    shop.alter(TEENS + "; ALTER TABLE {t} ALTER note TYPE text USING 'a'; ALTER TABLE {t} ALTER note SET NOT NULL")
+    assert_logged(shop, [1, 11])
+
+
 def test_an_older_transaction_truncates_a_partition_after_the_whole_table(shop):
     create_partitioned(shop)
     with shop.source.transaction() as older:
@@ -293,7 +341,7 @@ def test_copies_follow_random_changes_of_partitions(shop, seed):
             return "".join(steps) + (f"VACUUM FULL {rng.choice(list(starts))};" if rng.random() < 0.3 else "")
         return f"BEGIN; {''.join(saved(step) if rng.random() < 0.2 else step for step in steps)} COMMIT;"
 
-    create_partitioned(shop)
+    create_partitioned(shop, "tombstones = false")
     for _ in range(8):
         with shop.spawn("capture") if rng.random() < 0.4 else contextlib.nullcontext() as capture:
             if capture:

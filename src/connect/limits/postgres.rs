@@ -37,13 +37,16 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Former partitions of a table that are recognised if they are attached again.
-pub(crate) const DETACHED_PARTITIONS_MAX: usize = 256;
+pub(crate) const DETACHED_PARTITIONS_MAX: usize = 1_024;
 
 /// Transactions that are recognised as the writers of a new partition. It exceeds those that write to one table at once.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
 
 /// New partitions of a table whose writers are kept at once. The rows of further ones are in doubt.
 pub(crate) const WATCHED_PARTITIONS_MAX: usize = 16;
+
+/// Time within which the server flushes an asynchronous commit: three times its default `wal_writer_delay`.
+pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);
 
 /// Time that a statement waits for a lock in a look at a partition that may have been truncated. It is tried again later.
 pub(crate) const PROBE_LOCK_TIMEOUT: Duration = Duration::from_millis(100);

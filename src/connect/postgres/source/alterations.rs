@@ -5,7 +5,7 @@
 
 use super::definition::Definition;
 use super::doubts::{Changes, Doubts};
-use super::writers::Write;
+use super::witness::Write;
 use crate::connect::columns::Alteration;
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
@@ -99,8 +99,9 @@ impl Alterations {
         if let Some(entry) = self.entry(label) {
             entry.was_altered |= is_altered || entry.is_stale;
             entry.is_stale = false;
+            let has_new_columns = !now.has_columns_of(&entry.definition);
             entry.adopt(now, None);
-            return entry.doubts.begin_copy(empty);
+            return entry.doubts.begin_copy(empty, has_new_columns);
         }
         let mut entry = Entry {
             definition: now.clone(),
@@ -109,7 +110,7 @@ impl Alterations {
             is_stale: false,
             doubts: Doubts::default(),
         };
-        entry.doubts.begin_copy(empty);
+        entry.doubts.begin_copy(empty, false);
         Arc::make_mut(&mut self.0).insert(label.to_owned(), Arc::new(entry));
     }
 
@@ -125,8 +126,8 @@ impl Alterations {
         self.0.get(label).filter(|entry| !entry.is_stale).map(|entry| &entry.doubts)
     }
 
-    pub(super) fn has_writers(&self, label: &str) -> bool {
-        self.0.get(label).is_some_and(|entry| entry.doubts.has_writers())
+    pub(super) fn is_watching(&self, label: &str) -> bool {
+        self.0.get(label).is_some_and(|entry| entry.doubts.is_watching())
     }
 
     /// See [`Doubts::write`].
@@ -178,12 +179,6 @@ impl Alterations {
         let Some(cause) = known.map(|entry| entry.alteration(now)) else { return Ok(None) };
         let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
-            // Old partitions are dropped as a routine, often because a copy keeps their rows.
-            if entry.definition.tree.without(&now.tree).next().is_some() {
-                purlin_base::warn!(
-                    "table {label}: a partition was detached or dropped, and its rows stay in the table's copies"
-                );
-            }
             entry.adopt(now, horizon);
         }
         Ok(cause)

@@ -163,6 +163,11 @@ impl Definition {
         self.key.iter().filter_map(name).collect()
     }
 
+    /// Whether no column was added, dropped or altered since `old`.
+    pub(super) fn has_columns_of(&self, old: &Self) -> bool {
+        self.columns == old.columns && self.generated == old.generated
+    }
+
     fn numbered(&self, number: i16) -> Option<&Attribute> {
         self.columns.iter().find(|attribute| attribute.column.number == number)
     }

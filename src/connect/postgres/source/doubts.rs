@@ -5,7 +5,8 @@
 //! most new partitions are empty. The stream and the rows themselves settle them.
 
 use super::tree::Tree;
-use super::writers::{Write, Writers, precedes};
+use super::witness::{Witnesses, Write};
+use super::writers::{Writers, precedes};
 use crate::limits::postgres::{
     DETACHED_PARTITIONS_MAX, PARTITION_WRITERS_MAX, WATCHED_PARTITIONS_MAX,
 };
@@ -15,10 +16,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rewrite {
     pub(super) oid: u32,
+    /// The last transaction that wrote its row in `pg_class`.
     xid: u32,
     /// All older transactions had ended while it had its old file. A row of theirs proves that the new
     /// file is a copy.
     pub(super) horizon: Option<u32>,
+    /// Whether that transaction has also truncated the whole table.
+    pub(super) is_published: bool,
 }
 
 /// A partition that has left the table.
@@ -37,9 +41,11 @@ pub(super) struct Changes {
     pub(super) joined: Vec<u32>,
     /// Former partitions that were attached again.
     pub(super) returned: Vec<Absence>,
+    /// Those that may have been detached or dropped.
+    pub(super) left: Vec<u32>,
     pub(super) rewritten: Vec<Rewrite>,
-    /// Those written by the transaction that made their file. It can truncate them without a new one.
-    pub(super) filled: Vec<u32>,
+    /// For those written by the transaction that made their file.
+    pub(super) witnesses: Witnesses,
     /// Those of which no row was ever published.
     pub(super) unwritten: Vec<u32>,
 }
@@ -48,8 +54,9 @@ impl Changes {
     pub(super) fn is_open(&self) -> bool {
         !(self.joined.is_empty()
             && self.returned.is_empty()
+            && self.left.is_empty()
             && self.rewritten.is_empty()
-            && self.filled.is_empty())
+            && self.witnesses.is_empty())
     }
 }
 
@@ -62,7 +69,7 @@ pub(super) struct Doubts {
     copying: Changes,
     /// Whether an abandoned copy may have sent some of their rows.
     is_second_copy: bool,
-    /// For the joined and filled partitions, and those that the stream has named before the catalog did.
+    /// For the joined partitions, and those that the stream has named before the catalog did.
     writers: Vec<Writers>,
     /// The latest partitions that have left the table.
     detached: Vec<Absence>,
@@ -91,18 +98,19 @@ impl Doubts {
         self.writers.iter().find(|writers| writers.partition() == oid)
     }
 
-    /// Whether each change and commit has to be recorded.
-    pub(super) fn has_writers(&self) -> bool {
-        !self.writers.is_empty()
+    /// Whether each change of the table has to be recorded.
+    pub(super) fn is_watching(&self) -> bool {
+        !self.writers.is_empty() || !self.open.witnesses.is_empty()
     }
 
     /// Adds what has changed between two readings. All transactions before `horizon` had ended at the first.
     pub(super) fn note(&mut self, old: &Tree, now: &Tree, horizon: Option<u32>) {
         self.open.returned.extend(now.relinked(old).map(|oid| Absence { oid, horizon }));
         for oid in now.without(old) {
-            self.note_arrival(oid, now);
+            self.note_arrival(oid);
         }
         for oid in old.without(now) {
+            self.open.left.push(oid);
             let is_unexamined = self.open.joined.contains(&oid);
             self.detached.push(Absence { oid, horizon: horizon.filter(|_| !is_unexamined) });
         }
@@ -114,42 +122,30 @@ impl Doubts {
         }
         self.detached.drain(..self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX));
         for (oid, xid) in now.rewritten(old) {
+            let is_published = Some(xid) == self.truncated_by;
             match self.open.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
-                Some(rewrite) => rewrite.xid = xid,
-                None => self.open.rewritten.push(Rewrite { oid, xid, horizon }),
+                Some(rewrite) => (rewrite.xid, rewrite.is_published) = (xid, is_published),
+                None => self.open.rewritten.push(Rewrite { oid, xid, horizon, is_published }),
             }
         }
         let Changes { joined, rewritten, unwritten, .. } = &mut self.open;
-        rewritten.retain(|it| now.link(it.oid).is_some() && Some(it.xid) != self.truncated_by);
+        rewritten.retain(|it| now.link(it.oid).is_some());
         joined.retain(|oid| now.link(*oid).is_some());
         unwritten.retain(|oid| !is_unknown(*oid, now, &self.detached));
         self.forget_writers(now);
     }
 
-    fn note_arrival(&mut self, oid: u32, now: &Tree) {
+    fn note_arrival(&mut self, oid: u32) {
         if let Some(place) = self.detached.iter().position(|absence| absence.oid == oid) {
             return self.open.returned.push(self.detached.remove(place));
         }
         self.open.joined.push(oid);
-        match self.writers(oid) {
-            Some(writers) => self.note_first_write(oid, writers.first(), now),
-            None => self.open.unwritten.push(oid),
-        }
-    }
-
-    /// The file may be the writer's own if the partition is no older, since a savepoint has a later id.
-    fn note_first_write(&mut self, oid: u32, xid: u32, known: &Tree) {
-        let is_own = self.truncated_by == Some(xid)
-            || known.link(oid).is_some_and(|link| !precedes(link, xid));
-        if is_own && !self.open.filled.contains(&oid) {
-            self.open.filled.push(oid);
-        }
+        self.open.unwritten.extend(self.writers(oid).is_none().then_some(oid));
     }
 
     fn needs_writers(&self, oid: u32, known: &Tree) -> bool {
-        [&self.open.joined, &self.open.filled, &self.copying.joined]
-            .iter()
-            .any(|partitions| partitions.contains(&oid))
+        self.open.joined.contains(&oid)
+            || self.copying.joined.contains(&oid)
             || is_unknown(oid, known, &self.detached)
     }
 
@@ -162,18 +158,21 @@ impl Doubts {
     /// Records a change, before which the server may have `described` its partition. `known` is the last
     /// reading of the catalog.
     pub(super) fn write(&mut self, write: Write, described: Option<u32>, known: &Tree) {
-        for writers in &mut self.writers {
-            writers.write(write, described == Some(writers.partition()));
-        }
+        self.open.witnesses.follow(write);
         let Some(oid) = described else { return };
+        let mut is_first = self.open.unwritten.contains(&oid);
         for changes in [&mut self.open, &mut self.copying] {
             changes.unwritten.retain(|other| *other != oid);
         }
-        if self.writers(oid).is_none()
-            && (self.truncated_by == Some(write.xid) || self.needs_writers(oid, known))
-        {
+        if self.writers(oid).is_none() && self.needs_writers(oid, known) {
+            is_first = true;
             self.writers.push(Writers::new(oid, write));
-            self.note_first_write(oid, write.xid, known);
+            self.open.left.extend(known.link(oid).is_none().then_some(oid));
+        }
+        // A savepoint that has created the partition has a later id than its transaction.
+        let is_creator = is_first && known.link(oid).is_none_or(|link| !precedes(link, write.xid));
+        if is_creator || self.truncated_by == Some(write.xid) {
+            self.open.witnesses.appoint(oid, write);
         }
     }
 
@@ -188,8 +187,8 @@ impl Doubts {
     /// Records that transaction `xid` has emptied the whole table. The catalog may be read before or after.
     pub(super) fn truncate(&mut self, xid: u32) {
         self.truncated_by = Some(xid);
-        self.open.rewritten.retain(|rewrite| rewrite.xid != xid);
-        self.open.filled.clear();
+        self.open.rewritten.iter_mut().for_each(|it| it.is_published |= it.xid == xid);
+        self.open.witnesses = Witnesses::default();
         for oid in self.writers.drain(..).map(|writers| writers.partition()) {
             for changes in [&mut self.open, &mut self.copying] {
                 changes.unwritten.extend(changes.joined.contains(&oid).then_some(oid));
@@ -205,19 +204,22 @@ impl Doubts {
     pub(super) fn settle(&mut self, examined: &Changes, known: &Tree) {
         self.open.joined.retain(|oid| !examined.joined.contains(oid));
         self.open.returned.retain(|absence| !examined.returned.contains(absence));
+        self.open.left.retain(|oid| !examined.left.contains(oid));
         self.open.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
-        self.open.filled.retain(|oid| !examined.filled.contains(oid));
+        self.open.witnesses.dismiss(&examined.witnesses);
         self.forget_writers(known);
     }
 
-    /// A copy of the table settles all of them. It has no rows of the `empty` partitions.
-    pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
+    /// A copy of the table settles all of them. It has no rows of the `empty` partitions. A change of the
+    /// columns explains new files.
+    pub(super) fn begin_copy(&mut self, empty: Vec<u32>, has_new_columns: bool) {
         let open =
             std::mem::replace(&mut self.open, Changes { unwritten: empty, ..Changes::default() });
         self.is_second_copy = self.copying.is_open();
         self.copying.joined.extend(open.joined);
         self.copying.returned.extend(open.returned);
-        self.copying.rewritten.extend(open.rewritten);
+        let is_open = |it: &Rewrite| !has_new_columns || open.unwritten.contains(&it.oid);
+        self.copying.rewritten.extend(open.rewritten.into_iter().filter(is_open));
         self.copying.unwritten.retain(|oid| !open.unwritten.contains(oid));
         self.copying.unwritten.extend(open.unwritten);
     }
@@ -254,13 +256,15 @@ mod tests {
             if !is_stream_first {
                 doubts.truncate(20);
             }
-            assert_eq!(doubts.open.rewritten, [Rewrite { oid: 2, xid, horizon: Some(9) }]);
+            let single = Rewrite { oid: 2, xid, horizon: Some(9), is_published: false };
+            let whole = Rewrite { oid: 1, xid: 20, is_published: true, ..single };
+            assert_eq!(doubts.open.rewritten, [whole, single]);
 
             // A later change is examined anew.
             let examined = doubts.open.clone();
             doubts.note(&now, &tree(&[(1, 11, 20), (2, 14, 30)]), Some(22));
             doubts.settle(&examined, &now);
-            assert_eq!(doubts.open.rewritten, [Rewrite { oid: 2, xid: 30, horizon: Some(9) }]);
+            assert_eq!(doubts.open.rewritten, [Rewrite { xid: 30, ..single }]);
         }
     }
 }

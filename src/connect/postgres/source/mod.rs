@@ -24,6 +24,7 @@ mod stream;
 mod subjects;
 mod tree;
 mod walsender;
+mod witness;
 mod writers;
 
 pub(in crate::connect) use alterations::DEFINITION_PREFIX;
@@ -56,6 +57,7 @@ use stream::Stream;
 use subjects::Subjects;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use witness::Salt;
 
 /// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
 const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;
@@ -72,6 +74,8 @@ pub(super) struct Connector {
     tombstones: bool,
     heartbeat: Option<Duration>,
     on_alter: Option<OnAlter>,
+    /// The default, since old partitions are dropped as a routine, often because a copy has their rows.
+    keeps_detached_rows: bool,
     /// Whether to register the events' schemas.
     schemas: bool,
 }
@@ -81,6 +85,7 @@ impl Connector {
     pub(super) fn parse(settings: &mut Settings) -> Result<Self, Error> {
         let reactions =
             [("copy", OnAlter::Copy), ("stop", OnAlter::Stop), ("ignore", OnAlter::Ignore)];
+        let fates = [("keep", true), ("delete", false)];
         Ok(Self {
             slot: object_name(settings, "slot")?,
             publication: object_name(settings, "publication")?,
@@ -88,6 +93,7 @@ impl Connector {
             tombstones: settings.boolean("tombstones")?.unwrap_or(true),
             heartbeat: settings.duration("heartbeat")?,
             on_alter: settings.choice("on_alter", &reactions)?,
+            keeps_detached_rows: settings.choice("detached_rows", &fates)?.unwrap_or(true),
             schemas: settings.boolean("schemas")?.unwrap_or(false),
             tables: catalog::table_names(settings)?,
             database: Database::parse(settings)?,
@@ -256,10 +262,12 @@ impl Connector {
         let scope = Scope {
             connection: connection.clone(),
             identity,
+            salt: Salt::new(&system_identifier),
             subjects: Subjects::new(context, tables.len()).filter(|_| self.schemas),
             tables,
             tombstones: self.tombstones,
             on_alter: self.on_alter(&position),
+            keeps_detached_rows: self.keeps_detached_rows,
             transforms: context.transforms,
         };
         for cause in scope.review(&mut position).await? {

@@ -169,14 +169,9 @@ impl Position {
         self.transaction.take_if(|transaction| transaction.commit < lsn);
     }
 
-    /// False if the change was counted before a restart.
-    pub(super) fn is_new(&self, change: Sequence) -> bool {
-        Some(change.commit) >= self.lsn && Some(change) > self.transaction
-    }
-
-    /// Counts a change, and returns whether it is new.
+    /// Counts a change. Returns false if it was counted before a restart.
     pub(super) fn count(&mut self, change: Sequence) -> bool {
-        let is_new = self.is_new(change);
+        let is_new = Some(change.commit) >= self.lsn && Some(change) > self.transaction;
         if is_new {
             self.transaction = Some(change);
         }

@@ -2,30 +2,31 @@
 
 use super::doubts::{Changes, Doubts, Rewrite};
 use super::position::{Lsn, Position};
-use super::provenance::{Link, older_than, written_by};
+use super::provenance::{Link, older_than, relogged_rows, written_by};
 use super::scope::Scope;
-use super::writers::{Writers, checksum, precedes};
 use crate::connect::error::Error;
-use crate::connect::postgres::catalog::{Table, list, quote};
+use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::{Database, OrCannot};
 use crate::limits::postgres as limits;
 use tokio::time::Instant;
+use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::PgLsn;
-use tokio_postgres::{Client, SimpleQueryMessage};
+
+/// It has the oldest rows, and is quick to search in all partitions.
+const FIRST_PAGE: &str = "ctid < '(1,0)'";
 
 #[derive(Default)]
 pub(super) struct Probe {
     /// The doubts that wait for the stream, by the OID of their table.
     round: Vec<(u32, Doubts)>,
-    /// Up to here, the WAL may have a truncation of the whole table that explains them.
-    end: Lsn,
-    /// The transactions that had not ended by then.
+    /// The transactions that had not ended when the round began.
     pending: Pending,
-    /// The tables in which the last round has found a fault. A change that the stream had yet to bring
-    /// may explain it, so only the next round decides.
-    suspects: Vec<u32>,
-    /// When a partition that was locked is tried again.
+    /// Up to here, the WAL has the other transactions. `None` until it is read.
+    end: Option<Lsn>,
+    /// Whether the first look has found faults. A change that the stream had yet to bring may explain them.
+    is_second_look: bool,
+    /// When the next look is due, after a fault or a locked partition.
     retry_at: Option<Instant>,
 }
 
@@ -51,34 +52,21 @@ impl Probe {
         scope: &Scope,
         position: &mut Position,
     ) -> Result<Option<String>, Error> {
-        if self.round.is_empty() {
-            self.round.extend(open_doubts(scope, position).map(|(oid, it)| (oid, it.clone())));
-            if self.round.is_empty() {
-                return Ok(None);
-            }
-            const QUERY: &str = "
-                SELECT ARRAY(SELECT pg_snapshot_xip(now)::xid::text::oid), pg_snapshot_xmax(now)::xid::text::oid,
-                    pg_current_wal_flush_lsn()
-                FROM pg_current_snapshot() now";
-            let row = scope.connection.query_one(QUERY, &[]).await;
-            let row = row.or_cannot("read the end of the WAL")?;
-            self.pending = Pending { running: row.get(0), next: row.get(1) };
-            self.end = Lsn(row.get::<_, PgLsn>(2).into());
-        }
-        if position.lsn < Some(self.end) || self.retry_at.is_some_and(|at| Instant::now() < at) {
+        if !self.is_due(scope, position).await.or_cannot("read the end of the WAL")? {
             return Ok(None);
         }
         let connection = database.connect().await?;
         // The stream waits meanwhile, and a rewrite may hold its lock for hours.
         let setting = format!("SET lock_timeout = {}", limits::PROBE_LOCK_TIMEOUT.as_millis());
         connection.batch_execute(&setting).await.or_cannot("limit the wait for locks")?;
-        let suspects = std::mem::take(&mut self.suspects);
+        self.end = None;
         for (oid, doubts) in std::mem::take(&mut self.round) {
             let table = scope.table(oid);
             let label = table.label();
             let now = position.alterations.doubts(&label);
             let Some(now) = now.filter(|now| !now.was_truncated_since(&doubts)) else { continue };
-            let rows = Rows { client: &connection, table, doubts: now, pending: &self.pending };
+            let rows =
+                Rows { client: &connection, scope, table, doubts: now, pending: &self.pending };
             let fault = match rows.fault(doubts.open()).await {
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     self.retry_at = Some(Instant::now() + limits::MONITOR_INTERVAL);
@@ -86,8 +74,9 @@ impl Probe {
                 }
                 fault => fault.or_cannot(&format!("read a partition of table {label}"))?,
             };
-            if fault.is_some() && !suspects.contains(&oid) {
-                self.suspects.push(oid);
+            if fault.is_some() && !self.is_second_look {
+                self.retry_at = Some(Instant::now() + limits::ASYNC_COMMIT_DELAY);
+                self.round.push((oid, doubts));
                 continue;
             }
             let cause =
@@ -96,7 +85,35 @@ impl Probe {
                 return Ok(cause);
             }
         }
+        self.is_second_look = !self.round.is_empty();
         Ok(None)
+    }
+
+    /// Begins a round if there is none, and returns whether the stream has caught up with it.
+    async fn is_due(
+        &mut self,
+        scope: &Scope,
+        position: &Position,
+    ) -> Result<bool, tokio_postgres::Error> {
+        const PENDING: &str = "
+            SELECT ARRAY(SELECT pg_snapshot_xip(now)::xid::text::oid), pg_snapshot_xmax(now)::xid::text::oid
+            FROM pg_current_snapshot() now";
+        if self.retry_at.is_some_and(|at| Instant::now() < at) {
+            return Ok(false);
+        }
+        if self.round.is_empty() {
+            self.round.extend(open_doubts(scope, position).map(|(oid, it)| (oid, it.clone())));
+            if self.round.is_empty() {
+                return Ok(false);
+            }
+            let row = scope.connection.query_one(PENDING, &[]).await?;
+            self.pending = Pending { running: row.get(0), next: row.get(1) };
+        }
+        if self.end.is_none() {
+            let row = scope.connection.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?;
+            self.end = Some(Lsn(row.get::<_, PgLsn>(0).into()));
+        }
+        Ok(position.lsn >= self.end)
     }
 }
 
@@ -127,6 +144,7 @@ pub(super) async fn empty_partitions(client: &Client, table: &Table) -> Result<V
 /// The rows of one table, when the stream has brought all transactions but the `pending` ones.
 struct Rows<'a> {
     client: &'a Client,
+    scope: &'a Scope,
     table: &'a Table,
     doubts: &'a Doubts,
     pending: &'a Pending,
@@ -152,8 +170,10 @@ impl Rows<'_> {
                 return Ok(Some(format!("partition {} is unlogged", partition.name)));
             }
             let Some(link) = Link::load(self.client, oid, &changes.joined).await? else { continue };
-            let suspect =
-                format!("{} AND {}", link.suspect_rows(self.doubts), self.pending.others());
+            let Some(suspect) = link.suspect_rows(self.table, &self.scope.salt, self.doubts) else {
+                continue;
+            };
+            let suspect = format!("{suspect} AND {}", self.pending.others());
             if self.has_row(&partition, &suspect).await? {
                 return Ok(Some(format!(
                     "partition {} was attached, and has rows",
@@ -161,74 +181,71 @@ impl Rows<'_> {
                 )));
             }
         }
-        for &Rewrite { oid, horizon, .. } in &changes.rewritten {
-            let Some(partition) = self.partition(oid).await? else { continue };
-            // One that was never written must have no row, and any other must have an old one.
-            let is_unwritten = self.doubts.open().unwritten.contains(&oid);
-            let is_old = match is_unwritten {
-                true => self.pending.others(),
-                false => horizon.map_or("false".to_owned(), older_than),
-            };
-            let is_old = format!("tableoid = {oid} AND {is_old}");
-            if self.has_row(&partition, &is_old).await? == is_unwritten {
+        for rewrite in &changes.rewritten {
+            let Some(partition) = self.partition(rewrite.oid).await? else { continue };
+            if !self.is_harmless(rewrite, &partition).await? {
                 return Ok(Some(format!(
                     "partition {} was truncated or rewritten",
                     partition.name
                 )));
             }
         }
-        for writers in changes.filled.iter().filter_map(|oid| self.doubts.writers(*oid)) {
-            let Some(partition) = self.partition(writers.partition()).await? else { continue };
-            if !self.has_first_rows(&partition, writers).await? {
-                return Ok(Some(format!("partition {} was truncated", partition.name)));
+        for (oid, row) in Vec::from_iter(self.doubts.open().witnesses.since(&changes.witnesses)) {
+            let Some(partition) = self.partition(oid).await? else { continue };
+            let row =
+                row.map_or("false".to_owned(), |row| self.scope.salt.rows_sql(self.table, row));
+            let witness = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
+            if !self.has_row(&partition, &witness).await? {
+                let name = partition.name;
+                return Ok(Some(format!(
+                    "partition {name} was truncated, or has lost its first row"
+                )));
             }
+        }
+        for &oid in changes.left.iter().filter(|oid| !self.doubts.open().unwritten.contains(oid)) {
+            if self.partition(oid).await?.is_some() {
+                continue;
+            }
+            let cause = "a partition was detached or dropped";
+            if !self.scope.keeps_detached_rows {
+                return Ok(Some(cause.to_owned()));
+            }
+            purlin_base::warn!(
+                "table {}: {cause}, and its rows stay in the table's copies unless detached_rows is \"delete\"",
+                self.table.label()
+            );
+            break;
         }
         Ok(None)
     }
 
-    /// Whether the transaction that made the partition's file did not truncate it after an insert.
-    async fn has_first_rows(
+    /// Whether the new file holds exactly the published rows.
+    async fn is_harmless(
         &self,
+        rewrite: &Rewrite,
         partition: &Partition,
-        writers: &Writers,
     ) -> Result<bool, tokio_postgres::Error> {
-        let Pending { running, next } = self.pending;
-        let older = |one: u32, other: &u32| if precedes(one, *other) { one } else { *other };
-        let is_own = format!(
-            "tableoid = {} AND ({} OR {})",
-            writers.partition(),
-            written_by(&[writers.first()]),
-            older_than(running.iter().chain(writers.later().first()).fold(*next, older))
-        );
-        // The first insert after a truncation takes the first place in the file.
-        let mut columns = Vec::from_iter(self.table.key_columns());
-        if columns.is_empty() {
-            columns.extend(self.table.columns.iter().filter(|column| !column.is_generated));
-        }
-        let query = format!(
-            "SELECT {} {} AND ctid = '(0,1)' AND {is_own}",
-            list(columns.iter().map(|column| quote(&column.name))),
-            partition.rows_sql
-        );
-        for message in self.client.simple_query(&query).await? {
-            let SimpleQueryMessage::Row(row) = message else { continue };
-            let texts = (0..row.len()).map(|place| row.get(place).unwrap_or_default().as_bytes());
-            if writers.first_row() == Some(checksum(texts)) {
-                return Ok(true);
-            }
-        }
-        Ok(!writers.is_refilled()
-            && (writers.has_left_rows() || self.has_row(partition, &is_own).await?))
+        let Rewrite { oid, horizon, is_published, .. } = *rewrite;
+        let own = |rows: String| format!("tableoid = {oid} AND {rows}");
+        Ok(if self.doubts.open().unwritten.contains(&oid) {
+            !self.has_row(partition, &own(self.pending.others())).await?
+        } else if is_published {
+            let relogged = own(relogged_rows(self.client, oid).await?);
+            !self.has_row_in(partition, FIRST_PAGE, &relogged).await?
+        } else {
+            self.has_row(partition, &own(horizon.map_or("false".to_owned(), older_than))).await?
+        })
     }
 
-    /// `None` if it is gone.
+    /// `None` if it has left the table.
     async fn partition(&self, oid: u32) -> Result<Option<Partition>, tokio_postgres::Error> {
         const QUERY: &str = "
             SELECT oid::regclass::text, relkind = 'r' AND relpersistence = 'u',
                 coalesce(pg_get_partition_constraintdef(oid), 'true')
-            FROM pg_class WHERE oid = $1 AND relispartition";
-        // The role may read only the whole table. The bounds let the server skip the other partitions.
-        Ok(self.client.query_opt(QUERY, &[&oid]).await?.map(|row| Partition {
+            FROM pg_class WHERE oid = $1 AND $2::oid IN (SELECT pg_partition_ancestors(oid))";
+        // The role may read only the whole table. The bounds let the server skip the other partitions,
+        // unless they are hashed.
+        Ok(self.client.query_opt(QUERY, &[&oid, &self.table.oid]).await?.map(|row| Partition {
             name: row.get(0),
             is_unlogged: row.get(1),
             rows_sql: format!("FROM {} WHERE ({})", self.table.sql(), row.get::<_, &str>(2)),
@@ -240,7 +257,17 @@ impl Rows<'_> {
         partition: &Partition,
         condition: &str,
     ) -> Result<bool, tokio_postgres::Error> {
-        let query = format!("SELECT {} AND ({condition}) LIMIT 1", partition.rows_sql);
+        Ok(self.has_row_in(partition, FIRST_PAGE, condition).await?
+            || self.has_row_in(partition, "true", condition).await?)
+    }
+
+    async fn has_row_in(
+        &self,
+        partition: &Partition,
+        pages: &str,
+        condition: &str,
+    ) -> Result<bool, tokio_postgres::Error> {
+        let query = format!("SELECT {} AND {pages} AND ({condition}) LIMIT 1", partition.rows_sql);
         Ok(self.client.query_opt(&query, &[]).await?.is_some())
     }
 }

@@ -5,8 +5,9 @@
 //! A row that neither side can claim is doubtful.
 
 use super::doubts::{Absence, Changes, Doubts};
+use super::witness::Salt;
 use super::writers::{Writers, precedes};
-use crate::connect::postgres::catalog::list;
+use crate::connect::postgres::catalog::{Table, list};
 use tokio_postgres::{Client, Error};
 
 /// SQL conditions for rows of the whole table.
@@ -20,6 +21,8 @@ impl Provenance {
     /// For the partitions in `changes`, which belong to `doubts`.
     pub(super) async fn load(
         client: &Client,
+        table: &Table,
+        salt: &Salt,
         doubts: &Doubts,
         changes: &Changes,
     ) -> Result<Self, Error> {
@@ -27,7 +30,7 @@ impl Provenance {
         for &oid in &changes.joined {
             let Some(link) = Link::load(client, oid, &changes.joined).await? else { continue };
             rows.unsent.push(link.unsent_rows(doubts));
-            rows.doubtful.push(link.suspect_rows(doubts));
+            rows.doubtful.extend(link.suspect_rows(table, salt, doubts));
         }
         for &Absence { oid, horizon } in &changes.returned {
             let query = "SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE isleaf";
@@ -36,18 +39,8 @@ impl Provenance {
                 rows.add(changes, leaf.get(0), &format!("NOT ({is_older})"));
             }
         }
-        // `SET LOGGED` writes all rows anew, together with the partition's row in the catalog. A `TRUNCATE`
-        // precedes its rows, and a change of type also writes a column's row.
-        const REWRITES: &str = "
-            SELECT oid, xmin::text, cmin::text,
-                EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.xmin = c.xmin)
-            FROM pg_class c WHERE oid = ANY($1)";
-        let oids = Vec::from_iter(changes.rewritten.iter().map(|rewrite| rewrite.oid));
-        for row in client.query(REWRITES, &[&oids]).await? {
-            let (xid, command, is_retyped): (&str, &str, bool) =
-                (row.get(1), row.get(2), row.get(3));
-            let rewritten = format!("xmin = '{xid}'::xid AND {COMMAND} <= {command}");
-            rows.add(changes, row.get(0), if is_retyped { "false" } else { &rewritten });
+        for rewrite in &changes.rewritten {
+            rows.add(changes, rewrite.oid, &relogged_rows(client, rewrite.oid).await?);
         }
         Ok(rows)
     }
@@ -70,6 +63,21 @@ impl Provenance {
     }
 }
 
+/// The rows of a partition that `SET LOGGED` may have written. It writes them all anew, in the command that
+/// updates the partition's row in `pg_class`. After a `TRUNCATE`, they come in later commands.
+pub(super) async fn relogged_rows(client: &Client, partition: u32) -> Result<String, Error> {
+    // If a later transaction has updated that row, those of the key's index and the TOAST table still tell.
+    const QUERY: &str = "
+        SELECT r.xmin::text, CASE WHEN r.oid = c.oid THEN '=' ELSE '<=' END, r.cmin::text
+        FROM pg_class c JOIN pg_class r ON r.oid = ANY(ARRAY[c.oid, c.reltoastrelid]
+            || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = $1 AND indisprimary))
+        WHERE c.oid = $1 AND (r.oid = c.oid OR NOT r.xmin = c.xmin)";
+    Ok(any(client.query(QUERY, &[&partition]).await?.iter().map(|row| {
+        let [xid, operator, command]: [&str; 3] = [0, 1, 2].map(|place| row.get(place));
+        format!("xmin = '{xid}'::xid AND {COMMAND} {operator} {command}")
+    })))
+}
+
 /// The number of the command that wrote a row, within its transaction. Savepoints share the count.
 const COMMAND: &str = "cmin::text::int8";
 
@@ -84,10 +92,12 @@ pub(super) struct Link {
     command: u32,
     /// The command that created the table, if the same transaction ran it.
     creation: Option<u32>,
+    /// False if it was created as a partition.
+    is_attached: bool,
 }
 
 impl Link {
-    /// `None` if it is no partition, or was created as one.
+    /// `None` if it is no partition.
     pub(super) async fn load(
         client: &Client,
         oid: u32,
@@ -97,15 +107,17 @@ impl Link {
         const QUERY: &str = "
             SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree(h.inhrelid)
                     WHERE isleaf AND relid::oid = ANY($2)),
-                h.xmin::text::oid, h.cmin::text::oid, CASE WHEN h.xmin = a.xmin THEN a.cmin::text::oid END
+                h.xmin::text::oid, h.cmin::text::oid, CASE WHEN h.xmin = a.xmin THEN a.cmin::text::oid END,
+                NOT EXISTS (SELECT FROM pg_attribute u
+                    WHERE u.attrelid = a.attrelid AND u.attnum > 0 AND u.xmin = a.xmin AND u.cmin = a.cmin)
             FROM pg_inherits h JOIN pg_attribute a ON (a.attrelid, a.attnum) = (h.inhrelid, -1)
-            WHERE h.inhrelid = $1 AND NOT EXISTS (SELECT FROM pg_attribute u
-                WHERE u.attrelid = a.attrelid AND u.attnum > 0 AND u.xmin = a.xmin AND u.cmin = a.cmin)";
+            WHERE h.inhrelid = $1";
         Ok(client.query_opt(QUERY, &[&oid, &new]).await?.map(|row| Self {
             leaves: row.get(0),
             xid: row.get(1),
             command: row.get(2),
             creation: row.get(3),
+            is_attached: row.get(4),
         }))
     }
 
@@ -121,17 +133,27 @@ impl Link {
         }))
     }
 
-    /// The rows that it may have had before.
-    pub(super) fn suspect_rows(&self, doubts: &Doubts) -> String {
-        any(self.leaves.iter().map(|&leaf| {
-            let mut sent = doubts.writers(leaf).map(|it| self.rows_of(it)).unwrap_or_default();
+    /// The rows that it may have had before. `None` if it can have had none.
+    pub(super) fn suspect_rows(
+        &self,
+        table: &Table,
+        salt: &Salt,
+        doubts: &Doubts,
+    ) -> Option<String> {
+        let rows = self.leaves.iter().map(|&leaf| {
+            let writers = doubts.writers(leaf);
+            let mut sent = writers.map(|it| self.rows_of(it)).unwrap_or_default();
             // No other transaction could see the table before it was attached.
-            sent.extend(self.creation.map(|created| {
+            if let Some(created) = self.creation {
                 let attached = self.command;
-                format!("{IS_UNTOUCHED} AND ({COMMAND} <= {created} OR {COMMAND} >= {attached})")
-            }));
+                sent.push(format!(
+                    "{IS_UNTOUCHED} AND ({COMMAND} <= {created} OR {COMMAND} >= {attached})"
+                ));
+                sent.extend(writers.and_then(|writers| rows_if_it_was_empty(table, salt, writers)));
+            }
             format!("tableoid = {leaf} AND NOT {}", any(sent))
-        }))
+        });
+        self.is_attached.then(|| any(rows))
     }
 
     /// Conditions for rows that the stream has brought.
@@ -155,6 +177,18 @@ impl Link {
         rows.extend(writers.successor().map(|xid| format!("NOT ({})", older_than(xid))));
         rows
     }
+}
+
+/// The first row of a new file takes its first place. `VACUUM` can free that place, but only after the
+/// transactions that overlap the load have ended.
+fn rows_if_it_was_empty(table: &Table, salt: &Salt, writers: &Writers) -> Option<String> {
+    Some(format!(
+        "NOT ({}) AND EXISTS (SELECT FROM {} WHERE tableoid = {} AND ctid = '(0,1)' AND {})",
+        older_than(writers.oldest()),
+        table.sql(),
+        writers.partition(),
+        salt.rows_sql(table, writers.first_row()?)
+    ))
 }
 
 fn any(conditions: impl IntoIterator<Item = String>) -> String {

@@ -5,6 +5,7 @@ use super::definition::Definition;
 use super::events::{Identity, Layout};
 use super::position::Position;
 use super::subjects::Subjects;
+use super::witness::Salt;
 use crate::connect::columns::Description;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
@@ -16,9 +17,11 @@ use std::sync::Arc;
 pub(super) struct Scope {
     pub(super) connection: Arc<Connection>,
     pub(super) identity: Identity,
+    pub(super) salt: Salt,
     pub(super) tables: Vec<Table>,
     pub(super) tombstones: bool,
     pub(super) on_alter: OnAlter,
+    pub(super) keeps_detached_rows: bool,
     /// `None` unless the source registers schemas.
     pub(super) subjects: Option<Subjects>,
     /// Whether jq replaces the events, which then need not have the table's columns.

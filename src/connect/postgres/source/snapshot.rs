@@ -2,7 +2,7 @@
 
 use super::definition::Definition;
 use super::doubts::Doubts;
-use super::events::{Change, Events, Field, Identity, Layout, Stamp};
+use super::events::{Change, Events, Field, Layout, Stamp};
 use super::position::{Copying, Lsn, Position, Sequence};
 use super::provenance::Provenance;
 use super::scope::Scope;
@@ -127,15 +127,8 @@ impl Snapshot {
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");
                 let doubts = position.alterations.doubts(&label).cloned().unwrap_or_default();
-                let scan = Scan::start(
-                    &self.connection,
-                    &scope.identity,
-                    table,
-                    after,
-                    &doubts,
-                    is_repeat,
-                )
-                .await;
+                let scan =
+                    Scan::start(&self.connection, scope, table, after, &doubts, is_repeat).await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
                 scan.layout.set_repetition(is_repeat.then_some(Repetition::Certain));
                 let description = definition.description();
@@ -188,12 +181,13 @@ impl Snapshot {
 impl Scan {
     async fn start(
         connection: &Connection,
-        identity: &Identity,
+        scope: &Scope,
         table: &Table,
         after: Option<&Copying>,
         doubts: &Doubts,
         is_repeat: bool,
     ) -> Result<Self, tokio_postgres::Error> {
+        let Scope { identity, salt, .. } = scope;
         let mut filter = String::new();
         if let Some(after) = after {
             // COPY takes no parameters, so the key travels in settings.
@@ -203,7 +197,9 @@ impl Scan {
             }
             let key = table.key_from(|part| format!("current_setting('purlin.key{part}')"));
             // The rows that a partition has brought since the copy began are left to the next one.
-            let brought = Provenance::load(connection, doubts, doubts.open()).await?.unsent_rows();
+            let brought = Provenance::load(connection, table, salt, doubts, doubts.open())
+                .await?
+                .unsent_rows();
             filter = format!("WHERE ({}) > {key} AND NOT {brought}", table.key_sql());
         }
         let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
@@ -215,7 +211,7 @@ impl Scan {
         let tells_sent = is_repeat && doubts.copying().is_open();
         let mut was_sent = None;
         if tells_sent {
-            let rows = Provenance::load(connection, doubts, doubts.copying()).await?;
+            let rows = Provenance::load(connection, table, salt, doubts, doubts.copying()).await?;
             was_sent = Some(format!(
                 "CASE WHEN {} THEN {} WHEN NOT {} THEN true END",
                 rows.unsent_rows(),

@@ -10,7 +10,7 @@ use super::partitions::{Identities, Partition};
 use super::position::{Lsn, Position, Sequence};
 use super::replication::Feed;
 use super::scope::Scope;
-use super::writers::{Write, checksum};
+use super::witness::{Digest, Salt, Write};
 use crate::connect::columns::{ColumnType, Description, SourceColumn};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{self, Table, list, quote};
@@ -35,8 +35,6 @@ pub(super) struct Stream {
     described: Option<(u32, Option<Partition>)>,
     /// The last change of the open transaction.
     transaction: Option<Stamp>,
-    /// The partitioned tables that it has changed, and whether earlier transactions have left doubts there.
-    partitioned: Vec<(u32, bool)>,
     /// The LSN at which the stream ends, if a snapshot continues from there.
     end: Option<Lsn>,
     /// Why a table has become stale. The stream cannot go on then.
@@ -46,6 +44,8 @@ pub(super) struct Stream {
 /// A table as it was at this point of the WAL.
 struct Relation {
     layout: Layout,
+    /// The name that its rows were copied under.
+    label: String,
     names: Vec<Arc<str>>,
     /// The table as it is now.
     table: Table,
@@ -64,6 +64,10 @@ struct Output<'a> {
     events: &'a mut Events,
     /// Records of the partly copied table, with the keys that decide whether they stay.
     tentative: Vec<(Range<usize>, Vec<String>)>,
+    /// The partition of the next change, if the server has described it.
+    partition: Option<u32>,
+    /// The table and the transaction of the last change that was watched.
+    writer: Option<(u32, u32)>,
 }
 
 impl Stream {
@@ -76,7 +80,6 @@ impl Stream {
             relations: HashMap::new(),
             described: None,
             transaction: None,
-            partitioned: Vec::new(),
             end,
             alteration: None,
         }
@@ -103,7 +106,14 @@ impl Stream {
         position: &mut Position,
         events: &mut Events,
     ) -> Result<(), Error> {
-        let mut output = Output { scope, position, events, tentative: Vec::new() };
+        let mut output = Output {
+            scope,
+            position,
+            events,
+            tentative: Vec::new(),
+            partition: None,
+            writer: None,
+        };
         let mut input_bytes = 0;
         loop {
             let Some(message) = self.messages.next() else {
@@ -137,7 +147,15 @@ impl Stream {
         frame.advance(16);
         let parsed = self.parser.parse_wal_message_bytes(frame);
         let message = parsed.map_err(|error| malformed(&error.to_string()))?.message;
-        self.follow_partitions(&message, output)?;
+        output.partition = None;
+        if !matches!(message, Message::Relation { .. } | Message::Type { .. })
+            && let Some((table, Some(partition))) = self.described.take()
+            && !matches!(message, Message::Truncate { .. })
+            && let Some(relation) = self.relations.get_mut(&table)
+        {
+            relation.describe_partition(&partition)?;
+            output.partition = Some(partition.oid);
+        }
         match message {
             Message::Begin { final_lsn, timestamp, xid } => {
                 output.position.advance(self.clamp(final_lsn));
@@ -225,59 +243,11 @@ impl Stream {
                         && let Some(relation) = self.relation(relation_id, output)?
                     {
                         output.push(relation, &stamp, Change::Truncate)?;
-                        if let Some(xid) = stamp.xid.filter(|_| relation.table.is_partitioned) {
-                            let label = output.scope.table(relation_id).label();
-                            output.position.alterations.truncate(&label, xid);
-                        }
                     }
                 }
             }
             // Unwanted tables, types and origins. The other messages need options that are off.
             _ => {}
-        }
-        Ok(())
-    }
-
-    /// Passes on what `message` tells about the partitions of a table.
-    fn follow_partitions(
-        &mut self,
-        message: &Message,
-        output: &mut Output<'_>,
-    ) -> Result<(), Error> {
-        if matches!(message, Message::Relation { .. } | Message::Type { .. }) {
-            return Ok(());
-        }
-        let described = self.described.take();
-        let Some(Stamp { xid: Some(xid), sequence, .. }) = self.transaction else { return Ok(()) };
-        let Output { scope, position, .. } = output;
-        let (table, row) = match message {
-            Message::Insert { relation_id, tuple } => (*relation_id, tuple),
-            Message::Delete { relation_id, old_tuple, .. } => (*relation_id, old_tuple),
-            Message::Update { relation_id, old_tuple, new_tuple, .. } => {
-                (*relation_id, old_tuple.as_ref().unwrap_or(new_tuple))
-            }
-            Message::Commit { .. } => {
-                for (table, _) in self.partitioned.drain(..).filter(|it| it.1) {
-                    position.alterations.commit(&scope.table(table).label(), xid);
-                }
-                return Ok(());
-            }
-            _ => return Ok(()),
-        };
-        let relation = self.relations.get_mut(&table);
-        let Some(relation) = relation.filter(|it| it.table.is_partitioned) else { return Ok(()) };
-        let label = || scope.table(table).label();
-        let known = self.partitioned.iter().find(|it| it.0 == table).map(|it| it.1);
-        let is_watched = known.unwrap_or_else(|| position.alterations.has_writers(&label()));
-        self.partitioned.extend(known.is_none().then_some((table, is_watched)));
-        let partition = described.filter(|it| it.0 == table).and_then(|it| it.1);
-        partition.iter().try_for_each(|partition| relation.describe_partition(partition))?;
-        if (is_watched || partition.is_some())
-            && position.is_new(Sequence { change: sequence.change + 1, ..sequence })
-        {
-            let is_insert = matches!(message, Message::Insert { .. });
-            let write = Write { xid, row: relation.checksum(&row.columns), is_insert };
-            position.alterations.write(&label(), write, partition.map(|it| it.oid));
         }
         Ok(())
     }
@@ -379,6 +349,7 @@ impl Relation {
         scope.describe(&mut layout, &label, description, position, false).await?;
         Ok(Some(Self {
             layout,
+            label,
             names: columns.iter().map(|column| column.name.clone()).collect(),
             table,
             key,
@@ -405,12 +376,10 @@ impl Relation {
         Ok(())
     }
 
-    fn checksum(&self, row: &[ColumnData]) -> u32 {
+    fn digest(&self, salt: &Salt, row: &[ColumnData]) -> Digest {
         match self.key.as_ref().filter(|key| !key.is_empty()) {
-            Some(key) => {
-                checksum(key.iter().filter_map(|&place| row.get(place)).map(ColumnData::as_bytes))
-            }
-            None => checksum(row.iter().map(ColumnData::as_bytes)),
+            Some(key) => salt.digest(key.iter().map(|&place| row[place].as_bytes())),
+            None => salt.digest(row.iter().map(ColumnData::as_bytes)),
         }
     }
 
@@ -492,6 +461,9 @@ impl Output<'_> {
         if row.is_some_and(|row| row.len() != relation.layout.width()) {
             return Err(malformed("a row does not match its table"));
         }
+        if let Some(xid) = stamp.xid.filter(|_| relation.table.is_partitioned) {
+            self.watch(relation, xid, change);
+        }
         let first = self.events.count();
         self.events.push(&relation.layout, stamp, change);
         if self.scope.tombstones
@@ -506,6 +478,27 @@ impl Output<'_> {
             self.tentative.push((first..self.events.count(), super::texts(row, key)));
         }
         Ok(())
+    }
+
+    /// Records what a change tells about the partitions of its table.
+    fn watch(&mut self, relation: &Relation, xid: u32, change: Change<'_>) {
+        let (label, alterations) = (&relation.label, &mut self.position.alterations);
+        let (old, new) = match change {
+            Change::Read(row) | Change::Create(row) => (None, Some(row)),
+            Change::Update { before, after } => (before.or(Some(after)), Some(after)),
+            Change::Delete { row, .. } => (Some(row), None),
+            Change::Truncate => return alterations.truncate(label, xid),
+        };
+        if self.partition.is_none() && !alterations.is_watching(label) {
+            return;
+        }
+        let [old, new] =
+            [old, new].map(|row| row.map(|row| relation.digest(&self.scope.salt, row)));
+        alterations.write(label, Write { xid, old, new }, self.partition.take());
+        let writer = (relation.table.oid, xid);
+        if self.writer.replace(writer) != Some(writer) {
+            alterations.commit(label, xid);
+        }
     }
 
     /// `old` holds all columns if `is_whole`, and otherwise the key. It is absent if neither is needed.
