@@ -260,7 +260,7 @@ def test_a_refusal_that_proves_nothing_deletes_nothing(lake: Lake, case: str) ->
         if case == "throttled":
             return refusal(400, "Rate exceeded") if len(commits) < 5 else request.forward()
         if case == "denied":
-            return refusal(403 if len(commits) == 1 else 400, "not now") if len(commits) < 9 else request.forward()
+            return refusal(403 if len(commits) == 1 else 400, "not now") if len(commits) < 4 else request.forward()
         if case == "once":
             return refusal(400, "busy") if len(commits) == 1 else request.forward()
         if len(commits) == 3:

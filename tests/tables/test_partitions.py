@@ -58,6 +58,23 @@ def test_routine_partitioning_copies_nothing(shop):
     assert shop.truncations("stock") == 5
 
 
+def test_many_partitions_are_attached_and_reloaded_without_a_copy(shop):
+    create_partitioned(shop, 'on_alter = "stop"')
+    attach = "CREATE TABLE p{0} (LIKE stock INCLUDING ALL); ALTER TABLE stock ATTACH PARTITION p{0} FOR VALUES FROM ({0}) TO ({0} + 10);"
+    load = "INSERT INTO stock SELECT generate_series({}, 999, 3);"
+    for script in ("".join(map(attach.format, range(10, 1000, 10))) + "".join(map(load.format, (10, 11, 12))), f"TRUNCATE stock; {load.format(0)}"):
+        assert "WARN" not in shop.alter(script)
+
+
+def test_a_partition_whose_rows_were_copied_by_hand_is_followed_afterwards(shop):
+    create_partitioned(shop, 'on_alter = "ignore"')
+    assert "was attached" in shop.alter(CREATE + LOAD + ATTACH)
+    shop.configure('on_alter = "stop"')
+    shop.alter("VACUUM FULL loaded")
+    shop.source.sql("TRUNCATE loaded")
+    assert "partition loaded was truncated" in shop.run("capture", 1).stderr
+
+
 def test_a_running_source_copies_nothing_for_new_partitions_under_asynchronous_commits(shop):
     create_partitioned(shop, 'on_alter = "stop"')
     with shop.spawn("capture") as capture, shop.source.transaction():
@@ -179,7 +196,9 @@ def test_the_rows_of_a_partition_that_has_left_can_leave_the_copies(shop):
     for script, is_copied in (
         (PARTITION, False),
         ("DROP TABLE loaded", False),
+        ("CREATE TABLE blank PARTITION OF {t} FOR VALUES FROM (30) TO (40) PARTITION BY RANGE (id)", False),
         (PARTITION + LATER + "DROP TABLE loaded", True),
+        ("DROP TABLE blank", False),
         ("CREATE TABLE mid PARTITION OF {t} DEFAULT PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT; INSERT INTO {t} VALUES (50)", False),
         ("ALTER TABLE {t} DETACH PARTITION mid", True),
         ("DROP TABLE units", True),

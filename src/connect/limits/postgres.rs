@@ -42,8 +42,8 @@ pub(crate) const DETACHED_PARTITIONS_MAX: usize = 1_024;
 /// Transactions that are recognised as the writers of a new partition. It exceeds those that write to one table at once.
 pub(crate) const PARTITION_WRITERS_MAX: usize = 1_024;
 
-/// New partitions of a table whose writers are kept at once. The rows of further ones are in doubt.
-pub(crate) const WATCHED_PARTITIONS_MAX: usize = 16;
+/// Such transactions for all new partitions of a table. The rows of further ones are in doubt.
+pub(crate) const TABLE_WRITERS_MAX: usize = 16_384;
 
 /// Time within which the server flushes an asynchronous commit: three times its default `wal_writer_delay`.
 pub(crate) const ASYNC_COMMIT_DELAY: Duration = Duration::from_millis(600);

@@ -159,8 +159,11 @@ impl Alterations {
         fault: Option<String>,
         policy: OnAlter,
     ) -> Result<Option<String>, Error> {
-        let cause = fault.map(|fault| self.judge(label, &fault, policy)).transpose()?.flatten();
+        let cause = fault.as_ref().map(|it| self.judge(label, it, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
+            if fault.is_some() {
+                entry.doubts.overrule();
+            }
             entry.doubts.settle(examined, &entry.definition.tree);
         }
         Ok(cause)

@@ -7,9 +7,7 @@
 use super::tree::Tree;
 use super::witness::{Witnesses, Write};
 use super::writers::{Writers, precedes};
-use crate::limits::postgres::{
-    DETACHED_PARTITIONS_MAX, PARTITION_WRITERS_MAX, WATCHED_PARTITIONS_MAX,
-};
+use crate::limits::postgres::{DETACHED_PARTITIONS_MAX, PARTITION_WRITERS_MAX, TABLE_WRITERS_MAX};
 use serde::{Deserialize, Serialize};
 
 /// A partition that has a new file.
@@ -178,9 +176,9 @@ impl Doubts {
 
     /// Records that transaction `xid` has changed the table.
     pub(super) fn commit(&mut self, xid: u32) {
-        for (place, writers) in self.writers.iter_mut().enumerate() {
-            let is_watched = place < WATCHED_PARTITIONS_MAX;
-            writers.commit(xid, if is_watched { PARTITION_WRITERS_MAX } else { 1 });
+        let share = TABLE_WRITERS_MAX / self.writers.len().max(1);
+        for writers in &mut self.writers {
+            writers.commit(xid, share.clamp(1, PARTITION_WRITERS_MAX));
         }
     }
 
@@ -208,6 +206,11 @@ impl Doubts {
         self.open.rewritten.retain(|rewrite| !examined.rewritten.contains(rewrite));
         self.open.witnesses.dismiss(&examined.witnesses);
         self.forget_writers(known);
+    }
+
+    /// Records that the user has made the copies equal to the table, with rows that were never published.
+    pub(super) fn overrule(&mut self) {
+        self.open.unwritten.clear();
     }
 
     /// A copy of the table settles all of them. It has no rows of the `empty` partitions. A change of the

@@ -541,7 +541,8 @@ impl Reader {
             for (oid, definition) in Definition::load(connection, &oids).await? {
                 let table = self.scope.table(oid);
                 let (label, empty) =
-                    (table.label(), probe::empty_partitions(connection, table).await?);
+                    (table.label(), probe::empty_partitions(connection, table).await);
+                let empty = empty.or_cannot(&format!("read the partitions of table {label}"))?;
                 position.alterations.begin(&label, &definition, empty);
                 position.alterations.end(&label);
             }

@@ -2,8 +2,10 @@
 
 use super::doubts::{Changes, Doubts, Rewrite};
 use super::position::{Lsn, Position};
-use super::provenance::{Link, older_than, relogged_rows, written_by};
+use super::provenance::{Link, Relogging, older_than, written_by};
 use super::scope::Scope;
+use super::witness::Digest;
+use super::writers::precedes;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::{Database, OrCannot};
@@ -11,10 +13,6 @@ use crate::limits::postgres as limits;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::PgLsn;
-
-/// It has the oldest rows, and is quick to search in all partitions.
-const FIRST_PAGE: &str = "ctid < '(1,0)'";
 
 #[derive(Default)]
 pub(super) struct Probe {
@@ -28,6 +26,8 @@ pub(super) struct Probe {
     is_second_look: bool,
     /// When the next look is due, after a fault or a locked partition.
     retry_at: Option<Instant>,
+    /// Whether the last look has met a lock.
+    is_locked_out: bool,
 }
 
 #[derive(Default)]
@@ -60,6 +60,7 @@ impl Probe {
         let setting = format!("SET lock_timeout = {}", limits::PROBE_LOCK_TIMEOUT.as_millis());
         connection.batch_execute(&setting).await.or_cannot("limit the wait for locks")?;
         self.end = None;
+        let was_locked_out = std::mem::take(&mut self.is_locked_out);
         for (oid, doubts) in std::mem::take(&mut self.round) {
             let table = scope.table(oid);
             let label = table.label();
@@ -69,6 +70,10 @@ impl Probe {
                 Rows { client: &connection, scope, table, doubts: now, pending: &self.pending };
             let fault = match rows.fault(doubts.open()).await {
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                    if !was_locked_out {
+                        purlin_base::info!(table = ?label, "waiting to examine a locked partition");
+                    }
+                    self.is_locked_out = true;
                     self.retry_at = Some(Instant::now() + limits::MONITOR_INTERVAL);
                     continue;
                 }
@@ -110,8 +115,7 @@ impl Probe {
             self.pending = Pending { running: row.get(0), next: row.get(1) };
         }
         if self.end.is_none() {
-            let row = scope.connection.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?;
-            self.end = Some(Lsn(row.get::<_, PgLsn>(0).into()));
+            self.end = Some(scope.wal_end().await?);
         }
         Ok(position.lsn >= self.end)
     }
@@ -130,15 +134,17 @@ pub(super) fn open_doubts<'a>(
     })
 }
 
-/// The partitions that have no rows.
-pub(super) async fn empty_partitions(client: &Client, table: &Table) -> Result<Vec<u32>, Error> {
+/// The partitions that have no rows of their own.
+pub(super) async fn empty_partitions(
+    client: &Client,
+    table: &Table,
+) -> Result<Vec<u32>, tokio_postgres::Error> {
     const QUERY: &str = "
-        SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE isleaf AND pg_relation_size(relid) = 0)";
+        SELECT ARRAY(SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE level > 0 AND pg_relation_size(relid) = 0)";
     if !table.is_partitioned {
         return Ok(Vec::new());
     }
-    let row = client.query_one(QUERY, &[&table.oid]).await;
-    Ok(row.or_cannot(&format!("read the partitions of table {}", table.label()))?.get(0))
+    Ok(client.query_one(QUERY, &[&table.oid]).await?.get(0))
 }
 
 /// The rows of one table, when the stream has brought all transactions but the `pending` ones.
@@ -156,6 +162,13 @@ struct Partition {
     is_unlogged: bool,
     /// `FROM` and `WHERE` for its rows.
     rows_sql: String,
+}
+
+struct FirstRow {
+    partition: u32,
+    xid: u32,
+    command: u32,
+    digest: Digest,
 }
 
 impl Rows<'_> {
@@ -181,26 +194,8 @@ impl Rows<'_> {
                 )));
             }
         }
-        for rewrite in &changes.rewritten {
-            let Some(partition) = self.partition(rewrite.oid).await? else { continue };
-            if !self.is_harmless(rewrite, &partition).await? {
-                return Ok(Some(format!(
-                    "partition {} was truncated or rewritten",
-                    partition.name
-                )));
-            }
-        }
-        for (oid, row) in Vec::from_iter(self.doubts.open().witnesses.since(&changes.witnesses)) {
-            let Some(partition) = self.partition(oid).await? else { continue };
-            let row =
-                row.map_or("false".to_owned(), |row| self.scope.salt.rows_sql(self.table, row));
-            let witness = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
-            if !self.has_row(&partition, &witness).await? {
-                let name = partition.name;
-                return Ok(Some(format!(
-                    "partition {name} was truncated, or has lost its first row"
-                )));
-            }
+        if let Some(fault) = self.loss(changes).await? {
+            return Ok(Some(fault));
         }
         for &oid in changes.left.iter().filter(|oid| !self.doubts.open().unwritten.contains(oid)) {
             if self.partition(oid).await?.is_some() {
@@ -219,22 +214,79 @@ impl Rows<'_> {
         Ok(None)
     }
 
-    /// Whether the new file holds exactly the published rows.
-    async fn is_harmless(
-        &self,
-        rewrite: &Rewrite,
-        partition: &Partition,
-    ) -> Result<bool, tokio_postgres::Error> {
-        let Rewrite { oid, horizon, is_published, .. } = *rewrite;
-        let own = |rows: String| format!("tableoid = {oid} AND {rows}");
-        Ok(if self.doubts.open().unwritten.contains(&oid) {
-            !self.has_row(partition, &own(self.pending.others())).await?
-        } else if is_published {
-            let relogged = own(relogged_rows(self.client, oid).await?);
-            !self.has_row_in(partition, FIRST_PAGE, &relogged).await?
-        } else {
-            self.has_row(partition, &own(horizon.map_or("false".to_owned(), older_than))).await?
-        })
+    /// The fault of a partition whose file was replaced or truncated. The first rows clear most partitions.
+    async fn loss(&self, changes: &Changes) -> Result<Option<String>, tokio_postgres::Error> {
+        if changes.rewritten.is_empty() && changes.witnesses.is_empty() {
+            return Ok(None);
+        }
+        let first_rows = self.first_rows().await?;
+        let rows_of = |oid: u32| {
+            let start = first_rows.partition_point(|row| row.partition < oid);
+            first_rows[start..].iter().take_while(move |row| row.partition == oid)
+        };
+        let reloggings = Relogging::load(self.client, changes).await?;
+        let empty = empty_partitions(self.client, self.table).await?;
+        for &Rewrite { oid, horizon, is_published, .. } in &changes.rewritten {
+            let is_unwritten = self.doubts.open().unwritten.contains(&oid);
+            let is_cleared = match (is_unwritten, is_published) {
+                (true, _) => empty.contains(&oid),
+                (false, true) => !rows_of(oid).any(|row| {
+                    reloggings.iter().any(|it| it.has_written(oid, row.xid, row.command))
+                }),
+                (false, false) => {
+                    rows_of(oid).any(|row| horizon.is_some_and(|xid| precedes(row.xid, xid)))
+                }
+            };
+            if is_cleared {
+                continue;
+            }
+            let Some(partition) = self.partition(oid).await? else { continue };
+            // One that was never written must have no row, and any other must have an old one.
+            let is_old = match is_unwritten {
+                true => self.pending.others(),
+                false => horizon.filter(|_| !is_published).map_or("false".to_owned(), older_than),
+            };
+            let is_old = format!("tableoid = {oid} AND {is_old}");
+            if self.has_row(&partition, &is_old).await? == is_unwritten {
+                return Ok(Some(format!(
+                    "partition {} was truncated or rewritten",
+                    partition.name
+                )));
+            }
+        }
+        for (oid, row) in Vec::from_iter(self.doubts.open().witnesses.since(&changes.witnesses)) {
+            if rows_of(oid).any(|first| Some(first.digest) == row) {
+                continue;
+            }
+            let Some(partition) = self.partition(oid).await? else { continue };
+            let row =
+                row.map_or("false".to_owned(), |row| self.scope.salt.rows_sql(self.table, row));
+            let witness = format!("tableoid = {oid} AND {} AND {row}", self.pending.others());
+            if !self.has_row(&partition, &witness).await? {
+                let name = partition.name;
+                return Ok(Some(format!(
+                    "partition {name} was truncated, or has lost its first row"
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The rows at the start of each partition's file, in the order of the partitions' OIDs.
+    async fn first_rows(&self) -> Result<Vec<FirstRow>, tokio_postgres::Error> {
+        let query = format!(
+            "SELECT tableoid, xmin::text::oid, cmin::text::oid, {} FROM {} WHERE ctid <= '(0,16)' AND {} ORDER BY 1",
+            self.scope.salt.digest_sql(self.table),
+            self.table.sql(),
+            self.pending.others()
+        );
+        let rows = self.client.query(&query, &[]).await?;
+        Ok(Vec::from_iter(rows.iter().map(|row| FirstRow {
+            partition: row.get(0),
+            xid: row.get(1),
+            command: row.get(2),
+            digest: Digest(row.get(3)),
+        })))
     }
 
     /// `None` if it has left the table.
@@ -257,17 +309,7 @@ impl Rows<'_> {
         partition: &Partition,
         condition: &str,
     ) -> Result<bool, tokio_postgres::Error> {
-        Ok(self.has_row_in(partition, FIRST_PAGE, condition).await?
-            || self.has_row_in(partition, "true", condition).await?)
-    }
-
-    async fn has_row_in(
-        &self,
-        partition: &Partition,
-        pages: &str,
-        condition: &str,
-    ) -> Result<bool, tokio_postgres::Error> {
-        let query = format!("SELECT {} AND {pages} AND ({condition}) LIMIT 1", partition.rows_sql);
+        let query = format!("SELECT {} AND ({condition}) LIMIT 1", partition.rows_sql);
         Ok(self.client.query_opt(&query, &[]).await?.is_some())
     }
 }

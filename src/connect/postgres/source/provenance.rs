@@ -8,6 +8,7 @@ use super::doubts::{Absence, Changes, Doubts};
 use super::witness::Salt;
 use super::writers::{Writers, precedes};
 use crate::connect::postgres::catalog::{Table, list};
+use std::ops::RangeInclusive;
 use tokio_postgres::{Client, Error};
 
 /// SQL conditions for rows of the whole table.
@@ -39,8 +40,10 @@ impl Provenance {
                 rows.add(changes, leaf.get(0), &format!("NOT ({is_older})"));
             }
         }
+        let all = Relogging::load(client, changes).await?;
         for rewrite in &changes.rewritten {
-            rows.add(changes, rewrite.oid, &relogged_rows(client, rewrite.oid).await?);
+            let own = all.iter().filter(|relogging| relogging.partition == rewrite.oid);
+            rows.add(changes, rewrite.oid, &any(own.map(Relogging::rows)));
         }
         Ok(rows)
     }
@@ -65,17 +68,38 @@ impl Provenance {
 
 /// The rows of a partition that `SET LOGGED` may have written. It writes them all anew, in the command that
 /// updates the partition's row in `pg_class`. After a `TRUNCATE`, they come in later commands.
-pub(super) async fn relogged_rows(client: &Client, partition: u32) -> Result<String, Error> {
-    // If a later transaction has updated that row, those of the key's index and the TOAST table still tell.
-    const QUERY: &str = "
-        SELECT r.xmin::text, CASE WHEN r.oid = c.oid THEN '=' ELSE '<=' END, r.cmin::text
-        FROM pg_class c JOIN pg_class r ON r.oid = ANY(ARRAY[c.oid, c.reltoastrelid]
-            || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = $1 AND indisprimary))
-        WHERE c.oid = $1 AND (r.oid = c.oid OR NOT r.xmin = c.xmin)";
-    Ok(any(client.query(QUERY, &[&partition]).await?.iter().map(|row| {
-        let [xid, operator, command]: [&str; 3] = [0, 1, 2].map(|place| row.get(place));
-        format!("xmin = '{xid}'::xid AND {COMMAND} {operator} {command}")
-    })))
+pub(super) struct Relogging {
+    partition: u32,
+    xid: u32,
+    commands: RangeInclusive<u32>,
+}
+
+impl Relogging {
+    /// For the rewritten partitions.
+    pub(super) async fn load(client: &Client, changes: &Changes) -> Result<Vec<Self>, Error> {
+        // If a later transaction has updated that row, those of the key's index and the TOAST table still tell.
+        const QUERY: &str = "
+            SELECT c.oid, r.xmin::text::oid, r.cmin::text::oid, r.oid = c.oid
+            FROM pg_class c LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary
+                CROSS JOIN unnest(ARRAY[c.oid, c.reltoastrelid, i.indexrelid]) related
+                JOIN pg_class r ON r.oid = related
+            WHERE c.oid = ANY($1) AND (r.oid = c.oid OR NOT r.xmin = c.xmin)";
+        let oids = Vec::from_iter(changes.rewritten.iter().map(|rewrite| rewrite.oid));
+        let rows = client.query(QUERY, &[&oids]).await?;
+        Ok(Vec::from_iter(rows.iter().map(|row| {
+            let first = if row.get(3) { row.get(2) } else { 0 };
+            Self { partition: row.get(0), xid: row.get(1), commands: first..=row.get(2) }
+        })))
+    }
+
+    pub(super) fn has_written(&self, partition: u32, xid: u32, command: u32) -> bool {
+        (self.partition, self.xid) == (partition, xid) && self.commands.contains(&command)
+    }
+
+    fn rows(&self) -> String {
+        let (first, last) = (self.commands.start(), self.commands.end());
+        format!("{} AND {COMMAND} BETWEEN {first} AND {last}", written_by(&[self.xid]))
+    }
 }
 
 /// The number of the command that wrote a row, within its transaction. Savepoints share the count.

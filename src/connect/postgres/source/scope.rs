@@ -3,7 +3,7 @@
 use super::alterations::OnAlter;
 use super::definition::Definition;
 use super::events::{Identity, Layout};
-use super::position::Position;
+use super::position::{Lsn, Position};
 use super::subjects::Subjects;
 use super::witness::Salt;
 use crate::connect::columns::Description;
@@ -13,6 +13,7 @@ use crate::connect::postgres::database::{Connection, OrCannot};
 use crate::limits::postgres as limits;
 use pg_walstream::ColumnInfo;
 use std::sync::Arc;
+use tokio_postgres::types::PgLsn;
 
 pub(super) struct Scope {
     pub(super) connection: Arc<Connection>,
@@ -57,6 +58,12 @@ impl Scope {
         }
         position.horizon = horizon;
         Ok(causes)
+    }
+
+    /// How far the server has flushed its WAL.
+    pub(super) async fn wal_end(&self) -> Result<Lsn, tokio_postgres::Error> {
+        let row = self.connection.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?;
+        Ok(Lsn(row.get::<_, PgLsn>(0).into()))
     }
 
     /// See [`Position::horizon`].

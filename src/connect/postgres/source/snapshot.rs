@@ -121,8 +121,8 @@ impl Snapshot {
                     || position.copying(table.oid).is_some_and(|copying| copying.is_repeat);
                 if position.copying(table.oid).is_none() {
                     position.reset(table.oid);
-                    let empty = probe::empty_partitions(&self.connection, table).await?;
-                    position.alterations.begin(&label, definition, empty);
+                    let empty = probe::empty_partitions(&self.connection, table).await;
+                    position.alterations.begin(&label, definition, empty.or_cannot(&action)?);
                 }
                 let after = position.copying(table.oid);
                 purlin_base::info!(table = ?label, resumed = after.is_some(), "copying a table");

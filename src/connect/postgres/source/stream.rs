@@ -55,6 +55,10 @@ struct Relation {
     /// Whether it is going to be copied again, since `table` has other columns or values.
     is_stale: bool,
     partitions: Identities,
+    /// As the stream has described them.
+    columns: Vec<ColumnInfo>,
+    /// For a partitioned table, the end of the WAL when it was last compared with the catalog.
+    reviewed_to: Option<Lsn>,
 }
 
 /// The batch in progress.
@@ -173,25 +177,7 @@ impl Stream {
             Message::Relation { relation_id, replica_identity, columns, .. }
                 if output.position.has_started(relation_id) =>
             {
-                let is_full = replica_identity == b'f';
-                let Output { scope, position, .. } = output;
-                self.alteration =
-                    scope.review_sent(position, relation_id, &columns, is_full).await?;
-                if self.alteration.is_some() {
-                    return Ok(());
-                }
-                let former = self.relations.remove(&relation_id);
-                let relation = Relation::new(scope, position, relation_id, is_full, &columns);
-                let Some(mut relation) = relation.await? else {
-                    // Only the new copy will have these changes, so no sink may leave it out.
-                    position.reset(relation_id);
-                    return Ok(());
-                };
-                if let Some(former) = former {
-                    relation.partitions = former.partitions;
-                }
-                self.described = relation.table.is_partitioned.then_some((relation_id, None));
-                self.relations.insert(relation_id, relation);
+                self.describe(relation_id, replica_identity == b'f', columns, output).await?;
             }
             Message::Relation {
                 relation_id,
@@ -252,6 +238,42 @@ impl Stream {
         Ok(())
     }
 
+    async fn describe(
+        &mut self,
+        oid: u32,
+        is_full: bool,
+        columns: Vec<ColumnInfo>,
+        output: &mut Output<'_>,
+    ) -> Result<(), Error> {
+        let Output { scope, position, .. } = output;
+        // The server describes a table again for each of its partitions, and the catalog lists them all.
+        if let Some(known) = self.relations.get(&oid)
+            && (known.has_full_identity, &known.columns) == (is_full, &columns)
+            && position.lsn < known.reviewed_to
+        {
+            self.described = Some((oid, None));
+            return Ok(());
+        }
+        let mut reviewed_to = None;
+        if scope.table(oid).is_partitioned {
+            reviewed_to = Some(scope.wal_end().await.or_cannot("read the end of the WAL")?);
+        }
+        self.alteration = scope.review_sent(position, oid, &columns, is_full).await?;
+        if self.alteration.is_some() {
+            return Ok(());
+        }
+        let former = self.relations.remove(&oid);
+        let Some(relation) = Relation::new(scope, position, oid, is_full, columns).await? else {
+            // Only the new copy will have these changes, so no sink may leave it out.
+            position.reset(oid);
+            return Ok(());
+        };
+        let partitions = former.map(|former| former.partitions).unwrap_or_default();
+        self.described = relation.table.is_partitioned.then_some((oid, None));
+        self.relations.insert(oid, Relation { partitions, reviewed_to, ..relation });
+        Ok(())
+    }
+
     fn clamp(&self, lsn: u64) -> Lsn {
         self.end.map_or(Lsn(lsn), |end| end.min(Lsn(lsn)))
     }
@@ -285,7 +307,7 @@ impl Relation {
         position: &Position,
         oid: u32,
         has_full_identity: bool,
-        columns: &[ColumnInfo],
+        columns: Vec<ColumnInfo>,
     ) -> Result<Option<Self>, Error> {
         // Events keep the name that the rows were copied under, even if the table had another.
         let Table { schema, name, .. } = scope.table(oid);
@@ -332,7 +354,7 @@ impl Relation {
         let oids: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
         let types = catalog::types(&scope.connection, &oids).await?;
         let (mut fields, mut description) = (Vec::new(), Description::default());
-        for (place, (column, (format, postgres))) in std::iter::zip(columns, types).enumerate() {
+        for (place, (column, (format, postgres))) in std::iter::zip(&columns, types).enumerate() {
             fields.push(Field::new(&column.name, format, is_key(place)));
             let known = definition.and_then(|definition| definition.column_like(column));
             description.columns.push(known.cloned().unwrap_or_else(|| {
@@ -356,6 +378,8 @@ impl Relation {
             has_full_identity,
             is_stale,
             partitions: Identities::default(),
+            columns,
+            reviewed_to: None,
         }))
     }
 
