@@ -39,7 +39,8 @@ def test_routine_partitioning_copies_nothing(shop):
         "VACUUM FULL {t}",
         "CLUSTER teens USING teens_pkey; INSERT INTO {t} VALUES (12)",
         "TRUNCATE {t}; INSERT INTO {t} VALUES (2); TRUNCATE {t}; INSERT INTO {t} VALUES (3), (13)",
-        "BEGIN; TRUNCATE {t}; INSERT INTO {t} VALUES (2), (12); ANALYZE {t}; INSERT INTO {t} VALUES (3); UPDATE {t} SET note = 'a'; COMMIT",
+        "BEGIN; TRUNCATE {t}; INSERT INTO {t} VALUES (2), (12); ANALYZE {t}; INSERT INTO {t} VALUES (3); UPDATE {t} SET note = 'a';"
+        "GRANT SELECT ON digits TO pg_monitor; COMMIT",
         "BEGIN; TRUNCATE {t}; INSERT INTO {t} VALUES (8), (7); CLUSTER digits USING units_pkey; COMMIT",
         "BEGIN; CREATE TABLE made (LIKE {t} INCLUDING ALL); ALTER TABLE {t} ATTACH PARTITION made FOR VALUES FROM (80) TO (90); COMMIT;"
         "BEGIN;" + "".join(saved(f"INSERT INTO {{t}} VALUES ({id})") for id in range(80, 90)) + "COMMIT",
@@ -155,6 +156,7 @@ ABSENCES = {
     "unlogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
     "unlogged_and_altered": ([PARTITION + LATER, RELOG + "ALTER TABLE loaded SET (fillfactor = 90)"], [21, 22, 23]),
     "unlogged_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} COMMIT"], [21, 22, 23]),
+    "altered_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} ALTER TABLE loaded SET (fillfactor = 90); COMMIT"], [21, 22, 23]),
 }
 
 

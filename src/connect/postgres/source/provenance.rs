@@ -77,13 +77,14 @@ pub(super) struct Relogging {
 impl Relogging {
     /// For the rewritten partitions.
     pub(super) async fn load(client: &Client, changes: &Changes) -> Result<Vec<Self>, Error> {
-        // If a later transaction has updated that row, those of the key's index and the TOAST table still tell.
+        // If a later command has updated that row, those of the key's index and the TOAST table still tell.
         const QUERY: &str = "
             SELECT c.oid, r.xmin::text::oid, r.cmin::text::oid, r.oid = c.oid
             FROM pg_class c LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary
                 CROSS JOIN unnest(ARRAY[c.oid, c.reltoastrelid, i.indexrelid]) related
                 JOIN pg_class r ON r.oid = related
-            WHERE c.oid = ANY($1) AND (r.oid = c.oid OR NOT r.xmin = c.xmin)";
+            WHERE c.oid = ANY($1)
+                AND (r.oid = c.oid OR NOT r.xmin = c.xmin OR r.cmin::text::int8 < c.cmin::text::int8)";
         let oids = Vec::from_iter(changes.rewritten.iter().map(|rewrite| rewrite.oid));
         let rows = client.query(QUERY, &[&oids]).await?;
         Ok(Vec::from_iter(rows.iter().map(|row| {
