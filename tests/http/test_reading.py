@@ -451,7 +451,8 @@ def test_frozen_readers_yield_only_when_others_need_their_memory(eager: Cluster,
         assert receive(alone, b"xend")
         frozen = [freeze() for _ in range(8)]
         assert read_all(eager, name) == eager.consume(name)
-        assert not receive(frozen[0], b"xend")
+        # Each connection has its own timer, and the evictions end once nobody waits.
+        assert not all(receive(client, b"xend") for client in frozen)
 
 
 def test_a_short_stream_moves_its_id_past_other_keys(single: Cluster, name: str) -> None:
