@@ -16,11 +16,11 @@ pub(super) struct Rewrite {
     pub(super) oid: u32,
     /// The last transaction that wrote its row in `pg_class`.
     xid: u32,
+    /// Whether that transaction has also truncated the whole table.
+    pub(super) is_published: bool,
     /// All older transactions had ended while it had its old file. A row of theirs proves that the new
     /// file is a copy.
     pub(super) horizon: Option<u32>,
-    /// Whether that transaction has also truncated the whole table.
-    pub(super) is_published: bool,
 }
 
 /// A partition that has left the table.
@@ -123,7 +123,7 @@ impl Doubts {
             let is_published = Some(xid) == self.truncated_by;
             match self.open.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
                 Some(rewrite) => (rewrite.xid, rewrite.is_published) = (xid, is_published),
-                None => self.open.rewritten.push(Rewrite { oid, xid, horizon, is_published }),
+                None => self.open.rewritten.push(Rewrite { oid, xid, is_published, horizon }),
             }
         }
         let Changes { joined, rewritten, unwritten, .. } = &mut self.open;

@@ -9,6 +9,7 @@
 
 mod alterations;
 mod definition;
+mod digest;
 mod doubts;
 mod events;
 mod partitions;
@@ -40,6 +41,7 @@ use crate::env::clock::{Clock, SystemClock};
 use crate::limits::postgres as limits;
 use alterations::{Alterations, OnAlter};
 use definition::Definition;
+use digest::Salt;
 use events::{Events, Identity};
 use pg_walstream::ColumnData;
 use position::{Known, Lsn, Position};
@@ -57,7 +59,6 @@ use stream::Stream;
 use subjects::Subjects;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use witness::Salt;
 
 /// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
 const POSTGRES_EPOCH_MS: i64 = 946_684_800_000;

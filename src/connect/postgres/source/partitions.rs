@@ -43,12 +43,12 @@ impl Identities {
     }
 
     /// Whether the NULLs of an old row may stand for values that were not logged.
-    pub(super) fn may_be_partial(&self, names: &[Arc<str>], old: &[ColumnData]) -> bool {
+    pub(super) fn may_be_partial(&self, columns: &[ColumnInfo], old: &[ColumnData]) -> bool {
         // A partition without any identity allows no updates or deletes.
         self.0.keys().filter(|identity| !identity.is_empty() && identity.len() < old.len()).any(
             |identity| {
-                std::iter::zip(names, old)
-                    .all(|(name, cell)| cell.is_null() != identity.contains(name))
+                std::iter::zip(columns, old)
+                    .all(|(column, cell)| cell.is_null() != identity.contains(&column.name))
             },
         )
     }

@@ -1,10 +1,10 @@
 //! Settles the [`Doubts`] about partitions by reading their rows.
 
+use super::digest::Digest;
 use super::doubts::{Changes, Doubts, Rewrite};
 use super::position::{Lsn, Position};
 use super::provenance::{Link, Relogging, older_than, written_by};
 use super::scope::Scope;
-use super::witness::Digest;
 use super::writers::precedes;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;

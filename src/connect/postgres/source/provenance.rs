@@ -4,8 +4,8 @@
 //! or afterwards and in the stream. But a row has the id of its savepoint, which the stream does not tell.
 //! A row that neither side can claim is doubtful.
 
+use super::digest::Salt;
 use super::doubts::{Absence, Changes, Doubts};
-use super::witness::Salt;
 use super::writers::{Writers, precedes};
 use crate::connect::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;

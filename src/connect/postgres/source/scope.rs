@@ -2,10 +2,10 @@
 
 use super::alterations::OnAlter;
 use super::definition::Definition;
+use super::digest::Salt;
 use super::events::{Identity, Layout};
 use super::position::{Lsn, Position};
 use super::subjects::Subjects;
-use super::witness::Salt;
 use crate::connect::columns::Description;
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;

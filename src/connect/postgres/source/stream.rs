@@ -5,12 +5,13 @@
 
 use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
+use super::digest::{Digest, Salt};
 use super::events::{Change, Events, Field, Layout, Stamp};
 use super::partitions::{Identities, Partition};
 use super::position::{Lsn, Position, Sequence};
 use super::replication::Feed;
 use super::scope::Scope;
-use super::witness::{Digest, Salt, Write};
+use super::witness::Write;
 use crate::connect::columns::{ColumnType, Description, SourceColumn};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{self, Table, list, quote};
@@ -23,7 +24,6 @@ use pg_walstream::{
 use purlin_base::ordered::SortDyn as _;
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// A slot that is being read.
 pub(super) struct Stream {
@@ -46,7 +46,6 @@ struct Relation {
     layout: Layout,
     /// The name that its rows were copied under.
     label: String,
-    names: Vec<Arc<str>>,
     /// The table as it is now.
     table: Table,
     /// The places of that table's key columns in a row, if it has them all.
@@ -372,7 +371,6 @@ impl Relation {
         Ok(Some(Self {
             layout,
             label,
-            names: columns.iter().map(|column| column.name.clone()).collect(),
             table,
             key,
             has_full_identity,
@@ -386,7 +384,7 @@ impl Relation {
     fn describe_partition(&mut self, partition: &Partition) -> Result<(), Error> {
         let is_new = self.partitions.describe(partition);
         let (Some(identity), sql) = (&partition.identity, &partition.sql) else { return Ok(()) };
-        let mut key = self.key.iter().flatten().map(|&place| &self.names[place]);
+        let mut key = self.key.iter().flatten().map(|&place| &self.columns[place].name);
         if !identity.is_empty() && !key.all(|name| identity.contains(name)) {
             return Err(self.identity_error());
         }
@@ -409,7 +407,8 @@ impl Relation {
 
     /// Whether an old row may have only its key, although the table's identity is full.
     fn is_partial(&self, old: &[ColumnData]) -> Result<bool, Error> {
-        let is_partial = self.has_full_identity && self.partitions.may_be_partial(&self.names, old);
+        let is_partial =
+            self.has_full_identity && self.partitions.may_be_partial(&self.columns, old);
         if is_partial && !self.layout.has_key() {
             return Err(self.identity_error());
         }
@@ -436,7 +435,7 @@ impl Relation {
         let table = &self.table;
         let exists = |name: &str| table.columns.iter().any(|column| column.name == name);
         let wanted: Vec<usize> = (0..new.len())
-            .filter(|&place| new[place].is_unchanged() && exists(&self.names[place]))
+            .filter(|&place| new[place].is_unchanged() && exists(&self.columns[place].name))
             .collect();
         let Some(key) = self.key.as_ref().filter(|key| !key.is_empty() && !wanted.is_empty())
         else {
@@ -444,7 +443,7 @@ impl Relation {
         };
         // `format` gives a type's output text, which a cast does not always do.
         let values = list(wanted.iter().map(|&place| {
-            let name = quote(&self.names[place]);
+            let name = quote(&self.columns[place].name);
             format!("CASE num_nulls({name}) WHEN 0 THEN format('%s', {name}) END")
         }));
         let has_key = |parameter: usize| {

@@ -2,7 +2,8 @@
 //!
 //! A change does not name its partition, so any change of the table counts, from the partition's first on.
 
-use super::witness::{Digest, Write};
+use super::digest::Digest;
+use super::witness::Write;
 use crate::limits::postgres::PARTITION_WRITERS_MAX;
 use serde::{Deserialize, Serialize};
 
