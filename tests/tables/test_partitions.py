@@ -155,6 +155,8 @@ ABSENCES = {
     "gone_when_new": ([PARTITION + LATER + DETACH, "CREATE TABLE other PARTITION OF {t} DEFAULT", LOAD + ATTACH], [21, 22, 23]),
     "unlogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
     "unlogged_and_altered": ([PARTITION + LATER, RELOG + "ALTER TABLE loaded SET (fillfactor = 90)"], [21, 22, 23]),
+    "unlogged_and_new_column": ([PARTITION + LATER, RELOG + "ALTER TABLE {t} ADD extra int"], [21, 22, 23]),
+    "unlogged_during_a_rewrite": ([PARTITION + LATER, RELOG.replace(LOAD, LOAD + "ALTER TABLE {t} ALTER note TYPE text USING 'a';")], [21, 22, 23]),
     "unlogged_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} COMMIT"], [21, 22, 23]),
     "altered_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} ALTER TABLE loaded SET (fillfactor = 90); COMMIT"], [21, 22, 23]),
 }
@@ -167,6 +169,31 @@ def test_rows_that_a_partition_got_while_it_was_not_published_stop_sinks_that_on
     for script in scripts:
         shop.alter(script)
     assert_doubted(shop, [1, 23], doubtful)
+
+
+def test_any_index_tells_that_a_partition_was_unlogged(shop):
+    # Such short values need no TOAST table, which would tell too.
+    shop.create(["stock"], script=KEYLESS.replace("note text", "note varchar(9)") + "CREATE INDEX ON {t} (id);")
+    shop.copy.sql("CREATE TABLE others PARTITION OF stock DEFAULT; ALTER TABLE others REPLICA IDENTITY FULL")
+    shop.add_mirror()
+    add_logs(shop)
+    shop.alter(PARTITION + "ALTER TABLE loaded REPLICA IDENTITY FULL")
+    shop.alter("BEGIN; TRUNCATE units; INSERT INTO {t} VALUES (2); CREATE INDEX ON units (note); COMMIT;" + LATER)
+    assert_logged(shop, [1, 2, 23])
+    shop.alter(RELOG + "GRANT SELECT ON loaded TO pg_monitor")
+    assert_doubted(shop, [1, 2, 23], [21, 22, 23])
+
+
+def test_a_partition_that_returns_after_too_many_others_have_left_is_doubted(shop):
+    create_partitioned(shop)
+    others = range(100, 100 + 1024)
+    create = "CREATE TABLE p{0} PARTITION OF stock FOR VALUES FROM ({0}) TO ({0} + 1) PARTITION BY RANGE (id);"
+    for script in (PARTITION + LATER + "".join(map(create.format, others)), DETACH, "".join(f"DROP TABLE p{n};" for n in others)):
+        shop.alter(script)
+    shop.alter("CREATE TABLE teens (LIKE {t} INCLUDING ALL); INSERT INTO teens VALUES (11); ALTER TABLE {t} ATTACH PARTITION teens FOR VALUES FROM (10) TO (20)")
+    assert_logged(shop, [1, 11, 23])
+    shop.alter(LOAD + ATTACH)
+    assert_doubted(shop, [1, 11, 23], [21, 22, 23])
 
 
 def test_an_empty_partition_that_is_loaded_while_detached_reaches_every_sink_once(shop):
@@ -304,7 +331,9 @@ def test_a_table_without_a_key_or_an_index_is_copied_only_after_a_truncation_in_
 
 def test_a_change_of_type_puts_no_row_of_a_partition_in_doubt(shop):
     create_partitioned(shop)
-    shop.alter(TEENS + "; ALTER TABLE {t} ALTER note TYPE text USING 'a'; ALTER TABLE {t} ALTER note SET NOT NULL")
+    shop.alter("CREATE TABLE mid PARTITION OF {t} FOR VALUES FROM (50) TO (60) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT")
+    shop.alter(TEENS + "; ALTER TABLE {t} ALTER note TYPE text USING 'a'; ALTER TABLE {t} ALTER note SET NOT NULL;"
+               + PARTITION + "GRANT SELECT ON units TO pg_monitor")
     assert_logged(shop, [1, 11])
 
 

@@ -101,7 +101,10 @@ impl Alterations {
             entry.is_stale = false;
             let has_new_columns = !now.has_columns_of(&entry.definition);
             entry.adopt(now, None);
-            return entry.doubts.begin_copy(empty, has_new_columns);
+            if has_new_columns {
+                entry.doubts.change_columns(&now.tree);
+            }
+            return entry.doubts.begin_copy(empty);
         }
         let mut entry = Entry {
             definition: now.clone(),
@@ -110,7 +113,7 @@ impl Alterations {
             is_stale: false,
             doubts: Doubts::default(),
         };
-        entry.doubts.begin_copy(empty, false);
+        entry.doubts.begin_copy(empty);
         Arc::make_mut(&mut self.0).insert(label.to_owned(), Arc::new(entry));
     }
 

@@ -42,6 +42,8 @@ pub(super) struct Changes {
     /// Those that may have been detached or dropped.
     pub(super) left: Vec<u32>,
     pub(super) rewritten: Vec<Rewrite>,
+    /// Whether a change of the columns has rewritten them all.
+    pub(super) is_table_rewritten: bool,
     /// For those written by the transaction that made their file.
     pub(super) witnesses: Witnesses,
     /// Those of which no row was ever published.
@@ -55,6 +57,10 @@ impl Changes {
             && self.left.is_empty()
             && self.rewritten.is_empty()
             && self.witnesses.is_empty())
+    }
+
+    pub(super) fn has_arrived(&self, oid: u32) -> bool {
+        self.joined.contains(&oid) || self.returned.iter().any(|absence| absence.oid == oid)
     }
 }
 
@@ -71,6 +77,8 @@ pub(super) struct Doubts {
     writers: Vec<Writers>,
     /// The latest partitions that have left the table.
     detached: Vec<Absence>,
+    /// The highest OID of those that left before them.
+    forgotten: u32,
     /// The last transaction that truncated the whole table, which is published.
     truncated_by: Option<u32>,
 }
@@ -96,6 +104,11 @@ impl Doubts {
         self.writers.iter().find(|writers| writers.partition() == oid)
     }
 
+    /// Whether a partition that seems new may be a former one.
+    pub(super) fn may_have_forgotten(&self, oid: u32) -> bool {
+        oid <= self.forgotten
+    }
+
     /// Whether each change of the table has to be recorded.
     pub(super) fn is_watching(&self) -> bool {
         !self.writers.is_empty() || !self.open.witnesses.is_empty()
@@ -118,7 +131,9 @@ impl Doubts {
                 self.detached.push(Absence { oid, horizon: None });
             }
         }
-        self.detached.drain(..self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX));
+        let excess = self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX);
+        self.forgotten =
+            self.detached.drain(..excess).map(|it| it.oid).fold(self.forgotten, u32::max);
         for (oid, xid) in now.rewritten(old) {
             let is_published = Some(xid) == self.truncated_by;
             match self.open.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
@@ -213,16 +228,23 @@ impl Doubts {
         self.open.unwritten.clear();
     }
 
-    /// A copy of the table settles all of them. It has no rows of the `empty` partitions. A change of the
-    /// columns explains new files.
-    pub(super) fn begin_copy(&mut self, empty: Vec<u32>, has_new_columns: bool) {
+    /// Records a change of the columns, which rewrites all partitions or none.
+    pub(super) fn change_columns(&mut self, now: &Tree) {
+        let open = &mut self.open;
+        let is_rewritten = |oid| open.rewritten.iter().any(|it| it.oid == oid);
+        open.is_table_rewritten =
+            now.leaves().all(|oid| open.has_arrived(oid) || is_rewritten(oid));
+    }
+
+    /// A copy of the table settles all of them. It has no rows of the `empty` partitions.
+    pub(super) fn begin_copy(&mut self, empty: Vec<u32>) {
         let open =
             std::mem::replace(&mut self.open, Changes { unwritten: empty, ..Changes::default() });
         self.is_second_copy = self.copying.is_open();
         self.copying.joined.extend(open.joined);
         self.copying.returned.extend(open.returned);
-        let is_open = |it: &Rewrite| !has_new_columns || open.unwritten.contains(&it.oid);
-        self.copying.rewritten.extend(open.rewritten.into_iter().filter(is_open));
+        self.copying.rewritten.extend(open.rewritten);
+        self.copying.is_table_rewritten |= open.is_table_rewritten;
         self.copying.unwritten.retain(|oid| !open.unwritten.contains(oid));
         self.copying.unwritten.extend(open.unwritten);
     }

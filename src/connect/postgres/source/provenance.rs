@@ -77,20 +77,28 @@ pub(super) struct Relogging {
 impl Relogging {
     /// For the rewritten partitions.
     pub(super) async fn load(client: &Client, changes: &Changes) -> Result<Vec<Self>, Error> {
-        // If a later command has updated that row, those of the key's index and the TOAST table still tell.
+        // If a later command has updated that row, those of rebuilt indexes and the TOAST table still tell.
         const QUERY: &str = "
-            SELECT c.oid, r.xmin::text::oid, r.cmin::text::oid, r.oid = c.oid
-            FROM pg_class c LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indisprimary
+            SELECT c.oid, r.xmin::text::oid, max(r.cmin::text::oid), r.oid = c.oid
+            FROM pg_class c LEFT JOIN pg_index i ON i.indrelid = c.oid
                 CROSS JOIN unnest(ARRAY[c.oid, c.reltoastrelid, i.indexrelid]) related
-                JOIN pg_class r ON r.oid = related
+                JOIN pg_class r ON r.oid = related AND (r.relkind <> 'i' OR r.relfilenode <> r.oid)
             WHERE c.oid = ANY($1)
-                AND (r.oid = c.oid OR NOT r.xmin = c.xmin OR r.cmin::text::int8 < c.cmin::text::int8)";
+                AND (r.oid = c.oid OR NOT r.xmin = c.xmin OR r.cmin::text::int8 < c.cmin::text::int8)
+            GROUP BY 1, 2, 4";
         let oids = Vec::from_iter(changes.rewritten.iter().map(|rewrite| rewrite.oid));
         let rows = client.query(QUERY, &[&oids]).await?;
-        Ok(Vec::from_iter(rows.iter().map(|row| {
+        let mut all = Vec::from_iter(rows.iter().map(|row| {
             let first = if row.get(3) { row.get(2) } else { 0 };
             Self { partition: row.get(0), xid: row.get(1), commands: first..=row.get(2) }
-        })))
+        }));
+        // A rewrite of the table leaves the same traces, and replaces all older ones.
+        if changes.is_table_rewritten {
+            let xids = all.iter().filter(|it| !changes.has_arrived(it.partition)).map(|it| it.xid);
+            let oldest = xids.reduce(|one, other| if precedes(one, other) { one } else { other });
+            all.retain(|it| Some(it.xid) != oldest);
+        }
+        Ok(all)
     }
 
     pub(super) fn has_written(&self, partition: u32, xid: u32, command: u32) -> bool {
@@ -149,7 +157,8 @@ impl Link {
     /// The rows that it had before.
     fn unsent_rows(&self, doubts: &Doubts) -> String {
         let Self { xid, command, .. } = self;
-        any(self.leaves.iter().map(|&leaf| match doubts.writers(leaf) {
+        let is_new = |leaf: &&u32| self.creation.is_some() || !doubts.may_have_forgotten(**leaf);
+        any(self.leaves.iter().filter(is_new).map(|&leaf| match doubts.writers(leaf) {
             None => format!("tableoid = {leaf}"),
             Some(writers) => format!(
                 "tableoid = {leaf} AND ({} OR xmin = '{xid}'::xid AND {IS_UNTOUCHED} AND {COMMAND} < {command})",

@@ -11,11 +11,18 @@ pub(super) struct Tree {
     /// For those that no longer have their first file: the OID, the file, and the transaction that last
     /// wrote their row in `pg_class`.
     files: Vec<(u32, u32, u32)>,
+    /// Those that are partitioned themselves, and so have no file.
+    branches: Vec<u32>,
 }
 
 impl Tree {
     pub(super) fn is_empty(&self) -> bool {
         self.links.is_empty()
+    }
+
+    /// The partitions that hold rows.
+    pub(super) fn leaves(&self) -> impl Iterator<Item = u32> {
+        self.links.iter().map(|it| it.0).filter(|oid| self.branches.binary_search(oid).is_err())
     }
 
     /// The partitions that `other` lacks.
