@@ -243,8 +243,30 @@ def test_a_denied_commit_is_retried_and_leaves_no_files(lake: Lake, status: int)
         with lake.spawn() as pipeline:
             eventually(lambda: pipeline.output.count("retrying") >= 2)
             is_denied = False
-            eventually(lambda: lake.offset() == 1)
-    assert not lake.audit() and lake.ids() == [0]
+            eventually(lambda: lake.offset() == 1 and not lake.audit())
+    assert lake.ids() == [0]
+
+
+@pytest.mark.parametrize("status", [409, 429, 504, "late"])
+def test_a_commit_keeps_only_the_files_of_the_attempt_that_won(lake: Lake, status: int | str) -> None:
+    commits = []
+
+    def fail_once(request: Request) -> Response:
+        if b"added-records" not in request.body:
+            return request.forward()
+        commits.append(request)
+        if len(commits) == 1:
+            return refusal(504 if status == "late" else status, "not now")
+        if status == "late":
+            assert commits[0].forward().status == 200
+        return request.forward()
+
+    lake.send()
+    with Proxy(lake.catalog.uri, fail_once) as proxy:
+        lake.configure("maintain = false", proxy.url)
+        lake.run()
+    assert len(commits) == 2
+    lake.assert_exact()
 
 
 @pytest.mark.parametrize("case", ["once", "throttled", "denied", "committed", "late"])

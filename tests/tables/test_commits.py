@@ -164,6 +164,25 @@ def test_a_merge_that_the_store_refuses_stops_no_rows(lake: Lake, refused: str) 
     assert lake.ids() == list(range(11))
 
 
+@places("seaweed")
+def test_a_merge_that_another_engine_overtakes_leaves_no_files(lake: Lake) -> None:
+    has_deleted = threading.Event()
+
+    def overtake(request: Request) -> Response:
+        if is_commit(request) and b'"replace"' in request.body and not has_deleted.is_set():
+            lake.table().delete("id = 1")
+            has_deleted.set()
+        return request.forward()
+
+    with intercepted(lake, overtake, ""), lake.spawn() as run:
+        for _ in range(10):
+            lake.deliver(run)
+        assert has_deleted.wait(60)
+        lake.deliver(run)
+        eventually(lambda: not lake.audit())
+    assert lake.ids() == [0, *range(2, 11)]
+
+
 @places("bucket")
 def test_a_store_without_conditional_writes_is_refused(lake: Lake) -> None:
     def accept(request: Request) -> Response:

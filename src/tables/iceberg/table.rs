@@ -268,7 +268,9 @@ impl Table {
             let mut transaction =
                 Transaction::new(&mut self.view, &mut self.formats, change, self.columns.version);
             let outcome = drive(&mut transaction, proposal).await?;
-            if let (Outcome::Done, Some(written)) = (outcome, transaction.into_written()) {
+            // The caller drops data files that were made for the old contents.
+            self.may_have_orphans |= outcome == Outcome::Conflict;
+            if let (Outcome::Done, Some(written)) = (outcome, transaction.end(outcome).await) {
                 self.position = written.position;
                 if let Some(schema) = &change.schema {
                     self.columns.schema = Schema { id: written.schema.id as i32, ..schema.clone() };

@@ -7,7 +7,7 @@ use super::metadata::{CLOCK_KEY, Metadata, Snapshot, Update};
 use super::schemas;
 use super::summary::{Totals, summary};
 use super::view::View;
-use crate::commit::{Attempt, CLOCK_TOLERANCE_MS, Ledger, Names, Position};
+use crate::commit::{Attempt, CLOCK_TOLERANCE_MS, Ledger, Names, Outcome, Position};
 use crate::files::{Content, DataFile};
 use crate::types::Schema;
 use purlin_connect::connect::{Error, Reply};
@@ -53,6 +53,8 @@ pub(super) struct Transaction<'a> {
     written: Option<Written>,
     /// The manifests and lists of all attempts.
     stored: Vec<String>,
+    /// For each attempt, those that its snapshot leads to.
+    attempts: Vec<Vec<String>>,
     /// The sequence number of the last snapshot that was refused.
     refused: Option<i64>,
 }
@@ -73,11 +75,24 @@ impl<'a> Transaction<'a> {
             added: Vec::new(),
             written: None,
             stored: Vec::new(),
+            attempts: Vec::new(),
             refused: None,
         }
     }
 
-    pub(super) fn into_written(self) -> Option<Written> {
+    /// Deletes the files of the attempts that have lost. Upkeep would find them only in a later epoch.
+    pub(super) async fn end(mut self, outcome: Outcome) -> Option<Written> {
+        let id = self.written.as_ref().map(|written| written.position.commit());
+        let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
+            Some(won) => self.attempts.into_iter().find(|it| it.contains(&won.manifest_list)),
+            None => (outcome == Outcome::Conflict).then(Vec::new),
+        };
+        if let Some(needed) = needed {
+            self.stored.retain(|url| !needed.contains(url));
+            if let Err(error) = self.view.access.store.remove(&self.stored).await {
+                purlin_base::debug!("the files of failed attempts stay for now: {error}");
+            }
+        }
         self.written
     }
 
@@ -116,6 +131,7 @@ impl Ledger for Transaction<'_> {
                 updates = self.evolve(schema)?;
                 metadata.to_mut().apply(&updates, 0);
             }
+            let first_file = self.stored.len();
             let mut draft = Draft {
                 view,
                 metadata: &metadata,
@@ -132,6 +148,8 @@ impl Ledger for Transaction<'_> {
                 self.added.iter().map(|it| Arc::new(it.at_sequence(draft.sequence))).collect()
             };
             let (snapshot, contents) = draft.finish(self.change, &self.added).await?;
+            let shared = self.added.iter().map(|it| it.listed.url().to_owned());
+            self.attempts.push(self.stored[first_file..].iter().cloned().chain(shared).collect());
             let sequence = snapshot.sequence;
             updates.extend([
                 Update::Snapshot(snapshot),
