@@ -155,7 +155,7 @@ ABSENCES = {
     "gone_when_new": ([PARTITION + LATER + DETACH, "CREATE TABLE other PARTITION OF {t} DEFAULT", LOAD + ATTACH], [21, 22, 23]),
     "unlogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
     "unlogged_and_altered": ([PARTITION + LATER, RELOG + "ALTER TABLE loaded SET (fillfactor = 90)"], [21, 22, 23]),
-    "unlogged_and_new_column": ([PARTITION + LATER, RELOG + "ALTER TABLE {t} ADD extra int"], [21, 22, 23]),
+    "unlogged_and_new_default": ([PARTITION + LATER, RELOG + "ALTER TABLE {t} ALTER note SET DEFAULT 'a'"], [21, 22, 23]),
     "unlogged_during_a_rewrite": ([PARTITION + LATER, RELOG.replace(LOAD, LOAD + "ALTER TABLE {t} ALTER note TYPE text USING 'a';")], [21, 22, 23]),
     "unlogged_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} COMMIT"], [21, 22, 23]),
     "altered_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} ALTER TABLE loaded SET (fillfactor = 90); COMMIT"], [21, 22, 23]),
