@@ -95,8 +95,9 @@ def test_a_truncation_keeps_its_order_through_a_pipeline_between_topics(sink: Si
     sink.cluster.run("connect", "delete", tmp_path / "capture")
 
 
-def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
-    sink.create_topic()
+@places("directory")
+def test_another_writer_commits_while_changes_are_pending(lake: Lake) -> None:
+    sink = lake.sink
     sink.configure(NOTES, interval="1h")
     sink.send({"id": it, "note": "old"} for it in range(12))
     sink.run()
@@ -109,6 +110,8 @@ def test_another_writer_commits_while_changes_are_pending(sink: Sink) -> None:
         table.append(table.scan("id = 0").to_arrow())
         assert run.end() == 0, run.output
     assert sink.select("id, note") == [(0, "new"), *((it, "old") for it in range(2, 12)), (12, "new")]
+    # The conflict leaves no file, and costs no further claim.
+    assert not lake.audit() and json.loads(sink.table().properties[f"purlin.pipeline.{sink.name}"])["epoch"] == 2
 
 
 def test_columns_that_another_engine_renames_still_get_their_values(sink: Sink) -> None:

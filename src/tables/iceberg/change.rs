@@ -32,6 +32,11 @@ impl Change {
         self.removed.iter().map(String::as_str).collect_tree()
     }
 
+    /// The added files that only make sense beside those that the change was made for.
+    pub(super) fn derived(&self) -> impl Iterator<Item = &DataFile> {
+        self.added.iter().filter(|file| self.is_rewrite || file.content != Content::Data)
+    }
+
     /// Whether a change that was made for the files `planned` is right for the files `now`.
     pub(super) fn applies(&self, planned: &Contents, now: &Contents) -> bool {
         let is_exclusive =

@@ -239,7 +239,8 @@ impl Table {
         self.view.access.catalog.publish().await
     }
 
-    /// `change` must have been made for the files that the table shows at this call.
+    /// `change` must have been made for the files that the table shows at this call. A conflict deletes
+    /// its [derived files](Change::derived).
     pub(crate) async fn commit(&mut self, change: &Change) -> Result<Outcome, Error> {
         assert!(self.is_claimed, "invariant: a writer claims an epoch before it commits");
         let id = self.view.access.instance.new_id();
@@ -268,8 +269,6 @@ impl Table {
             let mut transaction =
                 Transaction::new(&mut self.view, &mut self.formats, change, self.columns.version);
             let outcome = drive(&mut transaction, proposal).await?;
-            // The caller drops data files that were made for the old contents.
-            self.may_have_orphans |= outcome == Outcome::Conflict;
             if let (Outcome::Done, Some(written)) = (outcome, transaction.end(outcome).await) {
                 self.position = written.position;
                 if let Some(schema) = &change.schema {

@@ -85,7 +85,11 @@ impl<'a> Transaction<'a> {
         let id = self.written.as_ref().map(|written| written.position.commit());
         let needed = match id.and_then(|id| self.view.metadata().snapshot(id)) {
             Some(won) => self.attempts.into_iter().find(|it| it.contains(&won.manifest_list)),
-            None => (outcome == Outcome::Conflict).then(Vec::new),
+            None if outcome == Outcome::Conflict => {
+                self.stored.extend(self.change.derived().map(|file| file.path.clone()));
+                Some(Vec::new())
+            }
+            None => None,
         };
         if let Some(needed) = needed {
             self.stored.retain(|url| !needed.contains(url));
