@@ -155,8 +155,9 @@ ABSENCES = {
     "gone_when_new": ([PARTITION + LATER + DETACH, "CREATE TABLE other PARTITION OF {t} DEFAULT", LOAD + ATTACH], [21, 22, 23]),
     "unlogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
     "unlogged_and_altered": ([PARTITION + LATER, RELOG + "ALTER TABLE loaded SET (fillfactor = 90)"], [21, 22, 23]),
-    "unlogged_and_new_default": ([PARTITION + LATER, RELOG + "ALTER TABLE {t} ALTER note SET DEFAULT 'a'"], [21, 22, 23]),
+    "unlogged_and_new_default": ([PARTITION + LATER, RELOG + "VACUUM FULL units; ALTER TABLE {t} ALTER note SET DEFAULT 'a'"], [21, 22, 23]),
     "unlogged_during_a_rewrite": ([PARTITION + LATER, RELOG.replace(LOAD, LOAD + "ALTER TABLE {t} ALTER note TYPE text USING 'a';")], [21, 22, 23]),
+    "unlogged_and_clustered": ([PARTITION + LATER, RELOG + "CLUSTER loaded USING loaded_pkey"], [21, 22, 23]),
     "unlogged_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} COMMIT"], [21, 22, 23]),
     "altered_in_a_reload": ([PARTITION, f"BEGIN; TRUNCATE {{t}}; {LATER} {RELOG} ALTER TABLE loaded SET (fillfactor = 90); COMMIT"], [21, 22, 23]),
 }
@@ -188,7 +189,7 @@ def test_a_partition_that_returns_after_too_many_others_have_left_is_doubted(sho
     create_partitioned(shop)
     others = range(100, 100 + 1024)
     create = "CREATE TABLE p{0} PARTITION OF stock FOR VALUES FROM ({0}) TO ({0} + 1) PARTITION BY RANGE (id);"
-    for script in (PARTITION + LATER + "".join(map(create.format, others)), DETACH, "".join(f"DROP TABLE p{n};" for n in others)):
+    for script in (PARTITION + LATER + "".join(map(create.format, others)), "VACUUM FULL loaded;" + DETACH, "".join(f"DROP TABLE p{n};" for n in others)):
         shop.alter(script)
     shop.alter("CREATE TABLE teens (LIKE {t} INCLUDING ALL); INSERT INTO teens VALUES (11); ALTER TABLE {t} ATTACH PARTITION teens FOR VALUES FROM (10) TO (20)")
     assert_logged(shop, [1, 11, 23])
@@ -329,12 +330,29 @@ def test_a_table_without_a_key_or_an_index_is_copied_only_after_a_truncation_in_
         shop.assert_mirrored()
 
 
-def test_a_change_of_type_puts_no_row_of_a_partition_in_doubt(shop):
+@pytest.mark.parametrize("note", ["text", "varchar(9)"], ids=["toast", "short"])
+def test_a_change_of_type_puts_no_row_of_a_partition_in_doubt(shop, note):
+    shop.create(["stock"], script=f"CREATE TABLE {{t}} (id int PRIMARY KEY, note {note}) PARTITION BY RANGE (id);")
+    add_logs(shop)
+    retype, grant = f"ALTER TABLE {{t}} ALTER note TYPE {note} USING 'a'", "GRANT SELECT ON ALL TABLES IN SCHEMA public TO pg_monitor"
+    for script in (
+        f"{PARTITION} {LATER} {retype}",
+        "CREATE TABLE mid PARTITION OF {t} FOR VALUES FROM (50) TO (60) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT",
+        f"{TEENS}; {retype}; ALTER TABLE {{t}} ALTER note SET NOT NULL; GRANT SELECT ON loaded TO pg_monitor;"
+        "CREATE TABLE late PARTITION OF {t} FOR VALUES FROM (60) TO (70)",
+        f"BEGIN; {saved(retype)} {grant}; COMMIT",
+    ):
+        shop.alter(script)
+    assert_logged(shop, [11, 23])
+
+
+def test_rebuilt_indexes_put_no_row_of_a_partition_in_doubt(shop):
     create_partitioned(shop)
-    shop.alter("CREATE TABLE mid PARTITION OF {t} FOR VALUES FROM (50) TO (60) PARTITION BY RANGE (id); CREATE TABLE leaf PARTITION OF mid DEFAULT")
-    shop.alter(TEENS + "; ALTER TABLE {t} ALTER note TYPE text USING 'a'; ALTER TABLE {t} ALTER note SET NOT NULL;"
-               + PARTITION + "GRANT SELECT ON units TO pg_monitor")
-    assert_logged(shop, [1, 11])
+    shop.alter(PARTITION)
+    reload = "BEGIN; TRUNCATE {}; INSERT INTO loaded VALUES ({}); REINDEX TABLE loaded; GRANT SELECT ON loaded TO pg_monitor; COMMIT"
+    assert "copied again" not in shop.alter(reload.format("stock", 21))
+    assert "copied again" in shop.alter(reload.format("loaded", 22))
+    assert_logged(shop, [1, 21, 22])
 
 
 def test_an_older_transaction_truncates_a_partition_after_the_whole_table(shop):

@@ -68,7 +68,9 @@ const QUERY: &str = "
                     'links', json_agg(ARRAY[p.oid::int8, h.xmin::text::int8] ORDER BY p.oid),
                     'files', json_agg(ARRAY[p.oid::int8, p.relfilenode::int8, p.xmin::text::int8] ORDER BY p.oid)
                         FILTER (WHERE p.relfilenode NOT IN (0, p.oid)),
-                    'branches', json_agg(p.oid::int8 ORDER BY p.oid) FILTER (WHERE p.relfilenode = 0)))::text
+                    'branches', json_agg(p.oid::int8 ORDER BY p.oid) FILTER (WHERE p.relfilenode = 0),
+                    'toasts', json_agg(ARRAY[p.oid::int8, p.reltoastrelid::int8] ORDER BY p.oid)
+                        FILTER (WHERE p.reltoastrelid <> 0)))::text
                 FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid
                 WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid AND NOT h.inhdetachpending
             ) AS partitions

@@ -18,6 +18,9 @@ pub(super) struct Rewrite {
     xid: u32,
     /// Whether that transaction has also truncated the whole table.
     pub(super) is_published: bool,
+    /// Whether it is certain that no `ALTER TABLE` has written its rows anew.
+    #[serde(default)]
+    pub(super) is_plain: bool,
     /// All older transactions had ended while it had its old file. A row of theirs proves that the new
     /// file is a copy.
     pub(super) horizon: Option<u32>,
@@ -136,9 +139,13 @@ impl Doubts {
             self.detached.drain(..excess).map(|it| it.oid).fold(self.forgotten, u32::max);
         for (oid, xid) in now.rewritten(old) {
             let is_published = Some(xid) == self.truncated_by;
+            let is_plain = now.has_kept_toast(old, oid);
+            let new = Rewrite { oid, xid, is_published, is_plain, horizon };
             match self.open.rewritten.iter_mut().find(|rewrite| rewrite.oid == oid) {
-                Some(rewrite) => (rewrite.xid, rewrite.is_published) = (xid, is_published),
-                None => self.open.rewritten.push(Rewrite { oid, xid, is_published, horizon }),
+                Some(it) => {
+                    *it = Rewrite { is_plain: it.is_plain && is_plain, horizon: it.horizon, ..new }
+                }
+                None => self.open.rewritten.push(new),
             }
         }
         let Changes { joined, rewritten, unwritten, .. } = &mut self.open;
@@ -153,7 +160,8 @@ impl Doubts {
             return self.open.returned.push(self.detached.remove(place));
         }
         self.open.joined.push(oid);
-        self.open.unwritten.extend(self.writers(oid).is_none().then_some(oid));
+        let is_unwritten = self.writers(oid).is_none() && !self.may_have_forgotten(oid);
+        self.open.unwritten.extend(is_unwritten.then_some(oid));
     }
 
     fn needs_writers(&self, oid: u32, known: &Tree) -> bool {
@@ -231,7 +239,7 @@ impl Doubts {
     /// Records a change of the columns, which rewrites all partitions or none.
     pub(super) fn change_columns(&mut self, now: &Tree) {
         let open = &mut self.open;
-        let is_rewritten = |oid| open.rewritten.iter().any(|it| it.oid == oid);
+        let is_rewritten = |oid| open.rewritten.iter().any(|it| it.oid == oid && !it.is_plain);
         open.is_table_rewritten =
             now.leaves().all(|oid| open.has_arrived(oid) || is_rewritten(oid));
     }
@@ -281,7 +289,8 @@ mod tests {
             if !is_stream_first {
                 doubts.truncate(20);
             }
-            let single = Rewrite { oid: 2, xid, horizon: Some(9), is_published: false };
+            let single =
+                Rewrite { oid: 2, xid, horizon: Some(9), is_published: false, is_plain: false };
             let whole = Rewrite { oid: 1, xid: 20, is_published: true, ..single };
             assert_eq!(doubts.open.rewritten, [whole, single]);
 

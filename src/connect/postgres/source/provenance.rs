@@ -77,28 +77,44 @@ pub(super) struct Relogging {
 impl Relogging {
     /// For the rewritten partitions.
     pub(super) async fn load(client: &Client, changes: &Changes) -> Result<Vec<Self>, Error> {
-        // If a later command has updated that row, those of rebuilt indexes and the TOAST table still tell.
+        // If a later command has updated that row, the link to a new TOAST table still tells. So may the
+        // indexes, which are rebuilt some commands later.
         const QUERY: &str = "
-            SELECT c.oid, r.xmin::text::oid, max(r.cmin::text::oid), r.oid = c.oid
-            FROM pg_class c LEFT JOIN pg_index i ON i.indrelid = c.oid
-                CROSS JOIN unnest(ARRAY[c.oid, c.reltoastrelid, i.indexrelid]) related
-                JOIN pg_class r ON r.oid = related AND (r.relkind <> 'i' OR r.relfilenode <> r.oid)
-            WHERE c.oid = ANY($1)
-                AND (r.oid = c.oid OR NOT r.xmin = c.xmin OR r.cmin::text::int8 < c.cmin::text::int8)
-            GROUP BY 1, 2, 4";
-        let oids = Vec::from_iter(changes.rewritten.iter().map(|rewrite| rewrite.oid));
-        let rows = client.query(QUERY, &[&oids]).await?;
-        let mut all = Vec::from_iter(rows.iter().map(|row| {
-            let first = if row.get(3) { row.get(2) } else { 0 };
-            Self { partition: row.get(0), xid: row.get(1), commands: first..=row.get(2) }
-        }));
-        // A rewrite of the table leaves the same traces, and replaces all older ones.
-        if changes.is_table_rewritten {
-            let xids = all.iter().filter(|it| !changes.has_arrived(it.partition)).map(|it| it.xid);
-            let oldest = xids.reduce(|one, other| if precedes(one, other) { one } else { other });
-            all.retain(|it| Some(it.xid) != oldest);
+            SELECT c.oid, trace.* FROM pg_class c CROSS JOIN LATERAL (
+                SELECT 'table', c.xmin::text::oid, c.cmin::text::oid, c.cmin::text::oid
+                UNION ALL
+                SELECT 'toast', d.xmin::text::oid, d.cmin::text::oid, d.cmin::text::oid FROM pg_depend d
+                WHERE (d.classid, d.objid, d.refobjid) = ('pg_class'::regclass, c.reltoastrelid, c.oid)
+                UNION ALL
+                SELECT 'index', r.xmin::text::oid, 0, max(r.cmin::text::oid)
+                FROM pg_index i JOIN pg_class r ON r.oid = i.indexrelid AND r.relfilenode <> r.oid
+                WHERE i.indrelid = c.oid AND (NOT r.xmin = c.xmin OR r.cmin::text::int8 < c.cmin::text::int8)
+                GROUP BY 2) trace
+            WHERE c.oid = ANY($1)";
+        let suspects = changes.rewritten.iter().filter(|rewrite| !rewrite.is_plain);
+        let rows = client.query(QUERY, &[&Vec::from_iter(suspects.map(|it| it.oid))]).await?;
+        let mut all = Vec::new();
+        for kind in ["table", "toast", "index"] {
+            let of_kind = rows.iter().filter(|row| row.get::<_, &str>(1) == kind);
+            let traces = Vec::from_iter(of_kind.map(|row| Self {
+                partition: row.get(0),
+                xid: row.get(2),
+                commands: row.get(3)..=row.get(4),
+            }));
+            let excused = Self::table_rewrite(&traces, changes);
+            all.extend(traces.into_iter().filter(|it| Some(it.xid) != excused));
         }
         Ok(all)
+    }
+
+    /// The transaction that has rewritten the whole table. It leaves the same `traces`, and replaces all
+    /// older ones, except in partitions that were attached afterwards.
+    fn table_rewrite(traces: &[Self], changes: &Changes) -> Option<u32> {
+        let oldest = |has_arrived: bool| {
+            let own = traces.iter().filter(|it| changes.has_arrived(it.partition) == has_arrived);
+            own.map(|it| it.xid).reduce(|one, other| if precedes(one, other) { one } else { other })
+        };
+        changes.is_table_rewritten.then(|| oldest(false).or_else(|| oldest(true))).flatten()
     }
 
     pub(super) fn has_written(&self, partition: u32, xid: u32, command: u32) -> bool {

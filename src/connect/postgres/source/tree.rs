@@ -13,6 +13,8 @@ pub(super) struct Tree {
     files: Vec<(u32, u32, u32)>,
     /// Those that are partitioned themselves, and so have no file.
     branches: Vec<u32>,
+    /// For those that have a TOAST table, both OIDs.
+    toasts: Vec<(u32, u32)>,
 }
 
 impl Tree {
@@ -41,12 +43,22 @@ impl Tree {
         self.files.iter().filter(|it| it.1 != old.file(it.0)).map(|it| (it.0, it.2))
     }
 
+    /// Whether `oid` has the TOAST table that it had in `old`. A rewrite by `ALTER TABLE` replaces that,
+    /// unlike `TRUNCATE`, `VACUUM FULL`, `CLUSTER` and a move to another tablespace.
+    pub(super) fn has_kept_toast(&self, old: &Self, oid: u32) -> bool {
+        find(&self.toasts, oid).is_some_and(|toast| find(&old.toasts, oid) == Some(toast))
+    }
+
     /// The transaction that made `oid` a partition.
     pub(super) fn link(&self, oid: u32) -> Option<u32> {
-        self.links.binary_search_by_key(&oid, |it| it.0).ok().map(|place| self.links[place].1)
+        find(&self.links, oid)
     }
 
     fn file(&self, oid: u32) -> u32 {
         self.files.binary_search_by_key(&oid, |it| it.0).map_or(oid, |place| self.files[place].1)
     }
+}
+
+fn find(pairs: &[(u32, u32)], oid: u32) -> Option<u32> {
+    pairs.binary_search_by_key(&oid, |it| it.0).ok().map(|place| pairs[place].1)
 }
