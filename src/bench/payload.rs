@@ -40,7 +40,7 @@ impl Filling {
         let mut chance = Seeded::new(1);
         let value_bytes = value_bytes.max(HEAD_BYTES);
         let mut bytes = vec![b'-'; PERIOD_BYTES + value_bytes];
-        for piece in bytes.chunks_exact_mut(PIECE_BYTES) {
+        for piece in bytes.as_chunks_mut::<PIECE_BYTES>().0 {
             piece[..PIECE_BYTES / 2].copy_from_slice(&chance.next_u64().to_le_bytes());
         }
         Self { value_bytes, bytes }

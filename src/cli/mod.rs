@@ -130,7 +130,6 @@ enum Command {
 }
 
 /// Parses the process's arguments and runs the command.
-#[must_use]
 pub fn run() -> ExitCode {
     let parsed =
         match paths::parse::<Purlin>(node::with_image_command(std::env::args_os().collect())) {

@@ -113,7 +113,7 @@ impl DecimalMark {
 
 /// Reads a format of dates or times, as `strptime` takes it.
 pub fn parse_time_format(text: &str) -> Result<String, &'static str> {
-    let sample = jiff::Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC);
+    let sample = jiff::Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
     let is_readable =
         strtime::format(text, &sample).is_ok_and(|it| Moment::read(text, &it).is_some());
     is_readable.then(|| text.to_owned()).ok_or(

@@ -154,7 +154,7 @@ impl<'a> Typing<'a> {
         let Column { kind, empty, .. } = column;
         let Some(text) = cell.as_str() else {
             let is_marker = matches!(cell.value, Value::Null) && !self.format.nulls.is_empty();
-            return Ok(Some(cell).filter(|_| !(is_marker && empty == Empty::Absent)));
+            return Ok((!(is_marker && empty == Empty::Absent)).then_some(cell));
         };
         let text = if kind <= Kind::TimeText { text } else { text.trim() };
         Ok(Some(match (kind, text.is_empty().then_some(empty)) {

@@ -130,7 +130,7 @@ fn table_of_values(
     rows: &mut dyn Iterator<Item = serde_json::Result<serde_json::Value>>,
 ) -> Result<String, Failure> {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     let heading = |column: &&str| column.to_uppercase().replace('_', " ");
     table.set_header(columns.iter().map(heading));
     for row in rows {

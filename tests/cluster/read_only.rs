@@ -61,7 +61,8 @@ fn list_offset(connection: &mut Direct, topic: &str, timestamp: i64) -> (ErrorCo
 fn wait_for_recorded(node: &Node, count: usize, offset: i64) {
     eventually("recorded high watermarks", || {
         let bytes = std::fs::read(node.data().join("logs/high-watermarks")).ok()?;
-        let rows = bytes.chunks_exact(36).filter(|row| row[20..28] == offset.to_le_bytes());
+        let rows =
+            bytes.as_chunks::<36>().0.iter().filter(|row| row[20..28] == offset.to_le_bytes());
         (rows.count() == count).then_some(())
     });
 }

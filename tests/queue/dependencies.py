@@ -20,17 +20,14 @@ def digest(text: str) -> str:
 
 
 def third_party(profile: Path, lock_file: str) -> list[Path]:
-    """The names of a unit's files all end in the hash that its fingerprint has."""
+    """Cargo keeps all units of a package in one folder."""
     packages = set(re.findall(r'name = "(.+)"\nversion = .+\nsource = .+\nchecksum', lock_file))
-    units = (path.name.rpartition("-") for path in profile.glob(".fingerprint/*"))
-    hashes = {unit for package, _, unit in units if package in packages}
-    paths = (path for folder in (".fingerprint", "build", "deps") for path in profile.glob(f"{folder}/*"))
-    return sorted(path for path in paths if path.stem.rpartition("-")[2] in hashes)
+    return sorted(path for path in profile.glob("build/*") if path.name in packages)
 
 
 def save(profile: Path, cache: Path, toolchain: str, lock_file: str) -> None:
     paths = third_party(profile, lock_file)
-    files = [(file.name, file.stat()) for path in paths for file in (path, *path.rglob("*")) if file.is_file()]
+    files = [(file.name, file.stat()) for path in paths for file in path.rglob("*") if file.is_file()]
     archive = cache / f"{toolchain}-{digest(str(sorted((name, stat.st_mtime_ns) for name, stat in files)))}.tar"
     if archive.exists() or not files:
         return

@@ -110,9 +110,9 @@ class Running(unittest.TestCase):
 
     def test_the_cache_keeps_times_and_leaves_out_workspace_crates(self) -> None:
         lock_file = 'name = "md-5"\nversion = "1"\nsource = "r"\nchecksum = "c"\n\nname = "purlin"\nversion = "1"\n'
-        theirs = [".fingerprint/md-5-aa/lib", "build/md-5-aa/output", "deps/libmd5-aa.rlib"]
+        theirs = ["build/md-5/aa/fingerprint/lib", "build/md-5/aa/out/libmd5-aa.rlib"]
         old, new = self.folder / "old", self.folder / "new"
-        for name in [*theirs, ".fingerprint/purlin-bb/test", "deps/cluster-bb", "purlin"]:
+        for name in [*theirs, "build/purlin/bb/fingerprint/test", "build/purlin/bb/out/cluster-bb", "purlin"]:
             (old / name).parent.mkdir(parents=True, exist_ok=True)
             (old / name).touch()
         dependencies.save(old, self.folder, "rust", lock_file)

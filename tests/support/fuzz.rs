@@ -260,7 +260,7 @@ pub fn damaged_message(data: &[u8]) {
 pub fn mutate(bytes: &[u8], damage: &[u8]) -> Bytes {
     const EDGES: [u8; 8] = [0x00, 0x01, 0x7f, 0x80, 0xfe, 0xff, 0x02, 0x0f];
     let mut bytes = bytes.to_vec();
-    for step in damage.chunks_exact(3) {
+    for step in damage.as_chunks::<3>().0 {
         let at = usize::from(step[1]) * 7 % (bytes.len() + 1);
         let byte = EDGES[usize::from(step[2]) % EDGES.len()];
         match step[0] % 5 {

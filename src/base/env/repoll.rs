@@ -25,7 +25,7 @@ const ROUNDS_MAX: usize = 4;
 const LINE_MAX: usize = 3;
 
 /// Tasks that are to be woken, the first one first.
-type Line = SmallVec<[Arc<Flag>; LINE_MAX]>;
+type Line = SmallVec<Arc<Flag>, LINE_MAX>;
 
 thread_local! {
     /// Whether a [`Signal::turn`] is under way, and [`in_line`] within it.

@@ -40,7 +40,7 @@ pub fn together<T>(work: impl FnOnce() -> T) -> T {
 pub fn withheld(work: impl FnOnce()) -> impl Iterator<Item = Waker> {
     together(|| {
         work();
-        HELD.with_borrow_mut(|held| held.drain(..).collect::<SmallVec<[_; 4]>>()).into_iter()
+        HELD.with_borrow_mut(|held| held.drain(..).collect::<SmallVec<_, 4>>()).into_iter()
     })
 }
 

@@ -33,7 +33,7 @@ impl Delivery {
     async fn oversee_unboxed(self: Arc<Self>) {
         let mut stop = self.host.stop.clone();
         let discovering = async {
-            for round in 0.. {
+            for round in 0..=usize::MAX {
                 self.discover(round).await;
                 sleep(Duration::from_millis(DISCOVERY_MS)).await;
             }

@@ -193,7 +193,7 @@ impl Queue {
 struct Outbox {
     output: Output,
     /// Each request, and the lease of its records.
-    paid: SmallVec<[(Queued, Option<Lease>); 1]>,
+    paid: SmallVec<(Queued, Option<Lease>), 1>,
 }
 
 impl Outbox {

@@ -218,7 +218,7 @@ impl Ordered {
 
     /// The due partitions, in serving order.
     fn wanted(&self, due: &Due) -> Vec<(PartitionKey, Wanted)> {
-        let mut found: SmallVec<[_; 16]> = match due {
+        let mut found: SmallVec<_, 16> = match due {
             Due::All => self.by_key.iter().collect(),
             Due::Only(keys) => {
                 keys.iter().filter_map(|key| self.by_key.get_key_value(key)).collect()

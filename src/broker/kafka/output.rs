@@ -112,7 +112,7 @@ impl Output {
             while !self.ready.is_empty() {
                 let write = poll_fn(|context| {
                     let slices = self.ready.iter().take(WRITE_SLICES_MAX);
-                    let slices: SmallVec<[_; WRITE_SLICES_MAX]> =
+                    let slices: SmallVec<_, WRITE_SLICES_MAX> =
                         slices.map(|chunk| IoSlice::new(chunk)).collect();
                     Pin::new(&mut *socket).poll_write_vectored(context, &slices)
                 });

@@ -38,7 +38,7 @@ struct Row {
 pub(super) async fn run(args: AcknowledgeArgs) -> Result<(), Failure> {
     let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(Arc::clone(&cluster));
-    let chosen = Some(selection::resolve(&admin, &args.topics).await?).filter(|_| !args.all);
+    let chosen = (!args.all).then_some(selection::resolve(&admin, &args.topics).await?);
     let mut cleared = BTreeSet::new();
     for node in cluster.snapshot().brokers.keys() {
         cleared.extend(admin.acknowledge_loss(*node, chosen.clone()).await?);

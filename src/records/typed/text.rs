@@ -52,10 +52,10 @@ fn escape(text: &[u8]) -> Option<(char, usize)> {
     if let Some(index) = b"\"\\/bfnrt".iter().position(|letter| Some(letter) == text.get(1)) {
         return Some((b"\"\\/\x08\x0c\n\r\t"[index].into(), 2));
     }
-    let unit = |escape: &[u8]| {
+    let unit = |escape: &[u8; 6]| {
         u16::from_str_radix(str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?, 16).ok()
     };
-    let letter = char::decode_utf16(text.chunks_exact(6).map_while(unit)).next()?.ok()?;
+    let letter = char::decode_utf16(text.as_chunks().0.iter().map_while(unit)).next()?.ok()?;
     Some((letter, 6 * letter.len_utf16()))
 }
 

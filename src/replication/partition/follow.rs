@@ -246,9 +246,7 @@ impl Inner {
             && orders.contains(&Order::Append)
             && self.history.is_overtaken(log, leader_epoch)
         {
-            orders = smallvec::smallvec![Order::CopyAfresh {
-                at: log_start.max(log.log_start_offset())
-            }];
+            orders = [Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }].into();
         }
         if let (Answer::Diverging { epoch, .. }, Some(log)) = (answer, &self.log)
             && epoch < leader_epoch

@@ -19,7 +19,7 @@ pub struct Group {
     /// `None` until a write has to wait.
     waiter: Option<Arc<Waiter>>,
     /// For each row of the waiter, its partition and the high watermark that it needs.
-    rows: SmallVec<[(Weak<Partition>, Offset); 1]>,
+    rows: SmallVec<(Weak<Partition>, Offset), 1>,
 }
 
 /// A write of a group.

@@ -196,7 +196,7 @@ struct Aftermath {
     recovery_point_lowered: bool,
     commit_withheld: bool,
     /// What a follower has to do to its log; done by whoever gave the input.
-    orders: smallvec::SmallVec<[Order; 1]>,
+    orders: smallvec::SmallVec<Order, 1>,
 }
 
 impl Aftermath {

@@ -88,7 +88,7 @@ pub(super) enum Supply {
 /// The [`ReplicaRecords`] of a [`Supply`].
 #[derive(Debug)]
 pub(super) enum Supplied {
-    Ready(SmallVec<[Bytes; 1]>),
+    Ready(SmallVec<Bytes, 1>),
     Cold(Box<ReadPlan>),
 }
 

@@ -42,7 +42,7 @@ impl Outcome {
 }
 
 /// For each write of a request, its outcome once that is known.
-type Outcomes = SmallVec<[Option<Outcome>; 16]>;
+type Outcomes = SmallVec<Option<Outcome>, 16>;
 
 /// The one waiter of a request. Each of its writes is a row.
 #[derive(Debug, Default)]

@@ -41,7 +41,7 @@ pub struct Tally {
     high_watermark: Offset,
     counting: Counting,
     own: Position,
-    members: SmallVec<[Member; 2]>,
+    members: SmallVec<Member, 2>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

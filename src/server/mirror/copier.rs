@@ -53,7 +53,7 @@ impl Copier {
     async fn follow_metadata(&self) {
         let Shared { task, slots, fetch_bytes } = &self.shared;
         let mut adopted = None;
-        for tick in 0_u64.. {
+        for tick in 0..=u64::MAX {
             let image = task.node.image();
             // A replica can also be reopened without a change of the metadata.
             if adopted != Some(image.applied_count()) || tick % 50 == 0 {

@@ -252,7 +252,7 @@ impl Log {
         }
     }
 
-    fn plan_replicated(&self, batches: &Bytes) -> Result<SmallVec<[Planned; 2]>, AppendError> {
+    fn plan_replicated(&self, batches: &Bytes) -> Result<SmallVec<Planned, 2>, AppendError> {
         let mut planned = SmallVec::new();
         let mut next = self.segments.end();
         let mut at = 0;

@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Something small for each log of a group commit.
-pub(super) type Group<T> = smallvec::SmallVec<[T; 8]>;
+pub(super) type Group<T> = smallvec::SmallVec<T, 8>;
 
 /// What has to be synced; made under the log's lock, run without it, given back to the log.
 #[derive(Debug)]

@@ -79,7 +79,7 @@ impl Readers {
     /// Counts appended bytes. Returns whether a reader is likely to ask the file for them.
     pub(super) fn note_write(&self, bytes: u64) -> bool {
         let spend = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
-        self.cached_bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
+        self.cached_bytes_left.try_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
     }
 
     fn note<F>(&self, piece: &Span<F>, now: u64) {

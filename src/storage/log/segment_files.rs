@@ -137,7 +137,7 @@ impl SegmentFiles {
     /// Whether this read should look for its bytes in the page cache. It counts the read.
     pub(super) fn may_probe(&self) -> bool {
         let skip = |left: u32| left.checked_sub(1);
-        self.probes_skipped.fetch_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
+        self.probes_skipped.try_update(Ordering::Relaxed, Ordering::Relaxed, skip).is_err()
     }
 
     pub(super) fn set_irregular(&self) {

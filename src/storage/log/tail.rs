@@ -18,7 +18,7 @@ use std::sync::{Arc, Weak};
 const LINEAR_SEARCH_MAX: usize = 4;
 
 /// Most reads at the end of a log find one batch.
-pub(super) type Batches = SmallVec<[Bytes; 1]>;
+pub(super) type Batches = SmallVec<Bytes, 1>;
 
 #[derive(Debug)]
 struct Chunk {
@@ -45,7 +45,7 @@ impl Tail {
         let chunks = self.0.lock();
         let last = chunks.back()?;
         if last.base == from && last.last < upto && last.bytes.len() <= bytes_max {
-            return Some(Batches::from_buf([last.bytes.clone()]));
+            return Some(Batches::from([last.bytes.clone()]));
         }
         if chunks.front()?.base > from {
             return None;
@@ -196,7 +196,7 @@ impl TailBudget {
     }
 
     fn enqueue(&self, pushed: Pushed) {
-        let mut evicted = SmallVec::<[_; 4]>::new();
+        let mut evicted = SmallVec::<_, 4>::new();
         {
             let mut queue = self.queue.lock();
             queue.bytes += pushed.bytes;

@@ -19,11 +19,11 @@ pub(super) fn declare_type_defined(tail: &mut [u8], leaves: usize) -> Result<(),
     let unexpected = || Error("a footer has an unexpected form; this is a bug in Purlin".into());
     let end = tail.len().checked_sub(TRAILER_BYTES).ok_or_else(unexpected)?;
     let start = end.checked_sub(leaves * TOTAL.len()).ok_or_else(unexpected)?;
-    for order in tail[start..end].chunks_exact_mut(TOTAL.len()) {
+    for order in tail[start..end].as_chunks_mut().0 {
         if *order != TOTAL && *order != TYPE_DEFINED {
             return Err(unexpected());
         }
-        order.copy_from_slice(&TYPE_DEFINED);
+        *order = TYPE_DEFINED;
     }
     Ok(())
 }

@@ -140,7 +140,7 @@ pub(super) fn read_all(
     if let Some(warning) = shape.timestamp_ms.and_then(lines::timestamp_warning) {
         warn(&warning);
     }
-    let mut plain_json = Some(plain_json).filter(|_| !shape.encoders.has_value());
+    let mut plain_json = (!shape.encoders.has_value()).then_some(plain_json);
     let mut deliver = |chunk: Chunk| {
         let is_json = |(_, record): &(_, ProducerRecord)| {
             record.value.as_ref().is_some_and(|value| value.starts_with(b"{"))

@@ -5,16 +5,16 @@ use super::{Shared, lock};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow,
-    WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Request, SecurityContext, SetAttr, WriteFlags,
 };
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 /// How long the kernel may keep what it was told: only it changes anything.
 const KEEP: Duration = Duration::from_secs(3600);
@@ -93,10 +93,6 @@ fn kind(is_dir: bool) -> FileType {
     if is_dir { FileType::Directory } else { FileType::RegularFile }
 }
 
-fn permissions(mode: u32, umask: u32) -> u16 {
-    u16::try_from(mode & !umask & 0o7777).unwrap_or(0o600)
-}
-
 /// An error of the volume as the kernel's. One of the store that has no number is EIO.
 fn number(error: io::Error) -> Errno {
     Errno::from(error)
@@ -132,27 +128,18 @@ impl Filesystem for Served {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let mut volume = lock(&self.volume);
         let mut result = Ok(());
-        if let Some(length) = size {
+        if let Some(length) = changes.size {
             result = volume.set_len(ino.0, length);
         }
-        if let Some(mode) = mode {
-            result = result.and_then(|()| volume.set_mode(ino.0, permissions(mode, 0)));
+        if let Some(mode) = changes.mode {
+            result = result.and_then(|()| volume.set_mode(ino.0, mode.bits()));
         }
         match result.and_then(|()| volume.attributes(ino.0)) {
             Ok(found) => reply.attr(&KEEP, &attributes(&found)),
@@ -165,11 +152,13 @@ impl Filesystem for Served {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let made = lock(&self.volume).make(parent.0, name, permissions(mode, umask), true);
+        let made = lock(&self.volume).make(parent.0, name, (mode - umask).bits(), true);
         answer_entry(made, reply);
     }
 
@@ -189,6 +178,7 @@ impl Filesystem for Served {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if !flags.is_empty() {
@@ -203,13 +193,16 @@ impl Filesystem for Served {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut volume = lock(&self.volume);
-        let made = volume.make(parent.0, name, permissions(mode, umask), false);
+        let made = volume.make(parent.0, name, (mode - umask).bits(), false);
         let opened = made.and_then(|found| volume.open(found.ino).map(|()| found));
         match opened {
             Ok(found) => reply.created(
@@ -223,7 +216,7 @@ impl Filesystem for Served {
         }
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match lock(&self.volume).open(ino.0) {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::empty()),
             Err(error) => reply.error(number(error)),
@@ -287,11 +280,11 @@ impl Filesystem for Served {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         const FALLOC_FL_KEEP_SIZE: i32 = 1;
-        if mode != FALLOC_FL_KEEP_SIZE {
+        if mode.bits() != FALLOC_FL_KEEP_SIZE {
             return reply.error(Errno::EOPNOTSUPP);
         }
         answer_empty(lock(&self.volume).reserve(ino.0, offset.saturating_add(length)), reply);

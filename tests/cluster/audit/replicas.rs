@@ -204,7 +204,7 @@ fn compaction_retention_and_transactions_raise_no_false_alarm() {
                 (Chance::new(seed), Transactional::start(&cluster, "id"));
             for round in 0..60 {
                 let [plain, transactional] = [(); 2].map(|()| format!("key-{}", chance.below(12)));
-                let value = Some(round.to_string()).filter(|_| chance.below(3) > 0);
+                let value = (chance.below(3) > 0).then(|| round.to_string());
                 producer.write(&cluster, "keys", &transactional, value.as_deref());
                 write(&cluster, "keys", &plain, value.as_deref());
                 send(&cluster, "short", record(now_ms(), &plain, Some("value")).build(), None);

@@ -167,7 +167,7 @@ impl<'a> ConfigLayers<'a> {
         [
             (self.broker.filter(|_| own), ConfigSource::Broker),
             (self.broker_default, ConfigSource::BrokerDefault),
-            (Some(&self.statics.0).filter(|_| own), ConfigSource::StaticBroker),
+            (own.then_some(&self.statics.0), ConfigSource::StaticBroker),
         ]
     }
 

@@ -32,7 +32,7 @@ pub(super) fn recognise(
     if !has_quote || !options.has_header() || options.has_no_quoting {
         return Verdict::Other;
     }
-    let candidates = DELIMITERS.into_iter().chain([b' ']).filter(|_| given.is_none());
+    let candidates = DELIMITERS.into_iter().chain(*b" ").filter(|_| given.is_none());
     for delimiter in given.into_iter().chain(candidates) {
         let plain = Sample::read(text, start, delimiter, is_last, options);
         let Some(header) = plain.rows.first().filter(|row| is_all_quoted(text, row, delimiter))

@@ -83,7 +83,7 @@ impl Stage {
     /// Takes `bytes` from the budget, if it has them.
     fn charge(&self, bytes: u64) -> bool {
         let add = |held: u64| Some(held + bytes).filter(|sum| *sum <= self.bytes_max);
-        let Ok(before) = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) else {
+        let Ok(before) = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add) else {
             return false;
         };
         if !self.is_filling(before) && self.is_filling(before + bytes) {
