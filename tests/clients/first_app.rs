@@ -75,7 +75,6 @@ fn the_python_programs_run_as_written() {
 fn the_java_programs_run_as_written() {
     let jars = tools::kafka_jars().unwrap();
     // `java FILE` compiles the file, which a bare runtime cannot do.
-    tools::program("javac", "default-jdk-headless").unwrap();
     follow("java", ["Produce.java", "Consume.java"], |file| {
         let mut command = tools::java();
         command.args(["-Dlog4j2.level=OFF", "-cp"]).arg(&jars).arg(file);

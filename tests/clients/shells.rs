@@ -49,7 +49,7 @@ fn the_console_quotes_every_name() {
         + "\nconsole.log(process.argv.slice(2).map(quoted).join(' '))";
     let file = folder.path().join("format.mjs");
     std::fs::write(&file, script).unwrap();
-    let words = well_text(Command::new(program("node", "nodejs").unwrap()).arg(file).args(NAMES));
+    let words = well_text(Command::new("node").arg(file).args(NAMES));
     assert_arguments(words.trim_end(), &NAMES);
 }
 

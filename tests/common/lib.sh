@@ -44,8 +44,15 @@ packages() {
     if ((${#missing[@]})); then apt_install "${missing[@]}"; fi
 }
 
-python_with_venv() {
-    python3 -c 'import ensurepip' 2>/dev/null || apt_install python3 python3-venv
+# toolchains PROGRAM... fails unless each is recent enough. They are not installed, because Debian's are too old.
+toolchains() {
+    local -A oldest=([go]=1.27 [javac]=25 [mvn]=3.10 [node]=26)
+    local program found
+    for program in "$@"; do
+        found=$("$program" --version 2>/dev/null || "$program" version 2>/dev/null || true)
+        [[ $found =~ [0-9]+(\.[0-9]+)+|\ [0-9]+$ ]] && printf '%s\n' "${oldest[$program]}" "${BASH_REMATCH[0]# }" | sort -CV ||
+            fail "the tests need \`$program\` ${oldest[$program]} or later on the PATH"
+    done
 }
 
 # cached NAME RECIPE COMMAND... sets `prefix` to a directory in the cache, which the command fills once for each recipe.
@@ -76,13 +83,21 @@ prune_tools() {
 }
 
 install_venv() {
-    python3 -m venv "$prefix"
+    "$2" -m venv "$prefix"
     "$prefix/bin/pip" install --quiet --disable-pip-version-check -r "$1"
 }
 
-# python_packages REQUIREMENTS_FILE sets `prefix` to a virtual environment.
+# python_packages REQUIREMENTS_FILE sets `prefix` to a virtual environment. Its Python is that of .python-version, unless
+# the file has a line such as "# Python 3.13". One that is missing comes from conda-forge.
 python_packages() {
-    cached python "$(python3 -c 'import sys; print(sys.base_prefix, sys.version)' && cat "$1")" install_venv "$1"
+    local version python
+    version=$(sed -n 's/^# Python \([0-9.]*\)$/\1/p' "$1")
+    : "${version:=$(<.python-version)}"
+    if ! python=$("python$version" -c 'import ensurepip, sys; print(sys.executable)' 2>/dev/null); then
+        conda_packages "python=$version"
+        python=$prefix/bin/python
+    fi
+    cached venv "$python $("$python" -VV && cat "$1")" install_venv "$1" "$python"
 }
 
 install_node_modules() {
@@ -213,7 +228,6 @@ start_node() {
 
 # pytest_suite DIRECTORY ARGUMENT... installs the suite's requirements, and runs it unless the argument is `install`.
 pytest_suite() {
-    python_with_venv
     python_packages "$1/requirements.txt"
     [[ ${2:-} != install ]] || return 0
     PURLIN_TEST_BINARY=$(realpath -e "${PURLIN_TEST_BINARY:-$target/debug/purlin}") || fail "run \`cargo build\` first"

@@ -11,7 +11,6 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
 
-python_with_venv
 python_packages tests/deploy/requirements.txt
 linters=$prefix
 

@@ -6,8 +6,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
-packages curl=curl kcat=kcat javac=default-jdk-headless mvn=maven
-python_with_venv
+toolchains javac mvn
+packages curl=curl kcat=kcat
 released_binary "${releases[-1]}"
 binary=$released archive=$PWD/tests/upgrade/${releases[-1]}.tar.gz worker=$PWD/tests/upgrade/worker.py
 streams=$PWD/tests/clients/streams receiver=$PWD/tests/upgrade/receiver.py

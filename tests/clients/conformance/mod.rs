@@ -123,7 +123,5 @@ fn franz_go_takes_a_node_for_kafka_3_9_or_later() {
         let mut numbers = version.split('.').map(|number| number.parse().ok());
         Some((numbers.next()??, numbers.next()??))
     };
-    let versions: Vec<_> = text.lines().filter_map(lowest).collect();
-    // The franz-go for Debian's Go is older than Kafka 3.9.
-    assert!(matches!(versions[..], [guess, known] if guess >= known.min((3, 9))), "{text}");
+    assert!(lowest(text.trim_end()) >= Some((3, 9)), "{text}");
 }

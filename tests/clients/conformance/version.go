@@ -1,6 +1,6 @@
 // The version of Kafka that franz-go takes a broker for. It is built with the module in ../groups/franz.
 //
-//	version BOOTSTRAP    two lines: the guess, and the latest version that this franz-go knows
+//	version BOOTSTRAP    prints the guess
 package main
 
 import (
@@ -28,5 +28,4 @@ func main() {
 		log.Fatal(err)
 	}
 	fmt.Println(kversion.FromApiVersionsResponse(response).VersionGuess())
-	fmt.Println(kversion.Stable().VersionGuess())
 }

@@ -22,9 +22,9 @@ pub fn command(client: &str) -> Command {
             command.args(["-Xmx96m", "-cp", &path, "Worker"]);
             command
         }),
-        "franz-go" => tools::franz_go_program("worker", "share_clients/worker.go")
-            .map(Command::new)
-            .map_err(|error| format!("its share consumer needs Go 1.26: {error}")),
+        "franz-go" => {
+            tools::franz_go_program("worker", "share_clients/worker.go").map(Command::new)
+        }
         _ => tools::kafka_python().map(|python| {
             let mut command = Command::new(python);
             let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");

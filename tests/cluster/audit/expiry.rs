@@ -36,8 +36,11 @@ impl ShiftedClock {
     pub fn new(dir: &Path) -> Self {
         let (library, path) = (dir.join("shifted_clock.so"), dir.join("shift"));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/audit/shifted_clock.c");
-        run_well(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library), LIMIT)
-            .unwrap_or_else(|error| panic!("this test needs a C compiler, `cc`: {error}"));
+        run_well(
+            Command::new("cc").args(["-std=gnu23", "-shared", "-fPIC", source, "-o"]).arg(&library),
+            LIMIT,
+        )
+        .unwrap_or_else(|error| panic!("this test needs a C compiler, `cc`: {error}"));
         let within = vec![
             "env".to_owned(),
             format!("LD_PRELOAD={}", library.display()),

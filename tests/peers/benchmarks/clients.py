@@ -59,7 +59,7 @@ def librdkafka(session: Session) -> Native:
 
     def build(folder: Path) -> None:
         machine.need("cc", "gcc")
-        machine.output(["cc", "-O2", "-o", folder / "rdkafka", source, "-lrdkafka"])
+        machine.output(["cc", "-std=gnu23", "-O2", "-o", folder / "rdkafka", source, "-lrdkafka"])
 
     if not Path("/usr/include/librdkafka").exists():
         machine.install("librdkafka-dev")
@@ -73,8 +73,8 @@ class Java:
         source = machine.TOOLS / "Keyed.java"
 
         def build(folder: Path) -> None:
-            machine.need("javac", "default-jdk-headless")
-            machine.output(["javac", "--release", "17", "-proc:none", "-cp", kafka.jars(), "-d", folder, source])
+            machine.toolchains("javac")
+            machine.output(["javac", "--release", "25", "-proc:none", "-cp", kafka.jars(), "-d", folder, source])
 
         # The optimising compiler would take most of a smoke run's CPU.
         flags = ["-XX:TieredStopAtLevel=1"] if session.given.smoke else []

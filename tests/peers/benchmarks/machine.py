@@ -71,6 +71,13 @@ def need(program: str, package: str) -> None:
         install(package)
 
 
+def toolchains(*programs: str) -> None:
+    """Exits unless these are recent enough."""
+    check = ["bash", "-c", 'source tests/common/lib.sh && toolchains "$@"', "-", *programs]
+    if subprocess.run(check, cwd=ROOT).returncode:
+        sys.exit(1)
+
+
 def install(package: str) -> None:
     if os.geteuid() != 0 or not shutil.which("apt-get"):
         sys.exit(f"install Debian's package {package}, or its equivalent")
@@ -108,7 +115,7 @@ def go_tool(name: str) -> Path:
     """Compiles one of the Go programs in tools/."""
 
     def build(folder: Path) -> None:
-        need("go", "golang-go")
+        toolchains("go")
         output(["env", "CGO_ENABLED=0", "go", "build", "-o", folder / name, f"./{name}"], cwd=TOOLS)
 
     return cached(name, [TOOLS / name / "main.go", TOOLS / "go.mod"], build) / name
@@ -119,9 +126,8 @@ def jars(name: str, pom_file: Path, *flags: str) -> str:
     pom = pom_file.read_text()
     folder = TARGET / "peers" / name
     stamp = folder / "installed"
-    need("java", "default-jre-headless")
     if not stamp.exists() or stamp.read_text() != pom:
-        need("mvn", "maven")
+        toolchains("javac", "mvn")
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
         (folder / "pom.xml").write_text(pom)

@@ -87,7 +87,9 @@ func main() {
 			options = append(options, option(time.Duration(ms)*time.Millisecond))
 		}
 	}
-	options = append(options, balancer(settings["group_protocol"])...)
+	if settings["group_protocol"] == "consumer" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
