@@ -46,12 +46,13 @@ packages() {
 
 # toolchains PROGRAM... fails unless each is recent enough. They are not installed, because Debian's are too old.
 toolchains() {
-    local -A oldest=([go]=1.27 [javac]=25 [mvn]=3.10 [node]=26)
+    local -A required=([go]=1.27 [javac]=25 [mvn]=3.10 [node]=26)
     local program found
     for program in "$@"; do
-        found=$("$program" --version 2>/dev/null || "$program" version 2>/dev/null || true)
-        [[ $found =~ [0-9]+(\.[0-9]+)+|\ [0-9]+$ ]] && printf '%s\n' "${oldest[$program]}" "${BASH_REMATCH[0]# }" | sort -CV ||
-            fail "the tests need \`$program\` ${oldest[$program]} or later on the PATH"
+        found=$("$program" --version 2>/dev/null || "$program" version 2>/dev/null || echo 0)
+        [[ $found =~ [0-9][0-9.]* ]]
+        printf '%s\n' "${required[$program]}" "${BASH_REMATCH[0]}" | sort -CV ||
+            fail "the tests need \`$program\` ${required[$program]} or later on the PATH"
     done
 }
 

@@ -59,8 +59,8 @@ class Plan:
 
     def job(self, name: str, command: list[str], repeat: str, **options: Any) -> Job:
         wall = timings.expected(self.table, name).wall
-        load = min(max(timings.load(self.table, name), LOAD_MIN), 2)
-        return Job(name, command, repeat, wall, **({"load": load} | options))
+        options.setdefault("load", min(max(timings.load(self.table, name), LOAD_MIN), 2))
+        return Job(name, command, repeat, wall, **options)
 
     def step(self, name: str, **options: Any) -> Job:
         return self.job(name, [".ci/step", name], f".ci/run {name}", **options)

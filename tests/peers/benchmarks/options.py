@@ -14,7 +14,7 @@ class Option:
 
     def __init__(self, flag: str, help: str, **settings: Any) -> None:
         self._flag = flag
-        self._settings = settings | {"help": help + (" (default: %(default)s)" if settings.get("default") else "")}
+        self._settings: dict[str, Any] = settings | {"help": help + (" (default: %(default)s)" if settings.get("default") else "")}
 
     def add_to(self, parser: argparse.ArgumentParser) -> None:
         parser.add_argument(self._flag, **self._settings)
