@@ -106,6 +106,10 @@ fn api_versions_5_checks_the_cluster_and_the_node() {
         let text = cluster.map_or(vec![0], |id| [&[id.len() as u8 + 1], id.as_bytes()].concat());
         let body = [&[2, b'a', 2, b'1'], &text[..], &node.to_be_bytes(), &[0]].concat();
         assert_eq!(call_raw(&mut client, 18, 5, &body)[..2], [0, code], "{cluster:?} {node}");
+        if code == 129 {
+            assert!(client.is_closed(), "{cluster:?} {node}");
+            client = Client::shared();
+        }
     }
 }
 

@@ -60,6 +60,8 @@ pub(super) struct Answer {
     pub(super) deferred: Vec<Deferred>,
     /// What the answer was paid with, if it is large. Held until it is written.
     pub(super) lease: Option<Lease>,
+    /// Whether the connection closes after it.
+    pub(super) is_last: bool,
 }
 
 impl Answer {
@@ -321,6 +323,7 @@ async fn read_requests(
         };
         sends_large_batch =
             matches!(&outcome, Outcome::Answer(Answer { lease: Some(it), .. }) if it.is_joint());
+        let is_last = matches!(&outcome, Outcome::Answer(answer) if answer.is_last);
         let outcome = match outcome {
             Outcome::Answer(answer) => QueuedOutcome::Answer(answer),
             Outcome::Later(future) => QueuedOutcome::Later(future),
@@ -338,6 +341,9 @@ async fn read_requests(
         let queued = Queued { outcome, request: frame.leases, _response: response };
         if sender.send(queued).await.is_err() {
             return Some("the writer ended".to_owned());
+        }
+        if is_last {
+            return Some("the client was told to bootstrap again".to_owned());
         }
     }
 }

@@ -32,7 +32,8 @@ use crate::log::{Cursors, Part};
 use crate::partition::late;
 use crate::protocol::messages::served;
 use crate::protocol::{
-    ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
+    ApiKey, DecodeError, ErrorCode, Message as _, Reader, Request, RequestHeader, ResponseHeader,
+    Str, Writer,
 };
 use crate::security::access::{Meters, Policy, Principal, Session, TokenGroups};
 use crate::{delivery, metrics};
@@ -168,7 +169,9 @@ impl Call {
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
         metrics::request(R::KEY, self.received_at.elapsed());
         let deferred = Deferred::at(writer.deferred_places(), rests);
-        Answer { chunks: writer.into_chunks(), deferred, lease }
+        // Java 4.4 would keep a refused connection to its coordinator, and wait on it for ever.
+        let is_last = writer.errors().contains(&ErrorCode::RebootstrapRequired);
+        Answer { chunks: writer.into_chunks(), deferred, lease, is_last }
     }
 }
 
