@@ -73,6 +73,8 @@ fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::with_capacity(plain.len() / 2));
     encoder.write_all(plain)?;
+    // Otherwise a frame of one block gets a content size, which Kafka never writes.
+    encoder.flush()?;
     encoder.finish().map_err(io::Error::from)
 }
 
@@ -344,6 +346,7 @@ pub(super) mod tests {
         assert_eq!(frame[4] & 0b1110_0000, 0b0110_0000, "version 1, independent blocks");
         // xxHash32 of descriptor bytes 0x60 0x40, second byte, as the frame format asks.
         assert_eq!((frame[4], frame[5], frame[6]), (0x60, 0x40, 0x82));
+        assert_eq!(compress(Compression::Lz4, b"one block")[..7], frame[..7]);
     }
 
     #[test]

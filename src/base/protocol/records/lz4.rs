@@ -61,6 +61,7 @@ mod tests {
             let info = FrameInfo::new().block_size(BlockSize::Max4MB).content_checksum(true);
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(&plain).expect("in memory");
+            encoder.flush().expect("in memory");
             let frame = encoder.finish().expect("in memory");
             assert!(decoder(&frame).get_ref().get_ref().0.get_ref()[5] < BLOCK_4_MIB);
             assert_eq!(read(decoder(&frame)), Some(plain));
