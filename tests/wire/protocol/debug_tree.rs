@@ -6,24 +6,23 @@
 use purlin::protocol::ErrorCode;
 use purlin::types::{DirectoryId, TopicId};
 
-/// Fields of versions that the witness does not know, and Purlin's tagged fields.
-const WITHOUT_WITNESS: [&str; 7] = [
-    "is_cordoned",
-    "transaction_version",
-    "share_acquire_mode",
-    "is_renew_ack",
-    "lag",
-    "include_finished",
-    "finished",
+/// Purlin's tagged fields.
+const OURS_ALONE: [&str; 2] = ["include_finished", "finished"];
+
+/// Fields of versions that some of our types do not cover. Equal bytes show that they are not sent.
+const WITNESS_ALONE: [&str; 8] = [
+    "cluster_id",
+    "enable_2_pc",
+    "error_message",
+    "keep_prepared_txn",
+    "node_id",
+    "ongoing_txn_producer_epoch",
+    "ongoing_txn_producer_id",
+    "partition_max_bytes",
 ];
 
-/// Fields that one side has in other messages, but not in TxnOffsetCommit, ShareAcknowledge and ShareFetch.
-const PARTLY_WITNESSED: [&str; 3] =
-    ["topic_id", "acquisition_lock_timeout_ms", "partition_max_bytes"];
-
-/// Fields of versions that the witness names, though it does not know the version itself.
-const WITNESS_ALONE: [&str; 4] =
-    ["enable_2_pc", "keep_prepared_txn", "ongoing_txn_producer_id", "ongoing_txn_producer_epoch"];
+/// Released fields that Kafka has renamed since.
+const RENAMED: [(&str, &str); 1] = [("generation_id", "generation_id_or_member_epoch")];
 
 /// What `Debug` printed, as far as it matters here.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,22 +59,15 @@ impl Tree {
 pub fn assert_same(ours: &Tree, theirs: &Tree, path: &str) {
     match (ours, theirs) {
         (Tree::Struct(ours), Tree::Struct(theirs)) => {
-            let is_unknown = |(name, value): &(String, Tree), other: &[(String, Tree)]| {
-                PARTLY_WITNESSED.contains(&name.as_str())
-                    && value.is_empty()
-                    && other.iter().all(|(other, _)| other != name)
-            };
-            let compared = |side: &[(String, Tree)], alone: &[&str], other: &[(String, Tree)]| {
-                let fields = side.iter().filter(|field| !alone.contains(&field.0.as_str()));
-                fields.filter(|field| !is_unknown(field, other)).cloned().collect::<Vec<_>>()
-            };
-            let (ours, theirs) =
-                (compared(ours, &WITHOUT_WITNESS, theirs), compared(theirs, &WITNESS_ALONE, ours));
-            assert_eq!(ours.len(), theirs.len(), "fields of {path}");
-            for (name, value) in &ours {
-                let theirs = theirs.iter().find(|(other, _)| other == name);
-                let (_, theirs) = theirs.unwrap_or_else(|| panic!("{path}.{name} is ours alone"));
-                assert_same(value, theirs, &format!("{path}.{name}"));
+            let mut theirs = Vec::from_iter(theirs);
+            for (name, value) in ours.iter().filter(|(name, _)| !OURS_ALONE.contains(&&**name)) {
+                let is_same = |other: &str| other == name || RENAMED.contains(&(name, other));
+                let place = theirs.iter().position(|(other, _)| is_same(other));
+                let place = place.unwrap_or_else(|| panic!("{path}.{name} is ours alone"));
+                assert_same(value, &theirs.remove(place).1, &format!("{path}.{name}"));
+            }
+            for (name, _) in theirs {
+                assert!(WITNESS_ALONE.contains(&&**name), "{path}.{name} is the witness's alone");
             }
         }
         (Tree::List(ours), Tree::List(theirs)) => {

@@ -1,5 +1,4 @@
-//! Bytes written out by hand, for the versions that the witness does not know, and for layouts that
-//! clients are known to trip over.
+//! Bytes written out by hand, for recent versions, and for layouts that clients are known to trip over.
 
 use bytes::Bytes;
 use purlin::protocol::messages::create_topics::{CreatableTopicResult, CreateTopicsResponse};

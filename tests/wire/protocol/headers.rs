@@ -14,9 +14,6 @@ use purlin::protocol::{
 };
 
 fn their_key(key: ApiKey) -> theirs::ApiKey {
-    // The witness lacks these. Like ShareGroupHeartbeat, they are flexible in every version.
-    let key =
-        if key.name().starts_with("StreamsGroup") { ApiKey::ShareGroupHeartbeat } else { key };
     theirs::ApiKey::try_from(key.to_i16()).expect("the witness knows every served API")
 }
 
