@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 pub const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
-pub const CONFIGS: &str = "kafka.admin.ConfigCommand";
+pub const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";
 const DELETE_RECORDS: &str = "org.apache.kafka.tools.DeleteRecordsCommand";
 pub const LOG_DIRS: &str = "org.apache.kafka.tools.LogDirsCommand";

@@ -114,6 +114,8 @@ impl Scene {
         cluster.output("topic create t -p 1");
         let mut config = producer_config(&address);
         config.set("transactional.id", "id").set("transaction.timeout.ms", "120000");
+        // While the relay refuses connections, a new bootstrap would drop the one to the coordinator too.
+        config.set("metadata.recovery.strategy", "none");
         let producer: ThreadedProducer<_> = config.create().expect("a producer");
         producer.init_transactions(LIMIT).expect("InitProducerId");
         producer.begin_transaction().expect("begun");

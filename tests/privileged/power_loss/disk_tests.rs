@@ -174,7 +174,7 @@ fn a_cut_by_seed_may_leave_any_part_of_what_was_not_synced() {
         let bytes = fs::read(bench.path("file")).expect("read");
         assert!(bytes.len() >= 4096, "what was synced is there");
         let count = |letter: u8| bytes.iter().filter(|byte| **byte == letter).count();
-        let counts = [b'a', b'b', b'c', b'd'].map(count);
+        let counts = b"abcd".map(count);
         let strange = bytes.iter().filter(|byte| !b".abcd\0".contains(byte)).count();
         assert_eq!(strange, 0, "nothing comes from nowhere");
         none += u32::from(counts == [0; 4]);

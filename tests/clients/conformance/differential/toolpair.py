@@ -21,7 +21,7 @@ CLASSES = {
     "broker-api-versions": "BrokerApiVersionsCommand",
     "client-metrics": "ClientMetricsCommand",
     "cluster": "ClusterTool",
-    "configs": "kafka.admin.ConfigCommand",
+    "configs": "ConfigCommand",
     "console-consumer": "consumer.ConsoleConsumer",
     "consumer-groups": "consumer.group.ConsumerGroupCommand",
     "delegation-tokens": "DelegationTokenCommand",
@@ -99,7 +99,7 @@ class Toolbox:
         path = self.cluster.folder / "input"
         path.write_text(text)
         tool, _, rest = line.partition(" ")
-        name = CLASSES[tool] if CLASSES[tool].startswith("kafka.") else f"org.apache.kafka.tools.{CLASSES[tool]}"
+        name = f"org.apache.kafka.tools.{CLASSES[tool]}"
         running = addresses([self.cluster.ports[node - 1] for node in self.cluster.processes])
         rest = (rest if "SERVER" in rest else f"SERVER {rest}").replace("SERVER", f"--bootstrap-server {running}")
         words = [name, *(str(path) if word == "FILE" else word for word in shlex.split(rest))]

@@ -13,7 +13,7 @@ use crate::common::{Node, Place, purlin, scratch, tools};
 use std::process::Command;
 
 const ACLS: &str = "org.apache.kafka.tools.AclCommand";
-const CONFIGS: &str = "kafka.admin.ConfigCommand";
+const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
 const PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/conformance/secure");
