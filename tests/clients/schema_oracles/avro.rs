@@ -15,7 +15,6 @@ const UNUSUAL: &[&str] = &[
     r#"{"type":"record","name":"R","fields":[{"name":"f","type":"double","default":"NaN"},{"name":"g","type":"float","default":"1"}]}"#,
     r#"{"type":"record","name":"R","fields":[{"name":"f","type":{"type":"enum","name":"E","symbols":["A"]},"default":"B"}]}"#,
     r#"{"type":"record","name":"R","fields":[{"name":"f","type":["int","null"],"default":null,"order":"DESCENDING"}]}"#,
-    r#"{"type":"record","name":"R","fields":[{"name":"f","type":["null",{"type":"R"}]}]}"#,
     r#"{"type":"record","name":"R","fields":[{"name":"f","type":"long","default":1.0}]}"#,
     r#"{"type":"string","doc":"dropped","name":"dropped","avro.java.string":"String"}"#,
     r#"{"type":"enum","name":"E","symbols":["A"],"default":"B"}"#,
@@ -228,6 +227,11 @@ fn avro_verdicts_and_texts_equal_those_of_avro_for_java() {
         }
     }
     assert_none(&differences, seed);
+    // Java accepted this form of a reference until 1.12.1, and so did our releases.
+    let wrapped =
+        r#"{"type":"record","name":"R","fields":[{"name":"f","type":["null",{"type":"R"}]}]}"#;
+    let plain = wrapped.replace(r#"{"type":"R"}"#, r#""R""#);
+    assert_eq!(registry.register("wrapped", "AVRO", wrapped).ok(), Some(plain));
     println!("{} compatible and {} incompatible pairs agree", verdicts[1], verdicts[0]);
     assert!(verdicts.iter().all(|count| *count > families.len()), "too one-sided: {verdicts:?}");
 }
