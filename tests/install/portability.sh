@@ -12,15 +12,11 @@ source tests/common/lib.sh
 
 mac=aarch64-apple-darwin
 arm=aarch64-unknown-linux-gnu
-# A standard library fits only the compiler of its own version, so conda-forge supplies both.
-conda_rust=1.94.0
 
-# rust_for TARGET installs that standard library, and sets RUSTC if it needs another compiler.
+# rust_for TARGET installs that standard library.
 rust_for() {
-    [[ ! -d $("${RUSTC:-rustc}" --print target-libdir --target "$1") ]] || return 0
-    ! timeout 60 rustup target add "$1" || return 0
-    conda_packages {rust,"rust-std-$mac","rust-std-$arm"}="$conda_rust"
-    export RUSTC=$prefix/bin/rustc
+    [[ ! -d $(rustc --print target-libdir --target "$1") ]] || return 0
+    timeout 60 rustup target add "$1" || fail "install Rust's standard library for $1"
 }
 
 # tour_through COMMAND... runs the tour with a `purlin` that is this command.

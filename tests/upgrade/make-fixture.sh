@@ -11,10 +11,9 @@ packages curl=curl kcat=kcat
 released_binary "${releases[-1]}"
 binary=$released archive=$PWD/tests/upgrade/${releases[-1]}.tar.gz worker=$PWD/tests/upgrade/worker.py
 streams=$PWD/tests/clients/streams receiver=$PWD/tests/upgrade/receiver.py
+python=$(tests/clients/install python)
 drop_test_variables
 enter_scratch
-python3 -m venv .venv
-.venv/bin/pip install --quiet --disable-pip-version-check confluent-kafka==2.16.2
 cp "$streams/pom.xml" .
 mvn -q -B dependency:copy-dependencies -DoutputDirectory=jars
 javac -proc:none -cp 'jars/*' -d classes "$streams/App.java"
@@ -102,7 +101,7 @@ echo 'password of alice' | purlin user create alice --password-file -
 purlin acl add --user alice --consumer --topic orders --group alice
 purlin quota set --user alice producer_byte_rate=10M
 # Enough entries for a metadata snapshot. The commands that follow are replayed from the log.
-.venv/bin/python - "$bootstrap" <<'EOF'
+"$python" - "$bootstrap" <<'EOF'
 import sys
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
@@ -167,7 +166,7 @@ purlin topic create dlq.jobs -r 3 -c errors.deadletterqueue.group.enable=true
 purlin group alter workers -c share.auto.offset.reset=earliest \
     -c errors.deadletterqueue.topic.name=dlq.jobs -c errors.deadletterqueue.copy.record.enable=true
 seq -f 'job %g' 10 | purlin produce jobs -q
-timeout 60 .venv/bin/python "$worker" "$bootstrap"
+timeout 60 "$python" "$worker" "$bootstrap"
 eventually has_dead_letters
 seq -f 'job %g' 11 20 | purlin produce jobs -q
 
