@@ -93,7 +93,7 @@ fn kind(is_dir: bool) -> FileType {
     if is_dir { FileType::Directory } else { FileType::RegularFile }
 }
 
-/// An error of the volume as the kernel's. One of the store that has no number is EIO.
+/// An error of the volume as the kernel's. One of the store that has no number gets that of its kind.
 fn number(error: io::Error) -> Errno {
     Errno::from(error)
 }

@@ -347,6 +347,8 @@ pub(super) mod tests {
         // xxHash32 of descriptor bytes 0x60 0x40, second byte, as the frame format asks.
         assert_eq!((frame[4], frame[5], frame[6]), (0x60, 0x40, 0x82));
         assert_eq!(compress(Compression::Lz4, b"one block")[..7], frame[..7]);
+        let without_end_mark = &frame[..frame.len() - 4];
+        assert_eq!(decompress(Compression::Lz4, without_end_mark, 1 << 20), Err(DAMAGED));
     }
 
     #[test]
