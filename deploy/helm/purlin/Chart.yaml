@@ -2,7 +2,7 @@ apiVersion: v2
 name: purlin
 description: A Kafka-compatible replicated log in one binary
 type: application
-version: 0.1.4
-appVersion: "0.1.4"
+version: 0.2.0
+appVersion: "0.2.0"
 kubeVersion: ">=1.25.0-0"
 keywords: [kafka, log, streaming]

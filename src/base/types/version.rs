@@ -138,6 +138,12 @@ pub enum Feature {
     GroupPositions,
     /// Topics record where their partitions ended before they grew, and how far tombstones may be gone.
     KeyOrder,
+    /// A replication factor that was cut down to the number of nodes grows when nodes join.
+    GrowingReplication,
+    /// The time that records spent in a backup or a bucket does not count towards their retention.
+    RestoredRetention,
+    /// The committed offsets of a pipeline do not expire.
+    LastingPositions,
 }
 
 impl Feature {
@@ -192,6 +198,7 @@ impl Feature {
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
             Self::GroupPrincipals | Self::DeletionProtection => 11,
             Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
+            Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
         })
     }
 }
@@ -200,7 +207,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(11);
+    pub const LATEST: Self = Self(12);
 
     /// The KIP-584 feature level.
     #[must_use]
