@@ -8,7 +8,7 @@ export TEST_CACHE_DIR
 tools=$TEST_CACHE_DIR/tools
 export PATH=$PATH:/usr/sbin:/sbin
 
-# The git revisions of the releases that stored data, rolling upgrades and the Rust API stay compatible with.
+# The git revisions of the releases that stored data and rolling upgrades stay compatible with.
 # shellcheck disable=SC2034
 releases=(4cae6ba 1691147 eddd999 497593f c8bc0fc)
 

@@ -74,7 +74,7 @@ class Plan:
         # A script with fixed ports gets its own network if that is permitted, and else runs alone.
         is_isolated = subprocess.run([".ci/step", "can-isolate"], capture_output=True).returncode == 0
         script = partial(step, after=("test",), alone=not is_isolated, limit=1200)
-        compilers = ("build", "first-command", "build-tests", "test", "library", "tiers", "clippy", "api")
+        compilers = ("build", "first-command", "build-tests", "test", "library", "tiers", "clippy", "rustdoc")
 
         def before(name: str) -> tuple[str, ...]:
             return compilers[: compilers.index(name)]
@@ -104,7 +104,7 @@ class Plan:
             build("library", needs=("compilers",), after=before("test"), idle=True, gate=self.runner_report.exists),
             build("tiers", needs=("compilers",), after=before("tiers")),
             build("clippy", needs=("compilers",), after=before("clippy"), idle=True),
-            build("api", needs=("compilers",), after=before("api"), idle=True),
+            build("rustdoc", needs=("compilers",), after=before("rustdoc"), idle=True),
             self.tier("long", "build-tests"),
             self.tier("clients", "tiers", "clients-tools"),
             self.tier("privileged", "tiers", "privileged-tools"),
