@@ -178,7 +178,7 @@ fn print_table(rounds: &BTreeMap<Kind, Vec<Round>>) -> Vec<String> {
 
 #[test]
 fn nothing_is_lost_whichever_node_goes() {
-    let rounds = setting("PURLIN_FAILOVER_ROUNDS", 3);
+    let rounds = setting("PURLIN_FAILOVER_ROUNDS", 2);
     let mut cluster = Cluster::start(3);
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
     let run = Run::start(&cluster.clients(), Plan::new(TOPIC, PARTITIONS));

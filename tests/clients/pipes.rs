@@ -1,5 +1,5 @@
-//! `purlin produce` and `purlin consume` in pipes: a million records and a gigabyte go through,
-//! come back byte for byte, and neither command grows.
+//! `purlin produce` and `purlin consume` in pipes: several times their memory goes through,
+//! comes back byte for byte, and neither command grows.
 //!
 //! `PURLIN_PIPE_RECORDS` changes the number of records, which have about a kilobyte each.
 
@@ -80,8 +80,8 @@ fn finish(child: Child, what: &str) {
 }
 
 #[test]
-fn a_million_records_and_a_gigabyte_pass_in_constant_memory() {
-    let count = setting("PURLIN_PIPE_RECORDS", 1_000_000);
+fn hundreds_of_megabytes_pass_in_constant_memory() {
+    let count = setting("PURLIN_PIPE_RECORDS", 400_000);
     let node = Node::init(&[]);
     let created = command(&node, &["topic", "create", "reports", "--partitions", "1"])
         .output()

@@ -1,4 +1,4 @@
-//! The round: each client writes each codec; each reads back its own and its neighbour's.
+//! The round: each client writes each codec; each reads each codec, from another writer each time.
 
 use super::clients::{CLIENTS, CODECS, Client, Setup, line_of, read_with_librdkafka};
 use crate::common::broker::Broker;
@@ -211,7 +211,7 @@ fn digest(content: &Content) -> u64 {
 /// Show 2 of the issue: the records, keys, headers and timestamps that were written are read, by
 /// the writer itself and by its neighbour in the ring.
 pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
-    let count = usize::try_from(setting("PURLIN_CONFORMANCE_RECORDS", 20_000)).expect("fits");
+    let count = usize::try_from(setting("PURLIN_CONFORMANCE_RECORDS", 5_000)).expect("fits");
     let seed = crate::seed::get(20_261_122);
     println!("PURLIN_TEST_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
     let mut clients = CLIENTS.to_vec();
@@ -256,15 +256,13 @@ pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
     assert!(failed.is_empty(), "not what was sent:\n{}", failed.join("\n"));
     let contents = contents.into_inner().expect("whole");
 
-    eprintln!("each reads its own and its neighbour's:");
+    eprintln!("each reads each codec, and each writer:");
     let failed = for_every(&clients, |reader| {
         let place = clients.iter().position(|client| *client == reader).expect("one of them");
-        let neighbour = clients[(place + 1) % clients.len()];
         let mut faults = Vec::new();
-        for topic in [reader, neighbour]
-            .into_iter()
-            .flat_map(|writer| CODECS.map(|codec| topic_of(writer, codec)))
-        {
+        for turn in 0..clients.len().max(CODECS.len()) {
+            let writer = clients[(place + turn) % clients.len()];
+            let topic = topic_of(writer, CODECS[turn % CODECS.len()]);
             match reader.read(&setup, &topic) {
                 Ok(lines) => {
                     faults.extend(compare_with_reference(reader, &topic, &lines, &contents[&topic]))

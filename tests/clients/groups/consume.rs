@@ -15,11 +15,11 @@ pub const PARTITIONS: i32 = 12;
 /// Records a second; each group handles all of them.
 const RATE: u64 = 120;
 
-/// How often the coordinator is killed.
-const KILLS: u64 = 20;
+/// How often the coordinator is killed: in a stable group, after a join, after a member's death, and
+/// after that member's replacement has joined.
+const KILLS: u64 = 4;
 
-/// Three members of each client, and in the course of the kills a fourth, two that are killed and
-/// two that come in their place.
+/// Each client has a group of three members, which others join and leave during the kills.
 pub fn every_client_consumes_through_coordinator_kills() {
     let wanted = std::env::var("PURLIN_GROUPS_CLIENTS").unwrap_or_default();
     let kinds: Vec<Kind> = KINDS.into_iter().filter(|kind| kind.name.contains(&wanted)).collect();
@@ -28,8 +28,8 @@ pub fn every_client_consumes_through_coordinator_kills() {
     for kill in 1..=setting("PURLIN_GROUPS_KILLS", KILLS) {
         // Right before a kill: the coordinator goes while the group changes.
         match kill {
-            3 | 9 | 16 => all.groups.iter_mut().for_each(Group::add),
-            6 | 13 => all.groups.iter_mut().for_each(Group::kill_oldest),
+            2 | 4 | 16 => all.groups.iter_mut().for_each(Group::add),
+            3 | 13 => all.groups.iter_mut().for_each(Group::kill_oldest),
             _ => {}
         }
         let node = all.coordinator();

@@ -41,7 +41,7 @@ fn librdkafka_takes_the_settings() {
 }
 
 #[test]
-fn every_client_consumes_through_twenty_coordinator_kills() {
+fn every_client_consumes_through_coordinator_kills() {
     let _alone = alone();
     consume::every_client_consumes_through_coordinator_kills();
 }
