@@ -2,6 +2,7 @@
 
 mod groups;
 mod mirror;
+mod raised;
 mod restore_point;
 mod secure;
 
@@ -27,10 +28,13 @@ struct Release {
     metadata_version: i64,
 }
 
+const PORTS_OF_4CAE6BA: u16 = 10_900;
 const RELEASE_497593F: Release =
     Release { commit: "497593f", base_port: 10_620, metadata_version: 9 };
 const RELEASE_C8BC0FC: Release =
     Release { commit: "c8bc0fc", base_port: 10_650, metadata_version: 10 };
+const RELEASE_25835BC8: Release =
+    Release { commit: "25835bc8", base_port: 10_680, metadata_version: 11 };
 
 /// The ports that the stored metadata names. Another test process may hold them for a while.
 fn ports(base: u16, node: u16) -> Ports {
@@ -128,7 +132,7 @@ fn finalise_and_crash(cluster: &mut Cluster) {
 #[ignore = "tests/tier long"]
 fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
-    let mut cluster = open("4cae6ba", 10_900, folder.path(), &[]);
+    let mut cluster = open("4cae6ba", PORTS_OF_4CAE6BA, folder.path(), &[]);
     cluster.wait_healthy();
     assert_whole(&cluster, folder.path());
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], 1);
@@ -379,8 +383,21 @@ fn data_of_497593f_is_whole_and_resumes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn data_of_c8bc0fc_is_whole_and_resumes() {
     assert_data_resumes(RELEASE_C8BC0FC);
+}
+
+#[test]
+fn data_of_25835bc8_is_whole_and_resumes() {
+    assert_data_resumes(RELEASE_25835BC8);
+}
+
+fn assert_pins_and_protection(cluster: &Cluster) {
+    assert_eq!(cluster.json("topic describe orders")[0]["partitions"][0]["soft_pin"], true);
+    assert_eq!(cluster.json("topic describe recent")[0]["partitions"][0]["pinned"], true);
+    let refusal = cluster.command(&["topic", "delete", "recent"]).expect_err("it is protected");
+    assert!(refusal.contains("purlin.deletion.protection"), "{refusal}");
 }
 
 fn assert_data_resumes(release: Release) {
@@ -391,6 +408,9 @@ fn assert_data_resumes(release: Release) {
         assert_additions_of_eddd999(cluster, folder);
         groups::assert_streams_offsets(cluster, folder, &groups::STREAMS_INPUTS);
         groups::assert_streams_member_resumes(cluster, folder);
+        if release.metadata_version >= 11 {
+            assert_pins_and_protection(cluster);
+        }
     };
     let mut cluster = open(release.commit, release.base_port, folder, &[]);
     cluster.wait_healthy();
@@ -431,8 +451,14 @@ fn a_backup_of_497593f_restores_with_its_delayed_jobs_and_streams_offsets() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_of_c8bc0fc_restores_with_its_delayed_jobs_and_streams_offsets() {
     assert_backup_restores(RELEASE_C8BC0FC);
+}
+
+#[test]
+fn a_backup_of_25835bc8_restores_with_its_delayed_jobs_and_streams_offsets() {
+    assert_backup_restores(RELEASE_25835BC8);
 }
 
 fn assert_backup_restores(release: Release) {

@@ -10,7 +10,7 @@ export PATH=$PATH:/usr/sbin:/sbin
 
 # The git revisions of the releases that stored data and rolling upgrades stay compatible with.
 # shellcheck disable=SC2034
-releases=(4cae6ba 1691147 eddd999 497593f c8bc0fc)
+releases=(4cae6ba 1691147 eddd999 497593f c8bc0fc 25835bc8)
 
 fail() {
     echo "error: $*" >&2

@@ -36,8 +36,8 @@ BUSY = (
 )
 BUSY_LOAD = 1.2
 
-# Within each of these suites, tests take turns: each has three nodes, with JVMs or FUSE disks.
-SERIAL = ("clients transactions::", "privileged power_loss::")
+# Within each of these suites, tests take turns: each has three nodes, with JVMs, FUSE disks or fixed ports.
+SERIAL = ("clients transactions::", "privileged power_loss::", "long cluster fixture::")
 
 # These only compute, on a simulated clock, so that no delay can fail them.
 IDLE = ("long simulation ", "long property ")

@@ -36,9 +36,10 @@ def assert_webhook_resumes(cluster: Cluster) -> None:
     assert sorted(int(number) for number in re.findall(r"post (\d+)", delivered)) == list(range(1, 37))
 
 
-def test_what_release_c8bc0fc_stored_goes_on(tmp_path: Path, readers: Readers, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("release", ["c8bc0fc", "25835bc8"])
+def test_what_a_release_stored_goes_on(release: str, tmp_path: Path, readers: Readers, monkeypatch: pytest.MonkeyPatch) -> None:
     names = ["node-9", "expected", "lake", "./hook.toml", "./prices.toml"]
-    subprocess.run(["tar", "-xzf", ROOT / "tests/upgrade/c8bc0fc.tar.gz", "-C", tmp_path, *names], check=True)
+    subprocess.run(["tar", "-xzf", ROOT / f"tests/upgrade/{release}.tar.gz", "-C", tmp_path, *names], check=True)
     # The table's files name their place relative to the working directory.
     monkeypatch.chdir(tmp_path)
     cluster = Cluster(tmp_path, settings={"purlin.http.idempotency.ms": KEY_LIFETIME_MS, "log.retention.ms": -1})
@@ -65,7 +66,7 @@ def test_what_release_c8bc0fc_stored_goes_on(tmp_path: Path, readers: Readers, m
         assert_retries_store_nothing(cluster)
         cluster.run("connect", "run", "prices.toml", "--exit-at-end")
         assert prices() == {1: 10, 2: 22, 5: 51, 6: 60}
-        # The release's metadata version records no ends, and the sink has caught up.
+        # Metadata version 10 records no ends, and the sink has caught up.
         grow(3, 70)
         cluster.run("cluster", "upgrade", "finalize")
     with cluster.spawn(*start) as node:

@@ -96,7 +96,10 @@ purlin topic create orders -p 3 -r 3 -c min.insync.replicas=2
 purlin topic create stock -r 3 -c cleanup.policy=compact -c segment.ms=1000 -c min.cleanable.dirty.ratio=0.01 \
     -c purlin.remote.snapshot.enable=true
 purlin topic create ledger -p 2 -r 3 -c remote.storage.enable=true
-purlin topic create recent -r 3
+purlin topic create recent -r 3 -c purlin.deletion.protection=true
+purlin topic alter recent --pin
+# A manual assignment sets a soft pin.
+purlin partition reassign orders:0 --to 1,2,3
 echo 'password of alice' | purlin user create alice --password-file -
 purlin acl add --user alice --consumer --topic orders --group alice
 purlin quota set --user alice producer_byte_rate=10M
@@ -240,8 +243,8 @@ truncate --size 0 node-[12]/logs/recent-0/*.log
 for node in 1 2; do grep -qr 'recent 20' "node-$node/wal" || fail "node $node has no records in its write-ahead log"; done
 
 # The secure cluster has rotated its CA once.
-PURLIN_ADMIN_PASSWORD='password of admin' launch 4 init --secure
-launch 5 join --seed "127.0.0.1:$((base + 13))" --token "$(secure node token)"
+PURLIN_ADMIN_PASSWORD='password of admin' launch 4 init --secure --set purlin.acl.groups.enable=true
+launch 5 join --seed "127.0.0.1:$((base + 13))" --token "$(secure node token)" --set purlin.acl.groups.enable=true
 secure node ca rotate
 secure node ca rotate --finish
 secure topic create payroll -p 1 -r 2
@@ -249,6 +252,7 @@ seq -f 'salary %g' 10 | secure produce payroll -q
 for user in alice bob; do echo "password of $user" | secure user create $user --password-file -; done
 secure acl add --user '*' --operation read --topic pay --prefix
 secure acl add --user bob --deny --operation read --topic payroll
+secure user group add clerks cy
 kill "${pids[5]}"
 wait "${pids[5]}"
 kill "${pids[4]}"
