@@ -97,7 +97,7 @@ impl Schema {
                 .map(|(model, printed)| (Model::Avro(model), printed)),
             Format::Protobuf => protobuf::Protobuf::parse(text, &dependencies, strict)
                 .map(|(model, printed)| (Model::Protobuf(model), printed)),
-            Format::Json => json::JsonSchema::parse(text, &dependencies)
+            Format::Json => json::JsonSchema::parse(text, &dependencies, strict)
                 .map(|(model, printed)| (Model::Json(Box::new(model)), printed)),
         }?;
         Ok(Schema(Arc::new(Parsed { model, printed, references: source.references.clone() })))

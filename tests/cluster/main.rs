@@ -40,6 +40,7 @@ mod settings_table;
 mod share_state;
 mod smoke;
 mod storage_faults;
+mod stored_leniently;
 mod threads;
 mod tiering;
 mod transactions;

@@ -1,10 +1,12 @@
 //! JSON Schema. `jsonschema` checks schemas and validates payloads.
 
 mod graph;
+mod lenient;
 mod metered;
 mod pattern;
 mod rules;
 mod shape;
+mod walk;
 
 use super::Allowance;
 use super::cells::{Column, Empty, Fields, Kind};
@@ -33,6 +35,14 @@ pub(super) struct JsonSchema {
     title: Option<String>,
     /// The deepest payload that the validator has enough stack for.
     depth_max: usize,
+}
+
+/// The documents in which [mistakes without an effect](lenient) are tolerated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leniency {
+    None,
+    Dependencies,
+    All,
 }
 
 /// The schemas that a request declared: the only place where a `$ref` is looked up.
@@ -109,15 +119,39 @@ fn unresolved(error: &jsonschema::ReferencingError) -> Error {
 }
 
 impl JsonSchema {
-    /// Parses a schema, and checks it against its draft.
+    /// Parses a schema, and checks it against its draft. Its dependencies are stored already, and so is
+    /// the schema itself unless it is parsed as `strict`.
     pub(super) fn parse(
         text: &str,
         dependencies: &[Dependency],
+        strict: bool,
     ) -> Result<(JsonSchema, Printed), Error> {
-        let (mut root, value, draft) = read(text)?;
+        Self::build(text, dependencies, Leniency::None).or_else(|error| {
+            let leniency = match (strict, dependencies) {
+                (false, _) => Leniency::All,
+                (true, []) => return Err(error),
+                (true, _) => Leniency::Dependencies,
+            };
+            Self::build(text, dependencies, leniency).or(Err(error))
+        })
+    }
+
+    fn build(
+        text: &str,
+        dependencies: &[Dependency],
+        leniency: Leniency,
+    ) -> Result<(JsonSchema, Printed), Error> {
+        let (mut root, mut value, draft) = read(text)?;
+        if leniency == Leniency::All {
+            lenient::remove_ineffective(&mut value, draft);
+        }
         let mut declared = Vec::new();
         for Dependency { name, text } in dependencies {
-            declared.push((name.clone(), read(text).map_err(|error| error.in_reference(name))?.1));
+            let (_, mut value, draft) = read(text).map_err(|error| error.in_reference(name))?;
+            if leniency != Leniency::None {
+                lenient::remove_ineffective(&mut value, draft);
+            }
+            declared.push((name.clone(), value));
         }
         let declared = Declared(Arc::new(declared));
         let registry = Registry::new()

@@ -1,33 +1,18 @@
 //! Rewrites the patterns that JavaScript and Java read literally where the validator sees syntax.
 
+use super::walk;
 use serde_json::Value;
 
-/// Keywords whose members are subschemas under any names.
-const NAMED: [&str; 6] =
-    ["properties", "patternProperties", "definitions", "$defs", "dependentSchemas", "dependencies"];
-
 pub(super) fn translate_all(schema: &mut Value) {
-    let members = match schema {
-        Value::Array(items) => return items.iter_mut().for_each(translate_all),
-        Value::Object(members) => members,
-        _ => return,
-    };
-    for (keyword, value) in members {
-        match (keyword.as_str(), value) {
-            ("const" | "enum" | "default" | "examples", _) => {}
-            ("pattern", Value::String(pattern)) => *pattern = translate(pattern),
-            (keyword, Value::Object(named)) if NAMED.contains(&keyword) => {
-                if keyword == "patternProperties" {
-                    *named = std::mem::take(named)
-                        .into_iter()
-                        .map(|(key, it)| (translate(&key), it))
-                        .collect();
-                }
-                named.values_mut().for_each(translate_all);
-            }
-            (_, value) => translate_all(value),
+    walk::each_subschema(schema, &mut |members| {
+        if let Some(Value::String(pattern)) = members.get_mut("pattern") {
+            *pattern = translate(pattern);
         }
-    }
+        if let Some(Value::Object(named)) = members.get_mut("patternProperties") {
+            let all = std::mem::take(named).into_iter();
+            *named = all.map(|(pattern, inner)| (translate(&pattern), inner)).collect();
+        }
+    });
 }
 
 /// The length of the class, such as `\w` or `\p{L}`, that starts `text`.

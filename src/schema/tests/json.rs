@@ -250,3 +250,30 @@ fn unevaluated_keywords_and_counts_of_contains_are_compared() {
         check_change(Json, &old, &new, refusal);
     }
 }
+
+#[test]
+fn a_stored_schema_keeps_the_mistakes_that_had_no_effect() {
+    let draft_4 = r#""$schema":"http://json-schema.org/draft-04/schema#""#;
+    let modern = r#""$schema":"https://json-schema.org/draft/2020-12/schema""#;
+    for (draft, mistake) in [
+        (modern, r#""if":{"pattern":"("}"#),
+        (modern, r#""uniqueItems":"yes""#),
+        (modern, r#""contentEncoding":1,"contentMediaType":[]"#),
+        (draft_4, r#""exclusiveMaximum":3"#),
+    ] {
+        let part = format!(r#"{{{draft},"maximum":5,{mistake}}}"#);
+        let text =
+            format!(r##"{{{draft},"allOf":[{{"$ref":"#/parts/a"}}],"parts":{{"a":{part}}}}}"##);
+        assert!(parse_with(Json, &text, &[]).is_err(), "{mistake}");
+        let stored =
+            crate::schema::Schema::parse_registered(&super::source(Json, &text), &|_| None);
+        let stored = stored.expect(mistake);
+        assert!(stored.stored(false).text.contains(mistake), "{mistake}");
+        // A new schema may refer to a stored one.
+        let referring = format!(r#"{{{draft},"allOf":[{{"$ref":"part"}}]}}"#);
+        for schema in [stored, parse_with(Json, &referring, &[("part", &part)]).expect(mistake)] {
+            assert_eq!(schema.validate(&body(b"5")), Ok(()), "{mistake}");
+            fails(schema.validate(&body(b"6")), "maximum");
+        }
+    }
+}

@@ -96,6 +96,12 @@ impl Incoming {
         self.header.as_ref()
     }
 
+    /// Refuses compressed records that only a stored batch may have.
+    pub fn check_framing(&self) -> Result<(), BatchError> {
+        let codec = self.header.as_ref().map_err(BatchError::clone)?.compression()?;
+        codec.check_arriving(self.batch.get(BatchHeader::SIZE..).unwrap_or_default())
+    }
+
     /// The same batch in memory of its own.
     pub fn detached(self) -> Self {
         Self { batch: Body::Shared(Bytes::copy_from_slice(&self.batch)), ..self }
@@ -171,6 +177,7 @@ pub(super) fn check(
     }
     if origin == Origin::Client {
         check_client_header(&header)?;
+        incoming.check_framing().map_err(|error| invalid(error.to_string()))?;
         check_records(&header, batch, config, now)
     } else {
         let max_timestamp = header.max_timestamp;

@@ -106,7 +106,7 @@ enum Codec<'a> {
     None(&'a [u8]),
     Gzip(Box<flate2::bufread::MultiGzDecoder<&'a [u8]>>),
     Snappy(Snappy<'a>),
-    Lz4(Box<lz4::Decoder<'a>>),
+    Lz4(Box<lz4::Reader<'a>>),
     Zstd(zstd::stream::read::Decoder<'static, &'a [u8]>),
 }
 
@@ -136,6 +136,15 @@ fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
 }
 
 impl Compression {
+    /// Refuses what Purlin unpacks only because it may be stored already, and Kafka's clients do not.
+    #[doc(hidden)]
+    pub fn check_arriving(self, packed: &[u8]) -> Result<(), BatchError> {
+        if self == Self::Lz4 && !lz4::has_end_mark(packed) {
+            return Err(BatchError::Malformed("the LZ4 frame has no end mark"));
+        }
+        Ok(())
+    }
+
     /// The most output that a decoder of `packed` has to keep at once, by what `packed` declares.
     /// Zero for the codecs whose formats keep that small.
     #[doc(hidden)]
@@ -183,7 +192,7 @@ impl<'a> Unpacker<'a> {
                 Codec::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(packed)))
             }
             Compression::Snappy => Codec::Snappy(Snappy::new(packed)),
-            Compression::Lz4 => Codec::Lz4(Box::new(lz4::decoder(packed))),
+            Compression::Lz4 => Codec::Lz4(Box::new(lz4::Reader::new(packed))),
             Compression::Zstd if has_legacy_zstd_frame(packed) => return Err(DAMAGED),
             Compression::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)
@@ -347,8 +356,8 @@ pub(super) mod tests {
         // xxHash32 of descriptor bytes 0x60 0x40, second byte, as the frame format asks.
         assert_eq!((frame[4], frame[5], frame[6]), (0x60, 0x40, 0x82));
         assert_eq!(compress(Compression::Lz4, b"one block")[..7], frame[..7]);
-        let without_end_mark = &frame[..frame.len() - 4];
-        assert_eq!(decompress(Compression::Lz4, without_end_mark, 1 << 20), Err(DAMAGED));
+        assert_eq!(Compression::Lz4.check_arriving(&frame), Ok(()));
+        assert!(Compression::Lz4.check_arriving(&frame[..frame.len() - 4]).is_err());
     }
 
     #[test]

@@ -63,7 +63,9 @@ impl Storing {
         let source = batch.header().ok()?.compression().ok()?;
         let target = self.0.target.filter(|(codec, _)| *codec != source);
         let record_bytes_max = self.0.record_bytes_max.filter(|_| source != Compression::None);
-        (target.is_some() || record_bytes_max.is_some()).then_some(Job {
+        let has_work = target.is_some() || record_bytes_max.is_some();
+        // A new frame must not hide a broken one from the log, which refuses it.
+        (has_work && batch.check_framing().is_ok()).then_some(Job {
             target,
             record_bytes_max,
             ..self.0

@@ -1,0 +1,31 @@
+//! Removes the mistakes that a stored schema may have where they never had an effect.
+//!
+//! The meta-schema does not follow a `$ref`, and the validator of releases up to 0.1.3 ignored these
+//! keywords. Such a schema must go on accepting and refusing the same values.
+
+use super::walk;
+use jsonschema::Draft;
+use serde_json::{Map, Value};
+
+pub(super) fn remove_ineffective(schema: &mut Value, draft: Draft) {
+    walk::each_subschema(schema, &mut |members| {
+        let is_draft_4 = match members.get("$schema").and_then(Value::as_str) {
+            Some(named) => named.contains("draft-04"),
+            None => draft == Draft::Draft4,
+        };
+        remove_from(members, is_draft_4);
+    });
+}
+
+fn remove_from(members: &mut Map<String, Value>, is_draft_4: bool) {
+    let has_any = |keywords: &[&str]| keywords.iter().any(|keyword| members.contains_key(*keyword));
+    let is_if_used = has_any(&["then", "else", "unevaluatedProperties", "unevaluatedItems"]);
+    members.retain(|keyword, value| match keyword.as_str() {
+        "if" => is_if_used,
+        "uniqueItems" => value.is_boolean(),
+        "exclusiveMinimum" | "exclusiveMaximum" => !is_draft_4 || value.is_boolean(),
+        "properties" => value.is_object(),
+        "contentEncoding" | "contentMediaType" => value.is_string(),
+        _ => true,
+    });
+}
