@@ -119,16 +119,24 @@ impl Read {
         Ok((scan, remarks))
     }
 
-    /// The first batch in whose bytes the name of the delay header appears. Compression may hide it.
-    pub(super) fn first_with_delay_header(&self) -> Option<Offset> {
-        let mut place = find_delay_header(&self.bytes)?;
-        for (header, bytes) in BatchIter::new(&self.bytes).flatten() {
-            let Some(rest) = place.checked_sub(bytes.len()) else {
-                return Some(header.base_offset);
-            };
-            place = rest;
-        }
-        None
+    /// The offsets from the first batch to the last. `None` without a whole batch.
+    pub(super) fn offsets(&self) -> Option<Range<Offset>> {
+        let mut headers = BatchIter::new(&self.bytes).flatten().map(|(header, _)| header);
+        let first = headers.next()?;
+        let start = first.base_offset;
+        Some(start..headers.last().unwrap_or(first).next_offset())
+    }
+
+    /// Whether the name of the delay header appears in a batch outside `searched`. A batch that cannot be
+    /// unpacked is its consumer's to report.
+    pub(super) fn has_delay_header(&self, searched: &Range<Offset>) -> bool {
+        BatchIter::new(&self.bytes).flatten().any(|(header, bytes)| {
+            let is_searched =
+                searched.start <= header.base_offset && header.next_offset() <= searched.end;
+            !is_searched
+                && unpack_records(bytes, DECOMPRESSED_BYTES_MAX)
+                    .is_ok_and(|(records, _)| find_delay_header(&records).is_some())
+        })
     }
 
     /// Whether compaction has removed records from within a batch.
@@ -174,17 +182,19 @@ fn hash(key: &[u8], seed: KeySeed) -> KeyHash {
     KeyHash::new(hasher.finish()).unwrap_or(KeyHash::MIN)
 }
 
-/// Epoch milliseconds as text or from Java's `LongSerializer`, or RFC 3339. Fractions round up.
+/// Epoch milliseconds or seconds, as text or from Java's `LongSerializer`, or RFC 3339. Fractions round up.
 fn parse_time(value: &[u8]) -> Option<TimestampMs> {
-    // Epoch seconds would pass for a time in January 1970.
-    let plausible =
-        |ms: i64| (!(1_000_000_000..5_000_000_000).contains(&ms)).then_some(TimestampMs(ms));
+    // As milliseconds, these would be in January or February 1970, which nobody means.
+    let of_number = |number: i64| {
+        let is_seconds = (1_000_000_000..5_000_000_000).contains(&number);
+        Some(TimestampMs(if is_seconds { number * 1_000 } else { number }))
+    };
     if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
-        return plausible(i64::from_be_bytes(long));
+        return of_number(i64::from_be_bytes(long));
     }
     // The usual form, which a new leader may have to read a million times.
     if value.len() == 13 && value.iter().all(u8::is_ascii_digit) {
-        return plausible(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
+        return of_number(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
     }
     let text = std::str::from_utf8(value).ok()?.trim();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -197,7 +207,7 @@ fn parse_time(value: &[u8]) -> Option<TimestampMs> {
             (time.as_millisecond(), time.subsec_nanosecond() % 1_000_000 > 0)
         }
     };
-    plausible(ms.saturating_add(has_fraction.into()))
+    of_number(ms.saturating_add(has_fraction.into()))
 }
 
 #[cfg(test)]
@@ -220,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_epoch_milliseconds_or_has_a_zone() {
+    fn a_time_is_since_the_epoch_or_has_a_zone() {
         let ms = 1_800_000_000_001_i64;
         let texts = [
             "1800000000001",
@@ -236,7 +246,6 @@ mod tests {
         for text in [
             "",
             "tomorrow",
-            "1800000000.5",
             "10m",
             "1.8e12",
             "2027-01-15",
@@ -245,6 +254,8 @@ mod tests {
         ] {
             assert_eq!(parse_time(text.as_bytes()), None, "{text}");
         }
-        assert_eq!(parse_time(&1_800_000_000_i64.to_be_bytes()), None);
+        for seconds in [&b"1800000001"[..], b"1800000000.5", &1_800_000_001_i64.to_be_bytes()] {
+            assert_eq!(parse_time(seconds), Some(TimestampMs(1_800_000_001_000)));
+        }
     }
 }

@@ -16,9 +16,8 @@ pub(super) struct Backlog {
 
 #[derive(Debug, Default)]
 pub(super) struct Hazards {
-    /// This and the next have the monotonic time.
+    /// With the monotonic time.
     malformed: Option<(Offset, i64)>,
-    ignored_delay: Option<(Offset, i64)>,
     unreadable: Option<String>,
     longest_delay: Option<(i64, Offset)>,
     risk: Option<String>,
@@ -36,10 +35,6 @@ impl Hazards {
 
     pub(super) fn longest_delay(&self) -> Option<(i64, Offset)> {
         self.longest_delay
-    }
-
-    pub(super) fn set_ignored_delay(&mut self, offset: Option<Offset>, now_ms: i64) {
-        self.ignored_delay = offset.zip(Some(now_ms));
     }
 
     pub(super) fn set_unreadable(&mut self, why: Option<String>) {
@@ -99,10 +94,6 @@ impl Hazards {
             has_expired_recently: self.expired.count > 0
                 && now.0.abs_diff(self.expired.at_ms) < INCIDENT_REPORT_MS.unsigned_abs(),
             malformed_at: self.malformed.filter(|it| is_recent(it.1)).map(|it| it.0.0),
-            ignored_delay_at: self
-                .ignored_delay
-                .filter(|(_, at_ms)| is_recent(*at_ms))
-                .map(|(offset, _)| offset.0),
             unreadable: self.unreadable.clone(),
             ..Waits::default()
         }

@@ -1,6 +1,7 @@
 //! What a leader reads of a queue's log without a fetch, a bounded amount at each refresh.
 
 use super::Error;
+use super::batches::Read;
 use super::memory::WaitingMemory;
 use super::queue::{Inner, Queue};
 use super::read::Reader;
@@ -14,7 +15,7 @@ use std::time::Duration;
 /// Bytes that a node reads in one refresh, for all of its queues.
 const BYTES_MAX: usize = 8 << 20;
 
-/// How far the search for ignored delays may fall behind the log's end. A busier queue is only sampled.
+/// How far the search for a first delayed job may fall behind the log's end. A busier queue is only sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
 
 fn unread_ahead(inner: &Inner, _: &Take) -> Option<Range<Offset>> {
@@ -39,8 +40,8 @@ impl<'a> Inspection<'a> {
     /// Ignores failed reads, which a fetch reports.
     pub(super) async fn inspect(&mut self, queue: &Queue, is_compacted: bool) {
         if !self.is_spent() {
+            let _ = self.find_first_delay(queue).await;
             let _ = self.look_ahead(queue).await;
-            let _ = self.find_ignored_delay(queue).await;
             if is_compacted {
                 let _ = self.verify(queue, Round::Blocking).await;
                 let _ = self.verify(queue, Round::All).await;
@@ -74,37 +75,32 @@ impl<'a> Inspection<'a> {
         result.map(drop)
     }
 
-    async fn sample(&mut self, queue: &Queue, from: Offset) -> Result<Scan, Error> {
+    async fn sample(&mut self, queue: &Queue, from: Offset) -> Result<Read, Error> {
         let read =
             queue.read(from, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
         self.bytes += read.bytes.len();
-        let (scan, _) = queue.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
-        Ok(scan)
+        Ok(read)
     }
 
-    /// Looks for a delayed job in a group without the config, whose fetches do not open batches.
-    async fn find_ignored_delay(&mut self, queue: &Queue) -> Result<(), Error> {
-        let (end, from, read_at) = {
+    /// Looks for a first delayed job, so that the figures count it although no member fetches.
+    async fn find_first_delay(&mut self, queue: &Queue) -> Result<(), Error> {
+        let offsets = {
             let mut inner = queue.lock();
-            let (end, suspect) = (inner.offsets.high_watermark, inner.suspect.take());
-            if !inner.ignores_delays() {
-                inner.hazards.set_ignored_delay(None, queue.clock.monotonic_ms());
-                inner.sampled = inner.state.start();
+            if inner.delay_watch.searched(&inner.settings).is_none() {
                 return Ok(());
             }
-            // Records that cannot be read are not tried again.
-            let next = std::mem::replace(&mut inner.sampled, end).max(end.plus(-SAMPLE_LAG_MAX));
-            let (from, read_at) = suspect.unwrap_or((next, queue.clock.now()));
-            (end, from.max(inner.offsets.log_start), read_at)
+            let end = inner.offsets.high_watermark;
+            let earliest = inner.offsets.log_start.max(end.plus(-SAMPLE_LAG_MAX));
+            inner.delay_watch.next_sample(earliest, end)..end
         };
-        if from >= end || queue.partition.tiered().is_remote(from) {
+        if offsets.is_empty() || queue.partition.tiered().is_remote(offsets.start) {
             return Ok(());
         }
-        let scan = self.sample(queue, from).await?;
-        let mut inner = queue.lock();
-        inner.sampled = scan.offsets.end;
-        if let Some(job) = scan.records.iter().find(|job| job.deliver_at > Some(read_at)) {
-            inner.hazards.set_ignored_delay(Some(job.offset), queue.clock.monotonic_ms());
+        let read = self.sample(queue, offsets.start).await?;
+        if !queue.meets_delay(&read).await?
+            && let Some(offsets) = read.offsets()
+        {
+            queue.lock().delay_watch.note_sampled(offsets.end);
         }
         Ok(())
     }
@@ -115,7 +111,8 @@ impl<'a> Inspection<'a> {
         let Some(offset) = queue.lock().state.next_to_verify(round, compactions) else {
             return Ok(());
         };
-        let scan = self.sample(queue, offset).await?;
+        let read = self.sample(queue, offset).await?;
+        let (scan, _) = queue.unpack(read.is_compressed(), move || read.scan(offset, None)).await?;
         queue.current()?.state.verify(round, &scan);
         Ok(())
     }

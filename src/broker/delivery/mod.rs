@@ -16,6 +16,7 @@ mod ahead;
 pub(crate) mod author;
 mod batches;
 mod dead_letters;
+mod delay_watch;
 mod deposit;
 mod error;
 mod hazards;

@@ -87,6 +87,11 @@ pub(super) fn jobs_max(stored: &IndexPage) -> i64 {
     stored.bytes.len().min(PAGE_JOBS_MAX) as i64
 }
 
+/// Whether the leader that wrote the page read delivery times.
+pub(super) fn has_times(stored: &IndexPage) -> bool {
+    take_header(&mut &*stored.bytes).is_some_and(|(contents, _)| contents.has_times)
+}
+
 pub(super) fn stamp_of(stored: &IndexPage) -> Option<Stamp> {
     take_header(&mut &*stored.bytes).map(|(_, stamp)| stamp)
 }

@@ -2,6 +2,7 @@
 
 use super::ahead::Ahead;
 use super::batches::KeySeed;
+use super::delay_watch::DelayWatch;
 use super::hazards::Hazards;
 use super::memory::Account;
 use super::state::{Ack, Owner, Policy, ReceiptAck, Redemption, SharePartition, Stored};
@@ -76,17 +77,14 @@ pub(super) struct Inner {
     /// Why dead letters wait.
     pub(super) problem: Option<String>,
     pub(super) hazards: Hazards,
-    /// Where the search for delays that the group ignores goes on.
-    pub(super) sampled: Offset,
-    /// A batch that seems to have such a delay, and when a fetch read it.
-    pub(super) suspect: Option<(Offset, TimestampMs)>,
+    pub(super) delay_watch: DelayWatch,
     memory: Account,
 }
 
 impl Inner {
-    /// Whether the group delivers delayed jobs at once, without having chosen to.
-    pub(super) fn ignores_delays(&self) -> bool {
-        !self.settings.delays && !self.settings.has_delay_config
+    /// Whether each record's delivery time is read before it is delivered.
+    pub(super) fn reads_times(&self) -> bool {
+        self.delay_watch.reads_times(&self.settings)
     }
 
     pub(super) fn isolation(&self) -> Isolation {
@@ -119,7 +117,12 @@ fn isolation(settings: &ShareSettings) -> Isolation {
     if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
-fn policy(settings: &ShareSettings, memory: &Account, version: MetadataVersion) -> Policy {
+fn policy(
+    settings: &ShareSettings,
+    has_delays: bool,
+    memory: &Account,
+    version: MetadataVersion,
+) -> Policy {
     let has_waiting_jobs = version.supports(Feature::WaitingJobs);
     Policy {
         lock_ms: settings.lock_duration_ms,
@@ -129,7 +132,7 @@ fn policy(settings: &ShareSettings, memory: &Account, version: MetadataVersion) 
         backoff_ms: settings.backoff_ms,
         backoff_ms_max: settings.backoff_ms_max,
         is_ordered: settings.key_order,
-        has_delays: settings.delays,
+        has_delays,
         stores_locks: has_waiting_jobs,
         stores_index: version.supports(Feature::JobIndex),
         tracked_max: if has_waiting_jobs { memory.records_max() } else { TRACKED_RECORDS_MIN },
@@ -233,7 +236,8 @@ impl Queue {
             false => Vec::new(),
         };
         let mut memory = delivery.waiting_memory.account();
-        let policy = policy(&settings, &memory, version);
+        let delay_watch = DelayWatch::new(start, index.iter().any(pages::has_times));
+        let policy = policy(&settings, delay_watch.reads_times(&settings), &memory, version);
         // Loads that run side by side must not count on the same free memory.
         memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
         let stamps = || index.iter().filter_map(pages::stamp_of);
@@ -254,8 +258,7 @@ impl Queue {
             state,
             memory,
             hazards: Hazards::new(expired, longest_delay),
-            sampled: start,
-            suspect: None,
+            delay_watch,
             settings,
             applied_count: None,
             offsets,
@@ -369,13 +372,12 @@ impl Queue {
 
             (inner.settings, inner.applied_count) = (settings, applied_count);
         }
+        let has_delays = inner.reads_times();
         let Inner { state, settings, memory, .. } = &mut *inner;
         memory.set(state.waiting_records());
-        state.set_policy(policy(settings, memory, image.state().metadata_version()));
+        state.set_policy(policy(settings, has_delays, memory, image.state().metadata_version()));
         // The earliest of the cluster's clocks, if this node's is in doubt.
-        if settings.delays
-            && let Some(time) = self.clock.expiry_time(self.clock.now())
-        {
+        if has_delays && let Some(time) = self.clock.expiry_time(self.clock.now()) {
             state.set_time(time);
         }
         if inner.state.advance(self.clock.monotonic_ms(), offsets.log_start) || has_changed {

@@ -174,9 +174,17 @@ impl Queue {
         let mut reader = self.turn.lock().await;
         reader.ahead = Ahead::default();
         let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
-        self.current()?.state.begin(&mut take);
+        let read_times = {
+            let mut inner = self.current()?;
+            inner.state.begin(&mut take);
+            inner.reads_times()
+        };
         let mut fetch = Fetch { take, limits, reader: &mut reader, chunks: Vec::new() };
         let mut has_more = self.gather(&mut fetch).await;
+        if fetch.chunks.is_empty() && !read_times && self.lock().reads_times() {
+            // The first delayed job has turned up, and the records around it have to be scanned.
+            has_more = self.gather(&mut fetch).await;
+        }
         if fetch.chunks.is_empty() {
             self.downloads.notify_one();
         }
@@ -295,7 +303,7 @@ impl Queue {
                 if inner.settings.key_order == with_keys {
                     inner.state.learn(take, &scan);
                 }
-                if inner.settings.delays {
+                if inner.reads_times() {
                     inner.hazards.note(&remarks, self.clock.monotonic_ms());
                 }
             }
@@ -330,10 +338,10 @@ impl Queue {
     /// One read. Returns whether another may bring more.
     async fn take_more(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
         let Fetch { take, limits, reader, chunks } = fetch;
-        let (offsets, isolation, seeks_delays) = {
+        let (offsets, isolation) = {
             let inner = self.lock();
             let Some(offsets) = wanted(&inner, take) else { return Ok(false) };
-            (offsets, inner.isolation(), inner.ignores_delays() && inner.suspect.is_none())
+            (offsets, inner.isolation())
         };
         let bytes_left = limits.bytes_max.saturating_sub(chunks.iter().map(Bytes::len).sum());
         let may_exceed = limits.is_first && chunks.is_empty();
@@ -361,13 +369,12 @@ impl Queue {
         let Parsed { batches, places } = read.parse()?;
         reader.sizes.learn(places.last().map_or(0, |place| place.end), &batches);
 
-        let suspect = seeks_delays.then(|| read.first_with_delay_header()).flatten();
+        if self.meets_delay(&read).await? {
+            return Ok(false);
+        }
         let (used, has_more) = {
             let mut inner = self.current()?;
             inner.oldest_downloaded_at_ms = None;
-            if let Some(offset) = suspect {
-                inner.suspect = Some((offset, self.clock.now()));
-            }
             let used =
                 inner.state.acquire(take, offsets.start, &batches, self.clock.monotonic_ms());
             (used, wanted(&inner, take).is_some())
@@ -389,6 +396,31 @@ impl Queue {
             });
         }
         Ok(has_more)
+    }
+
+    /// Searches batches for the queue's first delayed job. Returns whether they have it; from then on,
+    /// no record is delivered before its delivery time was read.
+    pub(super) async fn meets_delay(&self, read: &Read) -> Result<bool, Error> {
+        let searched = {
+            let inner = self.lock();
+            inner.delay_watch.searched(&inner.settings)
+        };
+        let Some(searched) = searched else { return Ok(false) };
+        let Some(offsets) = read.offsets() else { return Ok(false) };
+        if searched.start <= offsets.start && offsets.end <= searched.end {
+            return Ok(false);
+        }
+        let batches = read.clone();
+        let search = move || Ok(batches.has_delay_header(&searched));
+        if !self.unpack(read.is_compressed(), search).await? {
+            self.lock().delay_watch.note_plain(offsets);
+            return Ok(false);
+        }
+        self.lock().delay_watch.note_delay();
+        // This applies the new policy.
+        drop(self.current()?);
+        self.waiters.wake_one();
+        Ok(true)
     }
 
     /// Finishes the records that compaction has removed from these batches since a fetch passed them.

@@ -42,7 +42,7 @@ fn header(text: &[u8]) -> Result<Header, Error> {
 
 fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
     let delay_ms = time::delay(text).map_err(Error::bad_request)?;
-    if let Some(ms) = topic.retention_ms.filter(|ms| *ms < delay_ms) {
+    if let Some(ms) = topic.retention_ms.filter(|ms| *ms <= delay_ms) {
         let message = format!(
             "topic '{}' has retention.ms={ms}, and would delete the records before their time",
             topic.name

@@ -486,11 +486,6 @@ table! {
         cure: "[Choose the cluster to \
             keep](../operating/OPERATIONS.md#machines-in-different-clusters), and join it.",
     }
-    SHARE_DELAY_IGNORED = "share_delay_ignored", Notice {
-        meaning: "In the last hour, a group without `purlin.share.delay.enable` had a [delayed \
-            job](../using/QUEUES.md#delayed-jobs).",
-        cure: "Set it to `true`, or to `false` if the group is meant to ignore delays.",
-    }
     SHARE_DELAY_MALFORMED = "share_delay_malformed", Notice {
         meaning: "In the last hour, a job was not [delayed](../using/QUEUES.md#delayed-jobs) \
             because its header is no time.",

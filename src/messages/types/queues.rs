@@ -43,11 +43,8 @@ pub struct Waits {
     pub has_expired_recently: bool,
     /// The offset of a recent record whose [`DELIVER_AT`] is no time.
     pub malformed_at: Option<i64>,
-    /// The offset of a recent record whose [`DELIVER_AT`] the group does not obey. This and the next
-    /// field serve only the leader's own health, and do not travel.
-    #[serde(skip)]
-    pub ignored_delay_at: Option<i64>,
-    /// Why the next job cannot be read from the bucket.
+    /// Why the next job cannot be read from the bucket. It serves only the leader's own health, and
+    /// does not travel.
     #[serde(skip)]
     pub unreadable: Option<String>,
 }

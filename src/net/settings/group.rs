@@ -28,8 +28,8 @@ super::key::table! {
         "Whether a dead letter carries the record's key, value and headers.");
     DEAD_LETTER_TOPIC: Group<String> = define("errors.deadletterqueue.topic.name", Text, Some(""), Any,
         "The topic for records that this share group rejects, or fails to process within the delivery limit.");
-    SHARE_DELAY_ENABLE: Group<bool> = define("purlin.share.delay.enable", Boolean, Some("false"), Any,
-        "Whether a record with the header purlin-deliver-at waits until that time.")
+    SHARE_DELAY_ENABLE: Group<bool> = define("purlin.share.delay.enable", Boolean, Some("true"), Any,
+        "Whether a record with the header purlin-deliver-at waits until that time. If unset, a leader reads ahead for such records only once it has met one.")
         .since(Feature::WaitingJobs);
     SHARE_ORDERING: Group<String> = define("purlin.share.ordering", Text, Some("none"), OneOf(&["none", "key"]),
         "With key, at most one record per key and partition is in flight, in log order.")

@@ -304,7 +304,6 @@ async fn produce(
         partitions = Some(cluster.require_or_create_topic(&args.topic).await?.partitions.len());
     }
     args.schedule.check(&admin, &args.topic).await?;
-    args.schedule.check_groups(&cluster, &args.topic).await;
     if has_files {
         let mut acceptance =
             Acceptance::of(&admin, &args.topic, partitions, &args.options()).await?;

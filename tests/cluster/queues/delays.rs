@@ -1,9 +1,11 @@
 //! A delayed job is accounted for: without workers, without the group's config, and when it is removed.
 
-use super::jobs::{DELAYS, HOUR_MS, Jobs, LETTERS, LONG_BACKOFF};
+use super::jobs::{DELAYS, HOUR_MS, Jobs, LETTERS, LONG_BACKOFF, ORDERED, batch};
 use super::waiting::next;
 use crate::common::share::{ACCEPT, RELEASE};
+use crate::common::wire::now;
 use crate::common::{commands, scratch};
+use purlin::protocol::records::Compression;
 
 #[test]
 fn delayed_jobs_count_as_delayed_without_workers() {
@@ -20,39 +22,43 @@ fn delayed_jobs_count_as_delayed_without_workers() {
 }
 
 #[test]
-fn the_command_and_health_name_a_group_that_ignores_a_delay() {
+fn a_group_without_configs_waits_for_a_delayed_job() {
     let (mut jobs, folder) = (Jobs::start(1, &[], &[]), scratch("delay-"));
-    let (file, bootstrap) =
-        (folder.path().join("job").display().to_string(), jobs.cluster.bootstrap());
+    let file = folder.path().join("job").display().to_string();
     std::fs::write(&file, "job\n").expect("written");
-    let warnings = |topic| {
-        let words = ["produce", topic, &file, "--delay", "1h", "--create", "-q"];
-        let output = commands::purlin_at(&bootstrap, &words).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stderr).expect("UTF-8")
-    };
-    // A time that has passed, as in a redriven job, is no cause for a warning.
-    jobs.add_delayed(["past"], -1);
-    let said = warnings("jobs");
-    assert!(said.contains("group alter 'workers' -c purlin.share.delay.enable=true"), "{said}");
-    Jobs::work(&mut jobs.member(1), 2, ACCEPT);
-    jobs.expect_finding("share_delay_ignored");
-    jobs.expect_finding("group workers on jobs-0 (offset 1)");
-    for choice in ["false", "true"] {
-        jobs.queue.configure(&[(DELAYS.0, choice)]);
-        assert_eq!(warnings("jobs"), "");
-        jobs.expect_no_finding("share_delay_ignored");
-    }
-    assert!(warnings("unread").contains("no share group reads topic 'unread'"));
-    jobs.cluster.output("group alter unstarted -c purlin.share.delay.enable=true");
-    assert_eq!(warnings("unread"), "");
+    jobs.add("before", b"job");
+    Jobs::work(&mut jobs.member(1), 1, ACCEPT);
+    let words = ["produce", "jobs", &file, "--delay", "10m", "-z", "zstd", "-q"];
+    let output = commands::finish(&mut commands::purlin_at(&jobs.cluster.bootstrap(), &words));
+    assert!(output.success && output.all().trim().is_empty(), "{}", output.all());
+    jobs.add("after", b"job");
+    let mut member = jobs.member(1);
+    assert_eq!(member.poll(9), [(2..3, 1)]);
+    member.ack(2..3, ACCEPT);
+    jobs.crash_and_restart();
+    jobs.add_delayed(["soon"], 1_000);
+    assert_eq!(next(&mut jobs.member(1)), [(3..4, 1)]);
+    jobs.queue.expect_metric(jobs.admin(), "delayed_records", 1);
 
-    // In a backlog that is too long to be sampled.
-    jobs.queue.fill(1, 11_000);
-    jobs.cluster.output("group seek busy --share -t jobs --to 0");
-    jobs.queue.group = "busy".into();
-    Jobs::work(&mut jobs.member(1), 2, ACCEPT);
-    jobs.expect_finding("group busy on jobs-0 (offset 1)");
+    let offsets = |group: &str, count: usize| {
+        let line = format!("consume jobs --share {group} --from-beginning -n {count} -q -f %o,");
+        jobs.cluster.output(&line)
+    };
+    assert_eq!(offsets("new", 3), "0,2,3,");
+    jobs.cluster.output(&format!("group alter ordered -c {}={}", ORDERED.0, ORDERED.1));
+    assert_eq!(offsets("ordered", 3), "0,2,3,");
+    jobs.cluster.output(&format!("group alter impatient -c {}=false", DELAYS.0));
+    assert_eq!(offsets("impatient", 4), "0,1,2,3,");
+}
+
+#[test]
+fn a_first_delayed_job_is_found_within_a_batch_and_without_workers() {
+    let mut jobs = Jobs::start(1, &[], &[]);
+    let due = Some((now().0 + HOUR_MS).to_string());
+    let records = [("a", &b"job"[..], None), ("b", b"job", due), ("c", b"job", None)];
+    jobs.queue.produce(batch(Compression::Lz4, records));
+    jobs.queue.expect_metric(jobs.admin(), "delayed_records", 1);
+    assert_eq!(next(&mut jobs.member(1)), [(0..1, 1), (2..3, 1)]);
 }
 
 #[test]

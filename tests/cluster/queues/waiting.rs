@@ -248,6 +248,7 @@ fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
         |flag, value: &str| jobs.cluster.command(&["produce", "jobs", &file, flag, value]);
     for (flag, value, cause) in [
         ("--delay", "30d", "before their time"),
+        ("--delay", "7d", "before their time"),
         ("--delay", "10", "its unit"),
         ("--at", "1900000000", "seconds"),
     ] {

@@ -55,12 +55,6 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
             "have the producer write epoch milliseconds, or RFC 3339 with a zone",
         ),
         of_queues(
-            codes::SHARE_DELAY_IGNORED,
-            "delayed jobs are delivered at once, because their group lacks purlin.share.delay.enable",
-            |queue| queue.waits.ignored_delay_at.map(|offset| format!("offset {offset}")),
-            "run `purlin group alter GROUP -c purlin.share.delay.enable=true`, or set it to false if that is intended",
-        ),
-        of_queues(
             codes::SHARE_JOBS_UNREADABLE,
             "jobs are not delivered, because they cannot be read from the bucket",
             |queue| queue.waits.unreadable.clone(),
