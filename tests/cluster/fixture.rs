@@ -317,7 +317,17 @@ fn assert_registry_resumes(cluster: &Cluster, folder: &Path) {
 fn assert_queue_resumes(cluster: &Cluster, deliveries_of_released: &str) {
     // A failing filter rejects one job of each kind, whose dead letter shows its delivery count.
     let filter = r#"if .value == "job 7" or .value == "job 20" then error else true end"#;
-    let consume = ["consume", "jobs", "--share", "workers", "-e", "-q", "--filter", filter];
+    let consume = [
+        "consume",
+        "jobs",
+        "--share",
+        "workers",
+        "-e",
+        "-q",
+        "--drop-unmatched",
+        "--filter",
+        filter,
+    ];
     let accepted = cluster.command(&consume).expect("the queue drains");
     let unfinished = [3].into_iter().chain(11..20).map(|number| format!("job {number}"));
     assert_eq!(Vec::from_iter(accepted.lines()), Vec::from_iter(unfinished));

@@ -135,7 +135,7 @@ fn s05_a_mirrored_topic_refuses_changes() {
     let topics = Some(vec![msg!(metadata::MetadataRequestTopic { name: Some("t-early".into()) })]);
     client.call(&msg!(metadata::MetadataRequest { topics, allow_auto_topic_creation: true }), 12);
     pair.run(r#"
-        b consume t --share q --filter '.value == 1 or error' -n 1 -q || true
+        b consume t --share q --drop-unmatched --filter '.value == 1 or error' -n 1 -q || true
         soon says "dead letters cannot.*mirror 't'" b cluster health; same; fails 'not exist' b topic describe t-early"#);
     assert_eq!(client.fetch(&topic, 0).high_watermark, Offset(2));
     assert!(

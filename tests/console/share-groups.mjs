@@ -53,7 +53,7 @@ export async function shareGroups() {
     await run(['topic', 'create', 'mail', 'dlq.mail', '-p', '1', '-c', 'errors.deadletterqueue.group.enable=true'])
     await run(['group', 'alter', 'senders', '-c', 'errors.deadletterqueue.topic.name=dlq.mail'])
     await run(['produce', 'mail', '-q'], 'gone\nbad\ngood\n')
-    await run(['consume', 'mail', '--share', 'senders', '--from-beginning', '-e', '--filter', 'if .value == "good" then true else error end'])
+    await run(['consume', 'mail', '--share', 'senders', '--from-beginning', '-e', '--drop-unmatched', '--filter', 'if .value == "good" then true else error end'])
     await run(['topic', 'delete-records', 'mail', '--before', '1'])
     await run(['acl', 'add', '--user', 'olga', '--operation', 'all', '--transactional-id', 'purlin-redrive-senders'])
     await open('share-group?id=senders')

@@ -93,9 +93,20 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
             rows,
         ),
     })?;
-    let Some(error) = report.refusal.as_ref().filter(|_| !options.discards && !options.is_dry_run)
-    else {
+    if options.discards || options.is_dry_run {
         return Ok(());
+    }
+    let Some(error) = &report.refusal else {
+        return match report.total(|row| row.missing) {
+            0 => Ok(()),
+            count => Err(Failure::new(
+                format!(
+                    "{} could not be sent, because the job is gone",
+                    counted(count, "dead letter")
+                ),
+                "produce such jobs again if you can; then add --discard-skipped, to give up their letters",
+            )),
+        };
     };
     let remedy = match error.code() {
         Some(ErrorCode::MessageTooLarge) => "raise the topic's max.message.bytes",

@@ -53,6 +53,10 @@ pub struct ConsumeArgs {
           conflicts_with_all = ["group", "commit", "until", "partition", "isolation_level", "read_uncommitted"],
           help_heading = "Groups")]
     share: Option<String>,
+    /// Let --share with --filter finish the jobs that the filter does not select, so that no worker of
+    /// the group gets them. Those that make it fail are rejected
+    #[arg(long, requires_all = ["share", "filter"], help_heading = "Groups")]
+    drop_unmatched: bool,
     /// When to commit the offsets of printed records
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = CommitWhen::Auto,
           requires = "group", help_heading = "Groups")]
@@ -177,6 +181,13 @@ pub fn run(mut args: ConsumeArgs) -> Result<(), Failure> {
     args.check_topics()?;
     if args.registry.is_given() && !args.decode {
         return Err(Failure::Usage("--schema-registry needs --decode".to_owned()));
+    }
+    if args.share.is_some() && args.filter.is_some() && !args.drop_unmatched {
+        return Err(Failure::Usage(
+            "with --share, the jobs that --filter does not select would be finished unprocessed, for \
+             the whole group; to only look, leave out --share; to drop them, add --drop-unmatched"
+                .to_owned(),
+        ));
     }
     args.exit_at_end |= args.until.is_some();
     let range = (args.start()?, args.until()?);

@@ -3,17 +3,20 @@
 use super::sink::Sink;
 use super::{ConsumeArgs, leave_a_full_pipe, until_stopped};
 use crate::client::admin::{ShareOffset, TopicPartition};
+use crate::client::bulk::{Bulk, Described, Resource};
 use crate::client::consumer::{Isolation, Lookup};
 use crate::client::requests::or_no_group;
 use crate::client::share::{AckKind, Commit, ShareConsumer, ShareOptions};
 use crate::client::{Admin, Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use crate::env::spawn;
 use crate::protocol::ErrorCode;
+use crate::settings::group::SHARE_AUTO_OFFSET_RESET;
 use crate::terminal::failure::{Failure, warn};
 use crate::terminal::interrupt::Interrupts;
 use crate::terminal::progress::note;
 use crate::terminal::text::counted;
 use crate::types::Offset;
+use crate::types::text::shell_word;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +27,9 @@ const POLL: Duration = Duration::from_millis(500);
 
 /// How often accepts are sent while a slow reader holds up the records of one poll.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
+
+/// How long the group's configs may take to arrive.
+const CONFIG_WAIT: Duration = Duration::from_secs(5);
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 
@@ -81,15 +87,36 @@ async fn seed(
     match admin.seek_share_group(group, &offsets).await {
         Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => {
             // Another member that started at the same time may have done it.
-            if keep_new(&mut offsets).await? {
-                warn(&format!(
-                    "group '{group}' has members, so its share.auto.offset.reset applies"
-                ));
+            if !keep_new(&mut offsets).await? || starts_there(cluster, group, start).await {
+                return Ok(());
             }
-            Ok(())
+            Err(Failure::new(
+                format!(
+                    "group '{group}' has members, so it would start at its {SHARE_AUTO_OFFSET_RESET} instead"
+                ),
+                format!(
+                    "stop them, or set that config with purlin group alter {}; or leave out --offset and --from-beginning",
+                    shell_word(group)
+                ),
+            ))
         }
         result => Ok(result?),
     }
+}
+
+/// Whether the group's own config is known to mean `start`.
+async fn starts_there(cluster: &Arc<Cluster>, group: &str, start: StartAt) -> bool {
+    const KEY: &str = SHARE_AUTO_OFFSET_RESET.name;
+    let meant = match start {
+        StartAt::Earliest => "earliest",
+        StartAt::Latest => "latest",
+        _ => return false,
+    };
+    let bulk = Bulk::new(Arc::clone(cluster), CONFIG_WAIT);
+    let agrees =
+        |configs: Described| configs.effective.get(KEY).is_some_and(|value| value == meant);
+    let found = bulk.describe(Resource::Group, &[group], Some(&[KEY]), agrees).await;
+    found.is_ok_and(|groups| groups.get(group) == Some(&true))
 }
 
 impl Queue {
@@ -121,11 +148,6 @@ impl Queue {
                 ));
             }
             None => {}
-        }
-        if args.filter.is_some() {
-            warn(
-                "jobs that --filter does not select are finished for the whole group; to only look, leave out --share",
-            );
         }
         let options = ShareOptions::new(group, args.topics.clone());
         let records_max = options.records_max;
@@ -166,8 +188,8 @@ impl Queue {
         let mut looked = Instant::now();
         while !sink.is_full() {
             // Each record that is fetched in vain uses up one of its deliveries.
-            let wanted = sink.wanted().and_then(|count| usize::try_from(count).ok());
-            self.consumer.set_records_max(wanted.unwrap_or(usize::MAX).min(self.records_max));
+            let wanted = usize::try_from(sink.wanted()).unwrap_or(usize::MAX);
+            self.consumer.set_records_max(wanted.min(self.records_max));
             let records = self.consumer.poll(POLL).await?;
             let (mut committed, mut locked) = (Instant::now(), Instant::now());
             for (index, one) in records.iter().enumerate() {

@@ -70,9 +70,9 @@ impl Sink {
         self.left == 0
     }
 
-    /// Records that may still be printed, unless a filter makes that say nothing about those to read.
-    pub(super) fn wanted(&self) -> Option<u64> {
-        self.filter.is_none().then_some(self.left)
+    /// Records that may still be printed.
+    pub(super) fn wanted(&self) -> u64 {
+        self.left
     }
 
     /// Where to resume after [`Self::print`] failed, was cancelled or reached the count.

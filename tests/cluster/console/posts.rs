@@ -344,7 +344,7 @@ fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
     admin("topic create jobs dlq.jobs -c errors.deadletterqueue.group.enable=true", "");
     admin("group alter g -c errors.deadletterqueue.topic.name=dlq.jobs", "");
     admin("produce jobs", "job\n");
-    admin("consume jobs --share g --from-beginning -e --filter error", "");
+    admin("consume jobs --share g --from-beginning -e --filter error --drop-unmatched", "");
     admin("consume dlq.jobs --from-beginning -n 1", "");
     let list = |from| api_as(&node, [127, 0, 0, from], "ann:secret", "dead-letters?id=g");
     let act = |from, name: &str, body: Value| {

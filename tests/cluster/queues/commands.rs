@@ -40,7 +40,7 @@ fn reject_one(cluster: &Cluster, name: &str) {
 }
 
 fn redriven(cluster: &Cluster, group: &str) -> Value {
-    columns(&cluster.json(&format!("group redrive {group}")), &["sent", "missing"])
+    columns(&super::redrive_rows(cluster, group), &["sent", "missing"])
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn dead_letters_go_back_once_with_or_without_a_copy() {
         cluster.output(&format!("topic delete-records {name} --before 1"));
     }
     let redrive = |words: &str| {
-        let rows = cluster.json(&format!("group redrive {words}"));
+        let rows = super::redrive_rows(&cluster, words);
         columns(&rows, &["topic", "dead_letters", "sent", "missing"])
     };
     assert_eq!(redrive("plain --dry-run"), json!([["plain", 3, 0, 1]]));

@@ -70,3 +70,17 @@ fn wait_for_lag(cluster: &Cluster, group: &str, lag: i64) {
         deadline.pause(|| format!("{described}"));
     }
 }
+
+/// The rows of `group redrive`. It must fail exactly if it has left the letter of a job that is gone.
+fn redrive_rows(cluster: &crate::common::cluster::Cluster, words: &str) -> serde_json::Value {
+    use crate::common::commands::{finish, purlin_at};
+    let line = format!("group redrive {words} -o json");
+    let output =
+        finish(&mut purlin_at(&cluster.bootstrap(), &Vec::from_iter(line.split_whitespace())));
+    let rows: Vec<serde_json::Value> =
+        serde_json::from_str(&output.text()).unwrap_or_else(|_| panic!("{}", output.all()));
+    let is_accepted = words.contains("--dry-run") || words.contains("--discard-skipped");
+    let is_complete = is_accepted || rows.iter().all(|row| row["missing"] == 0);
+    assert_eq!(output.success, is_complete, "{}", output.all());
+    rows.into()
+}

@@ -17,7 +17,7 @@ use std::process::Stdio;
 use std::time::Instant;
 
 fn redrive(jobs: &Jobs, flags: &str) -> Value {
-    jobs.cluster.json(format!("group redrive workers {flags}").trim_end())[0].clone()
+    super::redrive_rows(&jobs.cluster, &format!("workers {flags}"))[0].clone()
 }
 
 /// Writes a record in a transaction.

@@ -201,7 +201,7 @@ fn input_that_would_be_misread_names_its_cause() {
     shell.run(&shell.pipeline("text", "type = 'file'\npaths = ['bom']\n[transform]\ninput = 'text'\noutput = 'text'\njq = 'select(startswith(\"{\"))'"));
     assert_eq!(shell.run("purlin consume text -e"), "{\"id\":1}\n{\"id\":2}\n");
     shell.ends(
-        "purlin consume t --share g --from-beginning -e --filter '.value.id == 3'",
+        "purlin consume t --share g --from-beginning -e --filter '.value.id == 3' --drop-unmatched",
         0,
         &["finished 2 jobs unprocessed"],
     );
