@@ -12,8 +12,9 @@ use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::settings::topic::{self, REMOTE_STORAGE_ENABLE};
 use crate::settings::{Key, Only};
 use crate::types::TopicId;
-use crate::types::restore::{HIDDEN_CONFIGS, RESTORE_CONFIG};
+use crate::types::restore::{HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG, RESTORE_CONFIG};
 use crate::types::tier::ATTACH_MARKER;
+use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 
@@ -42,6 +43,14 @@ pub(super) const COPY_MARKER: &str = "copy:";
 /// Names that an error lists.
 const LISTED_MAX: usize = 5;
 
+/// The target's brokers.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Brokers {
+    count: i16,
+    /// Whether a topic can get its other replicas when more brokers join.
+    raise_factors: bool,
+}
+
 /// A snapshot with the choices for its restore.
 pub(super) struct Job<'a> {
     pub(super) session: &'a Session<'a>,
@@ -65,7 +74,7 @@ pub(super) struct Survey<'a> {
 pub(super) struct Plan<'a> {
     pub(super) survey: Survey<'a>,
     pub(super) target_cluster: String,
-    pub(super) brokers: i16,
+    pub(super) brokers: Brokers,
     pub(super) configs: Vec<Change>,
     pub(super) access: super::access::Additions<'a>,
     pub(super) warnings: Vec<String>,
@@ -134,7 +143,11 @@ impl<'a> Job<'a> {
         session.meter.begin("checking the target", 0);
         let describe = async || session.admin.describe_cluster().await;
         let target = session.retrying(Some(&[]), describe).await?;
-        let brokers = i16::try_from(target.brokers.len()).unwrap_or(i16::MAX);
+        let version = session.retrying(Some(&[]), async || session.admin.metadata_version().await);
+        let brokers = Brokers {
+            count: i16::try_from(target.brokers.len()).unwrap_or(i16::MAX),
+            raise_factors: version.await?.supports(Feature::GrowingReplication),
+        };
         let survey = self.survey().await?;
         let is_tiered =
             |topic: &&&Topic| has_flag(&self.final_configs(topic), REMOTE_STORAGE_ENABLE);
@@ -318,8 +331,13 @@ impl<'a> Job<'a> {
         Ok(changes)
     }
 
-    pub(super) fn replication_factor(&self, topic: &Topic, brokers: i16) -> i16 {
-        self.options.replication_factor.unwrap_or(topic.replication_factor.min(brokers))
+    /// Whether the topic keeps fewer replicas than it had, although nobody asked for that.
+    pub(super) fn stays_short(&self, topic: &Topic, brokers: Brokers) -> bool {
+        self.is_cut_down(topic, brokers) && !brokers.raise_factors
+    }
+
+    fn is_cut_down(&self, topic: &Topic, brokers: Brokers) -> bool {
+        self.options.replication_factor.is_none() && brokers.count < topic.replication_factor
     }
 
     fn final_configs(&self, topic: &Topic) -> Configs {
@@ -330,17 +348,21 @@ impl<'a> Job<'a> {
         configs
     }
 
-    fn new_topic(&self, topic: &Topic, brokers: i16, configs: Configs) -> NewTopic {
+    fn new_topic(&self, topic: &Topic, brokers: Brokers, mut configs: Configs) -> NewTopic {
+        if self.is_cut_down(topic, brokers) && brokers.raise_factors {
+            configs.insert(REPLICAS_TARGET_CONFIG.to_owned(), topic.replication_factor.to_string());
+        }
+        let possible = topic.replication_factor.min(brokers.count);
         NewTopic {
             name: topic.name.clone(),
             partitions: Some(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)),
-            replication_factor: Some(self.replication_factor(topic, brokers)),
+            replication_factor: Some(self.options.replication_factor.unwrap_or(possible)),
             configs: configs.into_iter().collect(),
         }
     }
 
     /// The topic as it is created: marked, and with the configs for loading.
-    pub(super) fn marked_topic(&self, topic: &Topic, brokers: i16) -> NewTopic {
+    pub(super) fn marked_topic(&self, topic: &Topic, brokers: Brokers) -> NewTopic {
         let mut configs = self.final_configs(topic);
         configs.extend(loading_configs(&configs));
         configs.insert(RESTORE_CONFIG.to_owned(), topic_marker(&self.marker, topic));

@@ -384,15 +384,19 @@ fn more_replicas_come_with_one_command_once_nodes_have_joined() {
         output.text()
     };
     on_first(&["topic", "create", "orders", "-p", "4"]);
+    on_first(&["topic", "create", "chosen", "-r", "1"]);
     let folder = scratch("grow-");
     let seed = first.ready().rpc.clone();
     let place = |name: &str| Place::loopback(&folder.path().join(name));
     let _second = Node::start_at(place("2"), &["join", "--seed", &seed], Vec::new());
     let _third = Node::start_at(place("3"), &["join", "--seed", &seed], Vec::new());
     on_first(&["topic", "alter", "--all", "--replication-factor", "3"]);
-    let described = on_first(&["topic", "describe", "orders", "-o", "json"]);
-    let described: Value = serde_json::from_str(&described).expect("JSON");
-    for partition in described[0]["partitions"].as_array().expect("an array") {
+    // The command also waits for the replicas that the controller is adding.
+    let described = on_first(&["topic", "describe", "orders", "chosen", "-o", "json"]);
+    let described: Vec<Value> = serde_json::from_str(&described).expect("JSON");
+    for partition in
+        described.iter().flat_map(|one| one["partitions"].as_array().expect("an array"))
+    {
         for list in ["replicas", "isr"] {
             assert_eq!(partition[list].as_array().map(Vec::len), Some(3), "{partition}");
         }

@@ -1,5 +1,6 @@
 //! Growth: rebalancing by command and after a join, pins, the throttle, and moved replicas' files.
 
+mod factors;
 mod healing;
 mod throttles;
 

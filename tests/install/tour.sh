@@ -119,6 +119,13 @@ prints '^item-0 300000$' "purlin consume stock -e -q -K ' ' | tail -1"
 run 'purlin bench --rate 1000 --linger 0 --warm-up 1 --time 3'
 stop $! data
 
+# Whether the topics from before the joins have grown, and their new replicas are in sync.
+has_three_replicas() {
+    local topics
+    topics=$(purlin topic list -o jsonl)
+    ! grep -Ev '"replication_factor":3,.*"under_replicated":0,' <<<"$topics"
+}
+
 # The README's tour, with the first node as the latest background job, and the log file in the topic `logs`.
 # The arguments are a command to run after the joins.
 three_nodes() {
@@ -128,13 +135,11 @@ three_nodes() {
     serve 3 join --seed 127.0.0.1:9192 --data-dir ./data3 --kafka 127.0.0.1:9094 --rpc 127.0.0.1:9194 --admin 127.0.0.1:9646
     third=$!
     "$@"
-    eventually health_says '^healthy: 3 nodes.*warning: .* single replica'
     run 'purlin topic create events -p 12 -r 3'
-    page=$tutorial run 'purlin topic alter --all --replication-factor 3'
     run 'purlin produce events < /var/log/dpkg.log'
     eventually three_vote
     eventually health_says '^healthy: 3 nodes'
-    ! health_says 'single replica' >/dev/null || fail "single replicas remain"
+    eventually has_three_replicas
 
     stop "$third" data3 -9
     prints '^intact$' 'purlin consume events -b 127.0.0.1:9093 --exit-at-end -q | sort | cmp - <(sort /var/log/dpkg.log) && echo intact'
@@ -153,7 +158,7 @@ three_nodes() {
     rm -r data data2 data3
 }
 
-# After the tutorial, and slowly enough that its single replicas have moved to the new nodes.
+# After the tutorial, and slowly enough that the rebalance has ended.
 serve_inline 1 start --data-dir ./data
 page=README.md
 three_nodes eventually has_rebalanced

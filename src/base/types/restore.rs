@@ -18,6 +18,10 @@ pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 pub const HIDDEN_CONFIGS: [&str; 3] =
     [LINEAGE_CONFIG, super::idempotency::GROWTH_CONFIG, super::former_ends::ENDS_CONFIG];
 
+/// The replication factor that a topic grows to as nodes join. It is not stored as a config: only
+/// CreateTopics takes it, and DescribeConfigs returns it only by name, while the topic lacks replicas.
+pub const REPLICAS_TARGET_CONFIG: &str = "purlin.replication.factor.target";
+
 /// Takes the place of a topic's id where Kafka has none, as with an inter-broker protocol before 2.8.
 /// It is stored, so the hash (128-bit FNV-1a) is a format.
 pub fn stand_in_id(topic: &str) -> TopicId {

@@ -559,7 +559,7 @@ fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Op
         name: topic.name.to_string(),
         created: topic.created_at,
         partitions: i32::try_from(topic.partition_count()).ok()?,
-        replication_factor: topic.replication_factor(),
+        replication_factor: topic.replication_factor_intended(),
         configs: retention.chain(own).collect_tree(),
     };
     Some(Head { pointer, start: target.bounds.start(), written: host.clock.now(), topic })

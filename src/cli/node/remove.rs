@@ -15,6 +15,7 @@ use crate::metadata::state::plan::removal;
 use crate::types::NodeId;
 use crate::types::findings::NO_CONTROLLER;
 use crate::types::health::Report;
+use crate::types::point::PIPELINES_TOPIC;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,7 +163,9 @@ async fn topics_with_more_replicas(
         .partitions
         .into_iter()
         .filter(|partition| partition.replicas.len() > count);
-    let is_internal = |name: &str| topics.get(name).is_some_and(|topic| topic.internal);
+    let is_internal = |name: &str| {
+        name == PIPELINES_TOPIC || topics.get(name).is_some_and(|topic| topic.internal)
+    };
     Ok(large
         .map(|partition| (partition.topic.clone(), is_internal(&partition.topic)))
         .collect_tree())
@@ -320,7 +323,9 @@ async fn plan(
     // The controller raises the internal topics as nodes join, so they need no consent to follow
     // the cluster down.
     let may_lower = |name: &str| {
-        args.lower_replication_factor || topics.get(name).is_some_and(|topic| topic.internal)
+        args.lower_replication_factor
+            || name == PIPELINES_TOPIC
+            || topics.get(name).is_some_and(|topic| topic.internal)
     };
     let moves =
         removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|obstacles| {

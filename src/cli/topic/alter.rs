@@ -11,6 +11,7 @@ use crate::metadata::state::plan::plan_weighted_replication_factor;
 use crate::metadata::state::{Reassignment, RefusalKind};
 use crate::types::rebalance::{Order, Phase};
 use crate::types::risks;
+use crate::types::version::Feature;
 use serde::Serialize;
 
 /// Rounds of planning: a rebalance may change partitions between a plan and its start.
@@ -137,6 +138,12 @@ async fn replicate(
 ) -> Result<usize, Failure> {
     let Some(wanted) = args.replication_factor else { return Ok(0) };
     let what = format!("raising or lowering to {wanted} replicas");
+    if admin.metadata_version().await?.supports(Feature::GrowingReplication) {
+        // A factor that is refused is no choice, and must not end the topic's growth.
+        plan(admin, topic, wanted).await?;
+        let kept = admin.rebalance(&Order::KeepFactor { topic: topic.cloned() }).await;
+        kept.map_err(|error| Failure::of_change(error, "purlin topic describe"))?;
+    }
     let mut changed = std::collections::BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         let (plan, raced) = plan(admin, topic, wanted).await?;
@@ -159,7 +166,8 @@ async fn replicate(
     Ok(count)
 }
 
-/// The reassignments, and whether a rebalance ran while they were planned. Its moves are replaced.
+/// The reassignments, and whether a rebalance ran while they were planned. Its moves are replaced, and
+/// so are those that only add replicas, which the controller starts when a node joins.
 async fn plan(
     admin: &Admin,
     topic: Option<&String>,
@@ -172,12 +180,28 @@ async fn plan(
     let raced = before
         .zip(after)
         .is_some_and(|(before, after)| before.state == Phase::Running || before.run != after.run);
+    let moving = admin.moving().await?;
+    let mut awaited = Vec::new();
     for partition in &mut layout.partitions {
-        partition.reassigning &= !raced;
+        let way = moving.get(&(partition.topic.clone(), partition.partition.0));
+        let only_grows = way.is_none_or(|way| way.removing.is_empty());
+        if partition.reassigning
+            && only_grows
+            && i16::try_from(partition.replicas.len()) == Ok(factor)
+            && topic.is_none_or(|topic| *topic == partition.topic)
+        {
+            // Repeating the move changes nothing, and lets the command wait for it.
+            awaited.push(Reassignment {
+                topic: partition.topic.clone(),
+                partition: partition.partition,
+                replicas: Some(partition.replicas.clone()),
+            });
+        }
+        partition.reassigning &= !raced && !only_grows;
     }
     let topics = topic.map(std::slice::from_ref);
     let plan = plan_weighted_replication_factor(&layout, &weights, topics, factor);
-    let plan = plan.map_err(|refusal| {
+    let mut plan = plan.map_err(|refusal| {
         let next = match refusal.kind {
             RefusalKind::ReassignmentInProgress => {
                 "purlin partition reassignments, until it lists none; or cancel with purlin \
@@ -187,5 +211,6 @@ async fn plan(
         };
         Failure::new(refusal.message, next)
     })?;
+    plan.extend(awaited);
     Ok((plan, raced))
 }

@@ -22,9 +22,18 @@ pub enum Query {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
-    Start { throttle: Option<u64> },
+    Start {
+        throttle: Option<u64>,
+    },
     Cancel,
-    Pin { topic: String, pinned: bool },
+    Pin {
+        topic: String,
+        pinned: bool,
+    },
+    /// The replication factor of this topic, or of all, no longer grows as nodes join.
+    KeepFactor {
+        topic: Option<String>,
+    },
 }
 
 /// A broker's response.

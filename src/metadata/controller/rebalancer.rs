@@ -286,6 +286,13 @@ impl Handle {
             }
             Order::Cancel => ("rebalancing", Change::Cancel),
             Order::Pin { topic, pinned } => ("pinning", Change::Pin { topic, pinned }),
+            Order::KeepFactor { topic } => {
+                // Older nodes could not read the command.
+                if !self.image().state().metadata_version().supports(Feature::GrowingReplication) {
+                    return Ok(self.rebalance_query(Query::Status).await);
+                }
+                ("keeping a replication factor", Change::KeepFactor { topic })
+            }
         };
         if let Err(message) = self.require_rebalancing(subject) {
             return Ok(Reply::Refused(message));

@@ -1,11 +1,9 @@
 //! Forced recovery: the state that a new cluster generation starts with.
 
-use super::command::Reassignment;
 use super::configs::{ConfigResource, defaults};
 use super::election::in_order_of;
 use super::mirror;
 use super::model::{Broker, Node, Partition, State, Topic};
-use super::plan::{Layout, plan_replication_factor};
 use super::recovery::{Risk, RiskyElection};
 use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
 use crate::types::version::Feature;
@@ -154,49 +152,4 @@ fn shrink(
         recovery: before.recovery,
         replicas,
     }
-}
-
-impl Topic {
-    /// The replication factor that a forced recovery reduced, until it is restored.
-    #[doc(hidden)]
-    pub fn replenish_to(&self) -> Option<i16> {
-        self.replenish_to
-    }
-
-    /// Forgets the former replication factor once every partition has reached it.
-    pub(super) fn note_replenished(&mut self) {
-        let Some(factor) = self.replenish_to.and_then(|it| usize::try_from(it).ok()) else {
-            return;
-        };
-        let whole = |one: &Partition| !one.is_reassigning() && one.replicas.len() >= factor;
-        if self.partitions().all(|(_, partition)| whole(partition)) {
-            self.replenish_to = None;
-        }
-    }
-}
-
-/// Reassignments that restore reduced replication factors, as far as the active brokers allow.
-/// At most `count_max` are returned.
-pub fn replenish(state: &State, count_max: usize) -> Vec<Reassignment> {
-    let usable = |broker: &&Arc<Broker>| state.takes_replicas(broker.id);
-    let brokers = state.brokers().filter(usable).count();
-    let due = |topic: &Topic| {
-        let factor = usize::try_from(topic.replenish_to?).ok()?.min(brokers);
-        let partitions = || topic.partitions().map(|(_, partition)| partition);
-        let short = partitions().any(|one| one.leader.is_some() && one.replicas.len() < factor);
-        (short && !partitions().any(Partition::is_reassigning)).then_some(factor)
-    };
-    let Some(factor) = state.topics().find_map(due) else { return Vec::new() };
-    let topics = state.topics().filter(|topic| due(topic) == Some(factor));
-    let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
-    let wanted = i16::try_from(factor).unwrap_or(i16::MAX);
-    let mut plan =
-        plan_replication_factor(&Layout::of(state), Some(&names), wanted).unwrap_or_default();
-    // A partition whose other survivors are down has more replicas than there are active brokers.
-    plan.retain(|step| {
-        let now = state.topic_by_name(&step.topic).and_then(|it| it.partition(step.partition));
-        now.is_some_and(|now| now.leader.is_some() && now.replicas.len() < factor)
-    });
-    plan.truncate(count_max);
-    plan
 }

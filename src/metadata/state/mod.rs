@@ -44,6 +44,7 @@ pub mod rebalance;
 pub mod receipts;
 pub mod record;
 pub mod recovery;
+pub mod replenish;
 mod response;
 pub mod succession;
 mod sweep;

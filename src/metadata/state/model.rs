@@ -146,7 +146,7 @@ pub struct Topic {
     pub(super) first_epoch: LeaderEpoch,
     pub(super) partitions: VectorSync<Arc<Partition>>,
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
-    /// Only from `Feature::ForcedRecovery` on.
+    /// The [target](super::replenish) of its replication factor. Only from `Feature::ForcedRecovery` on.
     pub(super) replenish_to: Option<i16>,
     pub(super) pins: Arc<Pins>,
     /// Only from `Feature::SharedHistory` on.
@@ -321,7 +321,9 @@ impl State {
     /// registered broker, up to 3.
     #[must_use]
     pub fn replication_factor_derived(&self) -> i16 {
-        i16::try_from(self.brokers.size().clamp(1, 3)).unwrap_or(1)
+        i16::try_from(self.brokers.size())
+            .unwrap_or(i16::MAX)
+            .clamp(1, super::replenish::FACTOR_DEFAULT)
     }
 
     /// The partitions that are being reassigned, by topic.

@@ -50,6 +50,8 @@ pub(crate) enum Extension {
     Diverged(NodeId),
     AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
     Cleared(Clearance, Box<Proposal>),
+    /// With the target of each topic's replication factor.
+    AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
 }
 
 impl Proposal {
@@ -63,6 +65,10 @@ impl Proposal {
             Extension::ElectRecovered(_) => Feature::RecoveryElections,
             Extension::SetNamedConfigs(_) => Feature::KafkaConfigs,
             Extension::Rebalance(rebalance::Change::Heal(_)) => Feature::SelfHealing,
+            Extension::AddTopicsThatGrow(..)
+            | Extension::Rebalance(rebalance::Change::KeepFactor { .. }) => {
+                Feature::GrowingReplication
+            }
             Extension::AddTopicsWithPins(_)
             | Extension::AddPartitionsWithPins(_)
             | Extension::Rebalance(_) => Feature::Rebalance,
@@ -103,8 +109,15 @@ impl Proposal {
             Self::Extension(extension) => extension,
         };
         Response::AlterConfigs(match extension {
-            Extension::AddTopics(topics) => validated::add_topics(state, unpinned(topics), delta),
-            Extension::AddTopicsWithPins(topics) => validated::add_topics(state, topics, delta),
+            Extension::AddTopics(topics) => {
+                validated::add_topics(state, unpinned(topics), &[], delta)
+            }
+            Extension::AddTopicsWithPins(topics) => {
+                validated::add_topics(state, topics, &[], delta)
+            }
+            Extension::AddTopicsThatGrow(topics, targets) => {
+                validated::add_topics(state, topics, &targets, delta)
+            }
             Extension::AddPartitions(topics) => {
                 validated::add_partitions(state, &unpinned(topics), delta)
             }

@@ -40,7 +40,7 @@ pub(super) fn alter(
             }
         };
         check_enough(&election, &next, &before)?;
-        // A forced recovery's topics get their replicas back, whatever the limit.
+        // A topic gets the replicas that it lacks, whatever the limit.
         if topic.replenish_to.is_none() {
             load.check_move(state, &wanted.topic, &before, &next)?;
         }

@@ -7,8 +7,8 @@ use super::delta::Delta;
 use super::election::{self, Standings};
 use super::model::{ConfigMap, Partition, State, Topic};
 use super::partitions::{self, check_assignment};
-use super::rebalance;
 use super::response::{CreatedTopic, DeletedTopic, Refusal, RefusalKind, TopicResult};
+use super::{rebalance, replenish};
 use crate::limits::{PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TOPICS_MAX};
 use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use std::collections::BTreeMap;
@@ -31,6 +31,7 @@ pub(super) fn create(
     let defaults = Defaults {
         partitions: command.partitions_default,
         replication_factor: if factor > 0 { factor } else { state.replication_factor_derived() },
+        is_factor_configured: factor > 0,
         now: command.now,
     };
     let mut results = Vec::with_capacity(command.topics.len());
@@ -73,13 +74,14 @@ pub(super) fn create(
 struct Defaults {
     partitions: i32,
     replication_factor: i16,
+    is_factor_configured: bool,
     now: TimestampMs,
 }
 
 fn create_one(
     state: &mut State,
     load: &mut Load,
-    new: NewTopic,
+    mut new: NewTopic,
     defaults: Defaults,
 ) -> Result<(Topic, ConfigMap), Refusal> {
     let name = check_name(state, &new.name)?;
@@ -89,6 +91,7 @@ fn create_one(
             format!("the cluster has {TOPICS_MAX} topics, and may not have more"),
         ));
     }
+    let replenish_to = replenish::take_target(state, &mut new, defaults.is_factor_configured)?;
     let configs = check_configs(state, &name, &new.configs)?;
     let partitions = if new.assignments.is_empty() {
         placed_partitions(state, load, &new, defaults)?
@@ -102,17 +105,18 @@ fn create_one(
     }
     load.add(state, &new.name, &partitions)?;
     let first_epoch = state.first_epochs.of(name.as_str());
-    let topic = Topic {
+    let mut topic = Topic {
         name: name.clone(),
         id: new.id,
         created_at: defaults.now,
         first_epoch,
         partitions: partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect(),
         risky_elections: Default::default(),
-        replenish_to: None,
+        replenish_to,
         pins: Arc::default(),
         bounds: Default::default(),
     };
+    topic.note_replenished();
     rebalance::note_first_topic(state);
     insert(state, topic.clone());
     if !new.assignments.is_empty() {

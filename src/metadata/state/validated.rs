@@ -74,7 +74,15 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
                 configs: configs(&after, &ConfigResource::Topic(topic.name.clone())),
             });
             let added = added.map(|topic| (is_pinned(topic.id, 0), topic));
-            with_pins(added.collect(), Extension::AddTopics, Extension::AddTopicsWithPins)
+            let added: WithPins<_> = added.collect();
+            let target =
+                |(_, topic): &(bool, AddedTopic)| after.topic_by_id(topic.id)?.replenish_to;
+            let targets = Vec::from_iter(added.iter().map(target));
+            if targets.iter().any(Option::is_some) {
+                Extension::AddTopicsThatGrow(added, targets)
+            } else {
+                with_pins(added, Extension::AddTopics, Extension::AddTopicsWithPins)
+            }
         }
         (Command::CreatePartitions(command), Response::CreatePartitions(results)) => {
             let accepted = results.iter().filter(|r| r.outcome.is_ok() && !command.validate_only);
@@ -139,12 +147,15 @@ pub(crate) fn with_conflicts(mut response: Response, applied: Response) -> Respo
     response
 }
 
+/// `targets` are those of the topics' replication factors, in their order. It may be empty.
 pub(super) fn add_topics(
     state: &mut State,
     added: WithPins<AddedTopic>,
+    targets: &[Option<i16>],
     delta: &mut Delta,
 ) -> Vec<Result<(), Refusal>> {
-    let add = |(pinned, AddedTopic { name, id, created_at, replicas, configs })| {
+    let add = |(place, (pinned, added)): (usize, (bool, AddedTopic))| {
+        let AddedTopic { name, id, created_at, replicas, configs } = added;
         topics::check_name_is_free(state, &name)?;
         if state.topic_by_id(id).is_some() {
             return Err(conflict(&format!("topic id {id}")));
@@ -153,7 +164,8 @@ pub(super) fn add_topics(
         let first_epoch = state.first_epochs.of(name.as_str());
         let partitions = partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect();
         let resource = ConfigResource::Topic(name.clone());
-        let (risky_elections, pins, replenish_to, bounds) = Default::default();
+        let (risky_elections, pins, bounds) = Default::default();
+        let replenish_to = targets.get(place).copied().flatten();
         rebalance::note_first_topic(state);
         topics::insert(
             state,
@@ -179,7 +191,7 @@ pub(super) fn add_topics(
         }
         Ok(())
     };
-    added.into_iter().map(add).collect()
+    added.into_iter().enumerate().map(add).collect()
 }
 
 pub(super) fn add_partitions(

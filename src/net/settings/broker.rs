@@ -81,7 +81,7 @@ super::key::table! {
         "With *, this broker gets no new replicas, and keeps those that it has.")
         .since(Feature::KafkaReassignments);
     DEFAULT_REPLICATION_FACTOR: ReadOnly<i16> = define("default.replication.factor", Int, Some("1"), FROM_1,
-        "Default replication factor of new topics. If unset, one replica per broker, up to 3.")
+        "Default replication factor of new topics. If unset, one replica per broker, up to 3, also for brokers that join later.")
         .reloadable().unset(Unset::Replicas);
     DELETE_TOPIC_ENABLE: ReadOnly<bool> = define("delete.topic.enable", Boolean, Some("true"), Any,
         "Whether topics can be deleted.")

@@ -285,7 +285,7 @@ impl Stopped {
     ) -> TopicPlan {
         let mut plan = TopicPlan {
             topic: topic.name.to_string(),
-            replication_factor: topic.replenish_to().unwrap_or(topic.replication_factor()),
+            replication_factor: topic.replication_factor_intended(),
             kept: Vec::new(),
             stale: Vec::new(),
             lost: Vec::new(),

@@ -1,9 +1,11 @@
-//! Restores the replication factors that a forced recovery reduced. The controller's node does it.
+//! Raises replication factors to their targets as nodes join. The controller's node does it.
+//!
+//! The new replicas copy at `follower.replication.throttled.rate`, like any that are far behind.
 
 use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
-use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPLENISH_MS};
-use crate::metadata::state::{AlterReassignments, forced};
+use crate::limits::recovery::{REPLENISH_MOVES_MAX, REPLENISH_MS};
+use crate::metadata::state::{AlterReassignments, replenish};
 use crate::metadata::{self, Command};
 use crate::types::NodeId;
 use std::time::Duration;
@@ -16,17 +18,14 @@ pub(super) async fn run(node: NodeId, metadata: metadata::Handle, mut shutdown: 
             if image.controller() != Some(node) {
                 continue;
             }
-            let partitions = forced::replenish(image.state(), BATCH_PARTITIONS_MAX);
+            let partitions = replenish::plan(image.state(), REPLENISH_MOVES_MAX);
             if partitions.is_empty() {
                 continue;
             }
-            purlin_base::info!(
-                partitions = partitions.len(),
-                "restoring replicas lost in a recovery"
-            );
+            purlin_base::info!(partitions = partitions.len(), "raising replication factors");
             let command = AlterReassignments { partitions, allow_replication_factor_change: true };
             if let Err(error) = metadata.propose(Command::AlterReassignments(command)).await {
-                purlin_base::warn!(%error, "cannot restore the replicas yet; retrying");
+                purlin_base::warn!(%error, "cannot add the replicas yet; retrying");
             }
         }
     };

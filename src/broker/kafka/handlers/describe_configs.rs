@@ -8,13 +8,14 @@ use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
 use crate::metadata::Image;
 use crate::metadata::state::configs::{
-    ConfigEntry, ConfigResource, ConfigSource, ConfigSynonymValue, canonical,
+    ConfigEntry, ConfigKind, ConfigResource, ConfigSource, ConfigSynonymValue, canonical,
 };
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::restore::{HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG};
 
 const OUTDATED: &str = "this node restarted without a quorum, so its configs may be outdated";
 
@@ -63,7 +64,7 @@ pub(in crate::kafka) async fn handle(
 fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
     match &resource.configuration_keys {
         Some(keys) if !keys.is_empty() => keys.contains(name),
-        _ => !crate::types::restore::HIDDEN_CONFIGS.contains(&&**name),
+        _ => !HIDDEN_CONFIGS.contains(&&**name) && &**name != REPLICAS_TARGET_CONFIG,
     }
 }
 
@@ -96,7 +97,10 @@ fn entries(
                 let message = format!("there is no topic '{name}'");
                 Refused { code: ErrorCode::UnknownTopicOrPartition, message }
             })?;
-            Ok(image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic()))
+            let mut entries =
+                image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic());
+            entries.extend(topic.replenish_to().map(replicas_target));
+            Ok(entries)
         }
         ConfigResource::Broker(_) => {
             let mut entries = layers(None).describe_broker();
@@ -107,6 +111,19 @@ fn entries(
         ConfigResource::BrokerDefault => {
             Ok(layers(None).describe_broker().into_iter().filter_map(cluster_default).collect())
         }
+    }
+}
+
+fn replicas_target(factor: i16) -> ConfigEntry {
+    ConfigEntry {
+        name: REPLICAS_TARGET_CONFIG,
+        value: Some(factor.to_string()),
+        source: ConfigSource::Topic,
+        kind: ConfigKind::Short,
+        read_only: true,
+        sensitive: false,
+        doc: "The replication factor that the topic grows to as nodes join.",
+        synonyms: Vec::new(),
     }
 }
 

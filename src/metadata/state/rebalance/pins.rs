@@ -5,7 +5,7 @@
 
 use super::super::configs::ConfigResource;
 use super::super::response::{Refusal, RefusalKind};
-use super::super::{AlterReassignments, Delta, State, Topic, reassignments, sweep};
+use super::super::{AlterReassignments, Delta, State, Topic, reassignments, replenish, sweep};
 use crate::settings::Only;
 use crate::settings::broker::REBALANCE_SOFT_PINS_ENABLE;
 use crate::types::version::Feature;
@@ -124,6 +124,7 @@ pub(super) fn assign(
     let results = reassignments::alter(state, command.clone(), delta);
     for (wanted, _) in command.partitions.iter().zip(&results).filter(|(_, result)| result.is_ok())
     {
+        replenish::note_assigned(state, &previous, wanted, delta);
         let index = wanted.partition;
         let Ok((topic, before)) = sweep::by_name(&previous, &wanted.topic, index) else { continue };
         for strength in [Strength::Soft, Strength::Hard] {

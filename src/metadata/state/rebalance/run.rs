@@ -70,6 +70,10 @@ pub(crate) enum Change {
     Assign(AlterReassignments),
     /// Needs `Feature::SelfHealing`.
     Heal(Heal),
+    /// The named topic, or every one, stops growing. Needs `Feature::GrowingReplication`.
+    KeepFactor {
+        topic: Option<String>,
+    },
 }
 
 /// One step of the controller. Applying it also retires the moves that have ended.
@@ -236,6 +240,10 @@ pub(in super::super) fn apply(state: &mut State, change: Change, delta: &mut Del
         }
         Change::Pin { topic, pinned } => {
             return Response::AlterReassignments(vec![pins::set(state, &topic, pinned, delta)]);
+        }
+        Change::KeepFactor { topic } => {
+            super::super::replenish::keep_factor(state, topic.as_deref(), delta);
+            return Response::AlterReassignments(vec![Ok(())]);
         }
         Change::Heal(change) => {
             return Response::AlterReassignments(heal::apply(state, change, delta));

@@ -1,7 +1,8 @@
 //! Forced recovery of the state.
 
-use super::super::forced::{Fate, fate, recover, replenish, separate};
+use super::super::forced::{Fate, fate, recover, separate};
 use super::super::record::{Loader, visit};
+use super::super::replenish::plan as replenish;
 use super::*;
 use crate::types::ClusterId;
 use crate::types::version::MetadataVersion;

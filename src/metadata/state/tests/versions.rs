@@ -37,7 +37,7 @@ fn set_config(resource: ConfigResource, name: &str, value: &str) -> Command {
 }
 
 /// Applies an extension as a follower does, from its stored bytes.
-fn replicate(state: &mut State, entry: &Extension) -> (Response, Delta) {
+pub(super) fn replicate(state: &mut State, entry: &Extension) -> (Response, Delta) {
     let stored = codec::encode(1, &Proposal::from(entry.clone()));
     let mut delta = Delta::default();
     (codec::decode::<Proposal>(1, &stored).unwrap().apply(state, 0, &mut delta), delta)

@@ -110,7 +110,7 @@ fn topic(topic: &Topic, configs: ConfigMap) -> CatalogTopic {
             name: topic.name.to_string(),
             created: topic.created_at,
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
-            replication_factor: topic.replication_factor(),
+            replication_factor: topic.replication_factor_intended(),
             configs,
         },
         uploaded: uploaded.into_iter().map(|(index, _)| index).collect(),

@@ -1,0 +1,138 @@
+//! Replication factors that grow as nodes join.
+//!
+//! A topic has a *target* while it has fewer replicas than it would in a larger cluster: after a forced
+//! recovery, and if its factor was cut down to the number of nodes at its creation. The target ends
+//! when every partition has reached it, or when an operator chooses a factor.
+
+use super::command::{NewTopic, Reassignment};
+use super::delta::Delta;
+use super::model::{Partition, State, Topic};
+use super::plan::{Layout, plan_replication_factor};
+use super::response::{Refusal, RefusalKind};
+use super::{INTERNAL_TOPICS, sweep};
+use crate::types::TopicId;
+use crate::types::point::PIPELINES_TOPIC;
+use crate::types::restore::REPLICAS_TARGET_CONFIG;
+use crate::types::version::Feature;
+
+/// The factor of a topic whose creator chose none, in a cluster with enough nodes.
+pub(super) const FACTOR_DEFAULT: i16 = 3;
+
+impl Topic {
+    /// The replication factor that the topic has, or will get once there are enough nodes.
+    #[doc(hidden)]
+    pub fn replication_factor_intended(&self) -> i16 {
+        self.replenish_to.unwrap_or(self.replication_factor())
+    }
+
+    /// The topic's target, until it is reached.
+    #[doc(hidden)]
+    pub fn replenish_to(&self) -> Option<i16> {
+        self.replenish_to
+    }
+
+    /// Forgets the target once every partition has reached it.
+    pub(super) fn note_replenished(&mut self) {
+        let Some(factor) = self.replenish_to.and_then(|factor| usize::try_from(factor).ok()) else {
+            return;
+        };
+        let whole = |one: &Partition| !one.is_reassigning() && one.replicas.len() >= factor;
+        if self.partitions().all(|(_, partition)| whole(partition)) {
+            self.replenish_to = None;
+        }
+    }
+
+    /// The pipelines' state follows the cluster for good, as the coordinators' topics do.
+    fn factor_wanted(&self) -> Option<i16> {
+        self.replenish_to.max((self.name.as_str() == PIPELINES_TOPIC).then_some(FACTOR_DEFAULT))
+    }
+}
+
+/// The target of a new topic. One that its creator names is taken out of its configs.
+pub(super) fn take_target(
+    state: &State,
+    new: &mut NewTopic,
+    has_configured_default: bool,
+) -> Result<Option<i16>, Refusal> {
+    if !state.metadata_version().supports(Feature::GrowingReplication) {
+        return Ok(None);
+    }
+    if let Some(at) = new.configs.iter().position(|(name, _)| name == REPLICAS_TARGET_CONFIG) {
+        let (_, text) = new.configs.remove(at);
+        let target = text.and_then(|text| text.parse().ok()).filter(|factor| *factor > 0);
+        let message = format!("{REPLICAS_TARGET_CONFIG} must be a replication factor");
+        return target.map(Some).ok_or(Refusal::new(RefusalKind::InvalidConfig, message));
+    }
+    let is_chosen =
+        new.replication_factor != -1 || !new.assignments.is_empty() || has_configured_default;
+    // The coordinators raise their own topics, by settings of their own.
+    Ok((!is_chosen && !INTERNAL_TOPICS.contains(&new.name.as_str())).then_some(FACTOR_DEFAULT))
+}
+
+/// Sets or ends a topic's target.
+pub(super) fn set_target(state: &mut State, id: TopicId, target: Option<i16>, delta: &mut Delta) {
+    let Some(name) = state.topic_names.get(&id) else { return };
+    if let Some(topic) = state.topics.get_mut(name).filter(|topic| topic.replenish_to != target) {
+        topic.replenish_to = target;
+        delta.change_partitions(id, []);
+    }
+}
+
+/// Ends the target of the named topic, or of all, because an operator chooses their factor.
+pub(super) fn keep_factor(state: &mut State, name: Option<&str>, delta: &mut Delta) {
+    let named = state.topics().filter(|topic| name.is_none_or(|name| topic.name.as_str() == name));
+    for id in Vec::from_iter(named.map(|topic| topic.id)) {
+        set_target(state, id, None, delta);
+    }
+}
+
+/// Ends a topic's target if an operator's accepted reassignment has changed the number of replicas.
+pub(super) fn note_assigned(
+    state: &mut State,
+    previous: &State,
+    wanted: &Reassignment,
+    delta: &mut Delta,
+) {
+    if state.metadata_version().supports(Feature::GrowingReplication)
+        && let Some(replicas) = &wanted.replicas
+        && let Ok((topic, before)) = sweep::by_name(previous, &wanted.topic, wanted.partition)
+        && replicas.len() != before.target().len()
+    {
+        set_target(state, topic.id, None, delta);
+    }
+}
+
+/// Reassignments toward the topics' targets, as far as the active brokers allow. With those that
+/// are under way, they are at most `moving_max`.
+pub fn plan(state: &State, moving_max: usize) -> Vec<Reassignment> {
+    let brokers = state.brokers().filter(|broker| state.takes_replicas(broker.id)).count();
+    let is_short = |partition: &Partition, factor: usize| {
+        partition.leader.is_some() && partition.replicas.len() < factor
+    };
+    let due = |topic: &Topic| {
+        let factor = usize::try_from(topic.factor_wanted()?).ok()?.min(brokers);
+        let partitions = || topic.partitions().map(|(_, partition)| partition);
+        let is_due = factor > 1
+            && partitions().any(|partition| is_short(partition, factor))
+            && !partitions().any(Partition::is_reassigning);
+        is_due.then_some(factor)
+    };
+    let Some(factor) = state.topics().find_map(due) else { return Vec::new() };
+    let count_max = moving_max.saturating_sub(state.reassignments().count());
+    let topics = state.topics().filter(|topic| due(topic) == Some(factor)).take(count_max);
+    let names: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let wanted = i16::try_from(factor).unwrap_or(i16::MAX);
+    let mut plan =
+        plan_replication_factor(&Layout::of(state), Some(&names), wanted).unwrap_or_default();
+    // A partition whose other replicas are down has more of them than there are active brokers.
+    plan.retain(|step| {
+        let topic = state.topic_by_name(&step.topic);
+        let partition = topic.and_then(|topic| topic.partition(step.partition));
+        partition.is_some_and(|partition| is_short(partition, factor))
+    });
+    plan.truncate(count_max);
+    plan
+}

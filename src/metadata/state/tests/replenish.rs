@@ -1,0 +1,107 @@
+//! Replication factors that grow as nodes join.
+
+use super::super::proposal::{Extension, Proposal};
+use super::super::rebalance::Change;
+use super::super::replenish::plan;
+use super::versions::replicate;
+use super::*;
+use crate::types::point::PIPELINES_TOPIC;
+use crate::types::restore::REPLICAS_TARGET_CONFIG;
+use crate::types::version::{FEATURE_NAME, Feature};
+
+fn alone(level: i16) -> Script {
+    let mut script = Script::with_brokers(1);
+    script.state.features.insert_mut(FEATURE_NAME.to_owned(), level);
+    script
+}
+
+fn current() -> Script {
+    alone(Feature::GrowingReplication.since().level())
+}
+
+/// Creates a topic as the controller does, and returns the feature that its entry needs.
+fn create(script: &mut Script, new: NewTopic, configured_default: i16) -> Option<Feature> {
+    let command = CreateTopics {
+        replication_factor_default: configured_default,
+        ..create_topics(vec![new], false)
+    };
+    let (entry, _) = validated::validate(&script.state, &Command::CreateTopics(command));
+    replicate(&mut script.state, &entry);
+    Proposal::from(entry).feature()
+}
+
+fn create_plain(script: &mut Script, name: &str, factor: i16, configured_default: i16) -> bool {
+    let new = script.new_topic(name, 1, factor);
+    create(script, new, configured_default) == Some(Feature::GrowingReplication)
+}
+
+/// Starts a broker, and completes every move that follows.
+fn join(script: &mut Script, id: i32) {
+    script.start_broker(id, 1, true);
+    while let [step] = &plan(&script.state, 1)[..] {
+        let replicas = Vec::from_iter(step.replicas.iter().flatten().map(|id| id.0));
+        script.reassign(&step.topic, step.partition.0, Some(&replicas)).expect("accepted");
+        assert_eq!(plan(&script.state, 1), [], "one move at a time was allowed");
+        script.isr(&step.topic, step.partition.0, &replicas);
+    }
+}
+
+fn factors(script: &Script) -> Vec<(&str, i16)> {
+    script.state.topics().map(|topic| (topic.name.as_str(), topic.replication_factor())).collect()
+}
+
+#[test]
+fn only_a_factor_that_nobody_chose_grows() {
+    let mut script = current();
+    assert!(!create_plain(&mut script, "chosen", 1, -1));
+    assert!(!create_plain(&mut script, "configured", -1, 1));
+    assert!(create_plain(&mut script, "default", -1, -1));
+    let mut restored = script.new_topic("restored", 1, 1);
+    restored.configs = vec![(REPLICAS_TARGET_CONFIG.to_owned(), Some("4".to_owned()))];
+    create(&mut script, restored, 1);
+    assert_eq!(script.state.all_configs().count(), 0);
+
+    join(&mut script, 2);
+    assert_eq!(
+        factors(&script),
+        [("chosen", 1), ("configured", 1), ("default", 2), ("restored", 2)]
+    );
+    (3..=5).for_each(|id| join(&mut script, id));
+    assert_eq!(
+        factors(&script),
+        [("chosen", 1), ("configured", 1), ("default", 3), ("restored", 4)]
+    );
+    assert!(script.state.topics().all(|topic| topic.replenish_to().is_none()));
+    assert!(!create_plain(&mut script, "late", -1, -1));
+}
+
+#[test]
+fn an_operators_later_choice_ends_the_growth_but_a_move_does_not() {
+    let mut script = current();
+    for name in ["kept", "lowered", "moved"] {
+        create_plain(&mut script, name, -1, -1);
+    }
+    join(&mut script, 2);
+    let assign = |topic: &str, replicas: &[i32]| {
+        let replicas = Some(replicas.iter().copied().map(NodeId).collect());
+        let step = Reassignment { topic: topic.to_owned(), partition: PartitionIndex(0), replicas };
+        let partitions = vec![step];
+        Change::Assign(AlterReassignments { partitions, allow_replication_factor_change: true })
+    };
+    let keep = Change::KeepFactor { topic: Some("kept".to_owned()) };
+    for change in [keep, assign("lowered", &[1]), assign("moved", &[2, 1])] {
+        replicate(&mut script.state, &Extension::Rebalance(change));
+    }
+    join(&mut script, 3);
+    assert_eq!(factors(&script), [("kept", 2), ("lowered", 1), ("moved", 3)]);
+}
+
+#[test]
+fn of_an_earlier_versions_topics_only_the_pipelines_state_grows() {
+    let mut script = alone(Feature::GrowingReplication.since().level() - 1);
+    for name in [PIPELINES_TOPIC, "orders"] {
+        assert!(!create_plain(&mut script, name, -1, -1));
+    }
+    (2..=4).for_each(|id| join(&mut script, id));
+    assert_eq!(factors(&script), [(PIPELINES_TOPIC, 3), ("orders", 1)]);
+}
