@@ -3,6 +3,7 @@
 //! jaq limits neither time, memory nor stack, and a stack overflow or a failed allocation aborts a
 //! Rust process. Programs therefore run in a child process, which a record may end.
 
+mod ambiguity;
 mod filter;
 pub mod frame;
 mod json;

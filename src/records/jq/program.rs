@@ -1,5 +1,6 @@
 //! Compiles and evaluates jq programs with jaq, without any limits.
 
+use super::ambiguity;
 use super::numbers::{self, FieldNames, Rules, Subject};
 use jaq_core::data::{DataT, HasLut};
 use jaq_core::load::parse::Def;
@@ -36,6 +37,7 @@ impl<'a> HasLut<'a, Data> for Context<'a> {
 pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
     // The program as it was written gives the errors that its author can understand.
     compile_after(Vec::new(), code, variables)?;
+    ambiguity::refuse(code)?;
     let call = if variables.is_empty() {
         "_main".to_owned()
     } else {

@@ -6,6 +6,7 @@ use crate::common::commands::well;
 pub const SCENARIOS: &[Scenario] = &[
     ("runaway", a_runaway_filter_rejects_only_its_record),
     ("reshape", filter_map_split_and_key),
+    ("default", a_default_needs_parentheses),
     ("unchanged", records_pass_unchanged),
     ("text", text_in_and_out),
     ("stop", a_bad_record_stops_every_kind_of_pipeline),
@@ -34,6 +35,14 @@ fn filter_map_split_and_key(site: &Site) {
                     tombstone \n";
     site.expect_as("reshape-out", "%k %s\\n", expected);
     assert!(site.consume("reshape-out", "%S\\n").ends_with(b"\n-1\n"));
+}
+
+fn a_default_needs_parentheses(site: &Site) {
+    site.produce("defaults --create", "{}\n");
+    site.fails("consume defaults -e --filter .a=.a//1", 2, &["`.a= (.a//1)`"]);
+    between_topics(site, "defaults", "[transform]\njq = '.a = (.a // 1) | .b //= 2'");
+    site.drain("defaults");
+    site.expect("defaults-out", "{\"a\":1,\"b\":2}\n");
 }
 
 fn records_pass_unchanged(site: &Site) {
