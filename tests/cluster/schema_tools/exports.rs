@@ -27,7 +27,21 @@ struct Case {
     records: &'static str,
 }
 
-const CASES: [Case; 15] = [
+const CASES: [Case; 17] = [
+    Case {
+        file: b"id,2026\n1,5\n",
+        field: None,
+        flags: "--header-line 1",
+        settings: "header_line = 1",
+        records: r#"{"id":"1","2026":"5"}"#,
+    },
+    Case {
+        file: b"id;total\n2;1.250\n",
+        field: Some(("total", DECIMAL)),
+        flags: "--decimal-mark .",
+        settings: "decimal_mark = \".\"",
+        records: r#"{"id":2,"total":"1.25"}"#,
+    },
     Case {
         file: b"id\tnote\tx\n1\tline\\\nnext\ta\\tb\\\\\n",
         field: None,
@@ -233,21 +247,15 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
         ),
         (
             no_header,
-            "",
-            "--columns",
-            r#"{"A100":"A101","2026-03-01T10:00:00Z":"2026-03-01T11:00:00Z","paid":"open"}"#,
-        ),
-        (
-            no_header,
             "--columns id,,state",
             "",
             r#"{"id":"A100","state":"paid"} {"id":"A101","state":"open"}"#,
         ),
         (
             "id;total\n2;1.250\n",
-            "--schema s",
+            "",
             "if it means 1250, use --decimal-mark ,",
-            r#"{"id":2,"total":"1.25"}"#,
+            r#"{"id":"2","total":"1.250"}"#,
         ),
         ("id;total\n2;1.250\n", "--schema s --decimal-mark ,", "", r#"{"id":2,"total":"1250.00"}"#),
         ("id,total\n2,1.250\n", "--schema s", "", r#"{"id":2,"total":"1.25"}"#),
@@ -276,13 +284,9 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
     assert_eq!(read(&shell, "t"), expected.join(" "));
     shell.write("in", "id,note\n1,a\n");
     shell.ends("purlin produce t -i csv --columns id,text in", 1, &["--header-line 1"]);
-    for file in ["1,Ann,\n2,Bob,x\n", "1,,\n2,Bob,x\n"] {
+    for file in [no_header, "1,Ann,\n2,Bob,x\n", "1,,\n2,Bob,x\n"] {
         shell.write("in", file);
-        shell.ends(
-            "purlin produce t -i csv in",
-            1,
-            &["has no name in the header; if the file has no header"],
-        );
+        shell.ends("purlin produce t -i csv in", 1, &["if the file has no header", "--columns"]);
     }
     shell.write("in", "at\n3/1/2026\n");
     shell.ends(
@@ -464,4 +468,10 @@ fn an_export_that_is_written_again_is_sent_again() {
         assert_eq!(shell.run("purlin consume t -e").lines().count(), count);
     }
     assert_eq!(shell.run("purlin consume t -e --filter '.value.total > 0'").lines().count(), 2);
+    // A longer copy under the same name is compared in the same way.
+    for (changed, count) in [(501, 2_001), (502, 3_002)] {
+        shell.write("copy", export(changed) + "1000,0\n");
+        shell.run(&format!("mv copy in; {run}"));
+        assert_eq!(shell.run("purlin consume t -e").lines().count(), count);
+    }
 }

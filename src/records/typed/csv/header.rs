@@ -180,6 +180,7 @@ impl Header {
             header.end = rule.end;
         }
         header.check(first, options)?;
+        refuse_data(sample, options)?;
         let has_row_numbers = header.name_index(sample, options);
         let position = |name: &String| {
             header.names.iter().position(|own| own == name).ok_or_else(|| {
@@ -325,6 +326,25 @@ fn advise_no_header(options: &Options) -> String {
     )
 }
 
+/// Fails if the first row may be data, which would be lost as a header.
+fn refuse_data(sample: &Sample, options: &Options) -> Result<(), Fault> {
+    if !options.has_header() || options.header_line.is_some() {
+        return Ok(());
+    }
+    let header = &sample.rows[0];
+    let is_data = |(index, name): &(usize, &String)| {
+        let below = sample.rows.get(1).and_then(|row| row.cells.get(*index));
+        is_value(name) || below.is_some_and(|cell| are_alike(name, cell))
+    };
+    let Some((_, name)) = header.cells.iter().enumerate().find(is_data) else { return Ok(()) };
+    Err(Fault::Other(format!(
+        "{} looks like a value, not like a name; {}; if this line is the header, add {}",
+        quoted(name),
+        advise_no_header(options),
+        options.format.syntax.bare("header_line", header.line)
+    )))
+}
+
 /// Why a first row that can be read may not be what the user meant.
 fn doubt(sample: &Sample, options: &Options) -> Option<String> {
     let (header, is_assumed) = (&sample.rows[0], options.header_line.is_none());
@@ -336,18 +356,6 @@ fn doubt(sample: &Sample, options: &Options) -> Option<String> {
                 syntax.bare("header_line", header.line)
             )
         });
-    }
-    let is_data = |(index, name): &(usize, &String)| {
-        is_value(name)
-            || below.and_then(|row| row.cells.get(*index)).is_some_and(|it| are_alike(name, it))
-    };
-    if let Some((_, name)) = header.cells.iter().enumerate().find(is_data).filter(|_| is_assumed) {
-        return Some(format!(
-            "it is read as the header, although {} looks like a value; {}; otherwise {} ends this warning",
-            quoted(name),
-            advise_no_header(options),
-            syntax.bare("header_line", header.line)
-        ));
     }
     if sample.omits_row_names && sample.delimiter != b' ' && is_assumed {
         return Some(format!(

@@ -164,6 +164,12 @@ impl Table {
         let text = str::from_utf8(cells.as_slice()).map_err(|_| Fault::NotText)?;
         let cell =
             |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
+        // A number in a string keeps its text, but an encoder has to choose one reading.
+        if options.is_typed_later
+            && let Some(doubt) = self.doubt_number(cells, options)
+        {
+            return Err(Fault::Other(doubt));
+        }
         let format = &options.format;
         // Where only some cells have quotes, those are text, as R's "NA" for Namibia is.
         let is_null = |index: usize, cell: &str| {
@@ -287,7 +293,7 @@ impl Table {
         })?;
         let option = |mark| options.format.syntax.text("decimal_mark", mark);
         Some(format!(
-            "{cell} in the column {} is read with a decimal point; if it means {}, use {} and otherwise {}",
+            "{cell} in the column {} may have a decimal point; if it means {}, use {} and otherwise {}",
             quoted(&self.header.names[index]),
             cell.replace('.', ""),
             option(","),
