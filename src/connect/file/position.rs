@@ -130,6 +130,9 @@ pub(super) struct Position {
     /// The file was moved away, and read to its end.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_closed: bool,
+    /// A copy has taken its place, and has the lines before the offset.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_replaced: bool,
 }
 
 impl Position {
@@ -141,6 +144,14 @@ impl Position {
         if count > 0 {
             self.open_bytes = 0;
         }
+    }
+
+    /// Whether `file` begins with what was read, as far as the checksums tell.
+    pub(super) fn is_continued_in(&self, file: &File) -> io::Result<bool> {
+        if !self.mark.fits(file)? {
+            return Ok(false);
+        }
+        self.crc.map_or(Ok(true), |crc| Ok(checksum(file, self.mark.offset)? == crc))
     }
 
     /// Returns whether that changed it.
@@ -178,6 +189,17 @@ impl Position {
 
 fn is_zero(count: &usize) -> bool {
     *count == 0
+}
+
+/// The CRC-32C of the bytes before `end`.
+pub(super) fn checksum(file: &File, end: u64) -> io::Result<u32> {
+    const READ_BYTES: u64 = 1024 * 1024;
+    let mut crc = 0;
+    for offset in (0..end).step_by(READ_BYTES as usize) {
+        let bytes = read(file, offset, READ_BYTES.min(end - offset) as usize)?;
+        crc = crc32c::crc32c_append(crc, &bytes);
+    }
+    Ok(crc)
 }
 
 /// Reads up to `count` bytes: fewer only at the end of the file.

@@ -5,8 +5,6 @@ use std::fs::File;
 use std::io;
 use std::time::Instant;
 
-const READ_BYTES: u64 = 1024 * 1024;
-
 /// Comparisons take at most about this part of the time, since a growing file is compared again and again.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -37,11 +35,7 @@ impl Rewrites {
         if !self.is_suspected || began < self.due {
             return Ok(false);
         }
-        let mut crc = 0;
-        for offset in (0..end).step_by(READ_BYTES as usize) {
-            let bytes = position::read(file, offset, READ_BYTES.min(end - offset) as usize)?;
-            crc = crc32c::crc32c_append(crc, &bytes);
-        }
+        let crc = position::checksum(file, end)?;
         *self = Self { is_suspected: false, due: Instant::now() + began.elapsed() * PAUSE_FACTOR };
         Ok(end > 0 && *position.crc.get_or_insert(crc) != crc)
     }

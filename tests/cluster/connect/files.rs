@@ -10,6 +10,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("renamed", a_renamed_file_is_followed),
     ("identity", files_are_told_apart),
     ("copytruncate", copytruncate_repeats_nothing),
+    ("rsync", a_longer_copy_repeats_nothing),
     ("lines", lines_keep_their_bytes),
     ("long lines", a_long_line_is_a_bad_record),
     ("history", only_new_rotated_files_are_read),
@@ -121,6 +122,52 @@ fn copytruncate_repeats_nothing(site: &Site) {
     site.write("logs/app.log", "8\n");
     site.drain("copied");
     site.expect("copied", "1\n2\n3\n4\n5\n6\n7\n8\n");
+}
+
+fn a_longer_copy_repeats_nothing(site: &Site) {
+    let source = "[source]\ntype = 'file'\npaths = 'logs/app.log'\nrotate_wait = '10m'\n";
+    site.pipeline("synced", &format!("{source}{}", topic("sink", "synced")));
+    let lines = |count: usize| (0..count).map(|line| format!("line {line}\n")).collect::<String>();
+    let replace = |name: &str, content: &str| {
+        site.write("logs/.copy", content);
+        site.rename("logs/.copy", name);
+    };
+    site.write("logs/app.log", lines(1_000));
+    site.drain("synced");
+    // While nothing runs: twice in a row, and with a backup.
+    replace("logs/app.log", &lines(1_005));
+    replace("logs/app.log", &lines(1_010));
+    assert!(!site.fails("connect run synced.toml -e", 0, &[]).all().contains("lost"));
+    site.rename("logs/app.log", "logs/app.log~");
+    site.write("logs/app.log", lines(1_020));
+    let running = site.start("synced");
+    site.expect("synced", lines(1_020));
+
+    // Both files have lines that were not read, and the original's writer goes on.
+    let mut original = site.open("logs/app.log");
+    running.signal(Signal::STOP);
+    original.write_all(b"line 1020\n").unwrap();
+    replace("logs/app.log", &lines(1_030));
+    running.signal(Signal::CONT);
+    site.expect("synced", lines(1_030));
+    // A copy is written in place of the deleted file, in two steps.
+    let whole = lines(1_040);
+    let half = lines(500);
+    std::fs::remove_file(site.path("logs/app.log")).unwrap();
+    site.write("logs/app.log", &half);
+    original.write_all(b"late\n").unwrap();
+    site.expect("synced", lines(1_030) + "late\n");
+    site.append("logs/app.log", &whole[half.len()..]);
+    let mut expected = lines(1_030) + "late\n" + &whole[lines(1_030).len()..];
+    site.expect("synced", &expected);
+    running.stop();
+
+    // The log was rotated at its origin. Its successor begins alike, but is another file.
+    replace("logs/app.log.1", &(lines(1_040) + "last\n"));
+    replace("logs/app.log", &lines(2));
+    site.drain("synced");
+    expected += &format!("last\n{}", lines(2));
+    site.expect("synced", &expected);
 }
 
 fn lines_keep_their_bytes(site: &Site) {

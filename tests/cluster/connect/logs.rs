@@ -253,13 +253,13 @@ fn utf16_and_an_unfinished_line_are_named(site: &Site) {
     let wide = "\u{feff}one\r\ntwo\r\n".encode_utf16().flat_map(u16::to_le_bytes);
     site.write("logs/wide.log", wide.collect::<Vec<u8>>());
     site.write("logs/app.log", "one\ntwo\nthree");
-    let output = drain(site, "typed");
+    let output = site.fails("connect run typed.toml -e", 1, &["not read: logs/wide.log"]).all();
     assert!(output.contains("logs/wide.log is UTF-16"), "{output}");
-    let unfinished = "logs/app.log has 5 unread bytes: its last line waits for a newline";
-    assert!(output.contains(unfinished), "{output}");
     site.expect("typed", "one\ntwo\n");
     site.write("logs/wide.log", "converted\n");
-    drain(site, "typed");
+    let output = drain(site, "typed");
+    let unfinished = "logs/app.log has 5 unread bytes: its last line waits for a newline";
+    assert!(output.contains(unfinished), "{output}");
     site.expect("typed", "one\ntwo\nconverted\n");
 }
 

@@ -9,6 +9,7 @@
 mod archives;
 mod copies;
 mod discover;
+mod replacements;
 mod unsent;
 
 use super::found::Found;
@@ -152,7 +153,8 @@ impl Follower {
                 let framing = &self.options.framing;
                 if framing.csv.is_none() {
                     self.report_unfinished();
-                    return Ok(Batch::default());
+                    let rest = unsent::unreadable(&mut self.tails.values(), &self.unreadable);
+                    return Ok(Batch { rest, ..Batch::default() });
                 }
                 let rest = self.unsent.review(
                     &mut self.tails.values(),
@@ -263,11 +265,12 @@ impl Follower {
             let born_ns = super::position::born_ns(&found.metadata);
             age(Stamp::of(&found.metadata), born_ns, found.path())
         });
-        if !std::mem::replace(&mut self.has_scanned, true) {
-            self.report_gone();
-        }
         for id in truncated {
             self.restart(id, &mut new)?;
+        }
+        let new = self.without_replacements(new, &scan.listed)?;
+        if !std::mem::replace(&mut self.has_scanned, true) {
+            self.report_gone();
         }
         let mut starts = Vec::new();
         for found in self.without_copies(new)? {
@@ -435,7 +438,9 @@ impl Follower {
         for (id, (position, _)) in &self.absent {
             // Rotated files are deleted routinely, and a later file of their log tells of any loss.
             let is_routine = !position.has_unread
-                && names::base_of(Path::new(&position.path)).is_some_and(|log| logs.contains(&log));
+                && (position.is_replaced
+                    || names::base_of(Path::new(&position.path))
+                        .is_some_and(|log| logs.contains(&log)));
             if !is_routine && !position.is_closed && !position.is_below(&self.unreadable) {
                 self.report_loss(&format!("the former {} is gone", position.path), position.mark);
                 reported.push(*id);

@@ -1,4 +1,4 @@
-//! Says which CSV files were not sent to their end: in the status, and to a run that is meant to end.
+//! Says which files were not sent to their end: in the status, and to a run that is meant to end.
 
 use crate::connect::connector::Rest;
 use crate::connect::file::rows::{HELD, Remainder};
@@ -84,9 +84,30 @@ impl Unsent {
     }
 }
 
+/// What a source of lines cannot read.
+pub(super) fn unreadable(
+    tails: &mut dyn Iterator<Item = &Tail>,
+    paths: &BTreeSet<PathBuf>,
+) -> Rest {
+    let refused = tails.filter(|tail| tail.refusal.is_some()).map(|tail| &tail.path);
+    let names = Vec::from_iter(
+        refused
+            .map(|path| path.display().to_string())
+            .chain(paths.iter().map(|path| path.display().to_string())),
+    );
+    if names.is_empty() {
+        return Rest::Nothing;
+    }
+    Rest::Withheld(format!("not read: {}; a warning of this run has the cause", list(&names)))
+}
+
 fn explain(files: &[String]) -> String {
+    format!("not sent: {}; `purlin connect check` names the cause", list(files))
+}
+
+fn list(files: &[String]) -> String {
     let (named, others) = files.split_at(files.len().min(NAMED_MAX));
     let others =
         if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    format!("not sent: {}{others}; `purlin connect check` names the cause", named.join(", "))
+    format!("{}{others}", named.join(", "))
 }
