@@ -86,7 +86,8 @@ pub async fn list(cluster: &Arc<Cluster>) -> Result<Vec<Summary>, Error> {
 pub async fn describe(cluster: &Arc<Cluster>, name: &str) -> Result<Option<Description>, Error> {
     let mut stored = store::load(cluster, name, View::Statuses).await?;
     stored.positions = store::load(cluster, name, View::Stable).await?.positions;
-    stored.positions.retain(|key, _| !key.starts_with(super::postgres::DEFINITION_PREFIX));
+    let hidden = [super::postgres::DEFINITION_PREFIX, store::OFFSET_PREFIX];
+    stored.positions.retain(|key, _| !hidden.iter().any(|prefix| key.starts_with(prefix)));
     if stored.is_empty() {
         return Ok(None);
     }

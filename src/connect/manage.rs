@@ -3,9 +3,10 @@
 use super::connector::{Context, Rewrite, Rewritten};
 use super::error::Error;
 use super::inspect;
-use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
+use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER, TopicSink, TopicSource};
 use super::record::Record;
 use super::report::{Status, shorten};
+use super::retention::Sources;
 use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
@@ -13,6 +14,7 @@ use super::topics;
 use super::webhook::Endpoint;
 use crate::client::admin::NewTopic;
 use crate::client::{Admin, Cluster};
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::schema_client::Registry;
 use serde::Serialize;
@@ -82,16 +84,15 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         let found = cluster.require_topic(topic).await.map_err(Error::from);
         add("source", found.map(|info| exists(topic, info.partitions.len())));
     }
+    // A source that cannot be reached has its finding already.
+    let sources = Sources::load(cluster, pipeline).await.unwrap_or_default();
     match &pipeline.route {
         Route::Export(source, sink) => {
             context.registry =
                 Some(steps.as_ref().map_or_else(|_| Registry::through(cluster), Steps::registry));
             if let (Some(_), Ok(steps)) = (sink.dialect(), &mut steps) {
                 match sample::take(cluster, &pipeline.name, source, steps).await {
-                    Ok(mut sample) => {
-                        add("source", sample.sort_out(&mut context.sample));
-                        add("sink", Ok(sample.proposals()));
-                    }
+                    Ok(mut sample) => add("source", sample.sort_out(&mut context.sample)),
                     Err(error) => add("source", Err(error)),
                 }
             }
@@ -111,8 +112,11 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
             add("sink", Ok(vec![format!("topics {} are created as needed", sink.topic)]));
         }
         Route::Import(_, sink) | Route::Copy(_, sink) => {
-            let topic = topics::plain(&sink.topic, sink.partitions);
-            add("sink", check_topic(cluster, &topic, |_| Ok(())).await);
+            add("sink", check_topic(cluster, &sources.sink_topic(sink), |_| Ok(())).await);
+            if let (Route::Copy(source, _), Ok(steps)) = (&pipeline.route, &mut steps) {
+                let ages = check_ages(cluster, &pipeline.name, source, &sources, sink, steps).await;
+                add("sink", ages.map(|()| Vec::new()));
+            }
         }
     }
     match steps {
@@ -120,7 +124,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         Err(error) => add("schemas", Err(error)),
     }
     if let Some(name) = &pipeline.dead_letter {
-        let topic = topics::plain(name, None);
+        let topic = sources.dead_letter_topic(name);
         add("dead_letter", check_topic(cluster, &topic, writer::verify_dead_letters).await);
     }
     add("state", check_topic(cluster, &store::new_topic(cluster), store::verify).await);
@@ -154,6 +158,26 @@ async fn rehearse(
     if count == all { Err(Error::Fatal(format!("no row is good; {line}"))) } else { Ok(vec![line]) }
 }
 
+/// Fails if the next records are so old that the sink's topic would delete them at once.
+async fn check_ages(
+    cluster: &Arc<Cluster>,
+    pipeline: &str,
+    source: &TopicSource,
+    sources: &Sources,
+    sink: &TopicSink,
+    steps: &mut Steps<'_>,
+) -> Result<(), Error> {
+    let target = topics::find(cluster, &sink.topic).await.ok().flatten();
+    let Some(target) = target.filter(|target| !sink.takes_expired && sources.outlast(target))
+    else {
+        return Ok(());
+    };
+    let sample = sample::take(cluster, pipeline, source, steps).await?;
+    let unread = sample.into_unread(cluster, pipeline).await?;
+    let expired = sources.first_expired(&target, &unread, SystemClock.now().0);
+    expired.map_or(Ok(()), |(_, error)| Err(error))
+}
+
 async fn check_topic(
     cluster: &Arc<Cluster>,
     topic: &NewTopic,
@@ -163,7 +187,10 @@ async fn check_topic(
         return verify(&found).map(|()| exists(&topic.name, found.partitions));
     }
     Admin::new(cluster.clone()).create_topic(topic, true).await?;
-    Ok(vec![format!("topic {} will be created", topic.name)])
+    let configs = topic.configs.iter().filter(|_| topic.name != STATE_TOPIC);
+    let configs = Vec::from_iter(configs.map(|(key, value)| format!("{key}={value}")));
+    let with = if configs.is_empty() { "" } else { " with " };
+    Ok(vec![format!("topic {} will be created{with}{}", topic.name, configs.join(", "))])
 }
 
 fn exists(topic: &str, partitions: usize) -> Vec<String> {

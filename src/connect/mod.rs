@@ -19,11 +19,13 @@ mod metrics;
 #[cfg(test)]
 mod mutations;
 mod pipeline;
+mod placeholders;
 mod postgres;
 mod record;
 mod registry;
 mod repeats;
 mod report;
+mod retention;
 mod run;
 mod schemas;
 mod settings;

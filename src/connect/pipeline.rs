@@ -49,6 +49,8 @@ pub(super) struct TopicSource {
     pub(super) topics: Vec<String>,
     /// Whether to continue after records that were deleted before they were read.
     pub(super) skips_deleted: bool,
+    /// Whether a sink continues at an offset that may be from another history of the log.
+    pub(super) trusts_offsets: bool,
     /// `None` for the earliest offsets.
     pub(super) start: Option<Start>,
     pub(super) moved_keys: MovedKeys,
@@ -88,6 +90,8 @@ pub(super) struct TopicSink {
     pub(super) topic: String,
     /// For a topic that has to be created.
     pub(super) partitions: Option<i32>,
+    /// Whether it gets records that its retention will delete at once.
+    pub(super) takes_expired: bool,
 }
 
 enum End<T, C: ?Sized> {
@@ -327,6 +331,8 @@ fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error>
     topics.sort_dyn();
     topics.dedup();
     let skips_deleted = settings.choice("deleted_records", &[("stop", false), ("skip", true)])?;
+    let trusts_offsets =
+        settings.choice("unproven_offsets", &[("stop", false), ("continue", true)])?;
     let policies = [
         ("stop", MovedKeys::Stop),
         ("continue", MovedKeys::Continue),
@@ -336,6 +342,7 @@ fn parse_topic_source(settings: &mut Settings<'_>) -> Result<TopicSource, Error>
     Ok(TopicSource {
         topics,
         skips_deleted: skips_deleted.unwrap_or(false),
+        trusts_offsets: trusts_offsets.unwrap_or(false),
         start: parse_start(settings)?,
         moved_keys: settings.choice("moved_keys", &policies)?.unwrap_or(MovedKeys::Stop),
         repeated_rows: settings.choice("repeated_rows", &repeats)?,
@@ -376,7 +383,12 @@ fn parse_topic_sink(settings: &mut Settings<'_>) -> Result<TopicSink, Error> {
     let topic = topic.ok_or_else(|| settings.missing("topic", "topic = \"logs\""))?;
     check_topic(settings, "topic", &topic.replace(TABLE_PLACEHOLDER, "t"))?;
     let partitions = settings.integer("partitions", 1..=i32::MAX as u64)?;
-    Ok(TopicSink { topic, partitions: partitions.map(|count| count as i32) })
+    let takes_expired = settings.choice("expired_records", &[("stop", false), ("write", true)])?;
+    Ok(TopicSink {
+        topic,
+        partitions: partitions.map(|count| count as i32),
+        takes_expired: takes_expired.unwrap_or(false),
+    })
 }
 
 /// Returns the topic, and the most dead letters in a row.

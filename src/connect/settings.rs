@@ -3,6 +3,7 @@
 //! A message never quotes a value or a line: either may hold a password.
 
 use super::error::Error;
+use super::placeholders::{self, Kind};
 use crate::env::sync::Mutex;
 use crate::limits::connect::FILE_BYTES_MAX;
 use purlin_base::ordered::SortDyn as _;
@@ -17,16 +18,33 @@ use toml::de::{DeTable, DeValue};
 
 pub use crate::security::tls::Secret;
 
-/// A secret that follows its file, if it came from one. Kubernetes rotates tokens in that way.
+/// A secret that follows its files, if it came from any. Kubernetes rotates tokens in that way.
 pub struct LiveSecret {
-    file: Option<PathBuf>,
+    source: SecretSource,
     last: Mutex<Secret>,
+}
+
+enum SecretSource {
+    Variable(String),
+    File(PathBuf),
+    /// It may have references to variables and files.
+    Text(Secret),
+}
+
+impl SecretSource {
+    fn read(&self) -> Result<Secret, String> {
+        match self {
+            Self::Variable(name) => placeholders::variable(name),
+            Self::File(path) => placeholders::file(path),
+            Self::Text(text) => placeholders::resolve(text.expose(), Kind::Secret).map(Secret::new),
+        }
+    }
 }
 
 impl LiveSecret {
     /// A file that is missing or empty, as during its rotation, keeps its value.
     pub fn current(&self) -> Secret {
-        let read = self.file.as_deref().and_then(|file| Secret::read(file).ok());
+        let read = self.source.read().ok();
         let mut last = self.last.lock();
         if let Some(read) = read.filter(|read| !read.expose().trim().is_empty()) {
             *last = read;
@@ -82,6 +100,8 @@ impl<'a> Settings<'a> {
         for (name, value) in table.iter_mut() {
             if let DeValue::String(text) = value.get_mut()
                 && keys.contains(&&**name.get_ref())
+                // `${table}` must still be refused when it is read.
+                && placeholders::resolve(text, Kind::Plain).is_ok()
             {
                 *text = rewrite(text).into();
             }
@@ -188,7 +208,8 @@ impl<'a> Settings<'a> {
 
     /// Rejects a path that was written for a shell, or for another machine.
     pub fn check_path(&self, key: &str, path: &str) -> Result<(), Error> {
-        if path.starts_with("~/") || path.starts_with('$') || path.contains("${") {
+        let is_home = path == "~" || (path.starts_with('~') && path.contains('/'));
+        if is_home || path.starts_with('$') {
             return Err(self.invalid(key, "must be spelled out: ~ and $NAME are not expanded"));
         }
         if let Some(cause) = foreign_path(path) {
@@ -204,19 +225,15 @@ impl<'a> Settings<'a> {
         Ok(())
     }
 
-    /// A string, `{ env = "NAME" }` or `{ file = "PATH" }`. A file's final newline is dropped.
+    /// A string, `{ env = "NAME" }` or `{ file = "PATH" }`. The string may contain `${env:NAME}` and
+    /// `${file:PATH}`. A file's final newline is dropped.
     pub fn secret(&mut self, key: &'static str) -> Result<Option<Secret>, Error> {
-        self.get(key).map(|value| self.resolve(key, value.get_ref())).transpose()
+        Ok(self.live_secret(key)?.map(|secret| secret.last.lock().clone()))
     }
 
     /// As [`Self::secret`], for a secret whose file may change.
     pub fn live_secret(&mut self, key: &'static str) -> Result<Option<LiveSecret>, Error> {
-        self.get(key).map(|value| self.resolve_live(key, value.get_ref())).transpose()
-    }
-
-    fn resolve_live(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
-        let file = value.get("file").and_then(|path| path.get_ref().as_str()).map(PathBuf::from);
-        Ok(LiveSecret { file, last: Mutex::new(self.resolve(key, value)?) })
+        self.get(key).map(|value| self.resolve(key, value.get_ref())).transpose()
     }
 
     /// A table whose values are as for [`Self::live_secret`].
@@ -224,16 +241,18 @@ impl<'a> Settings<'a> {
         &mut self,
         key: &'static str,
     ) -> Result<Vec<(String, LiveSecret)>, Error> {
-        let table =
-            self.typed(key, "a table, such as { a = \"b\" }", |it| it.as_table().cloned())?;
+        let Some(value) = self.get(key) else { return Ok(Vec::new()) };
+        let Some(table) = value.get_ref().as_table() else {
+            return Err(self.invalid(key, "must be a table, such as { a = \"b\" }"));
+        };
         let mut secrets = Vec::new();
-        for (name, value) in table.iter().flat_map(|table| table.iter()) {
-            secrets.push((name.get_ref().to_string(), self.resolve_live(key, value.get_ref())?));
+        for (name, value) in table {
+            secrets.push((name.get_ref().to_string(), self.resolve(key, value.get_ref())?));
         }
         Ok(secrets)
     }
 
-    fn resolve(&self, key: &str, value: &DeValue<'_>) -> Result<Secret, Error> {
+    fn resolve(&self, key: &str, value: &DeValue<'_>) -> Result<LiveSecret, Error> {
         let found = match value.as_table().filter(|table| table.len() == 1) {
             Some(table) => table
                 .iter()
@@ -241,20 +260,17 @@ impl<'a> Settings<'a> {
                 .and_then(|(kind, name)| Some((Some(&**kind.get_ref()), text_of(name.get_ref())?))),
             None => text_of(value).map(|text| (None, text)),
         };
-        let secret = match found {
-            Some((Some("env"), name)) => std::env::var(&name)
-                .map(Secret::new)
-                .map_err(|_| format!("needs the environment variable {name}; set it")),
-            Some((Some("file"), path)) => {
-                Secret::read(Path::new(&path)).map_err(|error| format!("needs its file: {error}"))
+        let source = match found {
+            Some((Some("env"), name)) => SecretSource::Variable(name),
+            Some((Some("file"), path)) => SecretSource::File(path.into()),
+            Some((None, text)) => SecretSource::Text(Secret::new(text)),
+            _ => {
+                let cause = "must be a string, { env = \"NAME\" } or { file = \"PATH\" }";
+                return Err(self.invalid(key, cause));
             }
-            Some((None, text)) if text.starts_with("${") && text.ends_with('}') => {
-                Err("does not expand ${NAME}; write { env = \"NAME\" }, without quotes".to_owned())
-            }
-            Some((None, text)) => Ok(Secret::new(text)),
-            _ => Err("must be a string, { env = \"NAME\" } or { file = \"PATH\" }".to_owned()),
         };
-        secret.map_err(|cause| self.invalid(key, cause))
+        let first = source.read().map_err(|cause| self.invalid(key, cause))?;
+        Ok(LiveSecret { source, last: Mutex::new(first) })
     }
 
     /// The error for an absent key that is required.
@@ -310,7 +326,9 @@ impl<'a> Settings<'a> {
         wanted: &str,
         convert: impl FnOnce(&DeValue<'a>) -> Option<T>,
     ) -> Result<Option<T>, Error> {
-        let Some(value) = self.get(key) else { return Ok(None) };
+        let Some(mut value) = self.get(key) else { return Ok(None) };
+        let kind = if self.section == "[transform]" { Kind::Program } else { Kind::Plain };
+        resolve_all(value.get_mut(), kind).map_err(|cause| self.invalid(key, cause))?;
         let converted = convert(value.get_ref());
         converted.map(Some).ok_or_else(|| self.invalid(key, format!("must be {wanted}")))
     }
@@ -345,6 +363,21 @@ fn foreign_path(path: &str) -> Option<&'static str> {
         Some((host, _)) if host.contains('@') => Some("names another host"),
         _ => None,
     }
+}
+
+/// Passes every string in `value` through [`placeholders::resolve`].
+fn resolve_all(value: &mut DeValue<'_>, kind: Kind) -> Result<(), String> {
+    match value {
+        DeValue::String(text) => *text = placeholders::resolve(text, kind)?.into(),
+        DeValue::Array(items) => {
+            items.iter_mut().try_for_each(|item| resolve_all(item.get_mut(), kind))?;
+        }
+        DeValue::Table(table) => {
+            table.iter_mut().try_for_each(|(_, item)| resolve_all(item.get_mut(), kind))?;
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// Adds each value under its dotted name, with its position in the file.

@@ -59,22 +59,14 @@ impl<'a> Steps<'a> {
         &mut self,
         input: &mut VecDeque<Record>,
     ) -> Result<Vec<Record>, Error> {
-        let (output, proposals) = self.rehearse(input).await?;
-        proposals.iter().for_each(|proposal| purlin_base::warn!("{proposal}"));
-        Ok(output)
-    }
-
-    /// Like [`Self::process`], but returns the settings that it proposes instead of warning.
-    pub(super) async fn rehearse(
-        &mut self,
-        input: &mut VecDeque<Record>,
-    ) -> Result<(Vec<Record>, Vec<&'static str>), Error> {
         let mut output = self.convert(input).await?;
         if let Some(repeats) = &mut self.repeats {
             repeats.remove_from(&mut output).await?;
         }
-        let proposals = self.dialect.as_mut().map(|step| step.apply(&mut output));
-        Ok((output, proposals.unwrap_or_default()))
+        if let Some(dialect) = &mut self.dialect {
+            dialect.apply(&mut output)?;
+        }
+        Ok(output)
     }
 
     async fn convert(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {

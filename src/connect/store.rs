@@ -10,6 +10,7 @@ use super::topics;
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{self, Cluster, Consumer, ConsumerOptions, ProducerRecord, StartAt};
 use crate::limits::connect as limits;
+use crate::types::point::PIPELINE_GROUP_PREFIX;
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -18,6 +19,9 @@ use std::time::Duration;
 
 /// The topic's name.
 pub const STATE_TOPIC: &str = crate::types::point::PIPELINES_TOPIC;
+
+/// Starts the names of the positions that are copies of the group's offsets.
+pub(super) const OFFSET_PREFIX: &str = "offset/";
 
 /// A dead instance's open transaction delays only the pipelines in its partition. This number is
 /// part of the format: partitions that are added later stay unused.
@@ -70,7 +74,7 @@ impl Stored {
 
 /// The consumer group of a pipeline, and the transactional id of its source.
 pub(super) fn client_name(pipeline: &str) -> String {
-    format!("purlin-connect-{pipeline}")
+    format!("{PIPELINE_GROUP_PREFIX}{pipeline}")
 }
 
 /// The record that sets an entry.

@@ -1,6 +1,7 @@
 //! Finds and creates the topics that a pipeline writes to, and reads topics' configs.
 
 use super::error::Error;
+use super::retention::Retention;
 use crate::client::admin::{NewTopic, Resource};
 use crate::client::requests::{TOPIC_RESOURCE, describe_configs, none_if};
 use crate::client::{self, Admin, Cluster};
@@ -19,6 +20,10 @@ pub(super) struct Topic {
     pub(super) is_compacted: bool,
     /// Whether retention deletes records; unknown without permission to read the settings.
     pub(super) expires: Option<bool>,
+    /// Unknown in the same case.
+    pub(super) retention: Option<Retention>,
+    /// Whether the broker replaces the timestamp of each record with its own time.
+    pub(super) sets_timestamps: bool,
 }
 
 /// A topic to create with the cluster's defaults.
@@ -44,6 +49,8 @@ pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<To
         batch_bytes_max: batch_bytes_max.unwrap_or(crate::limits::BATCH_BYTES_MAX_DEFAULT as usize),
         is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
         expires: policy.map(|policy| policy.contains("delete")),
+        retention: Retention::of(&configs),
+        sets_timestamps: config("message.timestamp.type") == Some("LogAppendTime"),
     }))
 }
 

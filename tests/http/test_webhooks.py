@@ -136,11 +136,13 @@ def test_values_are_signed_and_sent_once(hook: Hook) -> None:
     assert {post.headers["authorization"] for post in hook.posts} == {"Bearer t"}
 
     hook.produce("[1,2]", "[]")
-    hook.configure("headers = { Content-Type = 'text/plain' }\n[transform]\njq = '.[]'")
-    assert "2 records read, 2 written" in hook.run()
+    headers = "Content-Type = 'text/plain', Authorization = 'Bearer ${env:TOKEN}', Price = '5$ $${a}'"
+    hook.configure(f"headers = {{ {headers} }}\n[transform]\njq = '.[]'")
+    assert "2 records read, 2 written" in hook.run(env={"TOKEN": "u"})
     assert hook.accepted() == [*values, "1", "2"]
-    assert hook.posts[-1].headers["content-type"] == "text/plain"
+    assert [hook.posts[-1].headers[name] for name in ("content-type", "authorization", "price")] == ["text/plain", "Bearer u", "5$ ${a}"]
 
+    hook.configure()
     hook.cluster.run("topic", "delete", hook.name)
     hook.produce("[3]")
     hook.run()
@@ -483,7 +485,10 @@ def test_bad_settings_are_named_without_their_values(hook: Hook) -> None:
     for text, message in (
         (valid.replace("http://", ""), "`url` in [sink] must be a URL"),
         (valid.replace("http://", "http://http://"), "`url` in [sink] must be a URL"),
-        (valid.replace("hunter2", "hunter2/${KEY}"), "has no placeholders"),
+        (valid.replace("hunter2", "hunter2/${KEY}"), "write ${env:NAME}"),
+        (valid.replace("hunter2", "hunter2/{key}"), "has no placeholders"),
+        (valid + "headers = { Authorization = 'hunter2 $TOKEN' }", "write ${env:NAME}"),
+        (valid + "headers = { Authorization = 'hunter2 ${env:UNSET_TOKEN}' }", "needs the environment variable UNSET_TOKEN"),
         (valid.replace(SECRET, "hunter2"), "`secret` in [sink] must be whsec_"),
         (valid.replace("secret", "secrets"), "did you mean `secret`"),
         (valid + "headers = { Webhook-Id = 'hunter2' }", "must leave webhook-id"),

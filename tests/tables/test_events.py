@@ -11,7 +11,7 @@ import pytest
 from postgres import Postgres
 from pyiceberg.manifest import DataFile
 from pyiceberg.typedef import Record
-from sinks import Sink
+from sinks import ID, Sink
 
 SQL_TYPES = {"long": "bigint", "string": "text"}
 FLATTEN = """jq = 'if .op == "d" or .op == "t" then . else .after end'"""
@@ -155,15 +155,51 @@ def test_kafka_connects_json_is_followed(keyed: Keyed) -> None:
 def test_flattened_deletes_are_followed(keyed: Keyed) -> None:
     keyed.create(id="long", v="string")
     keyed.send(*(({"id": it}, {"id": it, "v": "old", "__deleted": "false"}) for it in (1, 2, 3)))
-    # PostgreSQL's table has no place for the member.
-    status = int(keyed.kind == "postgres")
-    setting = proposed(keyed.sink.check(status), "flattened_deletes")
-    assert "__deleted" in keyed.sink.run(status)
+    keyed.configure(f'[dead_letter]\ntopic = "{keyed.sink.name}-bad"')
+    setting = proposed(keyed.sink.check(status=1), "flattened_deletes")
+    assert proposed(keyed.sink.run(status=1), "flattened_deletes") == setting
     keyed.send(({"id": 1}, {"id": 1, "v": "", "__deleted": "true"}), (None, {"id": 3, "__deleted": True}))
     keyed.send(({"id": 2}, {"id": 2, "v": "__debezium_unavailable_value", "__deleted": "false"}))
     keyed.configure(setting)
     assert "__deleted" not in keyed.sink.check() + keyed.sink.run()
     assert keyed.rows("id, v") == ["2|old"]
+
+
+@pytest.mark.parametrize("kind", ["iceberg", "parquet"])
+def test_a_table_that_adds_rows_stops_at_a_wrapper(sink: Sink, kind: str) -> None:
+    sink.create_topic()
+    sink.send([{"schema": {"type": "struct", "fields": []}, "payload": {"id": 1}}])
+    sink.configure(kind=kind)
+    setting = proposed(sink.run(status=1), "connect_json")
+    sink.configure(f"{ID}{setting}", kind)
+    sink.run()
+    assert sink.ids() == [1]
+
+
+@pytest.mark.parametrize(("kind", "choice", "ids"), [("iceberg", "write", [1, 2, 3]), ("parquet", "reject", [1, 3])])
+def test_a_table_that_adds_rows_stops_at_an_unchanged_value(sink: Sink, kind: str, choice: str, ids: list[int]) -> None:
+    rest = f'[transform]\n{FLATTEN}\n[dead_letter]\ntopic = "{sink.name}-bad"'
+    sink.create_topic()
+    sink.configure(ID + rest, kind)
+    sink.send([change("c", id=1, note="a text about __debezium_unavailable_value")])
+    sink.run()
+    sink.send([change("u", id=2, note="__debezium_unavailable_value"), change("c", id=3)])
+    for said in (sink.check(status=1), sink.run(status=1)):
+        assert "offset 1" in said and f'"{choice}"' in said and "unchanged_values" in said
+    assert sink.ids() == [1]
+    sink.configure(f'{ID}unchanged_values = "{choice}"\n{rest}', kind)
+    sink.run()
+    assert sink.ids() == ids
+
+
+def test_a_table_that_adds_rows_stops_at_an_event_for_its_columns(sink: Sink) -> None:
+    sink.create_topic()
+    sink.send([change("c", id=1)])
+    sink.configure()
+    transform = re.search(r"jq = '.*?'", sink.run(status=1))[0]
+    sink.configure(f"{ID}[transform]\n{transform}")
+    sink.run()
+    assert sink.ids() == [1]
 
 
 def test_rows_that_resemble_those_forms_stay_as_they_are(sink: Sink) -> None:

@@ -61,6 +61,8 @@ def test_sinks_that_are_ahead_of_a_mirror_continue_at_the_fork(sink: Sink, postg
         drop_bases(old)
         assert "WARN" not in old.run() and old_ids() == expected, "an upgrade after the failover"
         drop_bases(late)
+        assert 'unproven_offsets = "continue"' in late.run(status=1)
+        late.file.write_text(late.file.read_text().replace("[sink]", 'unproven_offsets = "continue"\n[sink]'))
         assert "from 2 up to 4 are skipped" in late.run()
         for each, ids in sinks.values():
             assert "continuing at 2" in each.run() and ids() == expected

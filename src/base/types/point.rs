@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// Holds the positions of pipelines, and is in restore points unless it opts out.
 pub const PIPELINES_TOPIC: &str = "_purlin_connect";
 
+/// The name of a pipeline follows this in the name of its consumer group.
+pub const PIPELINE_GROUP_PREFIX: &str = "purlin-connect-";
+
 /// A leader's offsets while no transaction is committing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {

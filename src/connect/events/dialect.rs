@@ -1,8 +1,10 @@
 //! The forms in which Kafka Connect writes rows and events, and the settings that turn them on.
 //!
-//! Ordinary rows can have the same members, so a sink only proposes a setting.
+//! Ordinary rows can have the same members, so a sink neither follows such a form nor ignores it
+//! unasked. It stops at the first such record, until its settings say what the record means.
 
 use super::Object;
+use super::stand_in::{REMEDY, StandInSearch};
 use super::wrapper::{self, Unwrapper};
 use crate::connect::error::Error;
 use crate::connect::record::Record;
@@ -12,32 +14,50 @@ use memchr::memmem::Finder;
 /// The member that Debezium's `ExtractNewRecordState` adds when it rewrites deletes.
 pub const DELETED: &str = "__deleted";
 
-const PROPOSE_WRAPPER: &str = "the values are in Kafka Connect's {\"schema\",\"payload\"} wrapper; to \
-    read their payloads, add to [sink]: connect_json = true";
+const CHOOSE_WRAPPER: &str = "the value is in Kafka Connect's {\"schema\",\"payload\"} wrapper; to \
+    read its payload, add to [sink]: connect_json = true; to take the wrapper as the row, set that to false";
 
 /// What to do about [`DELETED`].
 pub(in crate::connect) const PROPOSE_DELETES: &str = "rows have Debezium's member __deleted; to delete \
     the rows for which it is true, add to [sink]: flattened_deletes = true";
 
-/// Two settings of a sink. One that is `None` is off, and may be proposed.
+/// What a table that only adds rows does with the stand-in for an unchanged large value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum UnchangedValues {
+    #[default]
+    Stop,
+    Reject,
+    Write,
+}
+
+/// The settings of a sink. One that is `None` has not been chosen.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Dialect {
     connect_json: Option<bool>,
     flattened_deletes: Option<bool>,
+    unchanged_values: UnchangedValues,
 }
 
 impl Dialect {
     /// `is_keyed` tells whether the sink keeps one row for each key.
     pub fn parse(settings: &mut Settings<'_>, is_keyed: bool) -> Result<Self, Error> {
         let connect_json = settings.boolean("connect_json")?;
-        let flattened_deletes = match settings.boolean("flattened_deletes")? {
-            Some(true) if !is_keyed => {
-                return Err(settings.invalid("flattened_deletes", "needs mode = \"upsert\""));
-            }
-            setting if is_keyed => setting,
-            _ => Some(false),
-        };
-        Ok(Self { connect_json, flattened_deletes })
+        let flattened_deletes = settings.boolean("flattened_deletes")?;
+        if is_keyed {
+            // The sink takes an unchanged value from the old row.
+            let unchanged_values = UnchangedValues::Write;
+            return Ok(Self { connect_json, flattened_deletes, unchanged_values });
+        }
+        if flattened_deletes == Some(true) {
+            return Err(settings.invalid("flattened_deletes", "needs mode = \"upsert\""));
+        }
+        let choices = [
+            ("stop", UnchangedValues::Stop),
+            ("reject", UnchangedValues::Reject),
+            ("write", UnchangedValues::Write),
+        ];
+        let unchanged_values = settings.choice("unchanged_values", &choices)?.unwrap_or_default();
+        Ok(Self { connect_json, flattened_deletes: Some(false), unchanged_values })
     }
 
     /// Whether a plain row stands for its deletion. `None` if it is no flattened event.
@@ -54,39 +74,55 @@ impl Dialect {
     }
 }
 
-/// The last step before a sink: removes wrappers, and looks for forms whose setting is missing.
+/// The last step before a sink: removes wrappers, and stops at forms whose setting is missing.
 pub(in crate::connect) struct DialectStep {
-    /// A setting becomes `false` once it was proposed.
     dialect: Dialect,
     unwrapper: Unwrapper,
     deleted: Finder<'static>,
+    stand_ins: StandInSearch,
 }
 
 impl DialectStep {
     pub(in crate::connect) fn new(dialect: Dialect) -> Self {
-        Self { dialect, unwrapper: Unwrapper::default(), deleted: Finder::new(DELETED) }
+        Self {
+            dialect,
+            unwrapper: Unwrapper::default(),
+            deleted: Finder::new(DELETED),
+            stand_ins: StandInSearch::new(),
+        }
     }
 
-    /// Returns the settings to propose, each only once.
-    pub(in crate::connect) fn apply(&mut self, records: &mut [Record]) -> Vec<&'static str> {
-        let mut proposals = Vec::new();
+    /// A missing setting is no fault of one record, so it makes no dead letter.
+    pub(in crate::connect) fn apply(&mut self, records: &mut [Record]) -> Result<(), Error> {
+        let Dialect { connect_json, flattened_deletes, unchanged_values } = self.dialect;
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {
-            if self.dialect.connect_json == Some(true) {
+            if connect_json == Some(true) {
                 self.unwrapper.unwrap_record(record);
             }
             let Some(value) = &record.value else { continue };
-            if self.dialect.connect_json.is_none() && wrapper::is_wrapped(value) {
-                self.dialect.connect_json = Some(false);
-                proposals.push(PROPOSE_WRAPPER);
+            let stop = |cause: &str| Err(Error::Fatal(format!("{}: {cause}", record.origin)));
+            if connect_json.is_none() && wrapper::is_wrapped(value) {
+                return stop(CHOOSE_WRAPPER);
             }
-            if self.dialect.flattened_deletes.is_none()
+            if flattened_deletes.is_none()
                 && self.deleted.find(value).is_some()
                 && Object::parse(value).is_ok_and(|row| row.get(DELETED).is_some())
             {
-                self.dialect.flattened_deletes = Some(false);
-                proposals.push(PROPOSE_DELETES);
+                return stop(&format!("{PROPOSE_DELETES}; to keep those rows, set that to false"));
+            }
+            if unchanged_values != UnchangedValues::Write && self.stand_ins.is_in(record) {
+                let cause = "the update lacks a large value that it left unchanged";
+                if unchanged_values == UnchangedValues::Stop {
+                    return stop(&format!(
+                        "{cause}, and a table that only adds rows cannot look that up; {REMEDY} in \
+                         [transform]; for the updates that the topic has already, add to [sink]: \
+                         unchanged_values = \"write\" to store the stand-in, or \"reject\" to make \
+                         them bad records"
+                    ));
+                }
+                record.fault = Some(format!("{cause}; {REMEDY}").into());
             }
         }
-        proposals
+        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Text, UNCHANGED, UNCHANGED_HEADER};
 use crate::connect::record::Record;
+use memchr::memmem::Finder;
 use serde_json::value::RawValue;
 
 /// Debezium's stand-in in a `bytea` column, and in an array of strings.
@@ -10,6 +11,32 @@ const OTHER_FORMS: [&str; 2] =
 
 /// The next step after any refusal here.
 pub const REMEDY: &str = "give the source table REPLICA IDENTITY FULL, or leave that column out";
+
+/// Finds stand-ins at any depth of a value, without parsing it.
+pub(super) struct StandInSearch {
+    text: Finder<'static>,
+    bytes: Finder<'static>,
+}
+
+impl StandInSearch {
+    pub(super) fn new() -> Self {
+        Self { text: Finder::new(UNCHANGED), bytes: Finder::new(OTHER_FORMS[0]) }
+    }
+
+    pub(super) fn is_in(&self, record: &Record) -> bool {
+        let value = record.value.as_deref().unwrap_or_default();
+        match StandIns::of_row(record) {
+            // A transform may have put the stand-in into a longer text.
+            StandIns::Listed(names) => !names.is_empty() && self.text.find(value).is_some(),
+            StandIns::Unlisted | StandIns::Unknown => {
+                let is_whole = |at: usize| {
+                    value[..at].ends_with(b"\"") && value[at + UNCHANGED.len()..].starts_with(b"\"")
+                };
+                self.text.find_iter(value).any(is_whole) || self.bytes.find(value).is_some()
+            }
+        }
+    }
+}
 
 /// What a record says about its stand-ins.
 pub enum StandIns<'a> {
@@ -38,8 +65,7 @@ impl<'a> StandIns<'a> {
     }
 
     /// Whether a field stands for the column's present value. An error if its meaning is in doubt.
-    /// A row that is only added may keep an event as a document, with its stand-ins.
-    pub fn omits(&self, name: &str, json: &RawValue, is_added: bool) -> Result<bool, String> {
+    pub fn omits(&self, name: &str, json: &RawValue) -> Result<bool, String> {
         let json = json.get();
         let is_stand_in =
             json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) == Some(UNCHANGED);
@@ -47,12 +73,12 @@ impl<'a> StandIns<'a> {
             Self::Unlisted => return Ok(is_stand_in || OTHER_FORMS.contains(&json)),
             Self::Listed(names) if names.is_empty() => return Ok(false),
             Self::Listed(names) if names.iter().any(|listed| listed.0 == name) => {
-                if is_stand_in || is_added {
-                    return Ok(is_stand_in);
+                if is_stand_in {
+                    return Ok(true);
                 }
                 "the event lacked its unchanged value, but the transform has given it one"
             }
-            Self::Listed(_) if is_stand_in || (!is_added && json.contains(UNCHANGED)) => {
+            Self::Listed(_) if json.contains(UNCHANGED) => {
                 "it has the stand-in for another column's unchanged value"
             }
             Self::Unknown if is_stand_in => {

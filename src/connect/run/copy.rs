@@ -1,8 +1,9 @@
 //! From topics to a topic. Records and the group's offsets are committed in one transaction.
 
-use super::Attempt;
+use super::offset_copy::OffsetCopy;
 use super::reader::{Mode, Reader};
 use super::writer::{Targets, Writer};
+use super::{Attempt, start};
 use crate::connect::error::Error;
 use crate::connect::pipeline::{TopicSink, TopicSource};
 use crate::limits::connect as limits;
@@ -14,11 +15,13 @@ pub(super) async fn run(
     source: &TopicSource,
     sink: &TopicSink,
 ) -> Result<(), Error> {
-    let mut targets = Targets::open(attempt.cluster, sink).await?;
+    let copy = OffsetCopy::open(&attempt).await?;
+    Box::pin(start::seed_group(&attempt, source, copy.as_ref())).await?;
+    let mut targets = Targets::open(&attempt, sink).await?;
     // First the producer: it aborts a predecessor's transaction, whose offsets would block the reader.
     let mut writer = Writer::open(&attempt, attempt.client_id()).await?;
     let mut reader = Reader::open(&attempt, source, Mode::Transactional).await?;
-    let result = pump(&mut attempt, &mut reader, &mut targets, &mut writer).await;
+    let result = pump(&mut attempt, &mut reader, &mut targets, &mut writer, copy).await;
     writer.close().await;
     reader.close(&result).await;
     result
@@ -29,6 +32,7 @@ async fn pump(
     reader: &mut Reader,
     targets: &mut Targets<'_>,
     writer: &mut Writer,
+    mut copy: Option<OffsetCopy>,
 ) -> Result<(), Error> {
     let runner = attempt.runner;
     let mut input = VecDeque::new();
@@ -46,6 +50,11 @@ async fn pump(
         if has_work {
             reader.put_back(&input);
             writer.send_offsets(&reader.group_offsets()?).await?;
+            if let Some(copy) = &mut copy {
+                for record in copy.update(reader, reader.positions()) {
+                    writer.send(record).await?;
+                }
+            }
             runner.context.report.committed(writer.commit().await?);
         }
         reader.done();

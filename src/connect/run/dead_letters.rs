@@ -5,11 +5,10 @@
 
 use super::Attempt;
 use super::reader::{Offsets, Reader};
-use super::writer::{Writer, verify_dead_letters};
+use super::writer::{Writer, open_dead_letters};
 use crate::connect::connector::{Advance, Sink, WriteError};
 use crate::connect::error::Error;
 use crate::connect::record::{Origin, Record};
-use crate::connect::topics;
 use crate::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,12 +44,11 @@ impl<'a> DeadLetters<'a> {
     /// Fails if [`Self::open`] is likely to. A producer fences a working instance of the same name,
     /// so one is tried only after a failure.
     pub(super) async fn probe(attempt: &Attempt<'_>, sent: &Sent) -> Result<(), Error> {
-        let Some(name) = &attempt.runner.pipeline.dead_letter else { return Ok(()) };
         if sent.cannot_open {
             Writer::open(attempt, attempt.client_id()).await?.close().await;
             return Ok(());
         }
-        verify_dead_letters(&topics::open(attempt.cluster, &topics::plain(name, None)).await?)
+        open_dead_letters(attempt).await.map(drop)
     }
 
     /// Commits those of the bad records that no earlier attempt has.

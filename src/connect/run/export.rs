@@ -298,7 +298,7 @@ impl Export<'_> {
             let bookmark = self.sink.bookmark(&partition).await?;
             let stored = bookmark.map(|bookmark| bookmark.offset);
             let (next, forebears) =
-                self.lineage.resume(&mut *self.sink, &partition, stored).await?;
+                self.lineage.resume(&mut *self.sink, self.source, &partition, stored).await?;
             let first_partitions = match bookmark.and_then(|it| it.basis) {
                 Some(basis) => basis.partitions,
                 None => self.first_partitions(&partition).await?,

@@ -108,6 +108,24 @@ impl Spot {
     }
 }
 
+/// The safe way on from an offset that nothing can check.
+pub(super) const READ_AGAIN: &str = "run `purlin connect delete FILE` to read the topic again";
+
+/// Fails at an offset that may skip records, unless the pipeline accepts that.
+pub(super) fn accept_unproven(
+    source: &TopicSource,
+    doubt: &str,
+    remedy: &str,
+) -> Result<(), Error> {
+    if !source.trusts_offsets {
+        return Err(Error::Fatal(format!(
+            "{doubt}; {remedy}, or set unproven_offsets = \"continue\" in [source] to go on there"
+        )));
+    }
+    purlin_base::warn!("{doubt}");
+    Ok(())
+}
+
 /// The leader epoch in the client's metadata, which no fetched record exceeds.
 pub(super) fn current_epoch(cluster: &Cluster, partition: &Partition) -> Option<LeaderEpoch> {
     Some(cluster.topic(&partition.topic)?.partition(partition.index)?.leader_epoch)
@@ -143,11 +161,12 @@ pub(super) async fn locate(
                 // A mirror copies the group's offsets only up to the fork.
                 let here = published.as_ref().and_then(|all| all.get(&(topic.to_owned(), index)));
                 if here.is_none_or(|here| here.offset <= fork) {
-                    purlin_base::warn!(
+                    let doubt = format!(
                         "{topic}-{index} was cut over at offset {fork}, and the sink's offset has no \
                          leader epoch; if it is from the other cluster, the records from {fork} up \
                          to {offset} are skipped"
                     );
+                    accept_unproven(source, &doubt, READ_AGAIN)?;
                 }
             }
             Verdict::Wait => {
@@ -167,10 +186,11 @@ pub(super) async fn locate(
         }
         let epoch = spot.next_epoch(log.epoch);
         if matches!(spot.proof, Proof::Epoch(old) if old > epoch) {
-            purlin_base::warn!(
+            let doubt = format!(
                 "the sink's offset for {topic}-{index} is from a mirror of this cluster; if that has \
                  failed over, records before offset {offset} may be skipped"
             );
+            accept_unproven(source, &doubt, "use the mirror until it has failed back")?;
         }
         found.insert(index, (Spot { offset, proof: Proof::Epoch(epoch) }, log.epoch));
     }

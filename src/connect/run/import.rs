@@ -68,7 +68,7 @@ pub(super) async fn run(
         // Not the complete view: that would wait for this instance's own unfinished transaction.
         ownership.verify(&attempt, View::Stable).await?;
     }
-    let targets = Targets::open(attempt.cluster, sink).await?;
+    let targets = Targets::open(&attempt, sink).await?;
     let mut writer = ownership.open_writer(&attempt).await?;
     let result = run_as_owner(attempt, connector, targets, &mut writer, ownership).await;
     ownership.producer = Some(writer.close().await);

@@ -3,9 +3,11 @@
 //! A restored topic has a new id, and the same records as its ancestor up to the end of the backup.
 //! Beyond that end, equal offsets mean different records.
 
+use super::forks::{READ_AGAIN, accept_unproven};
 use crate::client::Cluster;
 use crate::connect::connector::{Advance, Partition, Sink};
 use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
 use crate::connect::topics;
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::{Offset, TopicId};
@@ -83,6 +85,7 @@ impl Lineage {
     pub(super) async fn resume(
         &self,
         sink: &mut dyn Sink,
+        source: &TopicSource,
         partition: &Partition,
         own: Option<Offset>,
     ) -> Result<(Option<Offset>, Vec<Forebear>), Error> {
@@ -93,10 +96,11 @@ impl Lineage {
             let stored = sink.bookmark(&partition).await?.map(|bookmark| bookmark.offset);
             if ancestor.ends.is_empty() {
                 if let (None, Some(stored)) = (next, stored) {
-                    purlin_base::warn!(
+                    let doubt = format!(
                         "{topic}-{index} was restored from a backup whose end is unknown; if the \
                          sink was ahead of it, new records before offset {stored} are skipped"
                     );
+                    accept_unproven(source, &doubt, READ_AGAIN)?;
                     next = Some(stored.min(end));
                 }
                 break;

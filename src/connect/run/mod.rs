@@ -16,6 +16,7 @@ mod growths;
 mod import;
 mod instance;
 mod lineage;
+mod offset_copy;
 mod order;
 mod post;
 mod reader;
@@ -225,9 +226,6 @@ impl Runner {
         }
         let steps = Steps::open(&self.pipeline, cluster).await?;
         let attempt = Attempt { runner: self, cluster, steps };
-        if let Route::Copy(from, _) | Route::Post(from, _) = &self.pipeline.route {
-            Box::pin(start::seed_group(&attempt, from)).await?;
-        }
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,

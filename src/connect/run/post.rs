@@ -9,8 +9,10 @@
 
 use super::bad_records::too_many;
 use super::dead_letters::{DeadLetters, Sent};
+use super::offset_copy::OffsetCopy;
 use super::reader::{self, Mode, Reader};
-use super::{Attempt, Task};
+use super::{Attempt, Task, start};
+use crate::client::Producer;
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::{Origin, Record};
@@ -42,6 +44,12 @@ pub(super) async fn run(
     sent: &mut Sent,
 ) -> Result<(), Error> {
     let runner = attempt.runner;
+    let copy = OffsetCopy::open(&attempt).await?;
+    Box::pin(start::seed_group(&attempt, source, copy.as_ref())).await?;
+    let copy = match copy {
+        Some(copy) => Some((copy, start::state_producer(&attempt).await?)),
+        None => None,
+    };
     let endpoint = Arc::new(Endpoint::new(webhook)?);
     let dead_letters = DeadLetters::open(&attempt, sent).await?;
     let reader = Reader::open(&attempt, source, Mode::Shared).await?;
@@ -50,6 +58,7 @@ pub(super) async fn run(
         endpoint,
         dead_letters,
         reader,
+        copy,
         partitions,
         held: Held::new(webhook, partitions),
         began: Instant::now(),
@@ -158,6 +167,8 @@ struct Poster<'a> {
     webhook: &'a Webhook,
     endpoint: Arc<Endpoint>,
     reader: Reader,
+    /// With the producer that stores it.
+    copy: Option<(OffsetCopy, Producer)>,
     dead_letters: Option<DeadLetters<'a>>,
     /// Of all source topics.
     partitions: usize,
@@ -438,12 +449,21 @@ impl Poster<'_> {
         if work != Work::default() {
             self.reader.commit().await?;
             report.exported(work);
+            let mut offsets = self.reader.positions();
+            for ((topic, partition), offset) in unfinished {
+                offsets.insert((topic.to_string(), partition), offset);
+            }
             if let Some(dead_letters) = &mut self.dead_letters {
-                let mut offsets = self.reader.positions();
-                for ((topic, partition), offset) in unfinished {
-                    offsets.insert((topic.to_string(), partition), offset);
-                }
                 dead_letters.committed(&offsets, &self.reader);
+            }
+            if let Some((copy, producer)) = &mut self.copy {
+                let mut deliveries = Vec::new();
+                for record in copy.update(&self.reader, offsets) {
+                    deliveries.push(producer.send(record).await?);
+                }
+                for delivery in deliveries {
+                    delivery.wait().await?;
+                }
             }
         }
         report.commit_runs();

@@ -5,7 +5,7 @@ use crate::client::consumer::{Isolation, Lookup};
 use crate::client::{self, Admin, Cluster, Consumer, ConsumerOptions, StartAt};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
-use crate::connect::record::Record;
+use crate::connect::record::{Origin, Record};
 use crate::connect::report::shorten;
 use crate::connect::steps::Steps;
 use crate::connect::store;
@@ -21,7 +21,6 @@ pub(in crate::connect) struct Sample {
     records: Vec<Record>,
     /// The records with a value that went into the steps, which may have filtered some out.
     rows_read: usize,
-    proposals: Vec<&'static str>,
 }
 
 /// Reads an equal share of each topic that exists, and passes it through `steps`.
@@ -35,14 +34,13 @@ pub(in crate::connect) async fn take(
     for topic in &source.topics {
         input.extend(read(cluster, pipeline, source, topic).await?);
     }
-    let (rows_before, mut proposals) = (rows(&input), Vec::new());
+    let rows_before = rows(&input);
     while !input.is_empty() && bytes < limits::WRITE_BYTES {
-        let (part, proposed) = steps.rehearse(&mut input).await?;
-        proposals.extend(proposed);
+        let part = steps.process(&mut input).await?;
         bytes += part.iter().map(Record::memory).sum::<usize>();
         output.extend(part);
     }
-    Ok(Sample { records: output, rows_read: rows_before - rows(&input), proposals })
+    Ok(Sample { records: output, rows_read: rows_before - rows(&input) })
 }
 
 async fn read(
@@ -129,9 +127,21 @@ impl Sample {
         Ok(vec![verdict(all, self.records.len(), first, cause, is_hopeless)?])
     }
 
-    /// The settings that the records seem to need.
-    pub(in crate::connect) fn proposals(&self) -> Vec<String> {
-        self.proposals.iter().map(|line| (*line).to_owned()).collect()
+    /// The records that the pipeline has not passed yet.
+    pub(in crate::connect) async fn into_unread(
+        mut self,
+        cluster: &Arc<Cluster>,
+        pipeline: &str,
+    ) -> Result<Vec<Record>, Error> {
+        let committed =
+            Admin::new(cluster.clone()).committed(&store::client_name(pipeline)).await?;
+        self.records.retain(|record| {
+            let Origin::Topic { topic, partition, offset } = &record.origin else { return true };
+            committed
+                .get(&(topic.to_string(), *partition))
+                .is_none_or(|next| next.offset.0 <= *offset)
+        });
+        Ok(self.records)
     }
 }
 

@@ -4,6 +4,7 @@
 //! the first commit would otherwise find a later end, and skip records.
 
 use super::Attempt;
+use super::offset_copy::OffsetCopy;
 use crate::client::consumer::{Isolation, Lookup, StartAt};
 use crate::client::{self, Admin, Producer, ProducerOptions};
 use crate::connect::error::Error;
@@ -77,40 +78,55 @@ async fn note_backlog(attempt: &Attempt<'_>, topic: &str) -> Result<(), Error> {
     save(attempt, &Backlog::key(topic), &Backlog { topic_id: info.id.to_string(), ends }).await
 }
 
-async fn save(
-    attempt: &Attempt<'_>,
-    key: &str,
-    value: &(impl Serialize + Sync),
-) -> Result<(), Error> {
+/// A producer for the state topic, outside transactions.
+pub(super) async fn state_producer(attempt: &Attempt<'_>) -> Result<Producer, Error> {
     let options = ProducerOptions {
         linger_ms: 0,
         buffer_bytes: limits::PRODUCER_BYTES,
         delivery_timeout_ms: limits::CLIENT_RETRY_MS,
         ..ProducerOptions::default()
     };
-    let producer = Producer::start(attempt.cluster.clone(), options).await?;
+    Ok(Producer::start(attempt.cluster.clone(), options).await?)
+}
+
+async fn save(
+    attempt: &Attempt<'_>,
+    key: &str,
+    value: &(impl Serialize + Sync),
+) -> Result<(), Error> {
     let record = store::set(&attempt.runner.pipeline.name, Entry::Position(key), value);
+    let producer = state_producer(attempt).await?;
     producer.send(record).await?.wait().await?;
     Ok(())
 }
 
 /// Commits the start of each new topic to the pipeline's group, for sinks that read from its offsets.
-/// It must precede joining the group.
-pub(super) async fn seed_group(attempt: &Attempt<'_>, source: &TopicSource) -> Result<(), Error> {
-    if !matters(attempt, source) {
+/// A group that has lost its offsets gets those of `copy`. It must precede joining the group.
+pub(super) async fn seed_group(
+    attempt: &Attempt<'_>,
+    source: &TopicSource,
+    copy: Option<&OffsetCopy>,
+) -> Result<(), Error> {
+    if !matters(attempt, source) && copy.is_none() {
         return Ok(());
     }
     let admin = Admin::new(attempt.cluster.clone());
     let group = store::client_name(&attempt.runner.pipeline.name);
     let committed = admin.committed(&group).await?;
+    let copied = match copy {
+        Some(copy) if committed.is_empty() => copy.load(attempt, source).await?,
+        _ => BTreeMap::new(),
+    };
     let mut starts = BTreeMap::new();
-    for topic in &source.topics {
+    for topic in source.topics.iter().filter(|_| matters(attempt, source)) {
         attempt.require_topic(topic).await?;
         if !committed.keys().any(|(name, _)| name == topic) {
-            let offsets = offsets(attempt, source, topic, true).await?.unwrap_or_default();
+            let is_new = !copied.keys().any(|(name, _)| name == topic);
+            let offsets = offsets(attempt, source, topic, is_new).await?.unwrap_or_default();
             starts.extend((0..).zip(offsets).map(|(index, at)| ((topic.clone(), index), at)));
         }
     }
+    starts.extend(copied);
     if starts.is_empty() {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! Writes records and dead letters to topics, in transactions.
 
-use super::{Attempt, best_effort};
+use super::{Attempt, best_effort, stop_at};
 use crate::client::partitioner::Partitioner;
 use crate::client::{
     Cluster, GroupOffsets, ProducerOptions, ProducerRecord, TransactionOptions,
@@ -12,7 +12,9 @@ use crate::connect::jq::Program;
 use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
 use crate::connect::record::{Origin, Record};
 use crate::connect::report::{Counts, shorten};
+use crate::connect::retention::Sources;
 use crate::connect::topics::{self, Topic};
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{self, BatchHeader, Header};
@@ -64,6 +66,29 @@ pub(in crate::connect) fn verify_dead_letters(topic: &Topic) -> Result<(), Error
     Ok(())
 }
 
+/// The dead-letter topic, created if it does not exist. `None` if the pipeline has none.
+pub(super) async fn open_dead_letters(attempt: &Attempt<'_>) -> Result<Option<Topic>, Error> {
+    let Some(name) = &attempt.runner.pipeline.dead_letter else { return Ok(None) };
+    let topic = match topics::find(attempt.cluster, name).await? {
+        Some(topic) => topic,
+        None => {
+            let new = load_sources(attempt).await?.dead_letter_topic(name);
+            topics::open(attempt.cluster, &new).await?
+        }
+    };
+    verify_dead_letters(&topic)?;
+    Ok(Some(topic))
+}
+
+/// A topic that is created takes the retention of the sources, so it waits for all of them.
+async fn load_sources(attempt: &Attempt<'_>) -> Result<Sources, Error> {
+    let pipeline = &attempt.runner.pipeline;
+    for name in pipeline.route.topics() {
+        attempt.require_topic(name).await?;
+    }
+    Sources::load(attempt.cluster, pipeline).await
+}
+
 /// The partitions for an event about all keys. It must precede the later events in each of them.
 fn reach(attempt: &Attempt<'_>, record: &Record, count: usize) -> Option<Range<i32>> {
     let all = 0..count as i32;
@@ -105,11 +130,7 @@ impl Writer {
         previous: Option<Identity>,
     ) -> Result<Self, Error> {
         let pipeline = &attempt.runner.pipeline;
-        let dead_letters = match &pipeline.dead_letter {
-            Some(name) => Some(topics::open(attempt.cluster, &topics::plain(name, None)).await?),
-            None => None,
-        };
-        dead_letters.iter().try_for_each(verify_dead_letters)?;
+        let dead_letters = open_dead_letters(attempt).await?;
         Ok(Self {
             producer: producer(attempt.cluster, id, pipeline.record_bytes_max, previous).await?,
             is_open: false,
@@ -133,7 +154,11 @@ impl Writer {
         while !input.is_empty() && stop.is_none() {
             let mut output = attempt.steps.process(input).await?;
             targets.admit(attempt.cluster, &mut output).await?;
-            stop = attempt.runner.stop_at_fault(&mut output, input);
+            if let Some((index, error)) = targets.first_expired(&output) {
+                stop_at(index, &mut output, input);
+                stop = Some(error);
+            }
+            stop = attempt.runner.stop_at_fault(&mut output, input).or(stop);
             attempt.runner.count_runs(&output);
             for record in output {
                 if record.fault.is_some() {
@@ -249,6 +274,7 @@ fn encoded_bytes(record: &Record) -> usize {
 /// The topics of a topic sink.
 pub(super) struct Targets<'a> {
     sink: &'a TopicSink,
+    sources: Sources,
     /// Set unless the name depends on the table.
     fixed: Option<Topic>,
     by_table: HashMap<String, Topic>,
@@ -256,14 +282,19 @@ pub(super) struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
-    pub(super) async fn open(cluster: &Arc<Cluster>, sink: &'a TopicSink) -> Result<Self, Error> {
+    pub(super) async fn open(attempt: &Attempt<'_>, sink: &'a TopicSink) -> Result<Self, Error> {
+        let sources = load_sources(attempt).await?;
         let fixed = match sink.topic.contains(TABLE_PLACEHOLDER) {
             true => None,
-            false => {
-                Some(topics::open(cluster, &topics::plain(&sink.topic, sink.partitions)).await?)
-            }
+            false => Some(topics::open(attempt.cluster, &sources.sink_topic(sink)).await?),
         };
-        Ok(Self { sink, fixed, by_table: HashMap::new(), counted_at: Instant::now() })
+        Ok(Self { sink, sources, fixed, by_table: HashMap::new(), counted_at: Instant::now() })
+    }
+
+    /// See [`Sources::first_expired`]. Only the records of a topic have timestamps.
+    fn first_expired(&self, records: &[Record]) -> Option<(usize, Error)> {
+        let target = self.fixed.as_ref().filter(|_| !self.sink.takes_expired)?;
+        self.sources.first_expired(target, records, SystemClock.now().0)
     }
 
     /// Opens a table's topic before its first record.

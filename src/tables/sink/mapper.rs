@@ -12,6 +12,7 @@ use crate::rows::{Batch, Converter, Row};
 use crate::types::{Field, Incompatible, PartitionSpec, Schema, Wanted};
 use aws_lc_rs::digest::{SHA256, digest};
 use purlin_connect::connect::columns::{Alteration, Description};
+use purlin_connect::connect::events::{Event, Object};
 use purlin_connect::connect::{Context, Error, Record, WriteError, WriterSchema};
 use purlin_records::schema_client::{Registry, Selector};
 use purlin_schema::schema::{self, SchemaId, Shape};
@@ -430,8 +431,34 @@ impl Mapper {
         for (index, source) in sources_of(records) {
             self.converter(source).map_err(|cause| WriteError::Stopped(index, fatal(cause)))?;
         }
+        refuse_misread_event(records, format.schema())?;
         convert(records, &mut self.converters, &format, vet)
     }
+}
+
+/// Stops at a change event whose row has the table's columns, while the event has none: they would
+/// all be null. The values of one topic have one form, so the first of a write stands for all.
+fn refuse_misread_event(records: &[Record], schema: &Schema) -> Result<(), WriteError> {
+    let mut values = records
+        .iter()
+        .enumerate()
+        .filter_map(|(index, record)| Some((index, record.value.as_deref()?)));
+    let Some((index, value)) = values.next() else { return Ok(()) };
+    let Ok(value) = Object::parse(value) else { return Ok(()) };
+    let Ok(Some(event)) = Event::of(&value) else { return Ok(()) };
+    let fills_a_column = |object: &Object<'_>| {
+        object.0.iter().any(|(name, _)| schema.fields.iter().any(|field| field.has_name(name)))
+    };
+    if fills_a_column(&value) || !fills_a_column(&event.row) {
+        return Ok(());
+    }
+    let cause = format!(
+        "{} is a change event, and the table's columns are those of the row in it; to add each new \
+         row, add to [transform]: jq = '.after | values'; to keep one row for each key, use an \
+         Iceberg table with mode = \"upsert\"",
+        records[index].origin
+    );
+    Err(WriteError::Stopped(index, fatal(cause)))
 }
 
 /// Each source with the index of its first record.

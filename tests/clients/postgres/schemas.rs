@@ -200,7 +200,7 @@ fn an_unchanged_large_value_survives_a_transform_or_is_refused() {
         assert_mentions(&with(jq).failure("run"), cause);
     }
     let log = mirror.sink("postgres", "mode = 'insert'");
-    assert_mentions(&log.failure("run"), "column body lacks its unchanged value");
+    assert_mentions(&log.failure("run"), "unchanged_values");
     mirror.follow(&with(".after"), "");
 
     // The row is gone when the source looks for its value, and the copy has it under the old key.

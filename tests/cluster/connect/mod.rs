@@ -6,6 +6,7 @@ mod logs;
 mod pipeline_file;
 mod records;
 mod restore;
+mod retention;
 mod schemas;
 mod secure;
 mod takeover;

@@ -227,9 +227,10 @@ impl Decoder {
             if drops_marker && name == DELETED {
                 continue;
             }
-            if !stand_ins.omits(name, json, self.mode == Mode::Insert)? {
+            // The setting `unchanged_values` has decided about the rows that are only added.
+            if self.mode == Mode::Insert || !stand_ins.omits(name, json)? {
                 fields.push(field);
-            } else if self.mode == Mode::Insert || keyless_event.is_some() {
+            } else if keyless_event.is_some() {
                 return Err(format!("column {name} lacks its unchanged value; {}", events::REMEDY));
             } else {
                 change.is_partial = true;

@@ -5,7 +5,8 @@
 //! for expired offsets begins once every check interval; one for deleted topics at once.
 //!
 //! An offset expires when nobody has read its topic for the time of retention: its group was empty
-//! for that long (KIP-211), or the members that it has do not want the topic.
+//! for that long (KIP-211), or the members that it has do not want the topic. The offsets of a
+//! pipeline never expire: they are its position, which lasts until the pipeline is deleted.
 
 use super::may_be_same;
 use super::store::Committed;
@@ -14,6 +15,7 @@ use crate::coordinator::group::timers::Timer;
 use crate::coordinator::group::{Group, Groups};
 use crate::limits::{GROUP_SWEEP_OFFSETS_PER_STEP, GROUP_SWEEP_PAUSE_MS};
 use crate::protocol::Str;
+use crate::types::point::PIPELINE_GROUP_PREFIX;
 use crate::types::{PartitionIndex, TimestampMs, TopicId};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
@@ -144,7 +146,8 @@ impl Groups {
     fn sweep_group(&mut self, step: &mut Step<'_>, sweep: &mut Sweep, left: &mut usize) -> bool {
         let name = sweep.group.clone();
         let Some(group) = self.groups.get(&name) else { return true };
-        let unread_since = if sweep.expires { group.unread_since() } else { None };
+        let expires = sweep.expires && !name.starts_with(PIPELINE_GROUP_PREFIX);
+        let unread_since = if expires { group.unread_since() } else { None };
         let retention_ms =
             self.config.offsets_retention_ms.max(self.offsets.sweeps.retention_ms_min);
         let mut doomed = Vec::new();

@@ -67,7 +67,7 @@ impl<'a> Message<'a> {
             }
         };
         for (name, json) in members {
-            if stand_ins.omits(&name, json, false)? {
+            if stand_ins.omits(&name, json)? {
                 message.unchanged.push(name.into_owned());
             } else {
                 message.row.0.push((name, json));

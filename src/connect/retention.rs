@@ -1,0 +1,195 @@
+//! How long topics keep their records, and what follows for the topics that a pipeline writes.
+//!
+//! A copied record keeps its timestamp, and retention counts from there. So a new topic takes the
+//! retention of its sources, and a pipeline stops at a record that an existing topic would delete
+//! at once although its source keeps it.
+
+use super::error::Error;
+use super::pipeline::{Pipeline, TopicSink};
+use super::record::Record;
+use super::topics::{self, Topic};
+use crate::client::Cluster;
+use crate::client::admin::{ConfigEntry, NewTopic};
+use crate::types::restore::LINEAGE_CONFIG;
+use std::sync::Arc;
+
+/// A limit that never applies. Topics spell it -1.
+const UNLIMITED: i64 = i64::MAX;
+
+/// Dead letters wait for a person, so their topic takes no retention below Kafka's default.
+const DEAD_LETTERS_MS_MIN: i64 = 7 * 86_400_000;
+
+/// What a copy of a compacted topic takes from it.
+const COMPACTION_CONFIGS: [&str; 3] =
+    ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
+
+/// What the configs of one topic say.
+#[derive(Debug, Clone)]
+pub(super) struct Retention {
+    ms: Limit,
+    /// For each partition.
+    bytes: Limit,
+    /// Empty unless the topic is compacted.
+    compaction: Vec<(String, String)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Limit {
+    value: i64,
+    /// Whether it is the topic's own. Otherwise a new topic gets it from the cluster anyway.
+    is_own: bool,
+}
+
+impl Limit {
+    fn config(self, key: &str) -> Option<(String, String)> {
+        let value = if self.value == UNLIMITED { -1 } else { self.value };
+        self.is_own.then(|| (key.to_owned(), value.to_string()))
+    }
+}
+
+impl Retention {
+    /// `None` if the configs are missing, as without the permission to read them.
+    pub(super) fn of(configs: &[ConfigEntry]) -> Option<Self> {
+        let entry = |key: &str| configs.iter().find(|entry| entry.name == key);
+        let policy = entry("cleanup.policy")?.value.as_deref()?;
+        let limit = |key: &str| {
+            if !policy.contains("delete") {
+                return Some(Limit { value: UNLIMITED, is_own: true });
+            }
+            let entry = entry(key)?;
+            let value: i64 = entry.value.as_deref()?.parse().ok()?;
+            let value = if value < 0 { UNLIMITED } else { value };
+            Some(Limit { value, is_own: entry.source == "topic" })
+        };
+        let compaction = COMPACTION_CONFIGS
+            .into_iter()
+            .filter_map(entry)
+            .filter(|entry| policy.contains("compact") && entry.source == "topic")
+            .filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?)));
+        Some(Self {
+            ms: limit("retention.ms")?,
+            bytes: limit("retention.bytes")?,
+            compaction: compaction.collect(),
+        })
+    }
+}
+
+/// The topics that a pipeline reads.
+#[derive(Default)]
+pub(super) struct Sources {
+    topics: Vec<Source>,
+    /// Whether the records keep their keys and values.
+    is_plain_copy: bool,
+}
+
+struct Source {
+    topic: Topic,
+    /// The age up to which it keeps a record for certain, or may do so if that is unknown.
+    keeps_ms: i64,
+}
+
+impl Sources {
+    /// Leaves out the topics that do not exist.
+    pub(super) async fn load(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Result<Self, Error> {
+        let is_plain_copy = pipeline.transform.is_none()
+            && !pipeline.schemas.decodes()
+            && !pipeline.schemas.encodes();
+        let mut sources = Self { topics: Vec::new(), is_plain_copy };
+        for name in pipeline.route.topics() {
+            let Some(topic) = topics::find(cluster, name).await? else { continue };
+            // A restored topic keeps its records for longer, by the age of its backup.
+            let lineage = topics::configs(cluster, name, &[LINEAGE_CONFIG]).await?;
+            let is_restored = lineage.iter().flatten().any(|(_, value)| !value.is_empty());
+            let retention = topic.retention.as_ref().filter(|_| !is_restored);
+            let keeps_ms = retention.map_or(UNLIMITED, |retention| retention.ms.value);
+            sources.topics.push(Source { topic, keeps_ms });
+        }
+        Ok(sources)
+    }
+
+    fn retentions(&self) -> impl Iterator<Item = &Retention> {
+        self.topics.iter().filter_map(|source| source.topic.retention.as_ref())
+    }
+
+    fn longest(&self) -> Option<Limit> {
+        self.retentions().map(|retention| retention.ms).max()
+    }
+
+    /// The sink's topic as it is created: it keeps what any of the sources would.
+    pub(super) fn sink_topic(&self, sink: &TopicSink) -> NewTopic {
+        let mut topic = topics::plain(&sink.topic, sink.partitions);
+        if self.retentions().count() < self.topics.len() {
+            // A source that cannot be examined may keep more than the others.
+            topic.configs.extend(self.extension());
+            return topic;
+        }
+        topic.configs.extend(self.longest().and_then(|limit| limit.config("retention.ms")));
+        let bytes = self.bytes_for(sink.partitions.unwrap_or(1));
+        topic.configs.extend(bytes.and_then(|limit| limit.config("retention.bytes")));
+        // A transform or a second source can give different records the same key.
+        if self.is_plain_copy && self.topics.len() == 1 {
+            topic.configs.extend(self.retentions().flat_map(|one| one.compaction.clone()));
+        }
+        topic
+    }
+
+    /// The limit at which so many partitions hold as much as all sources, and one as much as any of theirs.
+    fn bytes_for(&self, partitions: i32) -> Option<Limit> {
+        let largest = self.retentions().map(|retention| retention.bytes).max()?;
+        let sizes = self.topics.iter().filter_map(|Source { topic, .. }| {
+            Some(topic.retention.as_ref()?.bytes.value.saturating_mul(topic.partitions as i64))
+        });
+        let value = match sizes.fold(0, i64::saturating_add) {
+            UNLIMITED => UNLIMITED,
+            total => largest.value.max(total / i64::from(partitions)),
+        };
+        Some(Limit { value, ..largest })
+    }
+
+    /// The dead-letter topic as it is created.
+    pub(super) fn dead_letter_topic(&self, name: &str) -> NewTopic {
+        NewTopic { configs: Vec::from_iter(self.extension()), ..topics::plain(name, None) }
+    }
+
+    /// The longest `retention.ms`, unless that would shorten Kafka's default.
+    fn extension(&self) -> Option<(String, String)> {
+        self.longest().filter(|limit| limit.value > DEAD_LETTERS_MS_MIN)?.config("retention.ms")
+    }
+
+    /// Whether `target` keeps records for a shorter time than a source may.
+    pub(super) fn outlast(&self, target: &Topic) -> bool {
+        let Some(Retention { ms, .. }) = &target.retention else { return false };
+        self.topics.iter().any(|source| source.keeps_ms > ms.value)
+    }
+
+    /// The first of `records` that has expired in `target` but not in its source, with the error.
+    pub(super) fn first_expired(
+        &self,
+        target: &Topic,
+        records: &[Record],
+        now_ms: i64,
+    ) -> Option<(usize, Error)> {
+        let target_ms = target.retention.as_ref()?.ms.value;
+        if target.sets_timestamps || !self.outlast(target) {
+            return None;
+        }
+        let (index, source) = records.iter().enumerate().find_map(|(index, record)| {
+            let age_ms = now_ms.saturating_sub(record.timestamp_ms?);
+            if age_ms <= target_ms || record.fault.is_some() {
+                return None;
+            }
+            let name = record.origin.name();
+            let source = self.topics.iter().find(|source| *source.topic.name == *name)?;
+            (age_ms <= source.keeps_ms).then_some((index, source))
+        })?;
+        let enough_ms = if source.keeps_ms == UNLIMITED { -1 } else { source.keeps_ms };
+        let name = &target.name;
+        let cause = format!(
+            "the record in {} is older than retention.ms of topic {name} ({target_ms}), which would \
+             delete it at once; to keep such records, run `purlin topic alter {name} -c \
+             retention.ms={enough_ms}`; to let them expire, add to [sink]: expired_records = \"write\"",
+            records[index].origin
+        );
+        Some((index, Error::Fatal(cause)))
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps the group's offsets in the state topic too, on a cluster that would let them expire.
+//!
+//! Apache Kafka forgets the offsets of a group that has been empty for a week. A pipeline to a topic
+//! or a webhook has no other position, so it would deliver everything again.
+
+use super::Attempt;
+use super::reader::{Offsets, Reader};
+use crate::client::{Admin, ProducerRecord};
+use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
+use crate::connect::store::{self, Entry, OFFSET_PREFIX, View};
+use crate::types::Offset;
+use purlin_base::types::version::Feature;
+use serde::{Deserialize, Serialize};
+
+/// The position `offset/TOPIC/PARTITION`.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    topic_id: String,
+    offset: Offset,
+}
+
+pub(super) struct OffsetCopy {
+    pipeline: String,
+    /// What this attempt has handed out to be stored. An attempt ends if that fails.
+    copied: Offsets,
+}
+
+impl OffsetCopy {
+    /// `None` if the cluster keeps the offsets of pipelines.
+    pub(super) async fn open(attempt: &Attempt<'_>) -> Result<Option<Self>, Error> {
+        let version = Admin::new(attempt.cluster.clone()).metadata_version().await?;
+        let pipeline = attempt.runner.pipeline.name.clone();
+        let is_needed = !version.supports(Feature::LastingPositions);
+        Ok(is_needed.then(|| Self { pipeline, copied: Offsets::new() }))
+    }
+
+    /// The records that bring the copy up to `offsets`.
+    pub(super) fn update(&mut self, reader: &Reader, offsets: Offsets) -> Vec<ProducerRecord> {
+        let mut records = Vec::new();
+        for (place, offset) in offsets {
+            if self.copied.insert(place.clone(), offset).unwrap_or(Offset::ZERO) != offset {
+                let stored = Stored { topic_id: reader.topic_id(&place.0).to_string(), offset };
+                records.push(store::set(&self.pipeline, Entry::Position(&key(&place)), &stored));
+            }
+        }
+        records
+    }
+
+    /// The stored offsets of the topics that exist now.
+    pub(super) async fn load(
+        &self,
+        attempt: &Attempt<'_>,
+        source: &TopicSource,
+    ) -> Result<Offsets, Error> {
+        // The complete view would wait for a crashed predecessor's transaction. What that hides is
+        // so recent that the group still has it.
+        let positions = store::load(attempt.cluster, &self.pipeline, View::Stable).await?.positions;
+        let mut offsets = Offsets::new();
+        for topic in &source.topics {
+            let info = attempt.require_topic(topic).await?;
+            for index in 0..info.partitions.len() as i32 {
+                let place = (topic.clone(), index);
+                if let Some(Ok(stored)) = positions.get(&key(&place)).map(Stored::deserialize)
+                    && stored.topic_id == info.id.to_string()
+                {
+                    offsets.insert(place, stored.offset);
+                }
+            }
+        }
+        Ok(offsets)
+    }
+}
+
+fn key((topic, index): &(String, i32)) -> String {
+    format!("{OFFSET_PREFIX}{topic}/{index}")
+}
