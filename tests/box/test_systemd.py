@@ -109,6 +109,17 @@ def test_systemctl_fails_or_returns_once_the_settings_are_accepted(machines):
         machine.sh("systemctl restart purlin")
 
 
+@short
+def test_the_unit_comes_up_when_its_address_arrives_late(machines):
+    [machine] = machines("node1")
+    machine.configure("--rpc 10.1.0.200:9192")
+    assert machine.boot().attempt("systemctl start purlin").returncode != 0
+    # By default, systemd gives up after five starts.
+    eventually(lambda: machine.journal().count("cannot listen on") > 5 or "repeated too quickly" in machine.journal())
+    sh(f"ip -n m{machine.number} address add 10.1.0.200/24 dev eth0")
+    succeeds("purlin node list -b node1:9092")
+
+
 def test_a_misspelled_flag_fails_the_restart(machines):
     [machine] = machines("node1")
     machine.boot().sh("systemctl start purlin")
