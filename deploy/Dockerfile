@@ -17,7 +17,8 @@ COPY tests tests
 COPY docs/examples docs/examples
 ARG PURLIN_COMMIT
 RUN cargo build --profile dist --locked --package purlin --bin purlin \
-    && install -d -m 775 /out/lib/purlin /out/lib/kafka/data /out/bitnami/kafka \
+    && install -d -m 775 /out/lib/purlin /out/lib/kafka/data /out/bitnami/kafka /out/bitnami/kafka/data \
+        /out/kafka /out/kafka/data /out/tmp/kafka-logs /out/tmp/kraft-combined-logs \
     && install -D target/dist/purlin /out/root/usr/bin/purlin
 
 FROM ${BASE}
@@ -26,6 +27,9 @@ COPY --from=build /out/root /
 # The other directories are for the volumes of Kafka's images.
 COPY --from=build --chown=65532:0 /out/lib /var/lib
 COPY --from=build --chown=65532:0 /out/bitnami /bitnami
+COPY --from=build --chown=65532:0 /out/kafka /kafka
+COPY --from=build --chown=65532:0 /out/tmp/kafka-logs /tmp/kafka-logs
+COPY --from=build --chown=65532:0 /out/tmp/kraft-combined-logs /tmp/kraft-combined-logs
 ENV PURLIN_IN_IMAGE=true
 USER 65532:65532
 VOLUME /var/lib/purlin

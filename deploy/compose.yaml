@@ -11,8 +11,9 @@
 # For records and queues over HTTP, add `-f deploy/compose.http.yaml`.
 #
 # Each command works again after a restart: `--or-start` starts the node that the volume holds.
-# If node1 loses its volume while another node runs, it refuses to create a second cluster. Replace
-# its `init` with `join` then, and remove the old node with `purlin node remove 1`.
+# node1 creates the cluster only once another node says that it has none. If node1 loses its volume, it
+# therefore creates no second cluster. Replace its `init` with `join` then, and remove the old node
+# with `purlin node remove 1`.
 #
 # No node waits for another to be healthy: after a full stop, node1 needs one of them for its quorum.
 

@@ -32,10 +32,11 @@ pub mod units;
 
 pub use broker::BrokerConfig;
 pub use client_file::read_client_file;
-pub use environment::{IMAGE_VARIABLE, POD_VARIABLE};
+pub use environment::{IMAGE_VARIABLE, LATER_SEEDS_VARIABLE, POD_VARIABLE};
 pub use expansion::expand_home;
 pub use file::decode as decode_text;
 pub use image::Image;
+pub use kafka_variables::KafkaFiles;
 pub use layer::Origin;
 pub use layer::Setting;
 pub use listener_security::SaslSettings;
@@ -192,8 +193,8 @@ pub struct NodeConfig {
     pub advertise_rpc: Option<HostPort>,
     /// The failure domain that this node is in.
     pub rack: Option<String>,
-    /// Nodes of the cluster to join, by their rpc addresses; for `init`, nodes that must not be in a
-    /// cluster yet.
+    /// Nodes of the cluster to join, by their rpc addresses; for `init`, nodes of which none may
+    /// be in a cluster, and of which a majority, with this node, must say so.
     pub seeds: Vec<HostPort>,
     /// Settings under Kafka's broker config names.
     pub broker: BrokerConfig,

@@ -171,21 +171,41 @@ def test_a_kafka_service_that_loses_its_volume_takes_its_old_place_under_a_new_i
         # Now it starts before the others, and must not create a second cluster.
         sh("podman stop --all; podman rm kafka1; podman volume rm data1")
         project.run("kafka1")
-        eventually(lambda: "waiting for the other voters" in log("kafka1"))
+        eventually(lambda: "waiting for a majority of the seeds" in log("kafka1"))
         sh("sleep 3; podman start kafka2 kafka3")
         await_ready("kafka1")
         project.await_healthy()
     assert [(row["node"], row["role"]) for row in inside("node list", "kafka1") if row["replicas"]] == [(2, "voter"), (3, "voter"), (5, "voter")]
 
 
-def test_kafkas_data_is_left_alone_with_a_warning():
+@short
+def test_a_new_node_takes_kafkas_volume_and_settings_file():
+    file = write(BOX / "server.properties", "process.roles=broker,controller\nlog.retention.ms=-1\n", 0o644)
+    words = f"-p 9092:9092 -v data:/bitnami/kafka/data -v {file}:/mnt/shared/config/server.properties purlin"
+    start(words)
+    with Load("localhost:9092", "orders"):
+        sh("podman stop broker; podman rm --volumes broker")
+        start(words)
+    assert inside("cluster config get log.retention.ms")[0]["value"] == "-1"
+
+
+@pytest.mark.parametrize("path", ["/bitnami/kafka", "/kafka", "/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"])
+def test_a_new_volume_at_a_place_of_kafkas_images_is_writable_and_used(path):
+    start(f"-v data:{path} purlin")
+    assert f"{path}/purlin" in log("broker")
+
+
+@short
+def test_a_volume_that_a_new_node_cannot_use_stops_the_start():
     kafka = write(BOX / "kafka/meta.properties", "version=1\n").parent
     kafka.chmod(0o777)
-    start(f"-v {kafka}:/var/lib/kafka/data purlin")
-    assert "the data is in /var/lib/purlin, because the volume at /var/lib/kafka/data holds Kafka's files" in log("broker")
+    sh(f"install -d -m 755 {BOX}/of-root")
+    for volume, cause in [(f"{kafka}:/var/lib/kafka/data", "holds Kafka's files"), (f"{BOX}/of-root:/var/lib/kafka/data", "is not writable"),
+                          ("data:/srv/kafka-data", "PURLIN_DATA_DIR=/srv/kafka-data/purlin")]:
+        done = attempt(f"podman run --rm -v {volume} purlin", seconds=30)
+        assert done.returncode == 2 and cause in done.stderr, done
+    start(f"-v {kafka}:/var/lib/kafka/data -v own:/var/lib/purlin purlin")
     assert [path.name for path in kafka.iterdir()] == ["meta.properties"]
-    start(f"-v {kafka}:/var/lib/kafka/data -v own:/var/lib/purlin purlin", "advised")
-    assert "mount a volume" not in log("advised")
 
 
 @short

@@ -224,10 +224,6 @@ fn init_founds_no_second_cluster_beside_its_seeds() {
     // Nothing was left that would be in the way of it.
     let joined = Node::start_at(Place::loopback(&data), &["join", "--seed", &seed], Vec::new());
     assert_eq!(joined.ready().cluster, first.ready().cluster);
-    // Who does not answer is no obstacle.
-    let alone = Place::loopback(&folder.path().join("alone"));
-    let founder = Node::start_at(alone, &["init", "--seed", &unused], Vec::new());
-    assert_ne!(founder.ready().cluster, first.ready().cluster);
 }
 
 #[test]

@@ -212,6 +212,12 @@ def manifests():
                           ({"tieredStorage": {"url": "logs/prod"}}, "tieredStorage")]:
         done = helm("template", "purlin", values=values)
         assert done.returncode != 0 and cause in done.stderr, done.stderr
+    # A new cluster waits for a majority of the seeds, so they must exist.
+    for values, count in [({"replicas": 1}, 1), ({"replicas": 2}, 2), ({"replicas": 5}, 3), ({"replicas": 1, "bootstrap": False}, 3)]:
+        [container] = render(values)["StatefulSet", "purlin"]["spec"]["template"]["spec"]["containers"]
+        [seeds] = [word for word in container["args"] if word.startswith("--seed=")]
+        later = "".join(one["value"] for one in container["env"] if one["name"] == "PURLIN_LATER_SEEDS")
+        assert (seeds.count(":9192"), later.count(":9192")) == (count, 3 - count), (values, seeds, later)
     print("helm: lint passes, and wrong values are rejected by name")
 
 
@@ -281,6 +287,14 @@ def single(work):
     eventually("a request to the object store", lambda: Store.reads)
     path, signature = Store.reads[0]
     assert path.startswith("/logs/prod/") and re.search(r"=key-id/\d+/eu-north-1/", signature), Store.reads
+    # As after `kubectl scale`, pod 1 has the arguments of a release of one pod.
+    release.pods[1] = Pod(release, 1)
+    release.pods[1].wait_for("readinessProbe")
+    release.stop(0)
+    shutil.rmtree(work / "purlin-0")
+    release.pods[0] = Pod(release, 0)
+    eventually("pod 0 to find the cluster", lambda: "a cluster exists already" in (work / "purlin-0.log").read_text())
+    release.pods.pop(0).process.kill()
     release.stop()
     print("helm: one pod without security, with its rack from a pod label and its bucket's keys from a Secret")
 

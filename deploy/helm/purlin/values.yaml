@@ -11,8 +11,8 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Whether pod 0 may create a cluster when its volume is empty and pods 1 and 2 belong to none or do not respond.
-# Set this to false after the first start.
+# Whether pod 0 may create a cluster when its volume is empty and a majority of the first three pods say that they have none.
+# With false, not even the loss of two volumes creates a new cluster. Set that after the first start.
 bootstrap: true
 
 clusterDomain: cluster.local

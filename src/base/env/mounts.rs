@@ -40,16 +40,27 @@ impl Mounts {
         innermost.filter(|mount| mount.point.parent().is_some() && !mount.is_in_memory)
     }
 
-    /// Whether `path` is on a volume that outlasts its container. Docker and Podman give an anonymous
-    /// one a name of 64 hexadecimal digits.
+    /// Whether `path` is on a volume that outlasts its container. Docker, Podman and containerd give an
+    /// anonymous one a name of 64 hexadecimal digits.
     pub fn is_lasting(&self, path: &Path) -> bool {
         let is_random = |name: &std::ffi::OsStr| {
             name.len() == 64 && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)
         };
         self.volume_of(path).is_some_and(|mount| {
-            !(mount.root.ends_with("_data")
-                && mount.root.parent().and_then(Path::file_name).is_some_and(is_random))
+            let mut names = mount.root.iter().rev();
+            let is_anonymous = match (names.next(), names.next()) {
+                (Some(last), Some(volume)) if last == "_data" => is_random(volume),
+                (Some(volume), Some(parent)) => parent == "volumes" && is_random(volume),
+                _ => false,
+            };
+            !is_anonymous
         })
+    }
+
+    /// Where such volumes are mounted.
+    pub fn lasting_points(&self) -> Vec<PathBuf> {
+        let points = self.0.iter().map(|mount| mount.point.clone());
+        points.filter(|point| self.is_lasting(point)).collect()
     }
 }
 
@@ -64,6 +75,7 @@ mod tests {
             "1 0 0:1 / / rw - overlay overlay rw\n\
              2 1 0:2 / /tmp rw shared:1 - tmpfs tmpfs rw\n\
              3 1 8:1 /volumes/{random}/_data /anonymous rw - ext4 /dev/sda1 rw\n\
+             5 1 8:1 /containers/{random}/volumes/{random} /of-image rw - ext4 /dev/sda1 rw\n\
              4 2 8:1 /volumes/logs/_data /tmp/my\\040logs rw - ext4 /dev/sda1 rw\n"
         ));
         let paths = ["/var", "/tmp/logs", "/anonymous", "/tmp/my logs/kafka"];
@@ -71,5 +83,6 @@ mod tests {
             paths.map(|path| mounts.is_lasting(Path::new(path))),
             [false, false, false, true]
         );
+        assert_eq!(mounts.lasting_points(), [Path::new("/tmp/my logs")]);
     }
 }

@@ -4,13 +4,10 @@ use super::or_init::init_or_join;
 use super::{InitFlags, NewNode, with_seeds};
 use crate::cli::failure::Failure;
 use crate::config::{NodeFlags, StartMode};
-use crate::node::Error;
+use crate::node::Seeding;
 use crate::node::image::{self, Plan, Role};
 use crate::node::settings::{self, Launch};
 use std::ffi::OsString;
-
-/// Compose restarts no service by default, so a node waits about five minutes for the first voter.
-const JOINS_MAX: u32 = 20;
 
 /// In the image, flags of a node without a command are for this one, as in `docker run purlin --secure`.
 pub(in crate::cli) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
@@ -33,25 +30,16 @@ pub(in crate::cli) fn with_image_command(mut arguments: Vec<OsString>) -> Vec<Os
 }
 
 pub(super) fn serve(seeds: &[String], new: NewNode) -> Result<(), Failure> {
-    let launch = Launch { or_start: true, is_image: true, ..new.launch() };
+    let seeding = Seeding { is_patient: true, uncounted: 0 };
+    let launch = Launch { or_start: true, is_image: true, seeding, ..new.launch() };
     let security = new.secure.options(false)?;
     let flags = with_seeds(new.ports.add_to(new.node), seeds);
-    let Plan { data_dir, warning, role } = Plan::of(&flags);
+    let Plan { data_dir, warning, role } = Plan::of(&flags)?;
     warning.iter().for_each(|warning| purlin_base::warn!("{warning}"));
     purlin_base::info!(dir = %data_dir.display(), "the node's data directory");
     let flags = NodeFlags { data_dir: Some(data_dir), ..flags };
     if role == Role::Alone {
         return Ok(settings::serve(StartMode::Init, flags, security, launch)?);
     }
-    let is_first = role == Role::FirstVoter;
-    let mut joins = 1;
-    loop {
-        match init_or_join(is_first, flags.clone(), security.clone(), launch) {
-            Err(error @ Error::NoSeedAnswers { .. }) if !is_first && joins < JOINS_MAX => {
-                purlin_base::warn!(%error, "trying again")
-            }
-            result => return Ok(result?),
-        }
-        joins += 1;
-    }
+    Ok(init_or_join(role == Role::FirstVoter, flags, security, launch)?)
 }

@@ -21,6 +21,7 @@ pub(super) use list::{NodeRow, rows as node_rows};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use crate::config::{HostPort, NodeFlags, StartMode};
+use crate::node::Seeding;
 use crate::node::settings::{self, Launch};
 use crate::settings::broker::{HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER};
 
@@ -150,7 +151,8 @@ pub(super) struct NewNode {
 
 impl NewNode {
     fn launch(&self) -> Launch {
-        Launch { or_start: self.or_start, is_image: false, only_checks: self.check }
+        let seeding = Seeding { is_patient: self.or_start, uncounted: 0 };
+        Launch { or_start: self.or_start, is_image: false, only_checks: self.check, seeding }
     }
 }
 
@@ -178,8 +180,8 @@ pub(super) struct StartFlags {
 /// Flags of `node init`.
 #[derive(Debug, clap::Args)]
 pub(super) struct InitFlags {
-    /// Machines that may have a cluster already, by their rpc addresses: if one answers, no second
-    /// cluster is made [env: PURLIN_SEED]
+    /// The other nodes, by their rpc addresses: the cluster is made only once a majority, with this
+    /// node, say that they have none [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
     seed: Vec<String>,
     #[command(flatten)]
@@ -193,8 +195,8 @@ pub(super) struct JoinFlags {
     /// find members at new addresses [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
     seed: Vec<String>,
-    /// Create the cluster instead, if --advertise-rpc is the first seed and no other seed is in a
-    /// cluster: for nodes that share one command line
+    /// Create the cluster instead, if --advertise-rpc is the first seed and a majority of the seeds
+    /// have none: for nodes that share one command line
     #[arg(long, requires_all = ["advertise_rpc", "seed"])]
     or_init: bool,
     #[command(flatten)]

@@ -2,12 +2,12 @@
 
 use super::{NewNode, with_seeds};
 use crate::cli::failure::Failure;
-use crate::config::{HostPort, NodeFlags, StartMode};
-use crate::node::Error;
+use crate::config::{HostPort, LATER_SEEDS_VARIABLE, NodeFlags, StartMode};
 use crate::node::secure::Options;
 use crate::node::settings::{self, Launch};
+use crate::node::{Error, Seeding};
 
-/// Creates the cluster if this node is the first seed and no other seed is in one; otherwise joins.
+/// Creates the cluster if this node is the first seed and a majority of the seeds have none; otherwise joins.
 pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let address = |text: &str| HostPort::parse(&text.trim().to_ascii_lowercase());
     let own = new.node.advertise_rpc.as_deref().and_then(address);
@@ -15,10 +15,18 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     let seeds =
         || seeds.iter().flat_map(|list| list.split(',')).filter(|seed| !seed.trim().is_empty());
     // The node's own port would not respond before it has joined.
-    let others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
+    let mut others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
+    let counted = others.len();
+    // `kubectl scale` adds pods without changing the seeds, and those may hold the cluster.
+    let later = std::env::var(LATER_SEEDS_VARIABLE).unwrap_or_default();
+    others.extend(
+        later.split(',').filter(|seed| !seed.is_empty() && !is_own(seed)).map(str::to_owned),
+    );
+    let seeding = Seeding { is_patient: true, uncounted: others.len() - counted };
+    let launch = Launch { seeding, ..new.launch() };
     let flags = with_seeds(new.ports.add_to(new.node.clone()), &others);
     let security = new.secure.clone().options(false)?;
-    Ok(init_or_join(seeds().next().is_some_and(is_own), flags, security, new.launch())?)
+    Ok(init_or_join(seeds().next().is_some_and(is_own), flags, security, launch)?)
 }
 
 /// Only the first seed creates a cluster, so that there is never a second.
@@ -28,7 +36,11 @@ pub(super) fn init_or_join(
     security: Options,
     launch: Launch,
 ) -> Result<(), Error> {
-    if is_first {
+    if !is_first {
+        return settings::serve(StartMode::Join, flags, security, launch);
+    }
+    let briefly = Launch { seeding: Seeding { is_patient: false, ..launch.seeding }, ..launch };
+    loop {
         match settings::serve(StartMode::Init, flags.clone(), security.clone(), launch) {
             // The directory is still untouched.
             Err(Error::ClusterExists { seed, .. }) => {
@@ -36,6 +48,10 @@ pub(super) fn init_or_join(
             }
             result => return result,
         }
+        match settings::serve(StartMode::Join, flags.clone(), security.clone(), briefly) {
+            // That cluster may be gone, and the other seeds would then wait for this node.
+            Err(error @ Error::NoSeedAnswers { .. }) => purlin_base::warn!(%error, "trying again"),
+            result => return result,
+        }
     }
-    settings::serve(StartMode::Join, flags, security, launch)
 }

@@ -17,9 +17,13 @@ pub const IMAGE_VARIABLE: &str = "PURLIN_IN_IMAGE";
 /// The Helm chart sets it to the id of the pod.
 pub const POD_VARIABLE: &str = "PURLIN_POD_UID";
 
+/// The Helm chart sets it to the rpc addresses of first pods that it does not create yet.
+pub const LATER_SEEDS_VARIABLE: &str = "PURLIN_LATER_SEEDS";
+
 /// Variables of other commands under our prefix.
 const OTHER_VARIABLES: &[&str] = &[
     IMAGE_VARIABLE,
+    LATER_SEEDS_VARIABLE,
     POD_VARIABLE,
     "PURLIN_BOOTSTRAP",
     "PURLIN_COMMAND_CONFIG",

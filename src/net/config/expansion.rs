@@ -3,6 +3,18 @@
 use super::layer::{Layer, Problems, excerpt};
 use std::path::{Path, PathBuf};
 
+/// Refuses a placeholder where it would go unnoticed: all nodes would be in one rack, or all clusters
+/// in one prefix of a bucket. Only for a new node, because another may have data under such a value.
+pub(super) fn refuse_placeholders(layer: &Layer, problems: &mut Problems) {
+    use crate::settings::broker::{BROKER_RACK, REMOTE_URL};
+    for key in ["rack", BROKER_RACK.name, REMOTE_URL.name] {
+        if let Some(setting) = layer.get(key).filter(|setting| has_placeholder(&setting.value)) {
+            let reason = "it would be used without expansion; write the value itself";
+            problems.errors.push(setting.invalid(key, reason));
+        }
+    }
+}
+
 /// `path` with a leading `~` replaced by `home`. `None` if it has none, or exists as it is written:
 /// an earlier release may have created it.
 pub fn expand_home(path: &Path, home: &Path) -> Option<PathBuf> {

@@ -1,14 +1,14 @@
 //! Merges settings from flags, environment and files, in that order of precedence.
 
 use super::file::{self, Dialect};
-use super::kafka_variables::KafkaVariables;
+use super::kafka_variables::{KafkaFiles, KafkaVariables, PROPERTIES_VARIABLE, several_voters};
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
 use super::{
     BrokerConfig, Error, HostPort, Image, KEPT_SETTINGS_FILE, NodeConfig, Provisions, StartMode,
 };
 use super::{environment, expansion, kafka_names, saved, split_listener_key, units};
 use crate::settings::broker::{
-    ADVERTISED_LISTENERS, BROKER_RACK, KAFKA_VARIABLES_ENABLE, LISTENERS,
+    ADVERTISED_LISTENERS, BROKER_RACK, KAFKA_PROPERTIES_FILE, KAFKA_VARIABLES_ENABLE, LISTENERS,
 };
 use crate::types::NodeId;
 use std::collections::BTreeMap;
@@ -81,7 +81,10 @@ pub struct Sources {
     /// Flags over variables.
     overrides: Layer,
     kafka: KafkaVariables,
+    kafka_files: KafkaFiles,
     file: Option<(PathBuf, Layer)>,
+    /// The config file's list of Kafka's voters, if it has several.
+    voters: Option<Setting>,
     image: Option<Image>,
     /// Whether the Helm chart runs the node.
     is_pod: bool,
@@ -122,8 +125,9 @@ impl Sources {
         add_below(&mut overrides, variables);
         expansion::expand(&mut overrides, &home, &mut problems);
         let variable = overrides.remove("config").map(|setting| PathBuf::from(setting.value));
+        let mut voters = None;
         let file = flags.config.clone().or(variable).map(|path| {
-            let mut layer = layer_of_file(&path, &overrides, &names, &mut problems);
+            let mut layer = layer_of_file(&path, &overrides, &names, &mut voters, &mut problems);
             expansion::expand(&mut layer, &home, &mut problems);
             // The file's values are saved, and older releases know no units.
             for (key, setting) in &mut layer {
@@ -133,13 +137,20 @@ impl Sources {
             }
             (path, layer)
         });
-        Self { overrides, kafka, file, image: None, is_pod, problems }
+        let kafka_files = KafkaFiles::default();
+        Self { overrides, kafka, kafka_files, file, voters, image: None, is_pod, problems }
     }
 
     /// Adds the image's defaults, for a start by its own command.
     #[must_use]
     pub fn within(self, image: Option<Image>) -> Self {
         Self { image, ..self }
+    }
+
+    /// Adds the files of Kafka's settings that the image's container has.
+    #[must_use]
+    pub fn beside(self, kafka_files: KafkaFiles) -> Self {
+        Self { kafka_files, ..self }
     }
 
     /// The config file, if one is given.
@@ -169,7 +180,16 @@ impl Sources {
     /// Merges the sources with `node.toml`, if there is one, and checks every value.
     pub fn merge(self, mode: StartMode, known: KnownBrokerKeys<'_>) -> Resolved {
         let data_dir = self.data_dir();
-        let Self { mut overrides, kafka, mut file, image, is_pod, mut problems } = self;
+        let Self {
+            mut overrides,
+            kafka,
+            kafka_files,
+            mut file,
+            voters,
+            image,
+            is_pod,
+            mut problems,
+        } = self;
         let saved_path = data_dir.as_ref().map(|dir| dir.join(KEPT_SETTINGS_FILE));
         let saved_path = saved_path.filter(|_| mode != StartMode::Init);
         let names = known.with_own();
@@ -185,15 +205,18 @@ impl Sources {
         };
         reject_unknown(&mut saved, &names, &mut problems);
         let layers = [Some(&overrides), file.as_ref().map(|(_, layer)| layer), Some(&saved)];
-        let switch =
-            layers.into_iter().flatten().find_map(|layer| layer.get(KAFKA_VARIABLES_ENABLE.name));
-        let is_enabled = switch.map_or(image.is_some_and(|image| image.is_new), |switch| {
-            switch.value.trim().eq_ignore_ascii_case("true")
-        });
+        let given = |key: &str| layers.into_iter().flatten().find_map(|layer| layer.get(key));
+        let is_new = image.is_some_and(|image| image.is_new);
+        let is_enabled = given(KAFKA_VARIABLES_ENABLE.name)
+            .map_or(is_new, |switch| switch.value.trim().eq_ignore_ascii_case("true"));
+        let config_file = file.as_ref().map(|(path, _)| path.as_path());
+        let properties = given(KAFKA_PROPERTIES_FILE.name)
+            .cloned()
+            .or_else(|| kafka_files.choose(is_new && is_enabled, config_file, &mut problems));
         let mut provisions = Provisions::default();
         // Outside its container, a node has none of the variables, and keeps what it saved of them.
         let mut of_kafka = if is_enabled && (image.is_some() || !kafka.is_empty()) {
-            Some(kafka.translate(known.names, &mut provisions, &mut problems))
+            Some(kafka.translate(properties.as_ref(), known.names, &mut provisions, &mut problems))
         } else {
             kafka.warn_of_settings(&overrides, known.names, &mut problems);
             None
@@ -223,11 +246,23 @@ impl Sources {
             add_below(&mut settings, layer);
         }
         let to_save = Some(render(&saved)).filter(|after| saved_path.is_some() && *after != before);
+        if mode != StartMode::Start {
+            expansion::refuse_placeholders(&settings, &mut problems);
+        }
         add_below(&mut settings, saved);
+        // A new node saves the file's name, and so refuses to start without it later.
+        settings.extend(properties.map(|named| (KAFKA_PROPERTIES_FILE.name.to_owned(), named)));
         image.into_iter().for_each(|image| image.complete(&mut settings));
         let mut config = build(mode, data_dir.unwrap_or_default(), &settings, known, &mut problems);
         if mode == StartMode::Init {
             config.node_id = config.node_id.or(provisions.preferred_id);
+        }
+        // The image's containers share one command, so each would create a cluster of its own.
+        if let Some(voters) = voters.filter(|_| is_new && config.seeds.is_empty()) {
+            let reason = format!(
+                "a config file names no other nodes; name this file in {PROPERTIES_VARIABLE} instead"
+            );
+            problems.errors.push(voters.invalid("Kafka's voters", reason));
         }
         config.broker.history.provisions = provisions;
         Resolved { config, settings, to_save, problems }
@@ -374,7 +409,7 @@ fn replace_saved_variables(saved: &mut Layer, variables: &Layer, problems: &mut 
 }
 
 /// Warns of each variable that loses to a setting of `upper`.
-fn warn_of_overridden(upper: &Layer, variables: &Layer, problems: &mut Problems) {
+pub(super) fn warn_of_overridden(upper: &Layer, variables: &Layer, problems: &mut Problems) {
     for (key, winner) in upper {
         if let Some(loser) = variables.get(key).filter(|loser| loser.value != winner.value) {
             problems
@@ -392,7 +427,7 @@ fn warn_of_overridden(upper: &Layer, variables: &Layer, problems: &mut Problems)
 }
 
 /// Adds what `upper` does not have yet.
-fn add_below(upper: &mut Layer, lower: Layer) {
+pub(super) fn add_below(upper: &mut Layer, lower: Layer) {
     for (key, setting) in lower {
         upper.entry(key).or_insert(setting);
     }
@@ -434,7 +469,13 @@ fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>, problems: &mut 
     layer
 }
 
-fn layer_of_file(path: &Path, overrides: &Layer, names: &[&str], problems: &mut Problems) -> Layer {
+fn layer_of_file(
+    path: &Path,
+    overrides: &Layer,
+    names: &[&str],
+    voters: &mut Option<Setting>,
+    problems: &mut Problems,
+) -> Layer {
     let mut layer = Layer::new();
     let (entries, dialect) = match file::read(path) {
         Ok(read) => read,
@@ -456,6 +497,7 @@ fn layer_of_file(path: &Path, overrides: &Layer, names: &[&str], problems: &mut 
             problems.warnings.push(format!("{source_name} sets {key} twice; {value} is used"));
         }
     }
+    *voters = several_voters(&layer);
     match dialect {
         Dialect::Properties => kafka_names::translate(&mut layer, overrides, names, problems),
         Dialect::Toml => reject_unknown(&mut layer, names, problems),

@@ -99,7 +99,7 @@ enum Unanswered {
     Answer(NoAnswer),
 }
 
-async fn greet_in_time(
+pub(super) async fn greet_in_time(
     address: &str,
     class: Class,
     hello: &Hello,
@@ -114,8 +114,8 @@ async fn greet_in_time(
         Ok(Err(Unanswered::Connect(error))) => plain(&error),
         Ok(Err(Unanswered::Untrusted(reason))) => reason,
         Ok(Err(Unanswered::Closed(error))) => format!(
-            "the TLS handshake was cut off ({}); if that node is not secure yet, start this one \
-             with --allow-plaintext",
+            "the TLS handshake was cut off ({}); if that node serves, and is not secure yet, \
+             start this one with --allow-plaintext",
             plain(&error)
         ),
         Ok(Err(Unanswered::Answer(NoAnswer::Nothing(error)))) => format!(
@@ -266,7 +266,7 @@ fn check(address: &str, hello: &Hello, welcome: Welcome) -> Result<Welcome, Erro
 }
 
 /// A refusal as this side's error.
-fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
+pub(super) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
     let address = address.to_owned();
     match (refusal.reason(), hello.cluster_id, hello.wanted) {
         (Some(Reason::OtherCluster), Some(ours), _) => {

@@ -29,20 +29,29 @@ pub fn respond_while_starting<'a>(
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let gate = Gate::default();
-        let mut open = stream::FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                Some(_) = open.next() => {}
-                accepted = listener.accept(), if open.len() < RPC_HANDSHAKES_MAX => match accepted {
-                    Ok((socket, from)) => {
-                        let responding = respond(socket, from, &gate, own, trust).boxed();
-                        open.push(timeout(Duration::from_millis(RPC_HANDSHAKE_MS_MAX), responding));
-                    }
-                    Err(_) => sleep(ACCEPT_PAUSE).await,
-                },
-            }
-        }
+        let responding = |socket, from| respond(socket, from, &gate, own, trust).boxed();
+        accept_each(listener, responding).await;
     })
+}
+
+/// Gives each connection to `respond`, a bounded number at a time and each for a bounded time.
+pub(super) async fn accept_each<'a>(
+    listener: &TcpListener,
+    respond: impl Fn(TcpStream, SocketAddr) -> BoxFuture<'a, Option<()>>,
+) {
+    let mut open = stream::FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            Some(_) = open.next() => {}
+            accepted = listener.accept(), if open.len() < RPC_HANDSHAKES_MAX => match accepted {
+                Ok((socket, from)) => {
+                    let limit = Duration::from_millis(RPC_HANDSHAKE_MS_MAX);
+                    open.push(timeout(limit, respond(socket, from)));
+                }
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            },
+        }
+    }
 }
 
 async fn respond(

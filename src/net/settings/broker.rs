@@ -459,6 +459,8 @@ super::key::table! {
     HTTP_MAX_CONNECTIONS: ClusterWide<usize> = define("purlin.http.max.connections", Int, Some("10000"), FROM_1,
         "Connections that the HTTP port accepts; the open file limit and the memory budget may lower it.")
         .reloadable().since(Feature::Tunnels);
+    KAFKA_PROPERTIES_FILE: ReadOnly<Option<String>> = define("purlin.kafka.properties.file", Text, None, Any,
+        "A server.properties that the node reads along with the KAFKA_* variables. The image sets it for a new node if one is mounted where Kafka's images have it.");
     KAFKA_VARIABLES_ENABLE: ReadOnly<bool> = define("purlin.kafka.variables.enable", Boolean, Some("false"), Any,
         "Whether the node reads the KAFKA_* variables of Kafka's images. The image sets it for the nodes that it creates.");
     MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
@@ -529,6 +531,8 @@ super::key::table! {
     RETAINED_DEFAULTS: ClusterWide<Option<String>> = define("purlin.retained.defaults", Text, None, Any,
         "Defaults of removed nodes that keep more, as KEY=VALUE;… They apply until this is unset, or their key is set for the cluster.")
         .owner(Owner::Cluster).since(Feature::RetainedDefaults);
+    RPC_WITHOUT_LOGIN_ENABLE: ReadOnly<bool> = define("purlin.rpc.without.login.enable", Boolean, Some("false"), Any,
+        "Whether a node that is not secure may open its rpc port beyond the loopback although its clients need logins or ACLs. Whoever reaches that port needs neither.");
     SASL_PLAIN_WITHOUT_TLS_ENABLE: ReadOnly<bool> = define("purlin.sasl.plain.without.tls.enable", Boolean, Some("false"), Any,
         "Whether SASL_PLAINTEXT listeners may offer PLAIN, which sends passwords unencrypted.")
         .per_listener();

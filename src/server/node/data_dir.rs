@@ -151,6 +151,13 @@ impl DataDir {
     fn initialise(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<MetaProperties, Error> {
         let root = &config.data_dir;
         let unusable = |error: io::Error| Error::DirNotUsable { dir: root.clone(), error };
+        // The seeds have said that they have no cluster, so a join that none has admitted is void.
+        if !config.seeds.is_empty()
+            && read_joining(disk, root)?.is_some()
+            && read_identity(disk, root)?.is_none()
+        {
+            disk.rename(&root.join(JOINING), &root.join(INITIALISING)).map_err(unusable)?;
+        }
         if disk.exists(&root.join(INITIALISING)).map_err(unusable)? {
             // An init that did not come to its end: that node never served, and held nothing.
             let metadata = root.join(METADATA);

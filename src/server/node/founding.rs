@@ -1,80 +1,225 @@
-//! Before a cluster is founded: looking whether there is one already.
+//! Before a cluster is founded: making sure that there is none already.
 //!
 //! A first machine that lost its disk and is started as at its first start would found a second
-//! cluster at an address that clients know, while the other nodes belong to the first one.
+//! cluster at an address that clients know, while the other nodes belong to the first one. So a node
+//! with seeds founds a cluster only once a majority of them, itself included, say that they have none.
+//! Any such majority would include a member of an earlier cluster.
 //!
-//! Must never: take silence for a cluster. At a true first start nobody answers.
+//! Must never: take silence for an answer, or touch the data directory.
 
 use super::Error;
-use super::join::{PAUSE, no_seed_answers, other_protocol};
+use super::admin::{self, Guard, Probes};
+use super::join::{PAUSE, other_protocol};
+use super::start::listen;
+use super::throwaway::Ports;
 use crate::config::{HostPort, NodeConfig};
+use crate::env::{rng, shutdown};
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
-use crate::rpc;
-use futures::future::join_all;
-use purlin_base::ordered::CollectTree as _;
+use crate::rpc::{self, Affiliation, Newcomer};
+use crate::types::IncarnationId;
+use futures::future::{join, join_all};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::net::TcpStream;
 
-/// How long the first of Kafka's voters waits for the others.
-const VOTERS_WAIT_MAX: Duration = Duration::from_secs(300);
+/// How often a node that waits says so in its log.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Kafka's variables cannot say whether a cluster is new. So their first voter creates one only while a
-/// majority of the voters runs, of which any member of an earlier cluster would respond.
-async fn await_voters(seeds: &[HostPort]) -> Result<(), Error> {
-    let begun = Instant::now();
-    let listens = async |seed: &HostPort| {
-        let connecting = TcpStream::connect((seed.host.as_str(), seed.port));
-        matches!(
-            tokio::time::timeout(Duration::from_millis(FOUNDING_ANSWER_MS_MAX), connecting).await,
-            Ok(Ok(_))
-        )
-    };
-    purlin_base::info!("waiting for the other voters, which may belong to a cluster already");
-    while begun.elapsed() < VOTERS_WAIT_MAX {
-        let running =
-            join_all(seeds.iter().map(&listens)).await.into_iter().filter(|runs| *runs).count();
-        if 2 * (running + 1) > seeds.len() + 1 {
-            return Ok(());
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-    let tried = seeds.iter().map(|seed| (seed.to_string(), "too few of the voters run".to_owned()));
-    Err(no_seed_answers(tried.collect_tree(), begun))
+const STAGE: &str =
+    "starting: waiting for a majority of the seeds to say that they have no cluster";
+
+/// What a founder shows to the outside while it waits.
+pub(super) struct Lobby {
+    pub(super) guard: Option<Guard>,
+    pub(super) ports: Ports,
+    /// Called once the ports are bound.
+    pub(super) bound: fn(),
 }
 
-/// Asks the seeds, all at the same time, who they are.
+/// Returns once this node may found a cluster, however long that takes. The last `uncounted` seeds
+/// are asked too, but the majority does not include them.
 ///
 /// # Errors
-/// When one of them is a member of a cluster, or no node at all: that one could never warn.
-pub(super) async fn refuse_if_there_is_a_cluster(config: &NodeConfig) -> Result<(), Error> {
-    if config.broker.provisions().is_first_voter == Some(true) {
-        await_voters(&config.seeds).await?;
+/// When a seed is a member of a cluster, or no node at all: that one could never answer.
+pub(super) async fn await_majority(
+    config: &NodeConfig,
+    uncounted: usize,
+    lobby: Lobby,
+) -> Result<(), Error> {
+    let started = Instant::now();
+    let own = Newcomer { incarnation: IncarnationId(rng::id_bytes()), would_found: true };
+    let mut tally = Tally::new(own.incarnation, config.seeds.len().saturating_sub(uncounted));
+    // A refusal comes before systemd is told of the start, so that `systemctl start` fails.
+    let mut answers = ask_all(own, config).await?;
+    if tally.permits(&answers) {
+        return Ok(());
     }
-    let answers = join_all(config.seeds.iter().map(|seed| look(seed, config))).await;
-    answers.into_iter().collect()
+    drop(listen(&config.kafka, "kafka", lobby.ports).await?);
+    let rpc = listen(&config.rpc, "rpc", lobby.ports).await?;
+    let admin = listen(&config.admin, "admin", lobby.ports).await?;
+    (lobby.bound)();
+    let data = tokio::runtime::Handle::current();
+    let probes = Arc::new(Probes { started, data, stage: STAGE, services: OnceLock::new() });
+    let (_running, stop) = shutdown::channel();
+    let responding =
+        join(own.respond(&rpc.socket), admin::serve(admin.socket, lobby.guard, probes, stop));
+    let asking = async {
+        let mut reminded: Option<Instant> = None;
+        while !tally.permits(&answers) {
+            if reminded.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
+                remind(&config.seeds, &answers);
+                reminded = Some(Instant::now());
+            }
+            tokio::time::sleep(PAUSE).await;
+            answers = ask_all(own, config).await?;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        outcome = asking => outcome,
+        ((), ()) = responding => unreachable!("invariant: the ports respond until they are dropped"),
+    }
 }
 
-async fn look(seed: &HostPort, config: &NodeConfig) -> Result<(), Error> {
+/// Whether one of these seeds waits to found a cluster, for which it may need the answer of `own`.
+pub(super) async fn is_under_way(own: Newcomer, seeds: &[HostPort]) -> bool {
+    let answers = join_all(seeds.iter().map(|seed| ask(own, seed))).await;
+    answers.iter().any(|answer| matches!(answer, Ok(Affiliation::None(other)) if other.would_found))
+}
+
+/// A seed that has no cluster, or why it has not answered.
+type Answer = Result<Newcomer, String>;
+
+fn remind(seeds: &[HostPort], answers: &[Answer]) {
+    let describe = |(seed, answer): (&HostPort, &Answer)| match answer {
+        Ok(other) if other.would_found => format!("{seed} would create a cluster"),
+        Ok(_) => format!("{seed} has no cluster"),
+        Err(reason) => reason.clone(),
+    };
+    let seeds: Vec<String> = seeds.iter().zip(answers).map(describe).collect();
+    purlin_base::warn!(
+        seeds = seeds.join("; "),
+        "waiting for a majority of the seeds, which may belong to a cluster already; start their \
+         nodes, or leave them out of the seeds if this node is to create a cluster without them"
+    );
+}
+
+async fn ask(own: Newcomer, seed: &HostPort) -> Result<Affiliation, rpc::Error> {
     let address = seed.to_string();
     let patience = Duration::from_millis(FOUNDING_ANSWER_MS_MAX);
-    match tokio::time::timeout(patience, rpc::identify(&address)).await {
-        Ok(Ok(identity)) => Err(Error::ClusterExists {
-            seed: address,
-            cluster_id: identity.cluster_id,
+    let answer = tokio::time::timeout(patience, own.ask(&address)).await;
+    answer.unwrap_or_else(|_| {
+        Err(rpc::Error::Unreachable { address, reason: "timed out".to_owned() })
+    })
+}
+
+async fn ask_all(own: Newcomer, config: &NodeConfig) -> Result<Vec<Answer>, Error> {
+    let answers = join_all(config.seeds.iter().map(|seed| ask(own, seed))).await;
+    let judge = |(seed, answer): (&HostPort, _)| match answer {
+        Ok(Affiliation::None(other)) => Ok(Ok(other)),
+        Ok(Affiliation::Member(cluster_id)) => Err(Error::ClusterExists {
+            seed: seed.to_string(),
+            cluster_id,
             dir: config.data_dir.clone(),
         }),
-        Ok(Err(error @ rpc::Error::NotANode { .. })) => Err(Error::BadSeed(error.to_string())),
+        Err(error @ rpc::Error::NotANode { .. }) => Err(Error::BadSeed(error.to_string())),
         // A node that speaks another protocol is in a cluster, too.
-        Ok(Err(error @ rpc::Error::ProtocolVersion { ours_is_older, .. })) => {
+        Err(error @ rpc::Error::ProtocolVersion { ours_is_older, .. }) => {
             Err(other_protocol(&error, ours_is_older))
         }
-        Ok(Err(error)) => {
-            purlin_base::info!(%seed, %error, "no cluster was found there");
-            Ok(())
+        Err(error) => Ok(Err(error.to_string())),
+    };
+    config.seeds.iter().zip(answers).map(judge).collect()
+}
+
+/// Decides from rounds of answers whether this node may found a cluster.
+#[derive(Debug)]
+struct Tally {
+    own: IncarnationId,
+    /// How many of the first seeds count.
+    counted: usize,
+    /// The positions of seeds that would found a cluster too, and go first. Such a seed falls silent
+    /// while it does so, and therefore stays here until it answers otherwise.
+    rivals: Vec<usize>,
+}
+
+impl Tally {
+    fn new(own: IncarnationId, counted: usize) -> Self {
+        Self { own, counted, rivals: Vec::new() }
+    }
+
+    /// `answers` has one for each seed, in the same order in each round.
+    fn permits(&mut self, answers: &[Answer]) -> bool {
+        // A process counts once, also if it is this one or has several names.
+        let mut without_cluster = vec![self.own];
+        let mut silent = 0;
+        for (position, answer) in answers.iter().enumerate() {
+            let is_counted = position < self.counted;
+            let Ok(other) = answer else {
+                silent += usize::from(is_counted);
+                continue;
+            };
+            self.rivals.retain(|rival| *rival != position);
+            if other.would_found && other.incarnation.0 < self.own.0 {
+                self.rivals.push(position);
+            }
+            if is_counted && !without_cluster.contains(&other.incarnation) {
+                without_cluster.push(other.incarnation);
+            }
         }
-        Err(_) => {
-            purlin_base::info!(%seed, "no cluster was found there: timed out");
-            Ok(())
+        self.rivals.is_empty() && without_cluster.len() > silent
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: IncarnationId = IncarnationId([5; 16]);
+
+    /// Each word is a seed: `-` is silent, a digit is a joiner's incarnation, and `!` marks a founder.
+    fn answers(words: &str) -> Vec<Answer> {
+        let answer = |word: &str| {
+            let number = word.trim_end_matches('!').parse().map_err(|_| String::new())?;
+            Ok(Newcomer {
+                incarnation: IncarnationId([number; 16]),
+                would_found: word.ends_with('!'),
+            })
+        };
+        words.split_whitespace().map(answer).collect()
+    }
+
+    #[test]
+    fn a_majority_counts_each_process_once() {
+        for (words, expected) in [
+            ("", true),
+            ("-", false),
+            ("1", true),
+            ("- -", false),
+            ("1 -", true),
+            ("1 - -", false),
+            ("1 2 - -", true),
+            ("1 1 - -", false),
+            ("5!", true),
+            ("5! -", false),
+            ("5! 1 -", true),
+        ] {
+            let answers = answers(words);
+            assert_eq!(Tally::new(OWN, answers.len()).permits(&answers), expected, "{words}");
         }
+    }
+
+    #[test]
+    fn a_seed_that_does_not_count_neither_delays_nor_helps() {
+        assert!(Tally::new(OWN, 0).permits(&answers("- -")));
+        assert!(!Tally::new(OWN, 1).permits(&answers("- 1")));
+    }
+
+    #[test]
+    fn of_two_founders_one_waits_even_while_the_other_is_silent() {
+        assert!(Tally::new(OWN, 2).permits(&answers("9! 1")));
+        let mut tally = Tally::new(OWN, 2);
+        assert!(!tally.permits(&answers("2! 1")));
+        assert!(!tally.permits(&answers("- 1")));
+        assert!(tally.permits(&answers("3 1")));
     }
 }

@@ -1,21 +1,69 @@
 //! Asking a cluster to be let in.
 
-use super::Error;
 use super::data_dir::DataDir;
+use super::{Error, founding};
 use crate::config::HostPort;
 use crate::limits::JOIN_MS_MAX;
 use crate::metadata::state::RefusalKind;
 use crate::metadata::{self, Admission, Admitted};
-use crate::rpc;
+use crate::rpc::{self, Newcomer};
 use crate::security::trust::Trust;
 use crate::types::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use tokio::net::TcpListener;
 
 /// Between two rounds over the seeds.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// How long one seed may take over its answer.
 const ANSWER: Duration = Duration::from_secs(5);
+
+/// How a new node treats its seeds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Seeding {
+    /// It waits for them indefinitely, because its command is meant to run unattended.
+    pub is_patient: bool,
+    /// How many of the last seeds may not exist yet, so that a founder's majority leaves them out.
+    pub uncounted: usize,
+}
+
+/// A node that waits for its seeds to let it in.
+pub(super) struct Candidate<'a> {
+    pub(super) own: Newcomer,
+    pub(super) seeds: Vec<HostPort>,
+    pub(super) is_patient: bool,
+    /// Its rpc port, unless a cluster has admitted the directory before.
+    pub(super) port: Option<&'a TcpListener>,
+}
+
+impl Candidate<'_> {
+    /// Repeats `attempt` while waiting can help. Meanwhile the port says that this node has no
+    /// cluster, which a founder needs to hear.
+    pub(super) async fn persist(
+        &self,
+        mut attempt: impl AsyncFnMut() -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let asking = async {
+            loop {
+                match attempt().await {
+                    Err(error @ Error::NoSeedAnswers { .. }) => {
+                        if !self.is_patient && !founding::is_under_way(self.own, &self.seeds).await
+                        {
+                            return Err(error);
+                        }
+                        purlin_base::warn!(%error, "trying again");
+                    }
+                    result => return result,
+                }
+            }
+        };
+        let Some(port) = self.port else { return asking.await };
+        tokio::select! {
+            result = asking => result,
+            () = self.own.respond(port) => unreachable!("invariant: the port responds until it is dropped"),
+        }
+    }
+}
 
 /// What a joiner has to say for itself.
 pub(super) struct Joiner<'a> {

@@ -69,6 +69,8 @@ mod version;
 mod web_ports;
 
 pub use error::Error;
+#[doc(hidden)]
+pub use join::Seeding;
 pub use lifecycle::{RunningNode, Signals};
 pub use listeners::check_certificates;
 pub use start::start;
@@ -118,16 +120,18 @@ pub fn holds_node(data_dir: &std::path::Path) -> Result<bool, Error> {
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
 pub fn run(config: NodeConfig) -> Result<(), Error> {
-    run_with(config, secure::Options::default(), |_| {})
+    run_with(config, secure::Options::default(), Seeding::default(), |_| {})
 }
 
 /// Calls `launched` within the control runtime, before the node waits for its quorum.
 fn run_with(
     config: NodeConfig,
     security: secure::Options,
+    seeding: Seeding,
     launched: impl FnOnce(&lifecycle::Parts),
 ) -> Result<(), Error> {
-    let Some((node, signals)) = start::start_unless_signalled(config, security, launched)? else {
+    let Some((node, signals)) = start::start_unless_signalled(config, security, seeding, launched)?
+    else {
         return Ok(());
     };
     purlin_base::development::warn_of_speed();

@@ -1,13 +1,16 @@
 //! The settings of a node process: loading them, saving them, and reloading them on SIGHUP.
 
+mod exposure;
 mod ineffective;
 pub(super) mod remote;
 
+use super::join::Seeding;
 use super::pod::Pod;
 use super::reconcile::Reconciler;
 use super::{Error, secure};
 use crate::config::{
-    self, Image, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
+    self, Image, KEPT_SETTINGS_FILE, KafkaFiles, KnownBrokerKeys, NodeFlags, Resolved, Sources,
+    StartMode,
 };
 use crate::env::disk::RealDisk;
 use crate::env::spawn;
@@ -73,7 +76,7 @@ fn with_image_defaults(sources: Sources, is_image: bool) -> Sources {
     let is_new =
         || sources.data_dir().is_none_or(|dir| super::holds_node(&dir).is_ok_and(|holds| !holds));
     let image = is_image.then(|| Image { is_new: is_new() });
-    sources.within(image)
+    sources.within(image).beside(if is_image { KafkaFiles::find() } else { KafkaFiles::default() })
 }
 
 /// The settings that `node start` would use. Changes nothing, and needs no data directory.
@@ -132,6 +135,9 @@ fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
             reason: "nodes of Purlin secure that traffic by themselves; give all the same PURLIN_CLUSTER_SECRET".to_owned(),
         });
     }
+    if !is_secure {
+        resolved.problems.errors.extend(exposure::open_rpc_port(&resolved.config));
+    }
     resolved.problems.errors.extend(remote::invalid(&resolved));
     resolved.problems.errors.extend(remote::url_as_data_dir(&resolved));
     resolved
@@ -147,6 +153,7 @@ pub struct Launch {
     pub is_image: bool,
     /// The settings are checked, and nothing starts.
     pub only_checks: bool,
+    pub seeding: Seeding,
 }
 
 /// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP.
@@ -154,7 +161,7 @@ pub fn serve(
     mode: StartMode,
     flags: NodeFlags,
     security: secure::Options,
-    Launch { or_start, is_image, only_checks }: Launch,
+    Launch { or_start, is_image, only_checks, seeding }: Launch,
 ) -> Result<(), Error> {
     let hangups = listen_for_hangups()?;
     let sources = with_image_defaults(read(&flags), is_image);
@@ -177,7 +184,7 @@ pub fn serve(
     let (data_dir, running) = (config.data_dir.clone(), config.values());
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
-    super::run_with(config, security, move |parts| {
+    super::run_with(config, security, seeding, move |parts| {
         if is_join && mode == StartMode::Start {
             parts.broker.seeds.expect_to_join(seeds);
         }

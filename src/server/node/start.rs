@@ -10,7 +10,7 @@ use super::clock::{self, CheckedClock};
 use super::data_dir::{self, DataDir};
 use super::founding;
 use super::health;
-use super::join::{self, Joiner};
+use super::join::{self, Candidate, Joiner, Seeding};
 use super::lag;
 use super::lifecycle::{Parts, RunningNode, Signals, Task};
 use super::listeners::Listeners;
@@ -59,7 +59,7 @@ use crate::mirror;
 use crate::partition::Table;
 use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
-use crate::rpc::{self, Own, Peers, Pool};
+use crate::rpc::{self, Newcomer, Own, Peers, Pool};
 use crate::security::trust::Trust;
 use crate::settings::{Only, broker};
 use crate::types::IncarnationId;
@@ -88,7 +88,7 @@ pub(super) fn start_with(
     config: NodeConfig,
     options: throwaway::Options,
 ) -> Result<RunningNode, Error> {
-    let mut node = launch(config, options, || ())?;
+    let mut node = launch(config, options, Seeding::default(), || ())?;
     node.become_ready(std::future::pending())?;
     Ok(node.into_running())
 }
@@ -97,10 +97,11 @@ pub(super) fn start_with(
 pub(super) fn start_unless_signalled(
     config: NodeConfig,
     security: secure::Options,
+    seeding: Seeding,
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
-    let mut node =
-        launch(config, throwaway::Options { security, ..Default::default() }, notify_systemd)?;
+    let options = throwaway::Options { security, ..Default::default() };
+    let mut node = launch(config, options, seeding, notify_systemd)?;
     let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
     node.startup.control.block_on(async { launched(&node.parts) });
     let signalled = async {
@@ -125,6 +126,7 @@ fn notify_systemd() {
 fn launch(
     mut config: NodeConfig,
     options: throwaway::Options,
+    seeding: Seeding,
     bound: fn(),
 ) -> Result<Launched, Error> {
     let throwaway::Options { security, tap, ports } = options;
@@ -143,8 +145,12 @@ fn launch(
     let checked_clock = Arc::new(CheckedClock::new(Arc::new(SystemClock)));
     let clock: Arc<dyn Clock> = Arc::<CheckedClock>::clone(&checked_clock);
     let control = runtime("purlin-control", CONTROL_THREADS, CONTROL_BLOCKING_THREADS_MAX)?;
-    if config.mode == StartMode::Init && !data_dir::holds_node(&config.data_dir)? {
-        control.block_on(founding::refuse_if_there_is_a_cluster(&config))?;
+    let asks_seeds = config.mode == StartMode::Init && !config.seeds.is_empty();
+    if asks_seeds && !data_dir::holds_node(&config.data_dir)? {
+        let lobby = founding::Lobby { guard: security.early_admin_guard()?, ports, bound };
+        // Connections to the lobby's ports end with this runtime.
+        let waiting = runtime("purlin-founding", 1, CONTROL_BLOCKING_THREADS_MAX)?;
+        waiting.block_on(founding::await_majority(&config, seeding.uncounted, lobby))?;
     }
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(advertise::refuse_taken_rpc(&config))?;
@@ -180,7 +186,7 @@ fn launch(
         control,
         data,
     };
-    startup.launch(Sockets { rpc: rpc.socket, admin: admin.socket })
+    startup.launch(Sockets { rpc: rpc.socket, admin: admin.socket }, seeding)
 }
 
 struct Sockets {
@@ -267,7 +273,7 @@ pub(super) async fn listen(
 }
 
 impl Startup {
-    fn launch(mut self, sockets: Sockets) -> Result<Launched, Error> {
+    fn launch(mut self, sockets: Sockets, seeding: Seeding) -> Result<Launched, Error> {
         let (background, stop_background) = shutdown::channel();
         let is_joining = self.dir.joining().is_some();
         let probes = Arc::new(Probes {
@@ -284,12 +290,21 @@ impl Startup {
         let probed =
             admin::serve(sockets.admin, guard, Arc::clone(&probes), stop_background.clone());
         let mut tasks = vec![self.spawn_control("admin port", probed)];
+        let candidate = Candidate {
+            own: Newcomer { incarnation: self.incarnation, would_found: false },
+            seeds: self.config.seeds.clone(),
+            is_patient: is_joining && seeding.is_patient,
+            port: (!self.dir.has_identity()).then_some(&sockets.rpc),
+        };
         match &self.security {
-            Some(security) => self.control.block_on(security.establish(&self.dir, self.hosts()))?,
+            Some(security) => {
+                let establishing = async || security.establish(&self.dir, self.hosts()).await;
+                self.control.block_on(candidate.persist(establishing))?;
+            }
             None => secure::warn_of_open_ports(self.addresses[1], self.addresses[2]),
         }
         if is_joining {
-            self.be_admitted()?;
+            self.be_admitted(&candidate)?;
         }
         if let Some(security) = &self.security {
             security.admitted_as(self.dir.identity().node_id)?;
@@ -399,7 +414,7 @@ impl Startup {
     }
 
     /// Asks the seeds until the cluster has let this directory in.
-    fn be_admitted(&mut self) -> Result<(), Error> {
+    fn be_admitted(&mut self, candidate: &Candidate<'_>) -> Result<(), Error> {
         let trust = self.trust();
         let joiner = Joiner {
             incarnation: self.incarnation,
@@ -408,7 +423,8 @@ impl Startup {
             preferred: self.config.broker.provisions().preferred_id,
             trust: trust.as_deref(),
         };
-        self.control.block_on(join::ask_in(&mut self.dir, &joiner))
+        self.control
+            .block_on(candidate.persist(async || join::ask_in(&mut self.dir, &joiner).await))
     }
 
     /// Refuses a copy of a node's directory, before it can vote.

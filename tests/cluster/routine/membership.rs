@@ -155,7 +155,9 @@ fn machines_that_each_created_a_cluster_are_told_so_and_come_together() {
     let (folder, ports) = (scratch("apart-"), Ports::reserve());
     let [_, seed, _] = ports.addresses("127.0.0.1");
     let place = |name: &str| Place::loopback(&folder.path().join(name));
-    let second = Node::start_at(place("2"), &["init", "--seed", &seed], Vec::new());
+    let mut second = Node::start_at(place("2"), &["init"], Vec::new());
+    assert!(second.terminate().success());
+    second.restart_with(&["--seed", &seed]);
     let health = command(&format!("cluster health -b {}", second.bootstrap()));
     assert!(health.success, "a silent seed is no conflict: {}", health.all());
     let first = Node::start_on(&binary(), ports, place("1"), &["init"], Vec::new());

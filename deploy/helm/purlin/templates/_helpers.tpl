@@ -25,11 +25,16 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ include "purlin.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end -}}
 
-{{/* Always three, so that scaling changes no pod's arguments. */}}
+{{/* The first three pods, so that scaling beyond them changes no pod's arguments. */}}
 {{- define "purlin.seeds" -}}
 {{- range $ordinal := until 3 -}}
 {{ if $ordinal }},{{ end }}{{ include "purlin.name" $ }}-{{ $ordinal }}.{{ include "purlin.domain" $ }}:9192
 {{- end -}}
+{{- end -}}
+
+{{/* How many of those pods a new cluster waits for: only the ones that the chart creates. */}}
+{{- define "purlin.founders" -}}
+{{ if and .Values.bootstrap (gt (int .Values.replicas) 0) }}{{ min 3 (int .Values.replicas) }}{{ else }}3{{ end }}
 {{- end -}}
 
 {{- define "purlin.secret" -}}

@@ -3,6 +3,8 @@
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled -}}
 {{- $readsNode := eq .Values.rack.source "nodeLabel" -}}
 {{- $drainSeconds := include "purlin.drainSeconds" . -}}
+{{- $seeds := include "purlin.seeds" . | splitList "," -}}
+{{- $founders := include "purlin.founders" . | int -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -78,7 +80,7 @@ spec:
             {{- if .Values.bootstrap }}
             - --or-init
             {{- end }}
-            - --seed={{ include "purlin.seeds" . }}
+            - --seed={{ slice $seeds 0 $founders | join "," }}
             - --data-dir=/var/lib/purlin/data
             {{- include "purlin.settings" . | nindent 12 }}
             - --rpc=0.0.0.0:9192
@@ -92,6 +94,11 @@ spec:
             {{- end }}
           env:
             {{- include "purlin.variables" . | nindent 12 }}
+            {{- if lt $founders 3 }}
+            # Pods that `kubectl scale` adds may hold the cluster when pod 0 loses its volume.
+            - name: PURLIN_LATER_SEEDS
+              value: {{ slice $seeds $founders | join "," | quote }}
+            {{- end }}
             {{- if eq .Values.rack.source "podLabel" }}
             - name: PURLIN_RACK
               valueFrom:

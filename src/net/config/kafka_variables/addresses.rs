@@ -97,6 +97,12 @@ pub(super) fn translate(
     }
 }
 
+/// The setting that lists Kafka's voters, if it has more than one.
+pub(in crate::config) fn several_voters(layer: &Layer) -> Option<Setting> {
+    let list = [VOTERS, BOOTSTRAP_SERVERS].into_iter().find_map(|key| layer.get(key))?;
+    (items(&list.value).count() > 1).then(|| list.clone())
+}
+
 /// Brokers that would have met in ZooKeeper must not each create a cluster.
 fn check_zookeeper(layer: &Layer, provisions: &Provisions, problems: &mut Problems) {
     let Some(zookeeper) = layer.get("zookeeper.connect") else { return };

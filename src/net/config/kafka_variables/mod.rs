@@ -1,13 +1,19 @@
 //! The `KAFKA_*` variables of Apache's, Confluent's and Bitnami's images, as settings of a node.
 
 mod addresses;
+mod file;
 mod security;
 #[cfg(test)]
 mod tests;
 
+pub(super) use addresses::several_voters;
+pub use file::KafkaFiles;
+pub(super) use file::VARIABLE as PROPERTIES_VARIABLE;
+
 use super::environment::variable_of;
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, misspelled, unknown};
 use super::listener_security::listener_key_of_variable;
+use super::sources::{add_below, warn_of_overridden};
 use super::{Provisions, WantedTopic, kafka_names};
 use crate::settings::entries as items;
 use crate::types::{NodeId, TopicName};
@@ -77,9 +83,11 @@ impl KafkaVariables {
         }
     }
 
-    /// The settings that they stand for. `names` are the broker settings that exist.
+    /// The settings that they stand for, with those of the `properties` file. `names` are the broker
+    /// settings that exist.
     pub(super) fn translate(
         &self,
+        properties: Option<&Setting>,
         names: &[&str],
         provisions: &mut Provisions,
         problems: &mut Problems,
@@ -96,6 +104,14 @@ impl KafkaVariables {
                     Setting::new(value, &format!("variable {}", excerpt(name)), Origin::Kafka),
                 );
             }
+        }
+        if let Some(named) = properties {
+            let mut lower = file::load(named, problems);
+            if file::outranks_variables(named) {
+                std::mem::swap(&mut layer, &mut lower);
+            }
+            warn_of_overridden(&layer, &lower, problems);
+            add_below(&mut layer, lower);
         }
         // The image chooses the data directory.
         layer.retain(|key, _| kafka_names::own_key(key) != Some("data-dir"));
@@ -167,7 +183,8 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         } else if key.starts_with("log.retention") || misspelled(key, names()).is_some() {
             problems.errors.push(unknown(key, &setting.source_name, names()));
         } else {
-            ignored.push(setting.source_name.trim_start_matches("variable ").to_owned());
+            let variable = setting.source_name.strip_prefix("variable ");
+            ignored.push(variable.map_or_else(|| excerpt(key), str::to_owned));
         }
         false
     });

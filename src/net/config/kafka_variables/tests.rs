@@ -1,5 +1,6 @@
 //! Kafka's variables, as a start of the image resolves and saves them.
 
+use super::KafkaFiles;
 use crate::config::{
     Image, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
 };
@@ -8,6 +9,12 @@ use std::path::Path;
 
 /// Starts as the image does, with `NAME=VALUE` words, and saves what a node would.
 fn start(dir: &Path, variables: &str) -> Resolved {
+    start_beside(dir, variables, &[])
+}
+
+/// As [`start`], in a container that has these files of Kafka's settings.
+fn start_beside(dir: &Path, variables: &str, files: &[&Path]) -> Resolved {
+    let files = KafkaFiles(files.iter().map(|path| path.to_path_buf()).collect());
     let rows = settings::BROKER.iter().filter(|row| row.owner != Owner::Derived);
     let names: Vec<&str> = rows.map(|row| row.name()).collect();
     let check =
@@ -19,8 +26,10 @@ fn start(dir: &Path, variables: &str) -> Resolved {
     let file = dir.join(KEPT_SETTINGS_FILE);
     let is_new = !file.exists();
     let mode = if is_new { StartMode::Init } else { StartMode::Start };
-    let resolved =
-        Sources::read(&flags, variables, known).within(Some(Image { is_new })).merge(mode, known);
+    let resolved = Sources::read(&flags, variables, known)
+        .within(Some(Image { is_new }))
+        .beside(files)
+        .merge(mode, known);
     let saved =
         if is_new { Some(resolved.config.kept_settings()) } else { resolved.to_save.clone() };
     saved.into_iter().for_each(|text| std::fs::write(&file, text).unwrap());
@@ -183,4 +192,52 @@ fn a_node_of_this_release_follows_the_variables_and_an_older_one_ignores_them() 
     assert!(resolved.problems.warnings[0].contains("PURLIN_LOG_RETENTION_MS"));
     let consent = "KAFKA_LOG_RETENTION_MS=1 PURLIN_PURLIN_KAFKA_VARIABLES_ENABLE=true";
     assert_values(&start(old.path(), consent), "log.retention.ms=1");
+}
+
+#[test]
+fn a_new_node_reads_a_mounted_file_at_every_start_and_another_keeps_its_settings() {
+    let [mount, new, old] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let file = mount.path().join("server.properties");
+    let text = "node.id=2\nlog.retention.ms=-1\nnum.partitions=3\nlog.dirs=/data\nssl.keystore.password=\n\
+                controller.quorum.voters=1@a:9093,2@b:9093\nmin.insync.replicas=2\n";
+    std::fs::write(&file, text).unwrap();
+    let first = start_beside(new.path(), "KAFKA_NUM_PARTITIONS=5", &[&file]);
+    assert_values(&first, "log.retention.ms=-1 num.partitions=5 node-id=2 seed=a:9093");
+    assert_values(&start_beside(new.path(), "", &[&file]), "log.retention.ms=-1 num.partitions=3");
+    assert_eq!(KafkaFiles(vec![file.clone()]).log_dirs(), [Path::new("/data")]);
+
+    start(old.path(), "");
+    let kept = start_beside(old.path(), "", &[&file]);
+    assert_values(&kept, "log.retention.ms=");
+    assert!(kept.problems.warnings[0].contains(super::PROPERTIES_VARIABLE));
+    let consent = format!("{}={}", super::PROPERTIES_VARIABLE, file.display());
+    assert_values(&start_beside(old.path(), &consent, &[&file]), "log.retention.ms=-1");
+
+    // Without the file, the default retention would delete records.
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(start(new.path(), "").problems.errors.len(), 1);
+    let consent = format!("{}=", super::PROPERTIES_VARIABLE);
+    assert_values(&start(new.path(), &consent), "log.retention.ms=");
+}
+
+#[test]
+fn a_new_node_refuses_files_that_it_cannot_follow() {
+    let mount = tempfile::tempdir().unwrap();
+    let file = |name: &str, text: &str| {
+        let path = mount.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path
+    };
+    let plain = file("plain.properties", "num.partitions=3");
+    let secret = file("secret.properties", "ssl.keystore.password=hunter2");
+    let voters = file("voters.properties", "controller.quorum.voters=1@a:9093,2@b:9093");
+    for (variables, files, cause) in [
+        (String::new(), &[&*plain, &*voters][..], "name the one to read"),
+        (String::new(), &[&*secret], "ssl.keystore.password"),
+        (format!("PURLIN_CONFIG={}", voters.display()), &[&*voters], "names no other nodes"),
+    ] {
+        let resolved = start_beside(tempfile::tempdir().unwrap().path(), &variables, files);
+        let errors = format!("{:?}", resolved.problems.errors);
+        assert!(errors.contains(cause) && !errors.contains("hunter2"), "{errors}");
+    }
 }

@@ -67,6 +67,12 @@ impl Options {
             || self.pass().is_some()
     }
 
+    /// What the admin port of a new node requires before the node has a certificate.
+    pub(super) fn early_admin_guard(&self) -> Result<Option<super::admin::Guard>, Error> {
+        let guard = || super::admin::Guard::new(Arc::default(), self.allows_plaintext);
+        self.asks_for_security().then(guard).transpose().map_err(unusable)
+    }
+
     fn pass(&self) -> Option<Pass> {
         self.token.clone().map(Pass::Token).or_else(|| self.secret.clone().map(Pass::Secret))
     }

@@ -1,0 +1,116 @@
+//! The `server.properties` that Kafka's images read from a mount.
+
+use crate::config::layer::{Layer, Origin, Problems, Setting};
+use crate::config::{Error, file, kafka_names};
+use crate::settings::broker::KAFKA_PROPERTIES_FILE;
+use crate::settings::entries as items;
+use std::path::{Path, PathBuf};
+
+/// Where users of Apache's, Bitnami's, Confluent's and Debezium's images mount the file.
+const PATHS: [&str; 13] = [
+    "/mnt/shared/config/server.properties",
+    "/opt/kafka/config/server.properties",
+    "/opt/kafka/config/kraft/server.properties",
+    "/etc/kafka/docker/server.properties",
+    "/bitnami/kafka/config/server.properties",
+    "/bitnami/kafka/conf/server.properties",
+    "/opt/bitnami/kafka/config/server.properties",
+    "/opt/bitnami/kafka/config/kraft/server.properties",
+    "/opt/bitnami/kafka/conf/server.properties",
+    "/etc/kafka/server.properties",
+    "/etc/kafka/kafka.properties",
+    "/etc/kafka/kraft/server.properties",
+    "/kafka/config/server.properties",
+];
+
+/// The files of Kafka's settings that this container has.
+#[derive(Debug, Clone, Default)]
+pub struct KafkaFiles(pub(super) Vec<PathBuf>);
+
+impl KafkaFiles {
+    /// A file that cannot be looked at counts, so that reading it reports why.
+    pub fn find() -> Self {
+        let is_there = |path: &PathBuf| match path.metadata() {
+            Ok(_) => true,
+            Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
+        };
+        Self(PATHS.into_iter().map(PathBuf::from).filter(is_there).collect())
+    }
+
+    /// The data directories that they name. The start reports a file that cannot be read.
+    pub fn log_dirs(&self) -> Vec<PathBuf> {
+        let mut dirs = Vec::new();
+        for (key, setting) in self.0.iter().flat_map(|path| read(path).unwrap_or_default()) {
+            if kafka_names::own_key(&key) == Some("data-dir") {
+                dirs.extend(items(&setting.value).map(PathBuf::from));
+            }
+        }
+        dirs
+    }
+
+    /// The file that a node reads if no setting names one. `config` is its own config file.
+    /// Only a new node takes one, because a leftover retention would delete another's records.
+    pub(in crate::config) fn choose(
+        &self,
+        is_new: bool,
+        config: Option<&Path>,
+        problems: &mut Problems,
+    ) -> Option<Setting> {
+        let key = KAFKA_PROPERTIES_FILE.name;
+        let found = self.0.iter().filter(|path| Some(path.as_path()) != config);
+        let found: Vec<String> = found.map(|path| path.display().to_string()).collect();
+        let setting = Setting::new(found.first()?, "the image's defaults", Origin::Default);
+        let found = found.join(" and ");
+        if !is_new {
+            problems.warnings.push(format!(
+                "this node was created without {found}, and keeps its settings; to apply such a \
+                 file, name it in {VARIABLE}"
+            ));
+            return None;
+        }
+        if found != setting.value {
+            let reason =
+                format!("Kafka's settings are in {found}; name the one to read in {VARIABLE}");
+            problems.errors.push(setting.invalid(key, reason));
+        }
+        Some(setting)
+    }
+}
+
+/// The variable of the setting that names the file.
+pub(in crate::config) const VARIABLE: &str = "PURLIN_PURLIN_KAFKA_PROPERTIES_FILE";
+
+/// The settings in the file that `named` names. An empty name stands for none.
+pub(super) fn load(named: &Setting, problems: &mut Problems) -> Layer {
+    if named.value.is_empty() {
+        return Layer::new();
+    }
+    read(Path::new(&named.value)).unwrap_or_else(|error| {
+        problems.errors.push(match error {
+            Error::Unreadable { error, .. } => named.invalid(
+                KAFKA_PROPERTIES_FILE.name,
+                format!(
+                    "it cannot be read: {error}; mount it for this user, or set {VARIABLE} to \
+                     nothing to do without its settings"
+                ),
+            ),
+            other => other,
+        });
+        Layer::new()
+    })
+}
+
+/// Bitnami's image reads no variables if this file is mounted. In the other images, variables win.
+pub(super) fn outranks_variables(named: &Setting) -> bool {
+    named.value.starts_with("/bitnami/")
+}
+
+fn read(path: &Path) -> Result<Layer, Error> {
+    let source_name = path.display().to_string();
+    let mut layer = Layer::new();
+    for (key, value) in file::read(path)?.0 {
+        layer.insert(key, Setting::new(value.trim(), &source_name, Origin::Kafka));
+    }
+    layer.retain(|_, setting| !setting.value.is_empty());
+    Ok(layer)
+}

@@ -1,0 +1,76 @@
+//! The rpc port of a node that has no cluster yet, and the question that it answers.
+//!
+//! The answer is a refusal as busy whose cluster id is zero, so any other caller tries again later.
+
+use super::dial::{self, greet_in_time, hello_of_nobody, name_the_port, refused};
+use super::handshake::{Class, Identity, Reason, Refusal, read_hello, write_answer};
+use super::{Error, starting};
+use crate::types::{ClusterId, IncarnationId, NodeId};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::net::{TcpListener, TcpStream};
+
+/// A newcomer has no node id, and says in its place what it waits for.
+const WOULD_FOUND: NodeId = NodeId(-2);
+const WOULD_JOIN: NodeId = NodeId(-1);
+
+/// A process that belongs to no cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Newcomer {
+    pub incarnation: IncarnationId,
+    /// Whether it waits to create a cluster. Otherwise it waits to join one.
+    pub would_found: bool,
+}
+
+/// What a seed says of itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Affiliation {
+    Member(ClusterId),
+    None(Newcomer),
+}
+
+impl Newcomer {
+    /// Tells callers that this process has no cluster, until the future is dropped.
+    pub fn respond(self, listener: &TcpListener) -> BoxFuture<'_, ()> {
+        Box::pin(starting::accept_each(listener, move |socket, _| self.answer(socket).boxed()))
+    }
+
+    async fn answer(self, mut socket: TcpStream) -> Option<()> {
+        let (class, hello) = read_hello(&mut socket).await.ok()?;
+        // Members probe without an incarnation, and would take any answer for that of a node.
+        if class == Class::Probe && hello.incarnation == IncarnationId::ZERO {
+            return None;
+        }
+        let identity = Identity {
+            cluster_id: ClusterId::ZERO,
+            node_id: if self.would_found { WOULD_FOUND } else { WOULD_JOIN },
+            incarnation: self.incarnation,
+            version: dial::release(),
+        };
+        let refusal = Refusal::new(identity, Reason::Busy, "it has no cluster yet");
+        write_answer(&mut socket, &Err(refusal)).await.ok()
+    }
+
+    /// Asks the process at `address` for its cluster. The answer is not authenticated.
+    ///
+    /// # Errors
+    /// See [`Error`]. No error says whether there is a cluster.
+    pub fn ask(self, address: &str) -> BoxFuture<'_, Result<Affiliation, Error>> {
+        Box::pin(async move {
+            let hello = hello_of_nobody(self.incarnation, "");
+            let identity = match greet_in_time(address, Class::Probe, &hello, None, None).await {
+                Ok((_, Ok(welcome))) => welcome.identity,
+                Ok((_, Err(refusal))) if refusal.reason() == Some(Reason::Version) => {
+                    return Err(refused(address, &hello, refusal));
+                }
+                Ok((_, Err(refusal))) => refusal.identity,
+                Err(error) => return Err(name_the_port(address, error).await),
+            };
+            if identity.cluster_id != ClusterId::ZERO {
+                return Ok(Affiliation::Member(identity.cluster_id));
+            }
+            let would_found = identity.node_id == WOULD_FOUND;
+            Ok(Affiliation::None(Self { incarnation: identity.incarnation, would_found }))
+        })
+    }
+}

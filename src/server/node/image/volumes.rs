@@ -1,0 +1,224 @@
+//! Chooses the data directory among the volumes of a container.
+//!
+//! Invariants:
+//! - A directory that holds anything of Kafka's is never written to.
+//! - A new node never keeps its data in the container while a volume was mounted for it.
+
+use crate::env::disk::{Disk as _, RealDisk};
+use crate::env::mounts::Mounts;
+use crate::node::data_dir;
+use rustix::fs::Access;
+use std::path::{Path, PathBuf};
+
+/// The image's own volume.
+pub(super) const DATA_DIR: &str = "/var/lib/purlin";
+
+/// Directories of other images that count only if a volume is mounted exactly there. Inner ones come first.
+const MOUNT_POINTS: [&str; 7] = [
+    "/bitnami/kafka/data",
+    "/kafka/data",
+    "/tmp/kraft-combined-logs",
+    "/tmp/kafka-logs",
+    "/opt/kafka/data",
+    "/var/lib/kafka-logs",
+    "/var/lib/redpanda/data",
+];
+
+/// The volumes of Apache's, Confluent's and Bitnami's images, which may also be mounted further up.
+const KAFKA_DIRS: [&str; 3] = ["/var/lib/kafka/data", "/bitnami/kafka", "/kafka"];
+
+/// A node's directory within one of Kafka's.
+const SUBDIRECTORY: &str = "purlin";
+
+/// What a volume may hold without being in use: Bitnami's image takes its settings from `config`.
+const HARMLESS: [&str; 3] = [SUBDIRECTORY, "lost+found", "config"];
+
+/// The volumes that outlast the container.
+#[derive(Debug)]
+pub(super) struct Volumes {
+    own: PathBuf,
+    is_own_lasting: bool,
+    /// Kafka's data directories, the likeliest first.
+    kafka: Vec<PathBuf>,
+    /// Every mount point.
+    all: Vec<PathBuf>,
+}
+
+/// The data directory.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) dir: PathBuf,
+    /// Why the data is not where the user may expect it.
+    pub(super) warning: Option<String>,
+}
+
+impl Volumes {
+    /// `named` are the data directories in Kafka's settings.
+    pub(super) fn find(named: Vec<PathBuf>) -> Self {
+        let mounts = Mounts::read();
+        let all = mounts.lasting_points();
+        let exact = MOUNT_POINTS.into_iter().map(PathBuf::from).filter(|dir| all.contains(dir));
+        let mut kafka = named;
+        kafka.extend(exact.chain(KAFKA_DIRS.map(PathBuf::from)));
+        kafka.retain(|dir| mounts.is_lasting(dir));
+        let own = PathBuf::from(DATA_DIR);
+        Self { is_own_lasting: mounts.is_lasting(&own), own, kafka, all }
+    }
+
+    /// A node that exists stays where it is, wherever a new one would go.
+    ///
+    /// # Errors
+    /// Why a new node's data would be lost with the container, and what to do.
+    pub(super) fn choose(&self, given: Option<PathBuf>) -> Result<Choice, String> {
+        let at = self.own.display();
+        let plain = |dir| Ok(Choice { dir, warning: None });
+        let own = |warning| Ok(Choice { dir: self.own.clone(), warning });
+        let is_taken = data_dir::has_begun(&self.own);
+        if let Some(given) = given {
+            // Earlier images ignored this setting, and so have the node in their own volume.
+            if given != self.own && is_taken && !data_dir::has_begun(&given) {
+                let given = given.display();
+                return own(Some(format!(
+                    "ignoring the data directory {given}, because the node is in {at}"
+                )));
+            }
+            return plain(given);
+        }
+        if is_taken {
+            return own(self.kafka.first().filter(|_| !self.is_own_lasting).map(|volume| {
+                format!(
+                    "the node stays in {at}, and does not use the volume at {}; its data is lost \
+                     with the container unless you copy it to a volume, and mount that at {at}",
+                    volume.display()
+                )
+            }));
+        }
+        let mut candidates = self.kafka.iter().map(|volume| volume.join(SUBDIRECTORY));
+        if let Some(dir) = candidates.find(|dir| data_dir::has_begun(dir)) {
+            return plain(dir);
+        }
+        if self.is_own_lasting {
+            return own(None);
+        }
+        let (volume, problem) = match self.kafka.first() {
+            Some(volume) => match obstacle(volume) {
+                Some(problem) => (volume, problem),
+                None => return plain(volume.join(SUBDIRECTORY)),
+            },
+            None => match self.all.iter().find(|volume| seems_meant_for_data(volume)) {
+                Some(volume) => {
+                    let dir = volume.join(SUBDIRECTORY);
+                    (
+                        volume,
+                        format!(
+                            "is at no known place; to use it, set PURLIN_DATA_DIR={}",
+                            dir.display()
+                        ),
+                    )
+                }
+                None => return own(None),
+            },
+        };
+        Err(format!(
+            "data there is lost with the container, and the volume at {} {problem}, or mount a \
+             volume at {at}; to run without a volume, set PURLIN_DATA_DIR={at}",
+            volume.display()
+        ))
+    }
+}
+
+fn is_empty(dir: &Path) -> bool {
+    RealDisk.list(dir).is_ok_and(|entries| entries.iter().all(|entry| entry.name == "lost+found"))
+}
+
+/// Why a new node cannot keep its data on a volume that was mounted for Kafka, and a cure.
+fn obstacle(volume: &Path) -> Option<String> {
+    // A new volume gets the image's empty `data`, which is there for volumes further in.
+    let is_harmless =
+        |name: &str| HARMLESS.contains(&name) || (name == "data" && is_empty(&volume.join(name)));
+    if !RealDisk.list(volume).unwrap_or_default().iter().all(|entry| is_harmless(&entry.name)) {
+        return Some(
+            "holds Kafka's files, which are left alone; replace it with an empty one".to_owned(),
+        );
+    }
+    let existing = volume.ancestors().find(|dir| dir.exists()).unwrap_or(volume);
+    rustix::fs::access(existing, Access::WRITE_OK).is_err().then(|| {
+        let user = rustix::process::geteuid().as_raw();
+        format!("is not writable for user {user}; make it writable")
+    })
+}
+
+/// Whether a volume at a place that no image defines holds a broker's data, or waits for it.
+fn seems_meant_for_data(volume: &Path) -> bool {
+    let path = volume.to_string_lossy();
+    let is_named_so =
+        path.ends_with("data") || ["kafka", "kraft"].iter().any(|word| path.contains(word));
+    let is_for_other_files = ["/etc", "/var/log", "/run"].iter().any(|dir| volume.starts_with(dir))
+        || ["secret", "cert", "conf", "backup"].iter().any(|word| path.contains(word));
+    let holds_broker = |dir: &Path| RealDisk.exists(&dir.join("meta.properties")).unwrap_or(false);
+    holds_broker(volume)
+        || holds_broker(&volume.join(SUBDIRECTORY))
+        || (is_named_so && !is_for_other_files && is_empty(volume))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The chosen directory and its warning, or the refusal. Each of `files` is made as a directory.
+    fn choose(files: &[&str], given: Option<&str>, change: impl Fn(&mut Volumes)) -> String {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        files.iter().for_each(|file| RealDisk.create_dir_all(&at(file)).unwrap());
+        let mut volumes = Volumes {
+            own: at("own"),
+            is_own_lasting: false,
+            kafka: vec![at("kafka")],
+            all: vec![at("kafka")],
+        };
+        change(&mut volumes);
+        match volumes.choose(given.map(at)) {
+            Ok(Choice { dir, warning }) => {
+                format!(
+                    "{}: {}",
+                    dir.strip_prefix(&root).unwrap().display(),
+                    warning.unwrap_or_default()
+                )
+            }
+            Err(refusal) => format!("refused: {refusal}"),
+        }
+    }
+
+    #[test]
+    fn a_node_stays_where_it_is_and_a_new_one_takes_an_empty_volume() {
+        for (files, given, expected) in [
+            (&[][..], None, "kafka/purlin: "),
+            (&["kafka/data", "kafka/config/server.properties"], None, "kafka/purlin: "),
+            (&["kafka/meta.properties"], None, "refused: "),
+            (&["kafka/data/meta.properties"], None, "refused: "),
+            (&["kafka/meta.properties"], Some("own"), "own: "),
+            (&["kafka/orders-0", "kafka/purlin/joining"], None, "kafka/purlin: "),
+            (&["own/meta.properties", "kafka/orders-0"], None, "own: the node stays"),
+            (&[], Some("given"), "given: "),
+            (&["own/meta.properties"], Some("given"), "own: ignoring"),
+            (&["own/meta.properties", "given/meta.properties"], Some("given"), "given: "),
+        ] {
+            let found = choose(files, given, |_| ());
+            assert!(found.starts_with(expected), "{files:?}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_volume_at_the_images_own_directory_takes_a_new_node() {
+        let mount = |volumes: &mut Volumes| volumes.is_own_lasting = true;
+        assert_eq!(choose(&["kafka/meta.properties"], None, mount), "own: ");
+        assert_eq!(choose(&["kafka/purlin/joining"], None, mount), "kafka/purlin: ");
+    }
+
+    #[test]
+    fn a_volume_at_an_unknown_place_stops_a_new_node_only_if_it_looks_like_a_brokers() {
+        let unknown = |volumes: &mut Volumes| volumes.kafka.clear();
+        assert!(choose(&["kafka/meta.properties"], None, unknown).contains("kafka/purlin, or"));
+        assert_eq!(choose(&["kafka/client.pem"], None, unknown), "own: ");
+    }
+}
