@@ -10,7 +10,7 @@ use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::store::{self, Entry, OFFSET_PREFIX, View};
 use crate::types::Offset;
-use purlin_base::types::version::Feature;
+use crate::types::version::Feature;
 use serde::{Deserialize, Serialize};
 
 /// The position `offset/TOPIC/PARTITION`.

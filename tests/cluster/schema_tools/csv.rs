@@ -75,7 +75,7 @@ fn cells_get_the_types_of_a_schema() {
         );
         shell.run(&format!("{produce} in"));
         for (row, field) in [
-            ("1.000;a;true;1", "field id"),
+            ("1.000;a;true;1", "--decimal-mark"),
             ("1.2E+3;a;true;1", "field id"),
             ("1;a;true;1,5", "field size"),
         ] {
