@@ -30,6 +30,7 @@ pub struct Request {
     pub key: String,
     pub access_key: String,
     pub has_checksum: bool,
+    pub is_bulk: bool,
 }
 
 /// What becomes of a request.
@@ -106,6 +107,17 @@ impl Server {
             ("AWS_SECRET_ACCESS_KEY", "unchecked-secret".to_owned()),
             ("AWS_REGION", "us-east-1".to_owned()),
             ("AWS_ENDPOINT_URL", format!("http://{}", self.address)),
+            ("NO_PROXY", self.address.ip().to_string()),
+        ]
+    }
+
+    /// The environment of a client of Google's XML API, which then asks nobody for a token.
+    pub fn google_variables(&self) -> Vec<(&'static str, String)> {
+        let key =
+            r#"{"private_key":"","private_key_id":"","client_email":"","disable_oauth":true}"#;
+        vec![
+            ("GOOGLE_SERVICE_ACCOUNT_KEY", key.to_owned()),
+            ("GOOGLE_BASE_URL", format!("http://{}", self.address)),
             ("NO_PROXY", self.address.ip().to_string()),
         ]
     }
@@ -255,10 +267,11 @@ impl Call {
             "POST" if query.contains_key("delete") => ("DELETE", listed_keys(&body).next()?),
             _ => (["GET", "HEAD", "PUT", "DELETE"].into_iter().find(|it| *it == verb)?, key),
         };
-        let credential = headers.get("authorization")?.split_once("Credential=")?.1;
-        let access_key = credential.split('/').next()?.to_owned();
+        let credential =
+            headers.get("authorization").and_then(|text| text.split_once("Credential="));
+        let access_key = credential.unwrap_or_default().1.split('/').next()?.to_owned();
         let has_checksum = headers.keys().any(|it| it.starts_with("x-amz-checksum-"));
-        let request = Request { method, key, access_key, has_checksum };
+        let request = Request { method, key, access_key, has_checksum, is_bulk: verb == "POST" };
         Some(Self { request, query, headers, body: body.into() })
     }
 }
@@ -325,6 +338,7 @@ impl State {
         let Some(object) = self.objects.get(&call.request.key) else { return Response::error(404) };
         let mut found =
             Response { status: 200, headers: etag_header(object), body: object.clone() };
+        found.headers += "last-modified: Thu, 01 Jan 1970 00:00:00 GMT\r\n";
         let range = call.headers.get("range");
         if let Some((first, last)) = range.and_then(|it| it.strip_prefix("bytes=")?.split_once('-'))
         {

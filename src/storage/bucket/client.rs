@@ -1,4 +1,4 @@
-//! A store's client, which is built again when a key file changes or the store demands checksums.
+//! A store's client, which is built again when a key file changes or the store needs other requests.
 
 use super::credentials::{CloudStore, ConnectOptions, Settings};
 use super::{BucketUrl, redacted};

@@ -161,6 +161,13 @@ impl Settings {
             .or_insert_with(|| "sha256".to_owned());
     }
 
+    /// Only S3's client deletes in bulk by default, and can do without.
+    pub(super) fn delete_singly(&mut self) {
+        if self.provider == Provider::S3 {
+            self.values.insert("AWS_DISABLE_BULK_DELETE".to_owned(), true.to_string());
+        }
+    }
+
     fn typed<K: FromStr>(&self) -> impl Iterator<Item = (K, &String)> {
         self.values.iter().filter_map(|(name, value)| Some((key_of(name)?, value)))
     }
@@ -283,8 +290,12 @@ impl Settings {
                 builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
             }
             Provider::Google => {
-                let builder =
-                    GoogleCloudStorageBuilder::new().with_client_options(client).with_retry(retry);
+                // Batches need Google's JSON API, which compatible stores and proxies often lack. Every
+                // other request uses the XML API.
+                let builder = GoogleCloudStorageBuilder::new()
+                    .with_client_options(client)
+                    .with_retry(retry)
+                    .with_disable_bulk_delete(true);
                 let builder = self.typed().fold(builder, |it, (key, to)| it.with_config(key, to));
                 builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)
             }

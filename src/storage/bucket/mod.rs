@@ -322,15 +322,34 @@ impl Bucket {
     /// An object that is already gone is no error.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
         let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
+        let mut deleted = self.delete(keys.clone()).await;
+        if deleted.as_ref().is_err_and(lacks_bulk_delete) {
+            self.client().change(credentials::Settings::delete_singly);
+            deleted = self.delete(keys).await;
+        }
+        deleted.map_err(|error| self.explain(error))
+    }
+
+    async fn delete(&self, keys: Vec<Key>) -> object_store::Result<()> {
         let mut results = self.store().delete_stream(stream::iter(keys).map(Ok).boxed());
         while let Some(result) = waits::noted(results.next()).await {
             match result {
-                Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.explain(error)),
+                Ok(_) => {}
+                Err(error @ object_store::Error::NotFound { .. }) if !lacks_bulk_delete(&error) => {
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(())
     }
+}
+
+/// As some stores do that are otherwise compatible with S3.
+fn lacks_bulk_delete(error: &object_store::Error) -> bool {
+    let text = error.to_string();
+    let statuses =
+        ["400 Bad Request", "404 Not Found", "405 Method Not Allowed", "501 Not Implemented"];
+    text.contains("?delete") && statuses.iter().any(|status| text.contains(status))
 }
 
 /// As S3 does in a bucket with Object Lock.

@@ -14,6 +14,7 @@ mod reads;
 mod retention;
 mod settings;
 mod site;
+mod stores;
 mod undo;
 mod uploads;
 

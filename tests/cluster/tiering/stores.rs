@@ -1,0 +1,40 @@
+//! Stores that cannot delete several objects with one request.
+
+use super::s3::{Action, Server};
+use super::site::Site;
+use crate::common::script::Shell;
+use crate::common::wait::eventually;
+use crate::common::{Node, Place, scratch};
+
+#[test]
+fn a_store_like_googles_needs_no_batches() {
+    let store = Server::start().expect("a port");
+    let dir = scratch("stores-");
+    let variables = store.google_variables().into_iter();
+    let variables = variables.map(|(name, value)| format!("{name}={value}"));
+    let within = ["env".to_owned()].into_iter().chain(variables).collect();
+    let settings = ["url=gs://bucket/prod", "upload.interval.ms=100", "delete.grace.ms=0"];
+    let settings = settings.map(|setting| format!("--set=purlin.remote.{setting}"));
+    let place = Place { within, ..Place::loopback(&dir.path().join("data")) };
+    let node = Node::start_at(place, &["init"], settings.into());
+    let shell = Shell::new(node.bootstrap());
+    let has_records = || store.objects().keys().any(|key| key.ends_with(".data"));
+
+    shell.run("purlin topic create t -p 1 -c remote.storage.enable=true; seq 3 | purlin produce t");
+    eventually("an upload", || has_records().then_some(()));
+    shell.run("purlin topic delete t");
+    eventually("its deletion", || (!has_records()).then_some(()));
+}
+
+#[test]
+fn a_store_like_s3_gets_bulk_deletes_until_it_refuses_one() {
+    let site = Site::with_topic(1, &[1]);
+    site.write(0..9);
+    site.wait_tiered(9);
+    let served = site.when(|request| request.is_bulk, Action::Serve);
+    site.cluster.output("topic delete-records t --before 3");
+    served.wait_for(1);
+    site.when(|request| request.is_bulk, Action::Status(404));
+    site.cluster.output("topic delete t");
+    eventually("an empty tier", || site.stored().is_empty().then_some(()));
+}
