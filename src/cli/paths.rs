@@ -1,7 +1,8 @@
 //! Parses the command line, with what clap cannot know about paths and about Kafka's flags.
 
-use crate::bucket::url_scheme;
+use crate::bucket::{Location, url_scheme};
 use crate::config::expand_home;
+use crate::types::text::{UNEXPANDED_PATH, is_unexpanded_path};
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 use clap::{Arg, ArgMatches, Command, Parser};
 use std::ffi::OsString;
@@ -26,14 +27,27 @@ pub(super) fn parse<T: Parser>(arguments: Vec<OsString>) -> Result<T, Error> {
             format!("'{url}' is a URL, but a local path is needed; begin such a path with ./\n");
         return Err(Error::raw(ErrorKind::ValueValidation, message));
     }
+    let is_unexpanded =
+        |path: &&PathBuf| is_unexpanded_path(&path.to_string_lossy()) && !path.exists();
+    if let Some(path) = paths(&matches).into_iter().find(is_unexpanded) {
+        let path = super::output::printable(&path.to_string_lossy());
+        let message = format!("'{path}' does not exist, and {UNEXPANDED_PATH}\n");
+        return Err(Error::raw(ErrorKind::ValueValidation, message));
+    }
     T::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut T::command()))
 }
 
+/// The arguments that are local paths, also where a URL may stand instead.
 fn paths(matches: &ArgMatches) -> Vec<&PathBuf> {
     let own = matches.ids().filter_map(|id| matches.try_get_many::<PathBuf>(id.as_str()).ok()?);
-    own.flatten()
-        .chain(matches.subcommand().into_iter().flat_map(|(_, below)| paths(below)))
-        .collect()
+    let places =
+        matches.ids().filter_map(|id| matches.try_get_many::<Location>(id.as_str()).ok()?);
+    let directories = places.flatten().filter_map(|place| match place {
+        Location::Directory(path) => Some(path),
+        Location::Bucket(_) => None,
+    });
+    let below = matches.subcommand().into_iter().flat_map(|(_, below)| paths(below));
+    own.flatten().chain(directories).chain(below).collect()
 }
 
 /// A shell leaves the `~` of `--file=~/a`, and a unit file or a script's quotes leave any.

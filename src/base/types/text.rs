@@ -46,3 +46,19 @@ pub fn shell_word(word: impl Display) -> String {
     let parts = word.split('\'').map(|part| part.replace('\\', r"'\\'"));
     format!("'{}'", Vec::from_iter(parts).join(r"'\''"))
 }
+
+/// Whether a path still has what a shell or a template would have replaced: a leading `~` or `$`, or
+/// a placeholder. Used as it is, it would name a new directory that nobody looks for.
+pub fn is_unexpanded_path(path: &str) -> bool {
+    path.trim_start_matches('/').starts_with(['~', '$']) || has_placeholder(path)
+}
+
+/// Whether `text` has a placeholder of a shell, of Kubernetes or of a template.
+pub fn has_placeholder(text: &str) -> bool {
+    [("${", "}"), ("$(", ")"), ("{{", "}}")]
+        .iter()
+        .any(|(open, close)| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close)))
+}
+
+/// What to do about a path for which [`is_unexpanded_path`] holds.
+pub const UNEXPANDED_PATH: &str = "its ~ or variable was not expanded; spell the path out, or create it first if it is meant literally";

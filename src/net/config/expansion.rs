@@ -1,6 +1,7 @@
 //! What a shell or a template would have expanded, in values that none has seen.
 
 use super::layer::{Layer, Problems, excerpt};
+use crate::types::text::{UNEXPANDED_PATH, has_placeholder, is_unexpanded_path};
 use std::path::{Path, PathBuf};
 
 /// Refuses a placeholder where it would go unnoticed: all nodes would be in one rack, or all clusters
@@ -23,7 +24,8 @@ pub fn expand_home(path: &Path, home: &Path) -> Option<PathBuf> {
         .then(|| home.components().chain(rest.components()).collect())
 }
 
-/// Expands `~` in the paths of a layer, and warns of what stays unexpanded.
+/// Expands `~` in the paths of a layer, refuses new paths that stay unexpanded, and warns of other
+/// such values.
 pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
     for (key, setting) in layer {
         let is_path = matches!(&**key, "data-dir" | "config") || key.ends_with(".location");
@@ -31,8 +33,12 @@ pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
             setting.value = path.to_string_lossy().into_owned();
         }
         let value = &setting.value;
+        if is_path && is_unexpanded_path(value) && !Path::new(value).exists() {
+            problems.errors.push(setting.invalid(key, UNEXPANDED_PATH));
+            continue;
+        }
         let is_unexpanded = match is_path {
-            true => value.starts_with('~') || value.contains('$') || has_placeholder(value),
+            true => is_unexpanded_path(value) || value.contains('$'),
             // Secrets and patterns may hold any character.
             false => {
                 let is_free =
@@ -48,11 +54,4 @@ pub(super) fn expand(layer: &mut Layer, home: &Path, problems: &mut Problems) {
             ));
         }
     }
-}
-
-/// Whether `text` has a placeholder of a shell, of Kubernetes or of a template.
-fn has_placeholder(text: &str) -> bool {
-    [("${", "}"), ("$(", ")"), ("{{", "}}")]
-        .iter()
-        .any(|(open, close)| text.split_once(open).is_some_and(|(_, rest)| rest.contains(close)))
 }

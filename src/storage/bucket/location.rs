@@ -1,5 +1,6 @@
 //! Telling a local directory from the URL of a bucket.
 
+use crate::types::text::{UNEXPANDED_PATH, is_unexpanded_path};
 use object_store::path::Path as Key;
 use percent_encoding::percent_decode_str;
 use std::ffi::OsString;
@@ -80,8 +81,11 @@ impl Location {
             "gs" => Provider::Google,
             "az" | "azure" => Provider::Azure,
             "file" if matches!(host, "" | "localhost") && !prefix.is_empty() => {
-                let bytes = percent_decode_str(prefix).collect();
-                return Ok(Self::Directory(OsString::from_vec(bytes).into()));
+                let path = PathBuf::from(OsString::from_vec(percent_decode_str(prefix).collect()));
+                if is_unexpanded_path(&path.to_string_lossy()) && !path.exists() {
+                    return Err(UNEXPANDED_PATH.to_owned());
+                }
+                return Ok(Self::Directory(path));
             }
             "file" => return Err("a file URL has the form file:///ABSOLUTE/PATH".to_owned()),
             _ => return Err(unknown()),

@@ -301,7 +301,15 @@ fn a_home_directory_is_expanded_and_a_placeholder_warned_of() {
     let expanded = (home.join("purlin").display().to_string(), false);
     assert_eq!(show("data-dir = '~/purlin'", &[]), expanded);
     assert_eq!(show("rack = 'a'", &["--data-dir=~/purlin"]), expanded);
-    assert_eq!(show("data-dir = '$HOME/purlin'", &[]), ("$HOME/purlin".to_owned(), true));
+    for path in ["$HOME/purlin", "~ann/purlin", "/data/${POD}"] {
+        let file = written(folder.path(), "bad.toml", format!("data-dir = '{path}'").as_bytes());
+        let refused = finish(config(&["check", "--config", &file]).current_dir(folder.path()));
+        assert!(
+            !refused.success && refused.all().contains("was not expanded"),
+            "{}",
+            refused.all()
+        );
+    }
     assert_eq!(show("data-dir = 'a~b'\nrack = '${ZONE}'", &[]), ("a~b".to_owned(), true));
     assert_eq!(show("data-dir = 'a~b'", &[]), ("a~b".to_owned(), false));
     std::fs::create_dir_all(folder.path().join("~/purlin")).expect("created");

@@ -33,6 +33,8 @@ pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
             ("(hidden)", "; keys, region and endpoint come from environment variables")
         } else if url.contains('#') {
             (url, "; put the comment on a line of its own")
+        } else if url.contains(['~', '$']) {
+            (url, "; spell the path out, because ~ and variables are not expanded in a URL")
         } else {
             (url, "")
         };
