@@ -207,6 +207,29 @@ impl Admin {
         })
     }
 
+    /// The values that would be in force for a new topic. Creates none, and is empty if the user may
+    /// not read them.
+    #[doc(hidden)]
+    pub async fn configs_if_created(&self, name: &str) -> Result<BTreeMap<String, String>, Error> {
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: None,
+            replication_factor: None,
+            configs: Vec::new(),
+        };
+        let answer = self.create_topics(vec![topic.on_wire(Vec::new())], true).await?;
+        let what = format!("creating topic '{name}'");
+        let Some(result) = answer.topics.first() else { return Err(left_out(what)) };
+        check(what, result.error_code, result.error_message.as_deref())?;
+        let mut values = BTreeMap::new();
+        for config in result.configs.iter().flatten() {
+            values.extend(
+                config.value.as_ref().map(|value| (config.name.to_string(), value.to_string())),
+            );
+        }
+        Ok(values)
+    }
+
     /// Fails if creating all `topics` would exceed a limit of the cluster. Creates none, and
     /// ignores their configs and other faults.
     #[doc(hidden)]

@@ -4,6 +4,7 @@ mod lines;
 mod rows;
 
 use super::check::Acceptance;
+use super::expiry::Expiry;
 use crate::client::ProducerRecord;
 use crate::limits;
 use crate::protocol::records::Header;
@@ -37,6 +38,8 @@ pub(super) struct Shape {
     pub(super) partition: Option<i32>,
     pub(super) ignore_partition: bool,
     pub(super) timestamp_ms: Option<i64>,
+    /// Set if records that are too old for the topic are refused.
+    pub(super) expiry: Option<Expiry>,
     pub(super) schedule: super::schedule::Schedule,
     pub(super) encoders: Encoders,
     /// Records at the start that an earlier run has sent.
@@ -254,6 +257,9 @@ impl<'a> Pass<'a> {
             Ok(None) => return Ok(()),
             Err(cause) => return self.refuse(format!("{place}: {cause}")),
         };
+        if let Err(failure) = self.shape.check_expiry(record.timestamp_ms) {
+            return self.hand_over().and(Err(Some(place.locate(failure))));
+        }
         // The size of a row is that of its value.
         let row_bytes = record.value.as_ref().filter(|_| self.shape.csv.is_some()).map(Bytes::len);
         self.chunk.bytes += row_bytes.unwrap_or(bytes) as u64;
@@ -316,6 +322,11 @@ impl<'a> Pass<'a> {
 }
 
 impl Shape {
+    pub(super) fn check_expiry(&self, timestamp_ms: Option<i64>) -> Result<(), Failure> {
+        let known = self.expiry.zip(timestamp_ms);
+        known.map_or(Ok(()), |(expiry, timestamp_ms)| expiry.check(&self.topic, timestamp_ms))
+    }
+
     /// The record of a frame; nothing for a blank line of JSON input.
     fn record(&self, frame: Frame) -> Result<Option<ProducerRecord>, String> {
         if self.json {
@@ -393,6 +404,7 @@ mod tests {
             partition: None,
             ignore_partition: false,
             timestamp_ms: None,
+            expiry: None,
             encoders: Encoders::default(),
             skipped: 0,
         }

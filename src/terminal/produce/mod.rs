@@ -3,6 +3,7 @@
 mod check;
 mod csv;
 mod encode;
+mod expiry;
 mod input;
 mod plain;
 mod schedule;
@@ -14,6 +15,7 @@ use super::framing::FramingArgs;
 use super::sending::{AcksName, Codec};
 use super::text::{timestamp, unescape};
 use super::units;
+use crate::client::bulk::Bulk;
 use crate::client::partitioner::Partitioner;
 use crate::client::producer::Acks;
 use crate::client::{Admin, Cluster, Producer, ProducerOptions};
@@ -25,9 +27,11 @@ use crate::typed::Encoders;
 use bytes::Bytes;
 use check::Acceptance;
 use encode::SchemaArgs;
+use expiry::Expiry;
 use input::{Input, Shape};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 /// Flags of `produce`.
@@ -90,6 +94,9 @@ pub struct ProduceArgs {
     /// Timestamp of every record: milliseconds since 1970, or a date [default: now]
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true, help_heading = "Records")]
     timestamp: Option<String>,
+    /// Also send records that are older than the topic's retention, although it will soon delete them
+    #[arg(long, help_heading = "Records")]
+    allow_expired: bool,
     #[command(flatten)]
     schedule: schedule::Schedule,
     /// How keys find their partition: as Java's client does, or as librdkafka does
@@ -259,6 +266,7 @@ impl ProduceArgs {
             partition: self.partition,
             ignore_partition: self.ignore_partition,
             timestamp_ms,
+            expiry: None,
             schedule: self.schedule,
             encoders: Encoders::default(),
             skipped: self.skip,
@@ -290,6 +298,11 @@ async fn produce(
             let topic = args.topic.clone();
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
+    }
+    if !args.allow_expired && (shape.json || shape.timestamp_ms.is_some()) {
+        let bulk = Bulk::new(cluster.clone(), Duration::from_secs(args.timeout));
+        shape.expiry = Expiry::of(&bulk, &args.topic).await?;
+        shape.check_expiry(shape.timestamp_ms)?;
     }
     shape.encoders = args.schemas.encoders(&args.cluster.connect, &cluster).await?;
     let mut passed = None;

@@ -9,6 +9,7 @@ mod filter;
 mod groups;
 mod inputs;
 mod listings;
+mod mistakes;
 mod offsets;
 mod records;
 mod reference;

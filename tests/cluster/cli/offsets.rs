@@ -16,7 +16,8 @@ fn reading_begins_where_it_is_told() {
     create(&broker, "numbers", 1);
     for (hour, lines) in [(10, "0\n1\n2\n"), (11, "3\n4\n"), (12, "5\n6\n")] {
         let time = format!("2026-11-20T{hour}:00:00Z");
-        fed(purlin(&broker, &["produce", "numbers", "--timestamp", &time]), lines.as_bytes());
+        let words = ["produce", "numbers", "--allow-expired", "--timestamp", &time];
+        fed(purlin(&broker, &words), lines.as_bytes());
     }
     let read = |offset: &str| {
         let words = ["consume", "numbers", "-e", "--offset", offset];

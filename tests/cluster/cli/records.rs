@@ -20,6 +20,7 @@ fn every_field_goes_in_and_comes_out() {
         "h=2",
         "-H",
         "none",
+        "--allow-expired",
         "--timestamp",
         "2026-11-20T10:00:00.250Z",
     ];

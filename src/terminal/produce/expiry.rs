@@ -1,0 +1,101 @@
+//! Refuses records that are older than their topic's retention. The cluster would acknowledge them,
+//! and delete them within minutes.
+
+use crate::client::admin::Resource;
+use crate::client::bulk::{Bulk, Configs};
+use crate::client::{Admin, Error};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::settings::topic::{CLEANUP_POLICY, MESSAGE_TIMESTAMP_TYPE, RETENTION_MS};
+use crate::terminal::failure::Failure;
+use crate::terminal::text::unit_mistaken_for_ms;
+use crate::types::span;
+use purlin_base::ordered::CollectTree as _;
+
+/// Kafka's default of `retention.ms`, which is assumed for a topic whose configs cannot be read.
+const USUAL_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+
+/// Where the retention was found.
+#[derive(Debug, Clone, Copy)]
+enum Basis {
+    Topic,
+    /// The topic is yet to be created, with the cluster's defaults.
+    Defaults,
+    Assumed,
+}
+
+/// The age at which a topic deletes records.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Expiry {
+    retention_ms: i64,
+    basis: Basis,
+}
+
+impl Expiry {
+    /// `None` if the timestamps that are sent do not decide when the topic deletes its records.
+    pub(super) async fn of(bulk: &Bulk, topic: &str) -> Result<Option<Self>, Error> {
+        let read = async || configs(&bulk.admin, topic).await;
+        let (configs, basis) = match bulk.retrying(Some(&[]), read).await {
+            Err(error) if !error.is_retriable() => (Configs::new(), Basis::Assumed),
+            result => result?,
+        };
+        let Some(retention_ms) = configs.get(RETENTION_MS.name).and_then(|ms| ms.parse().ok())
+        else {
+            return Ok(Some(Self { retention_ms: USUAL_RETENTION_MS, basis: Basis::Assumed }));
+        };
+        let has =
+            |name: &str, word: &str| configs.get(name).is_some_and(|text| text.contains(word));
+        let expires = retention_ms >= 0
+            && has(CLEANUP_POLICY.name, "delete")
+            && !has(MESSAGE_TIMESTAMP_TYPE.name, "LogAppendTime");
+        Ok(expires.then_some(Self { retention_ms, basis }))
+    }
+
+    pub(super) fn check(self, topic: &str, timestamp_ms: i64) -> Result<(), Failure> {
+        let age_ms = SystemClock.now().0.saturating_sub(timestamp_ms);
+        if timestamp_ms < 0 || age_ms <= self.retention_ms {
+            return Ok(());
+        }
+        let (age, retention) = (span::rounded(age_ms), span::rounded(self.retention_ms));
+        let (fate, keep) = match self.basis {
+            Basis::Topic => (
+                format!("'{topic}' deletes records after {retention}"),
+                format!("purlin topic alter {topic} -c retention.ms=-1 to keep such records"),
+            ),
+            Basis::Defaults => (
+                format!("a new topic deletes records after {retention}"),
+                format!("purlin topic create {topic} -c retention.ms=-1 to keep such records"),
+            ),
+            Basis::Assumed => (
+                format!("'{topic}' may delete records after the usual {retention}"),
+                "a login with DescribeConfigs on the topic, to check its retention".to_owned(),
+            ),
+        };
+        let mut cause = format!("the timestamp {timestamp_ms} is {age} old, and {fate}");
+        if let Some((unit, meant)) = unit_mistaken_for_ms(timestamp_ms) {
+            cause += &format!("; it looks like {unit}, which are {meant} in milliseconds");
+        }
+        let next = format!(
+            "{keep}; or --timestamp -0s to give them the present time; or --allow-expired to send \
+             them anyway"
+        );
+        Err(Failure::new(cause, next))
+    }
+}
+
+/// The configs that the topic has, or that it would get.
+async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, Basis), Error> {
+    match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            match admin.configs_if_created(topic).await {
+                // The broker that was asked has yet to hear of the topic, so the caller tries again.
+                Err(exists) if exists.code() == Some(ErrorCode::TopicAlreadyExists) => Err(error),
+                configs => Ok((configs?, Basis::Defaults)),
+            }
+        }
+        entries => {
+            let set = entries?.into_iter().filter_map(|entry| Some((entry.name, entry.value?)));
+            Ok((set.collect_tree(), Basis::Topic))
+        }
+    }
+}
