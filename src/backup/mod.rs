@@ -26,6 +26,7 @@ mod plan;
 mod quota;
 mod remote;
 mod restore;
+mod retention;
 mod schemas;
 mod selection;
 mod session;

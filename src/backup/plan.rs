@@ -59,6 +59,10 @@ pub(super) struct Job<'a> {
     /// For [`topic_marker`]: the snapshot's number and id, and the id of a renamed topic; or the
     /// cluster of a tier.
     pub(super) marker: String,
+    /// The defaults that the snapshot's topics had in their cluster.
+    pub(super) source_defaults: Configs,
+    /// The topics that keep their markers, because they lack records.
+    pub(super) withheld: Vec<TopicId>,
 }
 
 /// The snapshot's topics, by their state in the target.
@@ -173,7 +177,7 @@ impl<'a> Job<'a> {
             session.retrying(Some(&[]), async || session.admin.check_capacity(&all).await).await?;
         }
         let releases: Vec<_> =
-            survey.loading.iter().map(|(topic, _)| self.release(topic)).collect();
+            survey.loading.iter().map(|(topic, _)| self.release(topic, Configs::new())).collect();
         session.alter(&releases, true).await?;
         let mut warnings = Vec::new();
         let mut configs = self.config_changes(&mut warnings).await?;
@@ -340,7 +344,7 @@ impl<'a> Job<'a> {
         self.options.replication_factor.is_none() && brokers.count < topic.replication_factor
     }
 
-    fn final_configs(&self, topic: &Topic) -> Configs {
+    pub(super) fn final_configs(&self, topic: &Topic) -> Configs {
         let mut configs = topic.configs.clone();
         configs.retain(|name, _| !HIDDEN_CONFIGS.contains(&name.as_str()));
         crate::settings::reconcile(&mut configs);
@@ -369,9 +373,11 @@ impl<'a> Job<'a> {
         self.new_topic(topic, brokers, configs)
     }
 
-    /// The change that gives a loaded topic its own configs, and opens it to producers.
-    pub(super) fn release(&self, topic: &Topic) -> Change {
-        let configs = self.final_configs(topic);
+    /// The change that gives a loaded topic its own configs and the `added` ones, and opens it to
+    /// producers.
+    pub(super) fn release(&self, topic: &Topic, added: Configs) -> Change {
+        let mut configs = self.final_configs(topic);
+        configs.extend(added);
         let temporary = loading_configs(&configs).into_keys().chain([RESTORE_CONFIG.to_owned()]);
         let mut values: BTreeMap<_, _> = temporary.map(|key| (key, None)).collect_tree();
         values.extend(configs.into_iter().map(|(key, value)| (key, Some(value))));

@@ -7,6 +7,7 @@ use super::format::{Snapshot, Summary, Topic};
 use super::inventory::{INVENTORY, Kind};
 use super::load::{Loaded, Loader};
 use super::plan::{Job, Plan, listed, topic_marker};
+use super::retention::source_defaults;
 use super::tier::{Attachments, TierReport};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
@@ -14,10 +15,8 @@ use super::{Error, Session, Store, TopicFilter};
 use crate::client::bulk::{Resource, concurrently, described, offset_of};
 use crate::client::requests::none_if;
 use crate::client::{self};
-use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::settings::broker::ACL_GROUPS_ENABLE;
-use crate::settings::topic::RETENTION_MS;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::version::Feature;
 use crate::types::{Offset, TimestampMs, TopicId};
@@ -33,8 +32,10 @@ pub struct RestoreOptions {
     pub snapshot: Option<u32>,
     /// For a tier: copy the records that its topics had at this time.
     pub at: Option<TimestampMs>,
-    /// Go on although the tier lacks some of those.
+    /// Accept that the tier lacks records.
     pub allow_missing: bool,
+    /// Accept a target that counts the age of the backup towards retention.
+    pub allow_expired: bool,
     /// For a tier: which records from after its restore point to take.
     pub later: Later,
     /// `None` keeps each topic's, up to the number of brokers.
@@ -79,6 +80,9 @@ pub struct RestoreReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tier: Option<TierReport>,
     pub offsets: Vec<RestoredOffsets>,
+    /// Why the command fails, although it has restored what it could.
+    #[serde(skip)]
+    pub shortfall: Option<Error>,
 }
 
 /// The source's offsets `start..end` that a partition has got.
@@ -112,6 +116,7 @@ async fn restore_unboxed(
     options: &RestoreOptions,
 ) -> Result<RestoreReport, Error> {
     let mut snapshot = store.select(options.snapshot).await?;
+    let source_defaults = source_defaults(&snapshot);
     options.topics.narrow(store, &mut snapshot).await?;
     let describe = async || session.admin.describe_cluster().await;
     let target = session.retrying(Some(&[]), describe).await?.id;
@@ -121,9 +126,17 @@ async fn restore_unboxed(
     if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
         marker = format!("{marker}:{}", topic.id);
     }
-    let job = Job { session, snapshot: &snapshot, options, marker };
+    let job = Job {
+        session,
+        snapshot: &snapshot,
+        options,
+        marker,
+        source_defaults,
+        withheld: Vec::new(),
+    };
     // Verifying may take hours: report a conflict before, and look again after.
     job.plan().await?;
+    job.check_retention(Origin::Backup(store)).await?;
     verify_snapshot(store, &snapshot, session.meter, &mut HashSet::new()).await?;
     let plan = job.plan().await?;
     warn_of_pending(store, session.meter).await;
@@ -185,21 +198,6 @@ impl<'a> Job<'a> {
         if !reduced.is_empty() {
             meter.warn(format!("fewer replicas than in the source: {}", listed(&reduced)));
         }
-        let now = SystemClock.now();
-        let expired = names(&|topic| {
-            let mut chunks = topic.partitions.iter().flat_map(|partition| &partition.chunks);
-            let is_old = |time: TimestampMs| time.0 >= 0 && now.since(time).0 > topic.retention_ms;
-            topic.retention_ms >= 0 && chunks.any(|chunk| is_old(chunk.max_timestamp))
-        });
-        let is_overridden =
-            self.options.topic_configs.iter().any(|(key, _)| key == RETENTION_MS.name);
-        if !expired.is_empty() && !is_overridden {
-            meter.warn(format!(
-                "records are older than retention.ms, and will be deleted unless it is raised \
-                 (--config retention.ms=-1): {}",
-                listed(&expired)
-            ));
-        }
     }
 
     /// Carries out the plan, unless this is a dry run.
@@ -225,12 +223,13 @@ impl<'a> Job<'a> {
             dry_run,
             tier: None,
             offsets: offsets.collect(),
+            shortfall: None,
         })
     }
 
     async fn run(&self, origin: Origin<'_>, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
-        let (mut topics, mut loaded) = Default::default();
+        let (mut topics, mut loaded) = (Vec::new(), Vec::new());
         for kind in INVENTORY {
             match kind {
                 Kind::Memberships => session.restore_memberships(&plan.access).await?,
@@ -244,7 +243,10 @@ impl<'a> Job<'a> {
             }
         }
         session.meter.begin("opening the topics", 0);
-        let releases: Vec<_> = topics.iter().map(|topic| self.release(topic)).collect();
+        topics.retain(|topic| !self.withheld.contains(&topic.id));
+        let added = self.retention_configs(&topics).await?;
+        let releases: Vec<_> =
+            topics.iter().zip(added).map(|(topic, added)| self.release(topic, added)).collect();
         session.alter(&releases, false).await?;
         if let Some(last) = topics.last() {
             self.wait_released(&last.name).await;

@@ -28,6 +28,8 @@ pub struct BackupOptions {
     pub without_access: bool,
     /// Leave out the schema registry.
     pub without_schemas: bool,
+    /// Accept that ACLs may hide topics and groups from the principal.
+    pub allow_missing: bool,
     /// By topic and partition, the offsets below which nothing is saved.
     pub starts: BTreeMap<String, Vec<crate::types::Offset>>,
 }
@@ -128,6 +130,13 @@ async fn backup_unboxed(
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
+        }
+        if is_restricted && options.topics.is_all() && !options.allow_missing {
+            return Err(Error::refused(
+                "ACLs limit this principal, so the backup could lack topics and groups",
+                "a super user's login; or --topic to name the topics; or --allow-missing to save \
+                 only what it may describe",
+            ));
         }
         plan.note_extensions();
         if let Some(mut base) = base.take() {

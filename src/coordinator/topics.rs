@@ -10,7 +10,7 @@ use crate::protocol::Str;
 use crate::types::TopicId;
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG};
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 
 /// The topics of one image.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +52,20 @@ impl Topics for ImageTopics<'_> {
 
     fn has_mirrored(&self) -> bool {
         self.0.state().mirrors().links().any(|(_, it)| it.source_id.is_some())
+    }
+
+    fn counted_ms(
+        &self,
+        id: TopicId,
+        index: PartitionIndex,
+        since: TimestampMs,
+        now: TimestampMs,
+    ) -> i64 {
+        let mirrors = self.0.state().mirrors();
+        let link = mirrors.link(id).filter(|_| mirrors.is_mirrored(id));
+        let until = link.map_or(now, |link| link.synced_at(index).min(now));
+        let pauses = self.0.topic_by_id(id).map(|topic| self.0.retention_pauses(topic, index));
+        until.since(pauses.unwrap_or_default().aged_from(Offset::ZERO, since)).0
     }
 
     fn is_cut_over(&self, topic: TopicId) -> bool {

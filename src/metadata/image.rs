@@ -7,10 +7,11 @@ use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, features, r
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use crate::types::mutant::Planted;
+use crate::types::pauses::{PAUSES_CONFIG, PartitionPauses};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{TierConfig, TierSettings};
 use crate::types::version::Feature;
-use crate::types::{ClusterId, NodeId, TopicId, TopicName, TopicPartition};
+use crate::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -214,8 +215,8 @@ impl Image {
         statics: &StaticConfigs,
     ) -> TopicConfig {
         let mut config = self.in_force(Some(topic), node_id, statics, TopicConfig::effective);
-        // Its log start follows the source's. If that is gone, this may be the only copy.
-        if self.state.mirrors().is_mirrored(topic.id) {
+        // If its source is gone, this may be the only copy.
+        if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
         // Topics that are synced depend on their records. A follower of an older release caches
@@ -225,6 +226,22 @@ impl Image {
                 || Planted::InternalTopicsCached.is_active();
         }
         config
+    }
+
+    /// Whether the topic is a copy that deletes whatever its source has deleted. A protected copy
+    /// deletes only what its own retention asks for too.
+    #[doc(hidden)]
+    pub fn follows_source_start(&self, topic: &Topic) -> bool {
+        self.state.mirrors().is_mirrored(topic.id)
+            && self.state.deletion_refusal(&topic.name).is_none()
+    }
+
+    /// The times that do not count towards the retention of a partition's records.
+    #[doc(hidden)]
+    pub fn retention_pauses(&self, topic: &Topic, index: PartitionIndex) -> PartitionPauses {
+        let own = self.state.configs(&ConfigResource::Topic(topic.name.clone()));
+        let value = own.and_then(|configs| configs.get(PAUSES_CONFIG));
+        PartitionPauses::parse(value.map_or("", String::as_str), index)
     }
 
     /// Whether the topic has `remote.storage.enable`.
@@ -271,7 +288,7 @@ impl Image {
         let mut config = self
             .is_tiered(topic)
             .then(|| self.in_force(Some(topic), node_id, statics, tier::config))?;
-        if self.state.mirrors().is_mirrored(topic.id) {
+        if self.follows_source_start(topic) {
             (config.total.ms, config.total.bytes) = (-1, -1);
         }
         Some(config)

@@ -149,8 +149,9 @@ fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see
     exits(&source, 0, "acl add -u ANONYMOUS --operation describe,describe-configs --cluster");
     let backup = format!("cluster backup {}", dir("c"));
     assert!(exits(&source, 1, &backup).contains("--without-access"));
+    assert!(exits(&source, 1, &format!("{backup} --without-access")).contains("--allow-missing"));
     assert!(
-        exits(&source, 0, &format!("{backup} --without-access"))
+        exits(&source, 0, &format!("{backup} --without-access --allow-missing"))
             .contains("only what it may describe")
     );
     assert_eq!(saved("c")["access"], Value::Null);

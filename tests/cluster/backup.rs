@@ -1,5 +1,6 @@
 //! `purlin cluster backup` and `restore`, between clusters of real processes.
 
+mod age;
 mod extensions;
 mod selection;
 mod tier;

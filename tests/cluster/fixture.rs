@@ -1,5 +1,6 @@
 //! Data written by a release opens whole. `tests/upgrade/make-fixture.sh` shows what it holds.
 
+mod aged;
 mod groups;
 mod mirror;
 mod raised;

@@ -77,7 +77,8 @@ encode() { purlin produce "${1%-value}" -q --schema "$1" <<<"$2"; }
 # has_committed CLUSTER GROUP SUM
 has_committed() { "$1" group describe "$2" -o json | awk -v want="$3" '/"committed"/ { sum += $2 } END { exit sum != want }'; }
 has_point_after() {
-    "$binary" cluster restore "$PWD/bucket" --dry-run -o json -b "127.0.0.1:$((base + 24))" |
+    # The dry run fails for the topics that are not in the bucket, but prints its report first.
+    { "$binary" cluster restore "$PWD/bucket" --dry-run -o json -b "127.0.0.1:$((base + 24))" || true; } |
         awk -v after="$1" '/"point_ms"/ { point = $2 + 0 } END { exit point <= after }'
 }
 

@@ -18,7 +18,7 @@ use crate::remote::{self, Home, Objects, Unfinished};
 use crate::settings::broker::HTTP_IDEMPOTENCY_MS;
 use crate::types::idempotency::CLOCK_SLACK_MS;
 use crate::types::tier::Attachment;
-use crate::types::{Offset, PartitionIndex, TimestampMs};
+use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -30,6 +30,19 @@ pub(in crate::backup) struct Attachments<'a> {
 }
 
 impl Attachments<'_> {
+    /// The first offset and the latest timestamp of each block or page of a partition.
+    pub(in crate::backup) fn pieces(
+        &self,
+        topic: TopicId,
+        index: PartitionIndex,
+    ) -> Vec<(Offset, TimestampMs)> {
+        let uploaded = self.contents.partitions.get(&(topic, index)).into_iter();
+        let copied = self.contents.extents.get(&(topic, index)).into_iter();
+        let entries = uploaded.flat_map(|uploaded| uploaded.manifest.entries());
+        let entries = entries.chain(copied.flat_map(Extent::copied_blocks));
+        entries.map(|entry| (entry.start, entry.max_timestamp)).collect()
+    }
+
     /// `restored` is the end of the target's log.
     pub(in crate::backup) async fn load(
         &self,

@@ -11,7 +11,7 @@ use super::undo::{Missing, Undo};
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
 use crate::backup::key_bytes::KeyBytes;
-use crate::backup::plan::{has_flag, listed};
+use crate::backup::plan::has_flag;
 use crate::backup::{Error, Meter, RestoreOptions};
 use crate::client::bulk::concurrently;
 use crate::limits::backup::LIVE_READ_ATTEMPTS;
@@ -58,6 +58,8 @@ pub(super) struct Contents<'a> {
     pub(super) point_ms: Option<TimestampMs>,
     /// Of the records that `--at` asks for.
     pub(super) missing: Vec<Missing>,
+    /// For each partition whose objects are not all there, its topic and a description.
+    pub(super) lost_objects: Vec<(TopicId, String)>,
 }
 
 fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
@@ -164,7 +166,7 @@ impl Uploaded {
             .blocks)
     }
 
-    /// A warning, unless all its objects exist.
+    /// What is wrong, unless all its objects exist.
     async fn check(&self, objects: Objects<'_>) -> Option<String> {
         let name = format!("{}-{}", self.head.topic.name, objects.index);
         match async { objects.lost(&self.blocks(objects).await?, &BTreeMap::new()).await }.await {
@@ -250,11 +252,19 @@ impl<'a> Contents<'a> {
             let Some(found) = uploaded(objects, head, options.at.is_some()).await? else {
                 return Ok(None);
             };
-            found.check(objects).await.into_iter().for_each(|warning| meter.warn(warning));
-            Ok(Some((key, Uploaded { has_head: !lost.contains(&key), ..found })))
+            let loss = found.check(objects).await;
+            Ok(Some((key, Uploaded { has_head: !lost.contains(&key), ..found }, loss)))
         });
         let found = concurrently(reads).await.map_err(|it| tier.failed(it))?;
-        let partitions = found.into_iter().flatten().collect_tree();
+        let (mut partitions, mut lost_objects) = (BTreeMap::new(), Vec::new());
+        for (key, uploaded, loss) in found.into_iter().flatten() {
+            partitions.insert(key, uploaded);
+            match loss {
+                // An undo finds out for itself which of the offsets that it needs are missing.
+                Some(loss) if options.at.is_some() => meter.warn(loss),
+                loss => lost_objects.extend(loss.map(|loss| (key.0, loss))),
+            }
+        }
         let contents = Self {
             url: &tier.url,
             store,
@@ -266,6 +276,7 @@ impl<'a> Contents<'a> {
             topics,
             point_ms: None,
             missing: Vec::new(),
+            lost_objects,
         };
         let Some(at) = options.at else {
             let point_ms = contents.point().map(|it| it.taken_ms);
@@ -351,16 +362,7 @@ impl<'a> Contents<'a> {
 
     /// A snapshot without chunks, whose groups are ahead of no partition. Also returns the groups
     /// that begin at a log start, because the point has no position for them.
-    pub(super) fn snapshot(&self, meter: &Meter<'_>) -> Result<(Snapshot, Replaying), Error> {
-        let is_marked = |it: &&TopicFacts| it.configs.get(RESTORE_CONFIG) > Some(&String::new());
-        let marked: Vec<&str> =
-            self.topics.values().filter(is_marked).map(|it| &*it.name).collect();
-        if !marked.is_empty() {
-            meter.warn(format!(
-                "the source was still restoring these topics, so they may be incomplete: {}",
-                listed(&marked)
-            ));
-        }
+    pub(super) fn snapshot(&self) -> Result<(Snapshot, Replaying), Error> {
         // Every field is named, so that a restore cannot overlook a new one.
         let Catalog {
             configs,

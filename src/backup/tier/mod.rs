@@ -22,6 +22,7 @@ mod patchwork;
 pub mod point;
 mod report;
 mod resume;
+mod shortfall;
 mod undo;
 
 pub(super) use attach::Attachments;
@@ -32,6 +33,7 @@ pub(crate) use report::TierReport;
 use super::format::Snapshot;
 use super::plan::{COPY_MARKER, Job, NEEDS_BUCKET, is_true};
 use super::restore::{Origin, RestoreReport, apply_options};
+use super::retention::source_defaults;
 use super::{Error, RestoreOptions, Session};
 use crate::client;
 use crate::protocol::ErrorCode;
@@ -40,9 +42,17 @@ use crate::types::PartitionIndex;
 use crate::types::tier::ATTACH_MARKER;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
+use undo::Missing;
 
 /// Missing ranges that a refusal names.
 const MISSING_SHOWN_MAX: usize = 10;
+
+const AFTER_UNDO_REFUSAL: &str =
+    "--allow-missing to restore the rest, a time that --list shows, or a backup";
+const AFTER_SHORTFALL: &str = "the rest is restored, and these topics refuse writes; run this command \
+    again with --allow-missing to open them as they are, or delete them and restore them from a backup";
+const AFTER_DRY_SHORTFALL: &str = "--allow-missing to accept that; without it, a restore loads the rest, \
+    leaves these topics read-only, and fails";
 
 /// Creates the source's topics in the cluster, and attaches their uploaded records.
 pub fn restore<'a>(
@@ -78,14 +88,16 @@ async fn restore_unboxed(
             "this command without --later",
         ));
     }
-    let (mut snapshot, replaying) = contents.snapshot(session.meter)?;
+    let (mut snapshot, replaying) = contents.snapshot()?;
+    let source_defaults = source_defaults(&snapshot);
     if let Some(pattern) = options.topics.unmatched(&snapshot) {
         let cause = format!("cluster {source} has no topic that matches '{pattern}'");
         let next = "a topic's name, or a pattern such as 'orders-*'; --list shows the deleted topics \
                     that are within their grace period";
         return Err(Error::refused(cause, next));
     }
-    check_missing(session, &contents, options)?;
+    check_catalog(&contents, options)?;
+    check_missing(session, &contents.missing, options, AFTER_UNDO_REFUSAL)?;
     options.topics.retain(&mut snapshot);
     apply_options(&mut snapshot, options, &target)?;
     let (marker, attached) = if copies {
@@ -98,12 +110,21 @@ async fn restore_unboxed(
     };
 
     snapshot.atomic = !copies && report::is_consistent(&contents);
-    let job = Job { session, snapshot: &snapshot, options, marker };
-    let plan = job.plan().await?;
-    job.warn(&plan);
-    let tier = Some(TierReport::new(&job, &contents, replaying, is_own));
+    let lacks = if copies { Vec::new() } else { shortfall::of(&contents, &snapshot) };
+    let (mut withheld, mut missing): (Vec<_>, Vec<_>) = lacks.into_iter().unzip();
+    let next = if options.dry_run { AFTER_DRY_SHORTFALL } else { AFTER_SHORTFALL };
+    let shortfall = check_missing(session, &missing, options, next).err();
+    withheld.retain(|_| shortfall.is_some());
+    missing.extend(contents.missing.iter().cloned());
+
+    let job = Job { session, snapshot: &snapshot, options, marker, source_defaults, withheld };
     let attachments = Attachments { contents: &contents, attached };
-    Ok(RestoreReport { tier, ..job.finish(Origin::Tier(&attachments), plan).await? })
+    let origin = Origin::Tier(&attachments);
+    let plan = job.plan().await?;
+    job.check_retention(origin).await?;
+    job.warn(&plan);
+    let tier = Some(TierReport::new(&job, &contents, missing, replaying, is_own));
+    Ok(RestoreReport { tier, shortfall, ..job.finish(origin, plan).await? })
 }
 
 /// The target's name in a bucket: its cluster id, unless it has left its original.
@@ -115,23 +136,35 @@ async fn own_prefix(session: &Session<'_>) -> Result<String, client::Error> {
     Ok(report.and_then(|it| it.bucket_prefix).unwrap_or(cluster.id))
 }
 
+/// Warns of the missing records if they are accepted, and otherwise refuses them.
 fn check_missing(
     session: &Session<'_>,
-    contents: &Contents<'_>,
+    missing: &[Missing],
     options: &RestoreOptions,
+    next: &str,
 ) -> Result<(), Error> {
-    let missing = &contents.missing;
     if missing.is_empty() || options.allow_missing {
-        missing.iter().for_each(|it| session.meter.warn(format!("records are missing: {it}")));
+        missing.iter().for_each(|lack| session.meter.warn(format!("records are missing: {lack}")));
         return Ok(());
     }
     let mut shown = Vec::from_iter(missing.iter().take(MISSING_SHOWN_MAX).map(ToString::to_string));
     if missing.len() > shown.len() {
         shown.push(format!("and {} more", missing.len() - shown.len()));
     }
+    Err(Error::refused(format!("records are missing: {}", shown.join("; ")), next))
+}
+
+/// Without a catalog, nothing tells which topics and groups the source had.
+fn check_catalog(contents: &Contents<'_>, options: &RestoreOptions) -> Result<(), Error> {
+    let has_groups = !options.without_groups && options.rename.is_none();
+    let needs_catalog = options.at.is_none() && (options.topics.is_all() || has_groups);
+    if contents.catalog.is_some() || !needs_catalog || options.allow_missing {
+        return Ok(());
+    }
     Err(Error::refused(
-        format!("records are missing: {}", shown.join("; ")),
-        "--allow-missing to restore the rest, a time that --list shows, or a backup",
+        "the bucket has no catalog, so it lacks all snapshots, groups, users, ACLs and schemas",
+        "--allow-missing to restore only the uploaded records; or, if the source had just been \
+         restored, the URL of its predecessor",
     ))
 }
 

@@ -8,7 +8,6 @@ use crate::backup::format::Topic;
 use crate::backup::plan::{Job, listed};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::SOURCE_SILENCE_MS;
-use crate::settings::topic::RETENTION_MS;
 use crate::types::text::shell_word;
 use crate::types::tier::Head;
 use crate::types::{PartitionIndex, TimestampMs};
@@ -62,18 +61,12 @@ fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
     keys.filter_map(|key| contents.partitions.get(&key)).map(|it| &it.head).collect()
 }
 
-/// The `retention.ms` that the topic gets, if it is a limit.
-fn retention_ms(job: &Job<'_>, topic: &Topic) -> Option<i64> {
-    let given = job.options.topic_configs.iter().rfind(|(key, _)| key == RETENTION_MS.name);
-    let given = given.and_then(|(_, value)| value.trim().parse().ok());
-    Some(given.unwrap_or(topic.retention_ms)).filter(|ms| *ms >= 0)
-}
-
 impl TierReport {
     /// Also gives the warnings. `is_own` says that the source is the target.
     pub(super) fn new(
         job: &Job<'_>,
         contents: &Contents<'_>,
+        missing: Vec<Missing>,
         mut replaying_groups: Replaying,
         is_own: bool,
     ) -> Self {
@@ -89,8 +82,6 @@ impl TierReport {
         let url = format!("{}/{}", contents.url, contents.cluster);
         let empty =
             names(job, |topic| !contents.extents.contains_key(&(topic.id, PartitionIndex(0))));
-        let expiring =
-            names(job, |it| retention_ms(job, it).is_some() && !heads(contents, it).is_empty());
 
         let mut notes = Vec::new();
         if let Some((newest, oldest)) = written().max().zip(written().min()) {
@@ -117,18 +108,6 @@ impl TierReport {
         }
         if !empty.is_empty() {
             notes.push(format!("not tiered, so empty but with their configs: {}", listed(&empty)));
-            if !job.snapshot.groups.is_empty()
-                || contents.extents.values().any(|it| it.copied_blocks().next().is_some())
-            {
-                job.session.meter.warn(format!(
-                    "applications continue at their saved positions, and do not refill the topics \
-                     that come back empty: {}",
-                    listed(&empty)
-                ));
-            }
-        }
-        if !expiring.is_empty() {
-            notes.push(format!("records older than retention.ms expire: {}", listed(&expiring)));
         }
         notes.push(NOT_RESTORED.to_owned());
         notes.extend((!job.snapshot.atomic).then(|| TRANSACTIONS.to_owned()));
@@ -139,7 +118,7 @@ impl TierReport {
             catalog_ms,
             point_ms: contents.point_ms,
             at_ms: job.options.at,
-            missing: contents.missing.clone(),
+            missing,
             replaying_groups,
             left_out_offsets: left_out(contents),
             copied_bytes: contents
@@ -271,24 +250,20 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
 
 fn warn(job: &Job<'_>, contents: &Contents<'_>) {
     let (meter, now) = (job.session.meter, SystemClock.now());
+    let is_marked = |topic: &Topic| super::shortfall::was_being_restored(contents, topic);
+    let marked = names(job, |topic| job.options.at.is_some() && is_marked(topic));
+    if !marked.is_empty() {
+        meter.warn(format!(
+            "the source was still restoring these topics, so they may be incomplete: {}",
+            listed(&marked)
+        ));
+    }
     if job.options.at.is_none() && now.since(contents.last_write).0 < SOURCE_SILENCE_MS {
         meter.warn(format!(
             "cluster {} wrote to the bucket {} ago, and may still be running; if so, stop it: \
              records that it deletes are lost to the restored topics too",
             contents.cluster,
             age(contents.last_write)
-        ));
-    }
-    let expired = names(job, |topic| {
-        let mut newest = heads(contents, topic).into_iter().map(|it| it.pointer.max_timestamp);
-        retention_ms(job, topic)
-            .is_some_and(|ms| newest.any(|it| it.0 >= 0 && now.since(it).0 > ms))
-    });
-    if !expired.is_empty() {
-        meter.warn(format!(
-            "whole partitions are older than retention.ms, and will expire unless it is raised \
-             (--config retention.ms=-1): {}",
-            listed(&expired)
         ));
     }
     let Some(catalog) = &contents.catalog else {
@@ -301,17 +276,6 @@ fn warn(job: &Job<'_>, contents: &Contents<'_>) {
         meter.warn(format!(
             "the source could not read some group offsets or its schemas; those are as of {} ago",
             age(since)
-        ));
-    }
-    let headless = names(job, |topic| {
-        let lacks = |it: &i32| !contents.partitions.contains_key(&(topic.id, PartitionIndex(*it)));
-        catalog.topics.get(&topic.id.to_string()).is_some_and(|it| it.uploaded.iter().any(lacks))
-    });
-    if !headless.is_empty() {
-        meter.warn(format!(
-            "partitions with uploads have no head in the bucket, and come back empty; if the source \
-             had just been restored or recovered, restore its predecessor instead: {}",
-            listed(&headless)
         ));
     }
 }

@@ -20,6 +20,7 @@ pub mod memory;
 pub mod mutant;
 mod names;
 mod offsets;
+pub mod pauses;
 pub mod point;
 pub mod restore;
 pub mod text;

@@ -15,8 +15,12 @@ pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy. DescribeConfigs
 /// returns them only by name, and AlterConfigs leaves them as they are.
-pub const HIDDEN_CONFIGS: [&str; 3] =
-    [LINEAGE_CONFIG, super::idempotency::GROWTH_CONFIG, super::former_ends::ENDS_CONFIG];
+pub const HIDDEN_CONFIGS: [&str; 4] = [
+    LINEAGE_CONFIG,
+    super::idempotency::GROWTH_CONFIG,
+    super::former_ends::ENDS_CONFIG,
+    super::pauses::PAUSES_CONFIG,
+];
 
 /// The replication factor that a topic grows to as nodes join. It is not stored as a config: only
 /// CreateTopics takes it, and DescribeConfigs returns it only by name, while the topic lacks replicas.

@@ -138,6 +138,8 @@ pub enum Feature {
     GroupPositions,
     /// Topics record where their partitions ended before they grew, and how far tombstones may be gone.
     KeyOrder,
+    /// A protected copy refuses the configs of its source by which it would keep less.
+    ProtectedCopies,
     /// A replication factor that was cut down to the number of nodes grows when nodes join.
     GrowingReplication,
     /// The time that records spent in a backup or a bucket does not count towards their retention.
@@ -198,6 +200,7 @@ impl Feature {
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
             Self::GroupPrincipals | Self::DeletionProtection => 11,
             Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
+            Self::ProtectedCopies => 12,
             Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
         })
     }

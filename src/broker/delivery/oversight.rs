@@ -141,7 +141,8 @@ impl Delivery {
         let part = offsets.log_end.since(oldest) as f64
             / offsets.log_end.since(offsets.log_start).max(1) as f64;
         let bytes = (part * queue.partition.size_bytes().max(remote_bytes) as f64) as u64;
-        let age_ms = if time.0 < 0 { 0 } else { host.clock.now().since(time).0 };
+        let aged_from = image.retention_pauses(topic, queue.key.partition).aged_from(oldest, time);
+        let age_ms = if time.0 < 0 { 0 } else { host.clock.now().since(aged_from).0 };
         queue.lock().hazards.assess(&config, &Backlog { oldest, age_ms, bytes });
     }
 

@@ -22,6 +22,7 @@ use crate::settings::Only;
 use crate::settings::topic::{REMOTE_DELETE_ATTACHED, RETENTION_BYTES, RETENTION_MS};
 use crate::types::bounds::LogBounds;
 use crate::types::mutant::Planted;
+use crate::types::pauses::PartitionPauses;
 use crate::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TopicId};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -162,7 +163,8 @@ impl Leader {
     /// Does what is due. Returns whether the tier changed, which calls for another step.
     async fn step(&mut self, tiering: &Tiering, partition: &Arc<Partition>) -> Result<bool, Error> {
         let epoch = self.orders.epoch;
-        let bounds = {
+        let index = partition.topic_partition().partition;
+        let (bounds, pauses, is_copy) = {
             let image = tiering.metadata.image();
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
             // Deleting by outdated configs could not be undone.
@@ -174,12 +176,14 @@ impl Leader {
             // Any grace period leaves deletions to the sweeps, which can put them off.
             let grace_ms_min = u64::from(tiering.rivals.hold_deletions());
             self.orders.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
-            topic.bounds(partition.topic_partition().partition)
+            let is_copy = image.state().mirrors().is_mirrored(topic.id);
+            (topic.bounds(index), image.retention_pauses(topic, index), is_copy)
         };
         let Some(config) = self.orders.config else {
             return self.turn_off(tiering, partition, bounds).await;
         };
-        let (local, upload) = self.survey(tiering, partition, config, bounds).await?;
+        let (local, upload) =
+            self.survey(tiering, partition, config, pauses.clone(), bounds).await?;
         let _round = tiering.begin_round(partition.topic_id()).await;
         let target = Target::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
@@ -196,10 +200,12 @@ impl Leader {
             tended => tended.map(drop),
         };
         let clock = &tiering.host.clock;
+        let source_start = if is_copy { partition.source_start.offset() } else { Offset(i64::MAX) };
         let expiry = Expiry {
             log_start: if bounds.pointer().is_some() { bounds.start() } else { local.start },
             limit: config.total,
-            held_from: held_from(tiering, partition),
+            pauses,
+            held_from: held_from(tiering, partition).min(source_start),
             now: clock.expiry_time(clock.now()),
             pending_bytes: local.pending_bytes,
         };
@@ -225,6 +231,7 @@ impl Leader {
         tiering: &Tiering,
         partition: &Arc<Partition>,
         mut config: TierConfig,
+        pauses: PartitionPauses,
         bounds: LogBounds,
     ) -> Result<(LocalLog, Option<Upload>), Error> {
         let uploaded = bounds.pointer().map_or(Offset::ZERO, |it| it.end.max(bounds.start()));
@@ -238,7 +245,7 @@ impl Leader {
             partition.tiered().retry_unreadable();
             partition
                 .uploads(epoch)
-                .local_log(&config, uploaded, &mut position)
+                .local_log(&config, &pauses, uploaded, &mut position)
                 .map(|it| (it, position))
         };
         let (local, position) =

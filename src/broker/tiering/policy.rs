@@ -4,6 +4,7 @@ use crate::env::clock::Clock;
 use crate::limits::remote::{BLOCK_BYTES, OBJECT_BYTES};
 use crate::partition::LocalLog;
 use crate::remote::Entry;
+use crate::types::pauses::PartitionPauses;
 use crate::types::tier::Retention;
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
@@ -89,11 +90,12 @@ impl Schedule {
 }
 
 /// Retention over both tiers.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct Expiry {
     pub(super) log_start: Offset,
     pub(super) limit: Retention,
-    /// Dead letters from here on must stay.
+    pub(super) pauses: PartitionPauses,
+    /// Dead letters, or records that a copy's source still has, must stay from here on.
     pub(super) held_from: Offset,
     /// `None` while this node's clock disagrees with the others.
     pub(super) now: Option<TimestampMs>,
@@ -104,7 +106,8 @@ pub(super) struct Expiry {
 impl Expiry {
     /// Whether the first block of a tier of `remote_bytes` has expired.
     pub(super) fn takes(&self, first: &Entry, remote_bytes: u64) -> bool {
-        let age_ms = self.now.map(|now| now.0.saturating_sub(first.newest.0));
+        let aged_from = self.pauses.aged_from(first.start.max(self.log_start), first.newest);
+        let age_ms = self.now.map(|now| now.since(aged_from).0);
         let is_old = self.limit.ms >= 0 && age_ms.is_some_and(|age| age > self.limit.ms);
         let rest = (remote_bytes + self.pending_bytes).saturating_sub(first.bytes);
         let is_surplus = u64::try_from(self.limit.bytes).is_ok_and(|bytes| rest >= bytes);

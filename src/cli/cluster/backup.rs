@@ -31,6 +31,9 @@ pub(in crate::cli) struct BackupArgs {
     /// Afterwards, delete all but the newest N snapshots [default: keep all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Accept that ACLs may hide topics and groups from this login, and save the rest
+    #[arg(long, help_heading = "What to copy")]
+    allow_missing: bool,
     /// Take no backup; check every byte of the existing snapshots and list them
     #[arg(long, conflicts_with_all = ["full", "keep", "max_rate", "topics"])]
     verify: bool,
@@ -188,6 +191,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
         topics: args.transfer.topics(),
         without_access: args.transfer.without_access,
         without_schemas: args.transfer.without_schemas,
+        allow_missing: args.allow_missing,
         starts: Default::default(),
     };
     let work = async |meter: &Meter<'_>| {

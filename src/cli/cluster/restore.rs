@@ -25,9 +25,12 @@ pub(in crate::cli) struct RestoreArgs {
     #[arg(long, value_name = "TIME", requires = "topics", conflicts_with = "snapshot", allow_hyphen_values = true, value_parser = time,
           help_heading = "What to copy")]
     at: Option<TimestampMs>,
-    /// With --at, restore the rest although the tier lacks some of those records
-    #[arg(long, requires = "at", help_heading = "What to copy")]
+    /// Accept that a tier lacks records, such as those of a topic without tiering or snapshots
+    #[arg(long, conflicts_with = "snapshot", help_heading = "What to copy")]
     allow_missing: bool,
+    /// Accept a target below metadata version 12, where the age of the backup counts towards retention
+    #[arg(long, help_heading = "Restored topics")]
+    allow_expired: bool,
     /// Restore nothing; list a tier's restore points and deleted topics, with the times for --at
     #[arg(long, conflicts_with_all = ["snapshot", "at", "later", "rename", "configs", "replication_factor", "dry_run"])]
     list: bool,
@@ -103,6 +106,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         snapshot,
         at,
         allow_missing: args.allow_missing,
+        allow_expired: args.allow_expired,
         later: match args.later {
             Later::None => backup::Later::None,
             Later::Plain => backup::Later::Plain,
@@ -128,14 +132,18 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         opened => opened.map(|()| None)?,
     };
     transfer.cluster.connect.show_context()?;
+    let mut shortfall = None;
     let work = async |meter: &Meter<'_>| {
         let session = transfer.session(meter).await?;
-        Ok(match &tier {
+        let mut report = match &tier {
             Some(tier) => Box::pin(tier::restore(&session, tier, &options)).await?,
             None => backup::restore(&session, &store, &options).await?,
-        })
+        };
+        shortfall = report.shortfall.take();
+        Ok(report)
     };
-    with_progress(&transfer.cluster.output, work, as_text).await
+    with_progress(&transfer.cluster.output, work, as_text).await?;
+    shortfall.map_or(Ok(()), |error| Err(error.into()))
 }
 
 async fn list(dir: &Location, transfer: &TransferArgs) -> Result<(), Failure> {

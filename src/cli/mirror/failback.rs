@@ -419,6 +419,7 @@ impl<'a> Turn<'a> {
                 starts.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect(),
             ),
             without_access: true,
+            allow_missing: false,
             without_schemas: self.mirror.without_schemas,
             starts,
         };

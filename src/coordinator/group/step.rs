@@ -60,6 +60,18 @@ pub trait Topics {
     fn has_mirrored(&self) -> bool {
         false
     }
+    /// The part of the time from `since` to `now` that counts towards the expiry of a committed offset.
+    /// While a copy's source is gone, nothing refreshes the offsets that a failover will need.
+    #[doc(hidden)]
+    fn counted_ms(
+        &self,
+        _: TopicId,
+        _: PartitionIndex,
+        since: crate::types::TimestampMs,
+        now: crate::types::TimestampMs,
+    ) -> i64 {
+        now.since(since).0
+    }
     /// Whether the topic was promoted or failed over.
     #[doc(hidden)]
     fn is_cut_over(&self, _: TopicId) -> bool {

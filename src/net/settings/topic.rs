@@ -6,6 +6,7 @@ use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
 use super::{Synonym, broker};
 use crate::types::former_ends::ENDS_CONFIG;
 use crate::types::idempotency::GROWTH_CONFIG;
+use crate::types::pauses::PAUSES_CONFIG;
 use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::version::Feature;
 
@@ -144,6 +145,9 @@ super::key::table! {
     RESTORED_FROM: Topic<String> = define(LINEAGE_CONFIG, Text, Some(""), Any,
         "The topics that this one was restored from.")
         .listed(Listed::Internal).local().since(Feature::SharedHistory);
+    RETENTION_PAUSES: Topic<String> = define(PAUSES_CONFIG, Text, Some(""), Any,
+        "The times that do not count towards the retention of the topic's records, such as those in a backup.")
+        .listed(Listed::Internal).local().since(Feature::RestoredRetention);
     SCHEMA_VALIDATION_MODE: Topic<String> = define("purlin.schema.validation.mode", Text, Some("id"), OneOf(&["id", "full"]),
         "What schema validation checks: the schema id, or also the payload.")
         .listed(Listed::WhereSet).since(Feature::Schemas);

@@ -14,6 +14,7 @@ use crate::replica::Input;
 use crate::types::bounds::Writers;
 use crate::types::bounds::{Horizon, LogBounds, Tombstones};
 use crate::types::mutant::Planted;
+use crate::types::pauses::PartitionPauses;
 use crate::types::{LeaderEpoch, Offset, PartitionEpoch};
 
 /// What a replica knows about the history that all replicas share.
@@ -165,11 +166,15 @@ impl Partition {
     /// The log start that retention asks for, with the leader epoch. `None` unless this replica
     /// leads and that offset has yet to be decided. May wait for the disk.
     #[doc(hidden)]
-    pub fn retention_start(&self) -> Result<Option<(Offset, LeaderEpoch)>, Error> {
+    pub fn retention_start(
+        &self,
+        pauses: &PartitionPauses,
+    ) -> Result<Option<(Offset, LeaderEpoch)>, Error> {
         let now = self.clock.now();
         let inner = self.lock();
         let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
-        let start = log.retention(now, inner.replica.high_watermark()).start()?;
+        let start =
+            log.retention(now, inner.replica.high_watermark()).with_pauses(pauses).start()?;
         // The local start says nothing about a remote tier.
         let is_new = start > inner.history.log_start() && inner.history.bounds.pointer().is_none();
         Ok(is_new.then_some((start, inner.replica.leader_epoch())))

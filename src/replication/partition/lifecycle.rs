@@ -146,6 +146,7 @@ impl Partition {
             tiers: Default::default(),
             point: Default::default(),
             settled: Default::default(),
+            source_start: Default::default(),
             compactions: Default::default(),
             flusher: options.flusher,
             clock: options.clock,

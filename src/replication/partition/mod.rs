@@ -35,6 +35,7 @@ mod inbox;
 pub mod inspect;
 pub mod late;
 mod lifecycle;
+mod mirrored;
 mod offsets;
 mod pipeline;
 mod point;
@@ -136,6 +137,8 @@ pub struct Partition {
     pub point: point::Point,
     #[doc(hidden)]
     pub settled: share::Settled,
+    #[doc(hidden)]
+    pub source_start: mirrored::SourceStart,
     /// The runs of the cleaner.
     compactions: AtomicU64,
     flusher: Flusher,

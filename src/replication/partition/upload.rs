@@ -3,6 +3,7 @@
 use super::{Error, Partition};
 use crate::log::{Log, Position, Queueing};
 use crate::remote::format::Aborted;
+use crate::types::pauses::PartitionPauses;
 use crate::types::tier::{Retention, TierConfig};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
@@ -35,6 +36,7 @@ impl Uploads<'_> {
     pub fn local_log(
         &self,
         config: &TierConfig,
+        pauses: &PartitionPauses,
         uploaded: Offset,
         position: &mut Option<Position>,
     ) -> Result<LocalLog, Error> {
@@ -46,7 +48,7 @@ impl Uploads<'_> {
             Some(known) => known,
             None => *position.insert(log.segments().position_of(uploaded.max(start))?),
         };
-        let retention = log.retention(now, high_watermark);
+        let retention = log.retention(now, high_watermark).with_pauses(pauses);
         let within = |limit: Retention| retention.local_start_within(limit);
         let (stable, evict_upto) = (log.last_stable_offset(high_watermark), within(config.local)?);
         let past_lag = config.copy_lag.map(within).transpose()?;

@@ -9,6 +9,7 @@ use crate::limits::mirror::{
     CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
 };
 use crate::metadata::Image;
+use crate::metadata::state::Topic;
 use crate::metadata::state::bounds::AdvanceBounds;
 use crate::metadata::state::mirror::{Checkpoint, Place, Step};
 use crate::types::memory::Pool;
@@ -47,6 +48,15 @@ pub(super) async fn run(task: Task) {
         copier.save(),
         copier.settle_doubts()
     );
+}
+
+/// Whether copying a partition afresh would delete records that only the topic's protection has kept.
+fn would_lose_protected(image: &Image, topic: &Topic, slot: &Slot) -> bool {
+    let start = topic.bounds(slot.partition.topic_partition().partition).start();
+    // In a topic that is not compacted, only a source that has passed the copy's end asks for this.
+    let is_behind =
+        start < slot.follower.source_start() || compare::tombstone_ms(image, topic).is_none();
+    is_behind && !image.follows_source_start(topic)
 }
 
 impl Copier {
@@ -167,6 +177,12 @@ impl Copier {
                     "the source has removed transaction markers that the uploaded copy lacks"
                         .to_owned(),
                 );
+            } else if slot.must_copy_afresh && would_lose_protected(&image, topic, slot) {
+                slot.follower.stop(
+                    "the copy has to be replaced, which would delete protected records that the \
+                     source no longer has; fail the topic over, or lift its protection and resume"
+                        .to_owned(),
+                );
             } else if slot.must_copy_afresh {
                 steps.push(Step::CopyAfresh(*place, slot.epoch));
             }
@@ -221,9 +237,13 @@ impl Copier {
         let bounds = |(topic, index): Place| {
             node.image().topic_by_id(topic).map(|it| it.bounds(index)).unwrap_or_default()
         };
+        let image = node.image();
         let (mut advances, mut raised) = (Vec::new(), Vec::new());
         for (place, slot) in self.shared.slots.borrow().iter() {
-            if let Some(more) = slot.advances(*place, bounds(*place).start()) {
+            slot.partition.source_start.set_offset(slot.follower.source_start());
+            if image.topic_by_id(place.0).is_some_and(|topic| image.follows_source_start(topic))
+                && let Some(more) = slot.advances(*place, bounds(*place).start())
+            {
                 advances.extend(more);
                 raised.push((*place, Arc::clone(&slot.partition)));
             }

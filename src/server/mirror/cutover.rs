@@ -2,7 +2,7 @@
 
 use super::api::{Command, Lineage};
 use super::source::{Source, same_topic};
-use super::{Result, Task, fail, groups, peers, schemas};
+use super::{Result, Task, fail, groups, pauses, peers, schemas};
 use crate::client::bulk::Bound;
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Fork, Phase, Step};
@@ -57,6 +57,7 @@ async fn end(task: &Task) -> Result<()> {
     });
     if !ready.is_empty() {
         groups::fit(task, &ready, false).await?;
+        pauses::record_outages(task, &ready).await?;
         task.commit(Step::Open(ready.iter().map(|it| it.id).collect())).await?;
         purlin_base::info!(
             mirror = task.name,

@@ -31,6 +31,7 @@ mod items;
 mod logs;
 mod memberships;
 mod pace;
+mod pauses;
 mod peers;
 mod promotion;
 mod quotas;

@@ -94,12 +94,19 @@ pub(super) fn retain<P>(
         else {
             continue;
         };
+        // The log may have got its retention from a later image, whose pauses this one lacks.
+        if image.running_restore(&topic.name).is_some() {
+            continue;
+        }
+        let is_copy = image.state().mirrors().is_mirrored(topic_id);
         let saved = saved.filter(|_| image.has_snapshots(topic));
         let saved_end = saved.map(|ends| ends.get(&(topic_id, index)).copied().unwrap_or_default());
-        match partition.retention_start() {
+        match partition.retention_start(&image.retention_pauses(topic, index)) {
             Ok(Some((start, epoch))) => {
                 let start = letters.held_from(partition).map_or(start, |from| from.min(start));
                 let start = saved_end.map_or(start, |end| end.min(start));
+                let start =
+                    if is_copy { start.min(partition.source_start.offset()) } else { start };
                 if start > bounds(image, partition).log_start {
                     let advance = Advance::log_start(topic_id, index, epoch, start);
                     advances

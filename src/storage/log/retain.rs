@@ -13,6 +13,7 @@ use super::segment::Segment;
 use super::segments::Segments;
 use crate::env::clock::Clock;
 use crate::protocol::records::TimestampKind;
+use crate::types::pauses::PartitionPauses;
 use crate::types::tier::Retention;
 use crate::types::{Offset, TimestampMs};
 use std::sync::atomic::Ordering;
@@ -65,7 +66,8 @@ impl Log {
     #[doc(hidden)]
     pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> Retainer<'_> {
         let Self { segments, damage, ages, config, dir, .. } = self;
-        Retainer { segments, damage, ages, config, clock: &*dir.clock, now, high_watermark }
+        let clock = &*dir.clock;
+        Retainer { segments, damage, ages, config, clock, now, high_watermark, pauses: None }
     }
 
     fn remove_below(
@@ -126,9 +128,16 @@ pub struct Retainer<'a> {
     clock: &'a dyn Clock,
     now: TimestampMs,
     high_watermark: Offset,
+    pauses: Option<&'a PartitionPauses>,
 }
 
-impl Retainer<'_> {
+impl<'a> Retainer<'a> {
+    /// Leaves the time of these pauses out of the age at which records are deleted.
+    #[must_use]
+    pub fn with_pauses(self, pauses: &'a PartitionPauses) -> Self {
+        Self { pauses: Some(pauses), ..self }
+    }
+
     /// For `retention.ms` and `retention.bytes`.
     pub fn start(&self) -> Result<Offset, Error> {
         let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
@@ -139,7 +148,8 @@ impl Retainer<'_> {
         Ok(self.start_after(self.segments_too_old(limit.ms, false)?, limit))
     }
 
-    /// For a limit that only moves records to another tier. Future timestamps do not delay that.
+    /// For a limit that only moves records to another tier. Neither future timestamps nor pauses
+    /// delay that.
     pub fn local_start_within(&self, limit: Retention) -> Result<Offset, Error> {
         Ok(self.start_after(self.segments_too_old(limit.ms, true)?, limit))
     }
@@ -149,7 +159,7 @@ impl Retainer<'_> {
         first_kept.map_or(self.segments.end(), Segment::base).max(self.segments.start())
     }
 
-    fn segments_too_old(&self, ms: i64, ignores_future: bool) -> Result<usize, Error> {
+    fn segments_too_old(&self, ms: i64, only_moves: bool) -> Result<usize, Error> {
         let mut count = 0;
         let Some(now) = self.clock.expiry_time(self.now).filter(|_| ms >= 0) else {
             return Ok(count);
@@ -170,13 +180,16 @@ impl Retainer<'_> {
                 newest = self.ages.appended(self.clock, now, newest, later);
             }
             // Without timestamps, the time since the segment was made or the log was opened.
-            let is_usable = newest > TimestampMs::NONE && !(ignores_future && newest > now);
+            let is_usable = newest > TimestampMs::NONE && !(only_moves && newest > now);
             let newest = if is_usable {
                 newest
             } else {
                 segment.created.max(self.ages.process_start(self.clock))
             };
-            let old = now.since(newest).0 > ms;
+            let pauses = self.pauses.filter(|_| !only_moves);
+            let first = segment.base().max(self.segments.start());
+            let aged_from = pauses.map_or(newest, |pauses| pauses.aged_from(first, newest));
+            let old = now.since(aged_from).0 > ms;
             if !old || self.segments.end_of(place) > self.high_watermark {
                 break;
             }

@@ -49,6 +49,11 @@ impl ShiftedClock {
         Self { file: File::create(&path).expect("a file"), within }
     }
 
+    /// The shell command that gives a script's later commands this clock.
+    pub fn export(&self) -> String {
+        format!("export {}", self.within[1..].join(" "))
+    }
+
     /// Sets its difference from the machine's clock.
     pub fn shift(&self, ms: i64) {
         self.file.write_all_at(format!("{:16}", ms / 1000).as_bytes(), 0).expect("written");

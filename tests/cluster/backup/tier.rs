@@ -133,9 +133,10 @@ fn scenario_22_a_restore_beside_a_live_source_takes_a_prefix_and_leaves_its_obje
     assert!(topics(&plain).is_empty() && configs(&plain, &Resource::Broker(None)).is_empty());
 
     let (target, new) = start(1, root);
-    assert_eq!(report(&target, "restore --dry-run", root)["topics"], 2);
+    assert_eq!(report(&target, "restore --dry-run --allow-missing", root)["topics"], 2);
     assert!(topics(&target).is_empty());
-    let restored = report(&target, "restore -c remote.log.copy.disable=false", root);
+    let restored =
+        report(&target, "restore --allow-missing -c remote.log.copy.disable=false", root);
     assert_eq!(restored["tier"]["empty_topics"], json!(["table"]));
     assert!(restored["warnings"].to_string().contains("may still be running"), "{restored}");
     assert_eq!(bounds(&target, "t")[&0], (Offset(2), Offset(21)));
@@ -194,7 +195,8 @@ fn transactions_keep_their_outcome_through_two_restores_and_a_backup() {
     let (mut second, middle) = start(1, dir.path());
     let frozen =
         "-c remote.log.copy.disable=true -c retention.ms=9000000 -c local.retention.ms=9000000";
-    report(&second, &format!("restore {frozen}"), dir.path());
+    assert_refused(&second, "restore", dir.path(), "no catalog");
+    report(&second, &format!("restore --allow-missing {frozen}"), dir.path());
     assert_eq!(committed_values(&second), [["committed"]; 2]);
     wait_uploaded(&second, &middle, "t", &[2, 2]);
     destroy(&mut second);
@@ -204,7 +206,7 @@ fn transactions_keep_their_outcome_through_two_restores_and_a_backup() {
     let (third, _) = start(1, elsewhere.path());
     let id = middle.file_name().unwrap().to_str().unwrap();
     assert_refused(&third, "restore", dir.path(), &format!("{id} (last write "));
-    report(&third, "restore", format!("file://{}", middle.display()).as_ref());
+    report(&third, "restore --allow-missing", format!("file://{}", middle.display()).as_ref());
     assert_eq!(bounds(&third, "t")[&0], (Offset(0), Offset(4)));
 
     // All records are remote and cold, and only the markers tell a backup their outcome.

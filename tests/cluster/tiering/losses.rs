@@ -92,9 +92,11 @@ fn a_restore_and_health_report_missing_objects() {
     site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
     let site = Site::start_on(site.s3, 1, "");
     for flags in ["--dry-run -o json", "-o json"] {
-        let report = site.with_keys(&format!("cluster restore s3://bucket/prod {flags}"));
+        let line = format!("cluster restore s3://bucket/prod {flags}");
+        let report = site.try_with_keys(&line).unwrap_err();
         assert!(report.contains("t-0 are missing between offsets 0 and 12"), "{report}");
     }
+    site.with_keys("cluster restore s3://bucket/prod --allow-missing");
     site.wait_for_finding("reads: 0 of 1 partitions");
 }
 

@@ -148,14 +148,16 @@ impl Site {
             .unwrap_or_default()
     }
 
-    /// Restores a copy of the bucket as it is now into a new node. Also returns the report.
+    /// Restores a copy of the bucket as it is now into a new node, whatever it lacks. Also returns the
+    /// report.
     pub fn restored(&self, flags: &str) -> (Self, serde_json::Value) {
         let s3 = Server::start().expect("a port");
         self.s3.objects().into_iter().for_each(|(name, bytes)| s3.put(&name, bytes));
         let owner = s3.objects().into_keys().find(|it| it.ends_with("/owner")).expect("a cluster");
         let url = format!("s3://bucket/{}", owner.trim_end_matches("/owner"));
         let site = Self::start_on(s3, 1, "offsets.topic.num.partitions=1");
-        let report = site.with_keys(format!("cluster restore {url} -o json {flags}").trim());
+        let line = format!("cluster restore {url} -o json --allow-missing {flags}");
+        let report = site.with_keys(line.trim());
         (site, serde_json::from_str(&report).expect("JSON"))
     }
 

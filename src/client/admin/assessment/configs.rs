@@ -128,6 +128,17 @@ impl Assessor<'_> {
         self.configs(&Vec::from_iter(all.topics.keys().map(String::as_str))).await
     }
 
+    /// What the topic would have for each of [`losses::CONFIGS`] without a value of its own.
+    pub async fn defaults(self, topic: &str) -> Result<BTreeMap<String, String>, Error> {
+        let mut defaults = BTreeMap::new();
+        for (name, layered) in self.configs(&[topic]).await?.into_iter().flat_map(|one| one.configs)
+        {
+            let value = layered.after(OF_TOPIC, &ConfigChange::Delete(name.clone()));
+            defaults.extend(value.map(|value| (name, value)));
+        }
+        Ok(defaults)
+    }
+
     /// Leaves out the topics that are gone, and those whose configs the user may not read.
     pub(super) async fn configs(self, topics: &[&str]) -> Result<Vec<TopicConfigs>, Error> {
         let mut keys = losses::CONFIGS.map(|(own, _)| own).to_vec();

@@ -164,9 +164,13 @@ impl Groups {
                 Some(state) if state.name == *name => state,
                 _ => TopicState::new(step, sweep, group, name),
             };
+            let counted_ms = |since| {
+                step.topics.counted_ms(committed.topic_id(), partition, since, step.now.time)
+            };
             let is_expired = !state.is_subscribed
-                && unread_since
-                    .is_some_and(|since| is_expired(committed, since, step.now.time, retention_ms));
+                && unread_since.is_some_and(|since| {
+                    is_expired(committed, since, step.now.time, retention_ms, counted_ms)
+                });
             if state.is_gone(committed) && state.is_subscribed && !group.is_vacant() {
                 self.offsets.recreated.note(step.now, &sweep.group, name, partition, committed);
             }
@@ -236,9 +240,10 @@ fn is_expired(
     unread_since: TimestampMs,
     now: TimestampMs,
     retention_ms: i64,
+    counted_ms: impl Fn(TimestampMs) -> i64,
 ) -> bool {
     match committed.expire_time() {
         Some(time) => now >= time,
-        None => now.since(unread_since.max(committed.commit_time)).0 >= retention_ms,
+        None => counted_ms(unread_since.max(committed.commit_time)) >= retention_ms,
     }
 }

@@ -9,8 +9,10 @@ use crate::settings::topic::DELETION_PROTECTION;
 use crate::settings::{self, Only};
 use crate::types::TopicName;
 use crate::types::losses::{self, Loss, Values};
+use crate::types::pauses::{PAUSES_CONFIG, Pauses};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::risks::protection_refusal;
+use crate::types::version::Feature;
 
 /// A restore sets the log start and the retention of the topic that it fills, and one that has
 /// failed may need the topic deleted. So the protection begins when the restore ends.
@@ -43,11 +45,13 @@ pub(super) fn check(
     let current = state.configs(resource).unwrap_or(&empty);
     let harmed = match resource {
         ConfigResource::Topic(name) if is_protected(current) => {
-            // Only its mirror can change the retention of a copy, and a refusal would stop it.
             let topic = state.topic_by_name(name.as_str());
             let is_copy = topic.is_some_and(|topic| state.mirrors().is_mirrored(topic.id));
+            let follows = is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
             let mut losses = destructive_losses((state, current), (state, next)).into_iter();
-            losses.any(|loss| !is_copy || loss == Loss::RemoteTier).then_some(name)
+            let is_harmed = losses.any(|loss| !follows || loss == Loss::RemoteTier)
+                || !pauses(next).includes(&pauses(current));
+            is_harmed.then_some(name)
         }
         ConfigResource::Topic(_) => None,
         _ if changes_defaults(current, next) => {
@@ -63,6 +67,10 @@ pub(super) fn check(
         _ => None,
     };
     harmed.map_or(Ok(()), |topic| Err(refusal(topic)))
+}
+
+fn pauses(configs: &ConfigMap) -> Pauses {
+    Pauses::parse(configs.get(PAUSES_CONFIG).map_or("", String::as_str))
 }
 
 /// What a node publishes of its own settings is not among these: it must be able to start.
@@ -164,6 +172,14 @@ mod tests {
         assert!(deletes(&mut script, "failed"));
         assert!(!is_refused(&mut script, topic("t"), "purlin.restore retention.ms=5"));
         assert!(!deletes(&mut script, "t"));
+    }
+
+    #[test]
+    fn a_protected_topic_keeps_its_pauses_and_may_get_more() {
+        let mut script = upgraded();
+        script.by_hand("t", &[&[1]], &[ON, (PAUSES_CONFIG, "1-9:5")]);
+        assert!(is_refused(&mut script, topic("t"), PAUSES_CONFIG));
+        assert!(!is_refused(&mut script, topic("t"), &format!("{PAUSES_CONFIG}=1-9:5;20-30:7")));
     }
 
     #[test]

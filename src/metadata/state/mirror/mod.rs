@@ -178,6 +178,11 @@ pub struct Link {
 }
 
 impl Link {
+    /// When the partition last had all records of its source, or else when the copy began.
+    pub fn synced_at(&self, index: PartitionIndex) -> TimestampMs {
+        self.checkpoints.get(&index).and_then(|known| known.synced_at).unwrap_or(self.since)
+    }
+
     /// Whether the source's topic of the same name, which has this id, can be the copied one.
     pub fn is_of(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|known| may_be_same_topic(known, id))

@@ -106,7 +106,7 @@ fn a_follower_deletes_only_what_it_knows_to_be_committed() {
     fixture.bound(3, 0);
     fixture.partition.adopt_log_start();
     assert_eq!(fixture.offsets().log_start, Offset(2));
-    assert_eq!(fixture.partition.retention_start().expect("looks"), None);
+    assert_eq!(fixture.partition.retention_start(&Default::default()).expect("looks"), None);
 }
 
 #[test]

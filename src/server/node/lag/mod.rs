@@ -124,7 +124,7 @@ impl Lags {
         let mut known = self.next_records.lock();
         known.forget_unused();
         let (now, statics) = (node.clock.now(), node.statics());
-        let look = Look { extents: &extents, next_records: &known, now };
+        let look = Look { image: &image, extents: &extents, next_records: &known, now };
         let last_look = self.readings();
         let mut earlier = BTreeMap::new();
         earlier.extend(last_look.iter().map(|reading| ((&reading.group, &reading.topic), reading)));
@@ -155,6 +155,7 @@ fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {
 
 /// What one look has found.
 struct Look<'a> {
+    image: &'a Image,
     extents: &'a Extents,
     next_records: &'a NextRecords,
     now: TimestampMs,
@@ -181,9 +182,15 @@ impl Look<'_> {
                 };
                 let position =
                     GroupPosition::new(committed, extent.map(Extent::range), Some(detail));
+                let pauses = self.image.retention_pauses(topic, index);
+                let counted_ms = position.age_ms.map(|age_ms| {
+                    let written = TimestampMs(self.now.0.saturating_sub(age_ms));
+                    self.now.since(pauses.aged_from(committed, written)).0
+                });
+                let counted = GroupPosition { age_ms: counted_ms, ..position };
                 threat = Threat::sooner(
                     threat,
-                    extent.and_then(|extent| Threat::of(config, extent, position)),
+                    extent.and_then(|extent| Threat::of(config, extent, counted)),
                 );
                 lost_at = lost_at.max(unread.lost_at());
                 is_losing |= unread.is_losing(committed, decided);

@@ -1,0 +1,148 @@
+//! Keeps restored records for as long as their source would have kept them from the backup on.
+//!
+//! Two things would delete them sooner: the time that they spent in the backup, and defaults of the
+//! target that keep less than those of the source.
+
+use super::Error;
+use super::format::{Snapshot, Topic};
+use super::plan::{Job, has_flag, listed};
+use super::restore::Origin;
+use crate::client::admin::assessment::Assessor;
+use crate::client::bulk::{Configs, Resource};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::settings;
+use crate::settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
+use crate::types::losses::{self, Values};
+use crate::types::pauses::{PAUSES_CONFIG, PartitionPauses, Pauses};
+use crate::types::version::Feature;
+use crate::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_base::ordered::CollectTree as _;
+
+/// The source's defaults of the topic configs by which records can be lost, under the topics' names
+/// for them. Those of its nodes' own settings are saved with each topic instead.
+pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
+    let cluster = snapshot.configs.iter().find(|saved| saved.resource == Resource::Cluster);
+    let value = |(config, default): (&str, Option<&str>)| {
+        let default = default?;
+        let set = cluster.and_then(|saved| saved.values.get(default)).map(String::as_str);
+        let value = set.or(settings::topic(config)?.definition.default)?;
+        Some((config.to_owned(), value.to_owned()))
+    };
+    losses::CONFIGS.into_iter().filter_map(value).collect_tree()
+}
+
+/// The source's defaults that a topic with the configs `own` needs, because those of the target would
+/// destroy some of its records.
+fn needed_defaults(own: &Configs, source: &Configs, target: &Configs) -> Configs {
+    let in_source = |config: &str| own.get(config).or(source.get(config)).cloned();
+    let is_needed = |config: &String| {
+        let in_target = |other: &str| match target.get(config) {
+            Some(default) if other == config && !own.contains_key(config) => Some(default.clone()),
+            _ => in_source(other),
+        };
+        let losses = losses::between(Values(&in_source), Values(&in_target));
+        // A tiered topic cannot be given a policy that compacts.
+        let is_allowed = config != CLEANUP_POLICY.name || !has_flag(own, REMOTE_STORAGE_ENABLE);
+        is_allowed && losses.into_iter().any(|loss| loss.destroys_records())
+    };
+    let needed = source.iter().filter(|(config, _)| is_needed(config));
+    needed.map(|(config, value)| (config.clone(), value.clone())).collect_tree()
+}
+
+impl Job<'_> {
+    /// The topic's [`PAUSES_CONFIG`] if its restore ends `now`.
+    fn pauses(&self, topic: &Topic, now: TimestampMs) -> String {
+        let mut pauses = Pauses::parse(topic.configs.get(PAUSES_CONFIG).map_or("", String::as_str));
+        let ends = topic.partitions.iter().map(|partition| partition.end).collect();
+        pauses.push(self.snapshot.taken_ms..now, ends);
+        pauses.value()
+    }
+
+    async fn keeps_pauses(&self) -> Result<bool, Error> {
+        let version = async || self.session.admin.metadata_version().await;
+        Ok(self.session.retrying(Some(&[]), version).await?.supports(Feature::RestoredRetention))
+    }
+
+    /// The configs that each of the loaded topics gets with its release, besides the saved ones.
+    pub(super) async fn retention_configs(&self, topics: &[&Topic]) -> Result<Vec<Configs>, Error> {
+        let Some(first) = topics.first() else { return Ok(Vec::new()) };
+        let read = async || Assessor::new(&self.session.admin).defaults(&first.name).await;
+        let target = self.session.retrying(Some(&[]), read).await?;
+        let keeps_pauses = self.keeps_pauses().await?;
+        let now = SystemClock.now();
+        let configs = topics.iter().map(|topic| {
+            let own = self.final_configs(topic);
+            let mut configs = needed_defaults(&own, &self.source_defaults, &target);
+            let pauses = self.pauses(topic, now);
+            if keeps_pauses && !pauses.is_empty() {
+                configs.insert(PAUSES_CONFIG.to_owned(), pauses);
+            }
+            configs
+        });
+        Ok(configs.collect())
+    }
+
+    /// Refuses a target that cannot store pauses, if records would lose more than half of their
+    /// remaining time by that.
+    pub(super) async fn check_retention(&self, origin: Origin<'_>) -> Result<(), Error> {
+        if self.options.topic_configs.iter().any(|(key, _)| key == RETENTION_MS.name) {
+            return Ok(());
+        }
+        let now = SystemClock.now();
+        let (mut overdue, mut shortened) = (Vec::new(), Vec::new());
+        for topic in self.snapshot.topics.iter().filter(|topic| topic.retention_ms >= 0) {
+            let value = self.pauses(topic, now);
+            let left_ms = |time| topic.retention_ms.saturating_sub(now.since(time).0);
+            for index in (0..).take(topic.partitions.len()).map(PartitionIndex) {
+                let pauses = PartitionPauses::parse(&value, index);
+                let pieces = pieces(origin, topic, index);
+                let due_ms = |&(first, newest): &_| left_ms(pauses.aged_from(first, newest));
+                if pieces.iter().map(due_ms).max().is_some_and(|ms| ms < 0) {
+                    overdue.push(topic.name.as_str());
+                }
+                if pieces
+                    .iter()
+                    .any(|piece| due_ms(piece) / 2 > left_ms(piece.1) && due_ms(piece) > 0)
+                {
+                    shortened.push(topic.name.as_str());
+                }
+            }
+        }
+        overdue.dedup();
+        shortened.dedup();
+        if !shortened.is_empty() && !self.options.allow_expired && !self.keeps_pauses().await? {
+            return Err(Error::refused(
+                format!(
+                    "below metadata version {}, the time since the records were saved counts towards \
+                     their retention, so the target would soon delete records of {}",
+                    Feature::RestoredRetention.since(),
+                    listed(&shortened)
+                ),
+                "purlin cluster upgrade finalize on the target; or -c retention.ms=-1 to keep the \
+                 records; or --allow-expired to let them go",
+            ));
+        }
+        if !overdue.is_empty() {
+            self.session.meter.warn(format!(
+                "whole partitions were already older than retention.ms when they were saved, and \
+                 will expire unless it is raised (--config retention.ms=-1): {}",
+                listed(&overdue)
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The first offset and the latest timestamp of each saved piece of a partition that has one.
+fn pieces(origin: Origin<'_>, topic: &Topic, index: PartitionIndex) -> Vec<(Offset, TimestampMs)> {
+    let mut pieces = match origin {
+        Origin::Backup(_) => {
+            let partition = topic.partitions.get(index.0.unsigned_abs() as usize);
+            let chunks = partition.into_iter().flat_map(|partition| &partition.chunks);
+            chunks.map(|chunk| (chunk.first, chunk.max_timestamp)).collect()
+        }
+        Origin::Tier(tier) => tier.pieces(topic.id, index),
+    };
+    pieces.retain(|(_, newest)| *newest > TimestampMs::NONE);
+    pieces
+}
