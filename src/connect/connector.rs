@@ -7,6 +7,7 @@
 //! After an error that names no record, the runner drops the [`Source`] or [`Sink`]. It
 //! opens a new one if the error is [`Error::Outage`].
 
+use super::captures::Captures;
 use super::error::Error;
 use super::events::Dialect;
 use super::record::Record;
@@ -41,6 +42,8 @@ pub struct Context {
     pub(crate) has_topic_per_table: bool,
     /// The sink's topic, as the file names it.
     pub(crate) sink_topic: Option<String>,
+    /// When a source is opened: the notes on captured tables.
+    pub(crate) captures: Option<Captures>,
     /// Without a dead-letter topic, a bad record stops the pipeline.
     pub has_dead_letters: bool,
     /// Whether an encoder gets the cells of a source's rows as they were read.

@@ -82,6 +82,9 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
     }
     for topic in pipeline.route.topics() {
         let found = cluster.require_topic(topic).await.map_err(Error::from);
+        if found.is_ok() {
+            add("source", run::expired::check(cluster, pipeline, topic).await.map(|()| Vec::new()));
+        }
         add("source", found.map(|info| exists(topic, info.partitions.len())));
     }
     // A source that cannot be reached has its finding already.

@@ -5,6 +5,7 @@
 //! compatible cluster works.
 
 mod bad_runs;
+mod captures;
 pub mod columns;
 mod connector;
 mod error;
@@ -23,6 +24,7 @@ mod placeholders;
 mod postgres;
 mod record;
 mod registry;
+mod reload;
 mod repeats;
 mod report;
 mod retention;
@@ -35,6 +37,7 @@ mod topics;
 mod webhook;
 
 pub use bad_runs::BadRuns;
+pub use captures::{Recopy, recopy};
 pub use connector::{
     Advance, Basis, Bookmark, CommitInterval, Context, Partition, Reply, Rewrite, Rewritten, Sink,
     SinkConnector, StoredTopics, WriteError,

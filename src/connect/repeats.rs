@@ -1,7 +1,8 @@
-//! Leaves out the new copy of an altered table, for a sink that would add its rows a second time.
+//! Leaves out the new copy of a table, for a sink that would add its rows a second time.
 
 use super::columns::Repetition;
 use super::error::Error;
+use super::events::is_truncation_copy;
 use super::pipeline::{Pipeline, RepeatedRows};
 use super::record::{Origin, Record};
 use super::store::{self, View};
@@ -60,12 +61,14 @@ impl Repeats {
             let is_written = doubtful_rows == Some(RepeatedRows::Write);
             Repetition::of(&record.headers).filter(|it| *it == Repetition::Certain || !is_written)
         };
+        // A truncation has no row that the sink could lack.
+        records.retain(|record| repetition(record).is_none() || !is_truncation_copy(record));
         for record in records.iter() {
             let Some(repetition) = repetition(record) else { continue };
             let Origin::Topic { topic, partition, offset } = &record.origin else { continue };
             if repetition == Repetition::Doubtful && doubtful_rows.is_none() {
                 return Err(Error::Fatal(format!(
-                    "a partition of the source table was attached or rewritten, and the source cannot tell whether it has \
+                    "the source has copied a table again, and cannot tell whether it has \
                      sent the row in {} before; set doubtful_rows = \"write\" in [source] to get such rows, \
                      perhaps twice, or doubtful_rows = \"skip\" to leave them out",
                     record.origin
@@ -78,14 +81,14 @@ impl Repeats {
             }
             if self.checked[place].1.get(*partition as usize).is_some_and(|end| *offset < end.0) {
                 return Err(Error::Fatal(format!(
-                    "the source has sent all rows of an altered table again, and the first records of topic \
+                    "the source has sent all rows of a table again, and the first records of topic \
                      {topic} were gone before this pipeline began; set repeated_rows = \"write\" in \
                      [source] to get those rows, or repeated_rows = \"skip\" to get only the changes"
                 )));
             }
             if known.is_none() {
                 purlin_base::warn!(
-                    "leaving out the rows that topic {topic} repeats after ALTER TABLE; a pipeline that \
+                    "leaving out the rows that topic {topic} repeats in a new copy; a pipeline that \
                      needs them must set repeated_rows = \"write\" in [source]"
                 );
             }
@@ -111,7 +114,7 @@ impl Repeats {
             _ => return self.backlog(topic).await,
         };
         Err(Error::Fatal(format!(
-            "the source has sent all rows of an altered table again, and {doubt}; set repeated_rows = \"skip\" \
+            "the source has sent all rows of a table again, and {doubt}; set repeated_rows = \"skip\" \
              in [source] if this pipeline has read those events, and otherwise repeated_rows = \"write\""
         )))
     }

@@ -5,6 +5,7 @@ use super::events::DialectStep;
 use super::jq::Transform;
 use super::pipeline::{Pipeline, Route};
 use super::record::Record;
+use super::reload::Reloads;
 use super::repeats::Repeats;
 use super::schemas::Codec;
 use crate::client::Cluster;
@@ -23,6 +24,7 @@ pub(super) struct Steps<'a> {
     decoded: usize,
     dialect: Option<DialectStep>,
     repeats: Option<Repeats>,
+    reloads: Option<Reloads>,
 }
 
 impl<'a> Steps<'a> {
@@ -40,7 +42,13 @@ impl<'a> Steps<'a> {
             _ => None,
         };
         let repeats = Repeats::of(pipeline, cluster);
-        Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats })
+        let reloads = Reloads::of(pipeline, cluster);
+        Ok(Self { bytes_max, transform, registry, codec, decoded: 0, dialect, repeats, reloads })
+    }
+
+    /// See [`Reloads::forget`].
+    pub(super) fn forget_reloads(&mut self) {
+        self.reloads.iter_mut().for_each(Reloads::forget);
     }
 
     /// See [`Repeats::needs_backlog`].
@@ -59,6 +67,12 @@ impl<'a> Steps<'a> {
         &mut self,
         input: &mut VecDeque<Record>,
     ) -> Result<Vec<Record>, Error> {
+        if let Some(reloads) = self.reloads.as_mut().filter(|_| self.decoded == 0) {
+            reloads.apply(input).await?;
+        }
+        if input.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut output = self.convert(input).await?;
         if let Some(repeats) = &mut self.repeats {
             repeats.remove_from(&mut output).await?;

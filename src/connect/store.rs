@@ -8,7 +8,9 @@ use super::error::Error;
 use super::report::Status;
 use super::topics;
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{self, Cluster, Consumer, ConsumerOptions, ProducerRecord, StartAt};
+use crate::client::{
+    self, Cluster, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, StartAt,
+};
 use crate::limits::connect as limits;
 use crate::types::point::PIPELINE_GROUP_PREFIX;
 use bytes::Bytes;
@@ -100,6 +102,64 @@ pub(super) fn remove(pipeline: &str, entry: Entry<'_>) -> ProducerRecord {
     }
 }
 
+/// Starts a producer for writes outside transactions.
+pub(super) async fn producer(cluster: &Arc<Cluster>) -> Result<Producer, Error> {
+    let options = ProducerOptions {
+        linger_ms: 0,
+        buffer_bytes: limits::PRODUCER_BYTES,
+        delivery_timeout_ms: limits::CLIENT_RETRY_MS,
+        ..ProducerOptions::default()
+    };
+    Ok(Producer::start(cluster.clone(), options).await?)
+}
+
+/// Writes records outside a transaction, and waits until they are stored.
+pub(super) async fn write(
+    cluster: &Arc<Cluster>,
+    records: Vec<ProducerRecord>,
+) -> Result<(), Error> {
+    if records.is_empty() {
+        return Ok(());
+    }
+    let producer = producer(cluster).await?;
+    let mut deliveries = Vec::new();
+    for record in records {
+        deliveries.push(producer.send(record).await?);
+    }
+    for delivery in deliveries {
+        delivery.wait().await?;
+    }
+    Ok(())
+}
+
+/// Waits until the pipeline has a position whose key begins with `prefix`.
+pub(super) async fn await_position(
+    cluster: &Arc<Cluster>,
+    pipeline: &str,
+    prefix: &str,
+) -> Result<(), Error> {
+    let options = ConsumerOptions {
+        isolation: Isolation::ReadUncommitted,
+        fetch_bytes_max: limits::FETCH_BYTES,
+        patience_ms: limits::CLIENT_RETRY_MS,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(cluster.clone(), options);
+    consumer.assign(STATE_TOPIC, &[partition_of(pipeline)], StartAt::Latest).await?;
+    let positions = load(cluster, pipeline, View::Uncommitted).await?.positions;
+    let mut is_found = positions.keys().any(|key| key.starts_with(prefix));
+    let start = remove(pipeline, Entry::Position(prefix)).key.unwrap_or_default();
+    while !is_found {
+        let ended = || Error::Outage(format!("topic {STATE_TOPIC} has no more records"));
+        for record in consumer.next().await?.ok_or_else(ended)? {
+            let record = record?;
+            is_found |=
+                record.value.is_some() && record.key.is_some_and(|key| key.starts_with(&start));
+        }
+    }
+    Ok(())
+}
+
 fn partition_of(pipeline: &str) -> i32 {
     (crc32c::crc32c(pipeline.as_bytes()) % PARTITIONS as u32) as i32
 }
@@ -142,6 +202,8 @@ pub(super) enum View {
     Stable,
     /// The latest statuses. Positions may be uncommitted.
     Statuses,
+    /// Everything, without waiting. It is exact for what is written outside transactions.
+    Uncommitted,
 }
 
 /// The state of one pipeline.
@@ -169,7 +231,11 @@ async fn read(
 ) -> Result<BTreeMap<String, Stored>, Error> {
     let (committed, uncommitted) = (Isolation::ReadCommitted, Isolation::ReadUncommitted);
     let options = ConsumerOptions {
-        isolation: if view == View::Statuses { uncommitted } else { committed },
+        isolation: if matches!(view, View::Statuses | View::Uncommitted) {
+            uncommitted
+        } else {
+            committed
+        },
         fetch_bytes_max: limits::FETCH_BYTES,
         patience_ms: limits::CLIENT_RETRY_MS,
         ..ConsumerOptions::default()

@@ -497,7 +497,7 @@ def test_a_sink_that_began_after_the_first_copy_expired_needs_a_decision(shop):
     shop.create(["stock"])
     for partition in range(3):
         shop.cluster.run("topic", "delete-records", f"{shop.topic('stock')}:{partition}", "--before", "latest", "--yes")
-    add_logs(shop)
+    add_logs(shop, 'deleted_records = "skip"')
     shop.run("log")
     shop.alter("INSERT INTO {t} VALUES (10); ALTER TABLE {t} ADD stock int DEFAULT 7")
     # This one has had every change since it began.
@@ -505,6 +505,6 @@ def test_a_sink_that_began_after_the_first_copy_expired_needs_a_decision(shop):
     assert [row["id"] for row in shop.rows(shop.copy, "stock_log")] == [10]
     for _ in range(2):
         assert "were gone before this pipeline began" in shop.run("appended", 1).stderr
-    add_logs(shop, 'repeated_rows = "write"')
+    add_logs(shop, 'deleted_records = "skip"\nrepeated_rows = "write"')
     shop.run("appended")
     assert set(shop.readers.load(shop.folder / "tables/log").scan().to_arrow()["id"].to_pylist()) == set(range(1, 11))

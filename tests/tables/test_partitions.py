@@ -12,6 +12,7 @@ PARTITIONED = """CREATE TABLE {t} (id int PRIMARY KEY, note text) PARTITION BY R
     CREATE TABLE units PARTITION OF {t} FOR VALUES FROM (0) TO (10); INSERT INTO {t} VALUES (1);"""
 PARTITION = "CREATE TABLE loaded PARTITION OF {t} FOR VALUES FROM (20) TO (30);"
 KEYLESS = PARTITIONED.replace("PRIMARY KEY", "") + "ALTER TABLE {t} REPLICA IDENTITY FULL; ALTER TABLE units REPLICA IDENTITY FULL;"
+KEEP = 'detached_rows = "keep"'
 TEENS = "CREATE TABLE teens PARTITION OF {t} FOR VALUES FROM (10) TO (20); INSERT INTO {t} VALUES (11)"
 
 
@@ -19,7 +20,7 @@ def saved(script: str) -> str:
     return f"SAVEPOINT s; {script}; RELEASE s;"
 
 
-def create_partitioned(shop: Shop, settings: str = "") -> None:
+def create_partitioned(shop: Shop, settings: str = KEEP) -> None:
     shop.create(["stock"], settings, PARTITIONED)
     shop.copy.sql("CREATE TABLE others PARTITION OF stock DEFAULT")
     shop.add_mirror()
@@ -55,6 +56,7 @@ def test_routine_partitioning_copies_nothing(shop):
         assert "WARN" not in shop.alter(script), script
     shop.run("mirror")
     shop.assert_mirrored()
+    shop.configure(f'on_alter = "stop"\n{KEEP}')
     assert "its rows stay in the table's copies" in shop.alter("ALTER TABLE {t} DETACH PARTITION digits CONCURRENTLY")
     assert shop.truncations("stock") == 5
 
@@ -207,14 +209,19 @@ def test_an_empty_partition_that_is_loaded_while_detached_reaches_every_sink_onc
     assert "writes repeated rows" in shop.run("mirror", None).stderr
 
 
-def test_an_abandoned_copy_of_an_attached_partition_stops_sinks_that_only_add_rows(shop):
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_an_interrupted_copy_of_an_attached_partition_adds_its_rows_once_or_stops(shop, is_abandoned):
     shop.create(["stock"], script=KEYLESS)
     shop.source.sql("""CREATE TABLE loaded (LIKE stock); ALTER TABLE loaded REPLICA IDENTITY FULL;
-        INSERT INTO loaded SELECT n, repeat('n', CASE n WHEN 1500 THEN 20000 ELSE 2000 END) FROM generate_series(10, 1500) n;
+        INSERT INTO loaded SELECT n, repeat('n', CASE n WHEN 1500 THEN 20003 ELSE 2000 END) FROM generate_series(10, 1500) n;
         ALTER TABLE stock ATTACH PARTITION loaded DEFAULT""")
+    # The large row's size gives it a digest that sorts late.
     interrupt_copy(shop)
-    shop.run("capture")
+    assert shop.truncations("stock") == 1
+    shop.alter("ALTER TABLE {t} ADD stock int DEFAULT 7" if is_abandoned else "")
     add_logs(shop)
+    if not is_abandoned:
+        return assert_logged(shop, [1, *range(10, 1501)])
     assert "doubtful_rows" in shop.run("log", 1).stderr
     add_logs(shop, 'doubtful_rows = "write"')
     shop.run("log")
@@ -237,6 +244,19 @@ def test_the_rows_of_a_partition_that_has_left_can_leave_the_copies(shop):
         shop.run("mirror")
         shop.assert_mirrored()
     assert_logged(shop, [1, 23, 50])
+
+
+@pytest.mark.parametrize(("choice", "ids"), [("delete", [1]), ("keep", [1, 11])])
+def test_a_dropped_partition_with_rows_stops_the_source_until_the_user_chooses(shop, choice, ids):
+    create_partitioned(shop, "")
+    for script in (PARTITION, "DROP TABLE loaded", TEENS):
+        assert "WARN" not in shop.alter(script)
+    shop.source.sql("DROP TABLE teens")
+    assert f'detached_rows = "{choice}"' in shop.run("capture", 1).stderr
+    shop.configure(f'detached_rows = "{choice}"')
+    shop.run("capture")
+    shop.run("mirror")
+    assert sorted(row["id"] for row in shop.rows(shop.copy, "stock")) == ids
 
 
 def test_a_running_source_stops_at_a_new_unlogged_partition(shop):

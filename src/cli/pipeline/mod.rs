@@ -28,6 +28,15 @@ pub(super) enum PipelineCommand {
         purlin connect delete capture       # only the state in the cluster\n  \
         purlin connect delete capture.toml  # also the state outside it, such as a replication slot")]
     Delete(DeleteArgs),
+    /// Have a PostgreSQL source send all rows of its tables again
+    #[command(
+        after_help = "A running pipeline begins within seconds, and a stopped one at its next run. \
+        Copies of the tables are emptied and filled again.\n\n\
+        Examples:\n  \
+        purlin connect recopy capture                 # also replaces a lost replication slot\n  \
+        purlin connect recopy capture --table orders"
+    )]
+    Recopy(RecopyArgs),
     /// Rewrite the Parquet files of release 0.1.3 that Polars and DataFusion cannot open
     Rewrite(rewrite::RewriteArgs),
     /// Run a jq filter for `connect run`
@@ -74,6 +83,19 @@ pub(super) struct DeleteArgs {
     cluster: ClusterArgs,
 }
 
+/// Flags of `connect recopy`.
+#[derive(Debug, clap::Args)]
+pub(super) struct RecopyArgs {
+    /// The pipeline's name, or its file
+    #[arg(value_name = "NAME|FILE")]
+    pipeline: String,
+    /// Only this table; may be repeated
+    #[arg(long = "table", value_name = "TABLE")]
+    tables: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
 pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
     match command {
         PipelineCommand::Run(args) => block_on(run::run(args)),
@@ -81,6 +103,7 @@ pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
         PipelineCommand::List(args) => block_on(list(args)),
         PipelineCommand::Describe(args) => block_on(describe(args)),
         PipelineCommand::Delete(args) => block_on(delete(args)),
+        PipelineCommand::Recopy(args) => block_on(recopy(args)),
         PipelineCommand::Rewrite(args) => block_on(rewrite::run(args)),
         PipelineCommand::JqWorker => Ok(connect::serve_jq()?),
         PipelineCommand::JqFilter => Ok(crate::jq::serve_filter()?),
@@ -131,6 +154,17 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         Some(deleted) => args.cluster.output.one(&deleted, |deleted| Ok(show::deleted(deleted))),
         None => Err(unknown(&cluster, &name).await),
     }
+}
+
+async fn recopy(args: RecopyArgs) -> Result<(), Failure> {
+    let (name, _) = resolve(&args.pipeline)?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
+    let Some(asked) = connect::recopy(&cluster, &name, &args.tables).await? else {
+        return Err(unknown(&cluster, &name).await);
+    };
+    let tables = counted(asked.tables.len(), "table");
+    let text = format!("pipeline '{name}' will copy {tables} again, now or at its next run");
+    args.cluster.output.done(&asked, &text)
 }
 
 /// An argument with a slash, or that ends in `.toml`, is a file.

@@ -14,7 +14,7 @@ mod repetition;
 
 pub use alteration::{Alteration, Retyping};
 pub use description::{ColumnType, Description, SourceColumn};
-pub(super) use repetition::Repetition;
+pub(super) use repetition::{COPY_HEADER, Repetition, copy_of};
 
 /// The header with an [`Alteration`], as JSON.
 pub(super) const ALTERATION_HEADER: &str = "purlin.altered";

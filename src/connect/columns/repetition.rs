@@ -1,14 +1,24 @@
 //! The mark of a new copy's events whose change the topic's other events have too.
 
+use crate::connect::record::Record;
 use crate::protocol::records::Header;
 
 const HEADER: &str = "purlin.repeated";
 const DOUBTFUL: &str = "maybe";
 
+/// The header that names the later copy of a table to which an event belongs.
+pub(in crate::connect) const COPY_HEADER: &str = "purlin.copy";
+
+/// Returns the value of [`COPY_HEADER`].
+pub(in crate::connect) fn copy_of(record: &Record) -> Option<&str> {
+    let header = record.headers.iter().find(|header| header.key == COPY_HEADER)?;
+    str::from_utf8(header.value.as_deref()?).ok()
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::connect) enum Repetition {
     Certain,
-    /// The row may have been written while the server did not publish its partition.
+    /// The topic may have missed the row, as while the server did not publish it.
     Doubtful,
 }
 
@@ -17,6 +27,10 @@ impl Repetition {
         let header = headers.iter().find(|header| header.key == HEADER)?;
         let is_doubtful = header.value.as_deref() == Some(DOUBTFUL.as_bytes());
         Some(if is_doubtful { Self::Doubtful } else { Self::Certain })
+    }
+
+    pub(in crate::connect) fn remove_from(headers: &mut Vec<Header>) {
+        headers.retain(|header| header.key != HEADER);
     }
 
     pub(in crate::connect) fn to_header(self) -> Header {

@@ -11,7 +11,7 @@ mod tls;
 mod transport;
 mod values;
 
-pub(super) use source::DEFINITION_PREFIX;
+pub(super) use source::{DEFINITION_PREFIX, captured_tables};
 
 use super::connector::{SinkConnector, SourceConnector};
 use super::error::Error;

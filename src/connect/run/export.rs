@@ -346,10 +346,13 @@ impl Export<'_> {
     /// Where the pipeline begins in a partition for which the sink has no offset.
     async fn first_offset(&mut self, partition: &Partition) -> Result<Offset, Error> {
         let topic = &*partition.topic;
-        if start::matters(&self.attempt, self.source) && !self.starts.contains_key(topic) {
+        if !self.starts.contains_key(topic) {
             let is_new = !self.sink.topics().await?.contains_key(&partition.topic_id);
             let offsets =
                 Box::pin(start::offsets(&self.attempt, self.source, topic, is_new)).await?;
+            if offsets.is_some() {
+                self.attempt.steps.forget_reloads();
+            }
             self.starts.insert(topic.to_owned(), offsets);
         }
         match self.starts.get(topic).and_then(Option::as_ref) {

@@ -175,13 +175,14 @@ pub(super) async fn locate(
                 return Err(Error::Outage(cause));
             }
             Verdict::OutOfRange => {
-                return Err(explain(client::Error::OffsetOutOfRange {
+                let error = client::Error::OffsetOutOfRange {
                     topic: topic.to_owned(),
                     partition: index,
                     asked: offset,
                     earliest: log.start,
                     latest: log.end.unwrap_or(OPEN),
-                }));
+                };
+                return Err(explain(attempt.cluster, error).await);
             }
         }
         let epoch = spot.next_epoch(log.epoch);

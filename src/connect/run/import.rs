@@ -1,13 +1,16 @@
 //! From a source to topics. Records and positions are committed in one transaction (KIP-618).
 
 use super::writer::{Identity, Targets, Writer};
-use super::{Attempt, Task};
+use super::{Attempt, Runner, Task};
+use crate::connect::captures::Captures;
 use crate::connect::connector::{
     Batch, Context, PositionChanges, Positions, Rest, Source, SourceConnector,
 };
 use crate::connect::error::Error;
+use crate::connect::jq::Program;
 use crate::connect::pipeline::TopicSink;
 use crate::connect::store::{self, Entry, View};
+use crate::connect::topics;
 use crate::env::rng;
 use crate::limits::connect as limits;
 use crate::types::TopicId;
@@ -90,9 +93,14 @@ async fn run_as_owner(
     let stored = store::load(cluster, name, View::Complete).await?;
     ownership.is_stored = true;
     let (committed, positions) = watch::channel(stored.positions);
-    let context = Context { registry: Some(attempt.steps.registry()), ..context.clone() };
+    let captures = context.sink_topic.as_ref().map(|topic| Captures::new(cluster, name, topic));
+    let context = Context { registry: Some(attempt.steps.registry()), captures, ..context.clone() };
     let source = connector.open(&context, positions).await?;
-    for table in source.described_tables() {
+    let tables = source.described_tables();
+    if tables.len() > 1 {
+        refuse_colliding_keys(&attempt).await?;
+    }
+    for table in tables {
         targets.prepare(cluster, &table).await?;
     }
     let (sender, batches) = mpsc::channel(limits::READ_AHEAD_BATCHES);
@@ -100,6 +108,23 @@ async fn run_as_owner(
     let (token, changes) = (ownership.token.as_str(), PositionChanges::new());
     let mut import = Import { attempt, targets, writer, committed, changes, token };
     import.pump(batches).await
+}
+
+/// Compaction would keep only one row of those that have the same key in different tables.
+async fn refuse_colliding_keys(attempt: &Attempt<'_>) -> Result<(), Error> {
+    let Runner { pipeline, context, .. } = attempt.runner;
+    let sets_key = pipeline.transform.as_ref().is_some_and(Program::sets_key);
+    if let Some(topic) = context.sink_topic.as_ref().filter(|_| !context.has_topic_per_table)
+        && !sets_key
+        && topics::find(attempt.cluster, topic).await?.is_some_and(|found| found.is_compacted)
+    {
+        return Err(Error::Fatal(format!(
+            "several tables share the compacted topic {topic}, so rows with equal keys would replace \
+             each other; put {{table}} into the topic's name, or if no key is in two tables, set \
+             key = '$key' in [transform]"
+        )));
+    }
+    Ok(())
 }
 
 async fn read_ahead(mut source: Box<dyn Source>, batches: mpsc::Sender<Result<Batch, Error>>) {

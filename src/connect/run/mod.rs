@@ -10,6 +10,7 @@ mod ahead;
 mod bad_records;
 mod copy;
 mod dead_letters;
+pub(super) mod expired;
 mod export;
 mod forks;
 mod growths;
@@ -89,6 +90,7 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
             .topic_sink()
             .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
         sink_topic: pipeline.route.topic_sink().map(|sink| sink.topic.clone()),
+        captures: None,
         has_dead_letters: pipeline.dead_letter.is_some(),
         types_cells: pipeline.schemas.types_cells(),
         preview: None,

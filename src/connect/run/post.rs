@@ -17,6 +17,7 @@ use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::{Origin, Record};
 use crate::connect::report::{State, Stuck, StuckRecord, Work, shorten};
+use crate::connect::store;
 use crate::connect::webhook::{Endpoint, Place, Schedule, Verdict, Webhook, Window};
 use crate::env::spawn;
 use crate::limits::connect as limits;
@@ -47,7 +48,7 @@ pub(super) async fn run(
     let copy = OffsetCopy::open(&attempt).await?;
     Box::pin(start::seed_group(&attempt, source, copy.as_ref())).await?;
     let copy = match copy {
-        Some(copy) => Some((copy, start::state_producer(&attempt).await?)),
+        Some(copy) => Some((copy, store::producer(attempt.cluster).await?)),
         None => None,
     };
     let endpoint = Arc::new(Endpoint::new(webhook)?);

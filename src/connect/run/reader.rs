@@ -1,6 +1,6 @@
 //! Reads committed records from topics: a share of the partitions in a group, or all of them alone.
 
-use super::{Attempt, best_effort};
+use super::{Attempt, best_effort, expired};
 use crate::client::consumer::{Batch, Isolation, OffsetQuery, list_offsets};
 use crate::client::group::Next;
 use crate::client::{
@@ -45,6 +45,8 @@ pub(super) struct Reader {
     topics: BTreeMap<String, (TopicId, usize)>,
     /// With `--exit-at-end`: the ends of the partitions that are not empty.
     ends: Option<Offsets>,
+    /// With `--exit-at-end`: the log start offsets. A position below one has missed records.
+    starts: Offsets,
     /// The group's epoch, and since when it has been the same.
     epoch: (Option<i32>, Instant),
     refresh_due: Instant,
@@ -64,11 +66,14 @@ impl Reader {
         let group = store::client_name(&attempt.runner.pipeline.name);
         let exit_at_end = attempt.runner.options.exit_at_end;
         let (mut topics, mut ends) = (BTreeMap::new(), Offsets::new());
+        let mut starts = Offsets::new();
         for name in &source.topics {
             let info = attempt.require_topic(name).await?;
             topics.insert(name.clone(), (info.id, info.partitions.len()));
             if exit_at_end {
                 ends.extend(find_ends(&cluster, name, info.partitions.len()).await?);
+                let found = expired::starts(&cluster, name).await?;
+                starts.extend(found.into_iter().map(|(index, at)| ((name.clone(), index), at)));
             }
         }
         let consumer = ConsumerOptions {
@@ -104,6 +109,7 @@ impl Reader {
             input,
             topics,
             ends,
+            starts,
             epoch,
             refresh_due,
             unpublished: None,
@@ -122,7 +128,7 @@ impl Reader {
         let (mut bytes, mut is_revoking) = (0, false);
         while bytes < bytes_max && !is_revoking {
             let Ok(next) = tokio::time::timeout_at(deadline, self.next()).await else { break };
-            match next.map_err(explain)? {
+            match explained(&self.cluster, next).await? {
                 Next::Records(batch) => {
                     let (known, count) = (into.len(), self.partition_count(&batch.place().0));
                     bytes += append(into, batch)?;
@@ -290,7 +296,8 @@ impl Reader {
     /// Whether a run to the end has gathered all of this instance's partitions.
     pub(super) fn is_at_end(&self) -> bool {
         self.ends.as_ref().is_some_and(|ends| {
-            self.positions().iter().all(|(place, at)| ends.get(place).is_none_or(|end| at >= end))
+            let end = |place: (String, i32)| ends.get(&place).or(self.starts.get(&place)).copied();
+            self.positions().into_iter().all(|(place, at)| end(place).is_none_or(|end| at >= end))
         })
     }
 
@@ -352,7 +359,8 @@ impl Reader {
 
     /// As [`Self::gather`] for one batch, but without [`Self::check_topics`]. May be dropped.
     pub(super) async fn read_batch(&mut self, into: &mut VecDeque<Record>) -> Result<bool, Error> {
-        match self.next().await.map_err(explain)? {
+        let next = self.next().await;
+        match explained(&self.cluster, next).await? {
             // The position is past all of a batch that cannot be read.
             Next::Records(batch) => {
                 append(into, batch).map(|_| false).inspect_err(|_| self.rewind())
@@ -454,7 +462,27 @@ pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize,
     Ok(bytes)
 }
 
-pub(super) fn explain(error: client::Error) -> Error {
+async fn explained<T>(
+    cluster: &Arc<Cluster>,
+    result: Result<T, client::Error>,
+) -> Result<T, Error> {
+    match result {
+        Ok(value) => Ok(value),
+        Err(error) => Err(explain(cluster, error).await),
+    }
+}
+
+/// Adds the remedy to an error of reading.
+pub(super) async fn explain(cluster: &Arc<Cluster>, error: client::Error) -> Error {
+    if let client::Error::OffsetOutOfRange { topic, asked, earliest, .. } = &error
+        && asked < earliest
+        && let Ok(Some(remedy)) = Box::pin(expired::remedy(cluster, topic)).await
+    {
+        return Error::Fatal(format!(
+            "{error}; changes of a captured table were deleted before they were read; {remedy}; to go \
+             on without those changes, set deleted_records = \"skip\" in [source]"
+        ));
+    }
     match error {
         client::Error::OffsetOutOfRange { asked, latest, .. }
             if (Offset::ZERO..asked).contains(&latest) =>

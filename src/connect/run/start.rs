@@ -3,15 +3,15 @@
 //! The offsets are found once, and stored in the state topic before anything is read. A restart before
 //! the first commit would otherwise find a later end, and skip records.
 
-use super::Attempt;
 use super::offset_copy::OffsetCopy;
-use crate::client::consumer::{Isolation, Lookup, StartAt};
-use crate::client::{self, Admin, Producer, ProducerOptions};
+use super::{Attempt, expired};
+use crate::client::consumer::{Isolation, Lookup};
+use crate::client::{self, Admin};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
+use crate::connect::reload::Reload;
 use crate::connect::repeats::Backlog;
 use crate::connect::store::{self, Entry, View};
-use crate::limits::connect as limits;
 use crate::types::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,10 +34,7 @@ pub(super) async fn offsets(
     is_new: bool,
 ) -> Result<Option<Vec<Offset>>, Error> {
     let Some(start) = &source.start else {
-        if is_new {
-            note_backlog(attempt, topic).await?;
-        }
-        return Ok(None);
+        return if is_new { after_loss(attempt, source, topic).await } else { Ok(None) };
     };
     let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline.name);
     let info = cluster.require_topic(topic).await?;
@@ -59,34 +56,32 @@ pub(super) async fn offsets(
     Ok(Some(stored.offsets))
 }
 
-/// Whether [`offsets`] has anything to find or to store.
-pub(super) fn matters(attempt: &Attempt<'_>, source: &TopicSource) -> bool {
-    source.start.is_some() || attempt.steps.needs_backlog()
-}
-
-async fn note_backlog(attempt: &Attempt<'_>, topic: &str) -> Result<(), Error> {
-    let cluster = attempt.cluster;
-    let info = cluster.require_topic(topic).await?;
-    let lookup =
-        Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: true };
-    let partitions = Vec::from_iter(0..info.partitions.len() as i32);
-    if lookup.resolve(&partitions, StartAt::Earliest).await?.values().all(|it| *it == Offset::ZERO)
-    {
-        return Ok(());
+/// Finds where a new pipeline without `start` begins in a topic that has lost its first records.
+async fn after_loss(
+    attempt: &Attempt<'_>,
+    source: &TopicSource,
+    topic: &str,
+) -> Result<Option<Vec<Offset>>, Error> {
+    let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
+    let starts = expired::starts(cluster, topic).await?;
+    if starts.values().all(|start| *start == Offset::ZERO) {
+        return Ok(None);
     }
-    let ends = lookup.ends(&partitions).await?.into_values().map(|end| end.offset).collect();
-    save(attempt, &Backlog::key(topic), &Backlog { topic_id: info.id.to_string(), ends }).await
-}
-
-/// A producer for the state topic, outside transactions.
-pub(super) async fn state_producer(attempt: &Attempt<'_>) -> Result<Producer, Error> {
-    let options = ProducerOptions {
-        linger_ms: 0,
-        buffer_bytes: limits::PRODUCER_BYTES,
-        delivery_timeout_ms: limits::CLIENT_RETRY_MS,
-        ..ProducerOptions::default()
-    };
-    Ok(Producer::start(attempt.cluster.clone(), options).await?)
+    if !source.skips_deleted
+        && let Some(reload) = expired::find_reload(cluster, pipeline, topic, &starts).await?
+    {
+        save(attempt, &Reload::key(topic), &reload).await?;
+        return Ok(reload.offsets(&starts));
+    }
+    if attempt.steps.needs_backlog() {
+        let topic_id = cluster.require_topic(topic).await?.id.to_string();
+        let lookup =
+            Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: true };
+        let ends = lookup.ends(&Vec::from_iter(starts.into_keys())).await?;
+        let ends = ends.into_values().map(|end| end.offset).collect();
+        save(attempt, &Backlog::key(topic), &Backlog { topic_id, ends }).await?;
+    }
+    Ok(None)
 }
 
 async fn save(
@@ -95,9 +90,7 @@ async fn save(
     value: &(impl Serialize + Sync),
 ) -> Result<(), Error> {
     let record = store::set(&attempt.runner.pipeline.name, Entry::Position(key), value);
-    let producer = state_producer(attempt).await?;
-    producer.send(record).await?.wait().await?;
-    Ok(())
+    store::write(attempt.cluster, vec![record]).await
 }
 
 /// Commits the start of each new topic to the pipeline's group, for sinks that read from its offsets.
@@ -107,9 +100,6 @@ pub(super) async fn seed_group(
     source: &TopicSource,
     copy: Option<&OffsetCopy>,
 ) -> Result<(), Error> {
-    if !matters(attempt, source) && copy.is_none() {
-        return Ok(());
-    }
     let admin = Admin::new(attempt.cluster.clone());
     let group = store::client_name(&attempt.runner.pipeline.name);
     let committed = admin.committed(&group).await?;
@@ -118,7 +108,7 @@ pub(super) async fn seed_group(
         _ => BTreeMap::new(),
     };
     let mut starts = BTreeMap::new();
-    for topic in source.topics.iter().filter(|_| matters(attempt, source)) {
+    for topic in &source.topics {
         attempt.require_topic(topic).await?;
         if !committed.keys().any(|(name, _)| name == topic) {
             let is_new = !copied.keys().any(|(name, _)| name == topic);

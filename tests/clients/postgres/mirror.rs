@@ -205,7 +205,8 @@ fn types_and_hostile_names_and_values_arrive_unchanged() {
     let url = |database| format!("postgres://odd@{}/{database}", server.address());
     let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
     let table = format!("table = '{TABLE}'");
-    let source = Pipeline::source(broker.bootstrap(), &url("shop"), "t", &table);
+    let settings = format!("{table}\ngenerated_columns = 'skip'");
+    let source = Pipeline::source(broker.bootstrap(), &url("shop"), "t", &settings);
     source.catch_up();
     server.sql("shop", &rows);
     server.sql(

@@ -304,7 +304,7 @@ fn an_interrupted_snapshot_resumes_without_storing_a_key_in_the_open() {
     assert_eq!(mirror.topic.count(), 6_000);
     interrupt("tables = ['people', 'heap']");
     mirror.follow(&mirror.sink("postgres", ""), "DELETE FROM heap WHERE n < 10");
-    assert_eq!(mirror.topic.outline().matches('t').count(), 1);
+    assert_eq!(mirror.topic.outline().matches('t').count(), 0);
 }
 
 #[test]

@@ -201,7 +201,7 @@ fn quiet_tables_release_wal_and_delete_drops_the_slot() {
     well(&mut source.command("delete"));
     assert_eq!(setup.sql(&format!("{SLOTS}; SELECT count(*) FROM pg_publication")), "0\n0");
     source.catch_up();
-    assert_eq!(setup.topic.outline(), "r1 r1");
+    assert_eq!(setup.topic.outline(), "r1 t r1");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use super::definition::Definition;
 use super::doubts::{Changes, Doubts};
+use super::position::Lsn;
 use super::witness::Write;
 use crate::connect::columns::Alteration;
 use crate::connect::connector::{PositionChanges, Positions};
@@ -38,6 +39,9 @@ struct Entry {
     is_stale: bool,
     #[serde(default, skip_serializing_if = "Doubts::is_blank")]
     doubts: Doubts,
+    /// The name of the later copy that is in progress. An attempt that replaces it keeps the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    copy: Option<Lsn>,
 }
 
 impl Alterations {
@@ -112,6 +116,7 @@ impl Alterations {
             was_altered: false,
             is_stale: false,
             doubts: Doubts::default(),
+            copy: None,
         };
         entry.doubts.begin_copy(empty);
         Arc::make_mut(&mut self.0).insert(label.to_owned(), Arc::new(entry));
@@ -121,6 +126,26 @@ impl Alterations {
     pub(super) fn end(&mut self, label: &str) {
         if let Some(entry) = self.entry(label) {
             entry.doubts.end_copy(&entry.definition.tree);
+            entry.copy = None;
+        }
+    }
+
+    /// Names the copy that begins after earlier rows of the table.
+    pub(super) fn name_copy(&mut self, label: &str, lsn: Lsn) {
+        if let Some(entry) = self.entry(label) {
+            entry.copy.get_or_insert(lsn);
+        }
+    }
+
+    pub(super) fn copy(&self, label: &str) -> Option<Lsn> {
+        self.0.get(label)?.copy
+    }
+
+    /// Owes every table a copy, and drops the transaction ids, which may be another server's.
+    pub(super) fn start_anew(&mut self) {
+        for entry in Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut) {
+            entry.is_stale = true;
+            entry.doubts = Doubts::default();
         }
     }
 

@@ -49,6 +49,9 @@ struct Attribute {
     /// The hashes of an enum's labels, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     labels: Vec<i32>,
+    /// A hash of a composite type's attribute numbers, which decide the fields in a value's text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fields: Option<i32>,
 }
 
 /// One row for each column, of which a table's first has its partitions. It takes no locks on the
@@ -89,7 +92,10 @@ const QUERY: &str = "
             WHERE p.attrelid = ANY(c.parts) AND p.attname = a.attname AND p.atthasmissing)),
         ARRAY(SELECT hashtext(e.enumlabel::text) FROM pg_enum e
             WHERE e.enumtypid IN (t.oid, t.typelem, t.typbasetype) ORDER BY e.oid),
-        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN c.partitions END
+        CASE WHEN a.attnum = min(a.attnum) OVER (PARTITION BY c.oid) THEN c.partitions END,
+        (SELECT hashtext(string_agg(f.attnum::text, ',' ORDER BY f.attnum))
+            FROM pg_type k JOIN pg_attribute f ON f.attrelid = k.typrelid
+            WHERE k.oid IN (t.oid, t.typelem, t.typbasetype) AND f.attnum > 0 AND NOT f.attisdropped)
     FROM tables c
         JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
         JOIN pg_type t ON t.oid = a.atttypid
@@ -131,6 +137,7 @@ impl Definition {
                 version: row.get(11),
                 is_backfilled: row.get(12),
                 labels: row.get(13),
+                fields: row.get(15),
             });
         }
         Ok(definitions)
@@ -204,6 +211,9 @@ impl Definition {
             }
             if !now.labels.starts_with(&before.labels) {
                 return Some(format!("a value of column {name} was renamed"));
+            }
+            if before.fields.is_some() && now.fields != before.fields {
+                return Some(format!("the type of column {name} has other attributes"));
             }
         }
         for added in self.columns.iter().filter(|now| old.numbered(now.column.number).is_none()) {

@@ -1,7 +1,9 @@
 //! Change events in Debezium's JSON envelope. A schema's id may precede it.
 
-use super::position::Sequence;
-use crate::connect::columns::{Alteration, Description, Repetition, SUPERSEDED_HEADER};
+use super::position::{Lsn, Sequence};
+use crate::connect::columns::{
+    Alteration, COPY_HEADER, Description, Repetition, SUPERSEDED_HEADER,
+};
 use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
 use crate::connect::postgres::values::{self, Format, Kind};
 use crate::connect::record::{Origin, Record};
@@ -33,6 +35,7 @@ pub(super) struct Layout {
     row_note: Option<Header>,
     truncation_note: Option<Header>,
     repetition: Option<Repetition>,
+    copy: Option<Header>,
 }
 
 /// A column of a [`Layout`].
@@ -78,6 +81,7 @@ impl Layout {
             row_note: None,
             truncation_note: None,
             repetition: None,
+            copy: None,
         }
     }
 
@@ -94,6 +98,11 @@ impl Layout {
     /// Says whether the next events belong to a copy, and hold no new change.
     pub(super) fn set_repetition(&mut self, repetition: Option<Repetition>) {
         self.repetition = repetition;
+    }
+
+    /// Says to which later copy the next events belong.
+    pub(super) fn set_copy(&mut self, copy: Option<Lsn>) {
+        self.copy = copy.map(copy_header);
     }
 
     /// Has truncations tell how the table was altered, and what it is now. With `is_copy`, the rows
@@ -164,6 +173,10 @@ fn flag(key: &'static str) -> Header {
     Header { key: key.into(), value: Some("true".into()) }
 }
 
+fn copy_header(copy: Lsn) -> Header {
+    Header { key: COPY_HEADER.into(), value: Some(copy.to_string().into()) }
+}
+
 fn json(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
@@ -215,6 +228,7 @@ struct Span {
     unchanged: Option<Bytes>,
     is_truncate: bool,
     repetition: Option<Repetition>,
+    copy: Option<Header>,
     is_withdrawn: bool,
 }
 
@@ -300,6 +314,7 @@ impl Events {
             note: if op == 't' { &layout.truncation_note } else { &layout.row_note }.clone(),
             is_truncate: op == 't',
             repetition: layout.repetition,
+            copy: layout.copy.clone(),
             is_withdrawn: false,
         });
     }
@@ -315,6 +330,7 @@ impl Events {
             origin,
             header,
             note: last.note.clone(),
+            copy: last.copy.clone(),
             unchanged: None,
             ..*last
         });
@@ -326,8 +342,19 @@ impl Events {
     }
 
     /// Marks these records as those of rows that the copy in progress will hold.
-    pub(super) fn supersede(&mut self, records: Range<usize>) {
-        self.spans[records].iter_mut().for_each(|span| span.note = Some(flag(SUPERSEDED_HEADER)));
+    pub(super) fn supersede(&mut self, records: Range<usize>, copy: Option<Lsn>) {
+        for span in &mut self.spans[records] {
+            span.note = Some(flag(SUPERSEDED_HEADER));
+            span.copy = copy.map(copy_header);
+        }
+    }
+
+    /// Marks these records as a part of the copy in progress, whose change other events have too.
+    pub(super) fn repeat(&mut self, records: Range<usize>, copy: Option<Lsn>) {
+        for span in &mut self.spans[records] {
+            span.repetition = Some(Repetition::Certain);
+            span.copy = copy.map(copy_header);
+        }
     }
 
     /// The records, which share one allocation.
@@ -342,6 +369,7 @@ impl Events {
             }
             record.headers.extend(span.note);
             record.headers.extend(span.repetition.map(Repetition::to_header));
+            record.headers.extend(span.copy);
             record.broadcast = span.is_truncate;
             record
         };

@@ -4,7 +4,7 @@
 //! then takes a newer one, streams the changes to the rows already published up to that snapshot's
 //! LSN, and copies the remaining rows from it. Each row and each change is thus published once.
 //! A table that is added later takes the same path, and so does one that has to be copied again.
-//! A table without a key has no order to resume in, so its interrupted snapshot is replaced.
+//! A table without a key is read in the order of its rows' digests.
 //! After `ALTER TABLE`, a table's changes are streamed up to a new snapshot, which then replaces its rows.
 
 mod alterations;
@@ -12,6 +12,8 @@ mod definition;
 mod digest;
 mod doubts;
 mod events;
+mod keyless;
+mod omissions;
 mod partitions;
 mod position;
 mod probe;
@@ -23,15 +25,18 @@ mod server;
 mod snapshot;
 mod stream;
 mod subjects;
+mod succession;
 mod tree;
 mod walsender;
 mod witness;
 mod writers;
 
 pub(in crate::connect) use alterations::DEFINITION_PREFIX;
+pub(in crate::connect) use position::captured_tables;
 
 use super::catalog::{self, Table, quote};
 use super::database::{Connection, Database, OrCannot, Task};
+use crate::connect::captures::{Captures, Requests};
 use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
 use crate::connect::error::Error;
 use crate::connect::pipeline::topic_part;
@@ -43,8 +48,9 @@ use alterations::{Alterations, OnAlter};
 use definition::Definition;
 use digest::Salt;
 use events::{Events, Identity};
+use omissions::Omissions;
 use pg_walstream::ColumnData;
-use position::{Known, Lsn, Position};
+use position::{Copying, Known, Lsn, Position};
 use probe::Probe;
 use purlin_base::ordered::SortDyn as _;
 use replication::Feed;
@@ -57,7 +63,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use stream::Stream;
 use subjects::Subjects;
-use tokio::sync::watch;
+use succession::EarlierRows;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 /// Milliseconds from 1970 to 2000, where PostgreSQL's timestamps start.
@@ -75,8 +82,10 @@ pub(super) struct Connector {
     tombstones: bool,
     heartbeat: Option<Duration>,
     on_alter: Option<OnAlter>,
-    /// The default, since old partitions are dropped as a routine, often because a copy has their rows.
-    keeps_detached_rows: bool,
+    /// `None` stops the source, since a copy may either mirror the table or archive its old partitions.
+    keeps_detached_rows: Option<bool>,
+    omissions: Omissions,
+    earlier_rows: Option<EarlierRows>,
     /// Whether to register the events' schemas.
     schemas: bool,
 }
@@ -94,7 +103,9 @@ impl Connector {
             tombstones: settings.boolean("tombstones")?.unwrap_or(true),
             heartbeat: settings.duration("heartbeat")?,
             on_alter: settings.choice("on_alter", &reactions)?,
-            keeps_detached_rows: settings.choice("detached_rows", &fates)?.unwrap_or(true),
+            keeps_detached_rows: settings.choice("detached_rows", &fates)?,
+            omissions: Omissions::parse(settings)?,
+            earlier_rows: EarlierRows::parse(settings)?,
             schemas: settings.boolean("schemas")?.unwrap_or(false),
             tables: catalog::table_names(settings)?,
             database: Database::parse(settings)?,
@@ -127,6 +138,7 @@ impl Connector {
         for table in &tables {
             server::check_table(&connection, table, &tables).await?;
         }
+        self.omissions.check(&connection, &tables).await?;
         if context.has_topic_per_table {
             check_topic_names(&tables)?;
         }
@@ -170,7 +182,7 @@ impl Connector {
             Some(slot) if !slot.is_usable => return Err(foreign_slot(&name)),
             Some(slot) => {
                 let confirmed = slot.confirmed;
-                let slot = Slot::resumable(Some(slot), &name, confirmed)?;
+                let slot = Slot::resumable(Some(slot), &name, confirmed, &context.pipeline)?;
                 let state = if slot.holder.is_some() { "in use" } else { "idle" };
                 let bytes = slot.retained_bytes;
                 format!("replication slot {name} is {state}, and retains {bytes} bytes of WAL")
@@ -208,10 +220,23 @@ impl Connector {
                 )));
             }
         };
-        if let Some(lsn) = position.lsn {
-            Slot::resumable(slot, &name, lsn)?;
-        }
+        let captures = context.captures.clone().expect("invariant: an open source has them");
+        let labels = Vec::from_iter(tables.iter().map(Table::label));
+        let requests = Requests::among(&committed.borrow());
         let stored_alterations = position.alterations.clone();
+        if let Some(lsn) = position.lsn
+            && let Err(loss) = Slot::resumable(slot, &name, lsn, &context.pipeline)
+        {
+            if !requests.is_for_all() {
+                // The user may delete the pipeline instead, and an earlier release has noted nothing.
+                let published = labels.iter().filter(|label| position.known.contains_key(*label));
+                let published = Vec::from_iter(published.cloned());
+                captures.note(&published, &position.generation).await?;
+                return Err(loss);
+            }
+            Slot::remove(&connection, &name).await?;
+            position.start_anew(random_name());
+        }
         let is_wanted = |oid: u32| tables.iter().any(|table| table.oid == oid);
         position.copied.retain(|oid| is_wanted(*oid));
         position.copying.take_if(|copying| !is_wanted(copying.table));
@@ -225,6 +250,11 @@ impl Connector {
         if position.known.len() > limits::KNOWN_TABLES_MAX {
             position.known.retain(|label, _| tables.iter().any(|table| table.label() == *label));
             position.alterations.retain(|label| position.known.contains_key(label));
+        }
+        let mut erased = Vec::new();
+        if self.snapshot {
+            let pasts = captures.pasts(&labels, &position.generation).await?;
+            erased = succession::plan(&mut position, &tables, pasts, self.earlier_rows)?;
         }
         let members =
             Publication::members(&connection, &self.publication(context), &tables).await?;
@@ -269,16 +299,20 @@ impl Connector {
             tombstones: self.tombstones,
             on_alter: self.on_alter(&position),
             keeps_detached_rows: self.keeps_detached_rows,
+            erased,
             transforms: context.transforms,
         };
         for cause in scope.review(&mut position).await? {
             purlin_base::warn!("{cause}");
         }
+        for label in labels.iter().filter(|label| requests.is_for(label)) {
+            position.alterations.make_stale(label);
+        }
         // A copy cannot resume with other columns, or in the order of another key.
         if let Some(copying) = &position.copying {
             let table = scope.table(copying.table);
             if position.alterations.is_stale(&table.label())
-                || !table.key_columns().map(|column| &column.number).eq(&copying.columns)
+                || Copying::columns_of(table) != copying.columns
             {
                 position.abandon_copy(&table.label());
             }
@@ -295,6 +329,9 @@ impl Connector {
             position,
             seal,
             stored_alterations,
+            captures,
+            requests,
+            next_request: None,
             restart: None,
             returned: None,
             returned_at: Instant::now(),
@@ -310,10 +347,7 @@ impl Connector {
     async fn drop_objects(&self, context: &Context) -> Result<(), Error> {
         let connection = self.database.connect().await?;
         let name = self.slot(context);
-        if Slot::load_idle(&connection, &name, false).await?.is_some_and(|slot| slot.is_usable) {
-            let dropped = connection.execute("SELECT pg_drop_replication_slot($1)", &[&name]).await;
-            dropped.or_cannot(&format!("drop replication slot {name}"))?;
-        }
+        Slot::remove(&connection, &name).await?;
         if self.publication.is_none() {
             let statement = format!("DROP PUBLICATION IF EXISTS {}", quote(&name));
             let dropped = connection.batch_execute(&statement).await;
@@ -377,6 +411,11 @@ struct Reader {
     seal: Seal,
     /// As the runner has stored them, or is going to.
     stored_alterations: Alterations,
+    captures: Captures,
+    /// The requests that the position has taken up. The next batch removes them.
+    requests: Requests,
+    /// The task that waits for another request, and its result.
+    next_request: Option<(Task, oneshot::Receiver<Result<(), Error>>)>,
     /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale tables.
     restart: Option<String>,
     /// The last position that was handed to the runner, and when.
@@ -397,7 +436,7 @@ impl Source for Reader {
     }
 
     fn described_tables(&self) -> Vec<String> {
-        self.scope.tables.iter().filter(|_| self.settings.schemas).map(Table::label).collect()
+        self.scope.tables.iter().map(Table::label).collect()
     }
 }
 
@@ -412,6 +451,7 @@ impl Reader {
                 return Ok(self.batch(Vec::new()));
             }
             self.prepare().await?;
+            self.watch_requests();
             self.is_prepared = true;
             self.record_started();
             return Ok(self.batch(Vec::new()));
@@ -426,6 +466,14 @@ impl Reader {
                 self.snapshot.take_if(|snapshot| snapshot.is_complete());
                 self.record_started();
                 return Ok(self.batch(events.into_records()));
+            }
+            if self.snapshot.is_none()
+                && let Some((_, request)) = &mut self.next_request
+                && let Ok(result) = request.try_recv()
+            {
+                result?;
+                self.restart = Some("a new copy was requested".to_owned());
+                return Ok(self.batch(Vec::new()));
             }
             if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
                 self.verify_tables().await?;
@@ -464,6 +512,13 @@ impl Reader {
         }
     }
 
+    fn watch_requests(&mut self) {
+        let captures = self.captures.clone();
+        let (sender, receiver) = oneshot::channel();
+        let work = async move { drop(sender.send(captures.await_request().await)) };
+        self.next_request = Some((Task::spawn("postgres requests", work), receiver));
+    }
+
     fn record_started(&mut self) {
         for (table, member) in std::iter::zip(&self.scope.tables, &self.members) {
             if self.position.has_started(table.oid) {
@@ -476,6 +531,7 @@ impl Reader {
     async fn verify_tables(&mut self) -> Result<(), Error> {
         let Scope { connection, tables, .. } = &self.scope;
         let members = Publication::members(connection, &self.publication, tables).await?;
+        self.settings.omissions.check(connection, tables).await?;
         self.verified_at = Instant::now();
         match std::iter::zip(&members, &self.members).position(|(now, before)| now != before) {
             Some(place) => Err(table_lost(&tables[place])),
@@ -491,6 +547,7 @@ impl Reader {
         self.returned_at = Instant::now();
         let mut positions = self.position.changes();
         positions.extend(self.position.alterations.changes_since(&self.stored_alterations));
+        positions.extend(self.requests.take_keys().map(|key| (key, None)));
         self.stored_alterations = self.position.alterations.clone();
         Batch { records, positions, ..Batch::default() }
     }
@@ -500,11 +557,15 @@ impl Reader {
         let (position, Scope { connection, tables, .. }) = (&mut self.position, &self.scope);
         let database = &self.settings.database;
         let changes = position.changes();
-        let is_stored =
-            |stored: &Positions| changes.iter().all(|(key, json)| stored.get(key) == json.as_ref());
+        let is_stored = |stored: &Positions| {
+            changes.iter().all(|(key, json)| stored.get(key) == json.as_ref())
+                && Requests::among(stored).is_empty()
+        };
         if self.committed.wait_for(is_stored).await.is_err() {
             return Err(Error::Outage("the position was not committed".to_owned()));
         }
+        let labels = Vec::from_iter(tables.iter().map(Table::label));
+        self.captures.note(&labels, &position.generation).await?;
         // The publication comes first: a slot decodes with the catalog as it was at each change.
         let is_current = self.published.as_ref().is_some_and(|oids| {
             oids.len() == tables.len() && tables.iter().all(|table| oids.contains(&table.oid))
@@ -570,7 +631,7 @@ impl Reader {
         let name = &self.position.slot;
         let lsn = self.position.lsn.expect("invariant: set when the slot was created");
         let slot = Slot::load_idle(&self.scope.connection, name, true).await?;
-        self.backlog_end = Slot::resumable(slot, name, lsn)?.wal_end;
+        self.backlog_end = Slot::resumable(slot, name, lsn, &self.scope.identity.pipeline)?.wal_end;
         let database = &self.settings.database;
         let feed = Feed::start(database, name, &self.publication, lsn, self.committed.clone());
         Ok(Stream::new(feed.await?, self.snapshot.as_ref().map(Snapshot::lsn)))
@@ -680,7 +741,7 @@ fn foreign_slot(name: &str) -> Error {
 fn key_changed(table: &Table) -> Error {
     Error::Fatal(format!(
         "the key of table {} changed during its snapshot; to start again, run `purlin connect \
-         delete` on the pipeline file",
+         recopy` on the pipeline file",
         table.label()
     ))
 }

@@ -7,6 +7,7 @@ use super::alterations::Alterations;
 use super::seal::Seal;
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
+use crate::connect::postgres::catalog::Table;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -92,9 +93,9 @@ pub(super) struct Sequence {
 pub(super) struct Copying {
     /// The table's OID.
     pub(super) table: u32,
-    /// The numbers of the key's columns.
+    /// See [`Self::columns_of`].
     pub(super) columns: Vec<i16>,
-    /// The key of the last row. Release 1691147 stored it.
+    /// The key of the last row, or the `Frontier` of a table without one. Release 1691147 stored it.
     #[serde(default, skip_serializing)]
     pub(super) key: Vec<String>,
     /// That key as it is stored.
@@ -103,9 +104,25 @@ pub(super) struct Copying {
     /// Whether the topic has all rows already. Their changes are then published throughout.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_repeat: bool,
+    /// Whether the topic has had some of the rows, and nothing tells which.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_doubtful: bool,
 }
 
 impl Copying {
+    /// Returns the numbers of the key's columns. Without a key, it is 0 and those of all published ones.
+    pub(super) fn columns_of(table: &Table) -> Vec<i16> {
+        if table.key.is_empty() {
+            let published = table.columns.iter().filter(|column| !column.is_generated);
+            return [0].into_iter().chain(published.map(|column| column.number)).collect();
+        }
+        table.key_columns().map(|column| column.number).collect()
+    }
+
+    pub(super) fn is_keyless(&self) -> bool {
+        self.columns.first() == Some(&0)
+    }
+
     /// Returns false if there is no key to resume at.
     pub(super) fn restore_key(&mut self, seal: &Seal) -> bool {
         if let Some(sealed) = &self.sealed_key {
@@ -197,10 +214,28 @@ impl Position {
         }
     }
 
+    /// Forgets what the former slot has published, so that every table is copied again.
+    pub(super) fn start_anew(&mut self, generation: String) {
+        let former = std::mem::replace(self, Self::new(self.slot.clone(), generation));
+        self.known = former.known;
+        self.checks_columns = former.checks_columns;
+        self.alterations = former.alterations;
+        self.alterations.start_anew();
+    }
+
     /// Whether the topic holds any rows of the table.
     pub(super) fn has_started(&self, table: u32) -> bool {
         self.copied.contains(&table) || self.copying(table).is_some()
     }
+}
+
+/// Returns the tables whose rows a source has published. It is `None` for another kind of source.
+pub(in crate::connect) fn captured_tables(positions: &Positions) -> Option<Vec<String>> {
+    let position = Position::stored(positions).ok()??;
+    let is_captured = |(label, known): &(&String, &Known)| {
+        position.has_started(known.table) || position.alterations.is_stale(label)
+    };
+    Some(position.known.iter().filter(is_captured).map(|(label, _)| label.clone()).collect())
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Settles the [`Doubts`] about partitions by reading their rows.
 
+use super::alterations::OnAlter;
 use super::digest::Digest;
 use super::doubts::{Changes, Doubts, Rewrite};
 use super::position::{Lsn, Position};
@@ -13,6 +14,15 @@ use crate::limits::postgres as limits;
 use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
+
+const DEPARTURE: &str = "a partition was detached or dropped";
+
+/// Why a table's published rows are wrong.
+enum Fault {
+    /// A partition with rows has left it. Old ones often do so because a copy archives their rows.
+    Departure,
+    Other(String),
+}
 
 #[derive(Default)]
 pub(super) struct Probe {
@@ -84,6 +94,18 @@ impl Probe {
                 self.round.push((oid, doubts));
                 continue;
             }
+            let fault = match fault {
+                Some(Fault::Departure) if scope.keeps_detached_rows.is_none() => {
+                    return Err(Error::Fatal(format!(
+                        "table {label}: {DEPARTURE}, and its rows are still in the table's copies; set \
+                         detached_rows = \"delete\" in [source] to copy the table again without them, \
+                         or detached_rows = \"keep\" to leave them there"
+                    )));
+                }
+                Some(Fault::Departure) => Some(DEPARTURE.to_owned()),
+                Some(Fault::Other(cause)) => Some(cause),
+                None => None,
+            };
             let cause =
                 position.alterations.settle(&label, doubts.open(), fault, scope.on_alter)?;
             if cause.is_some() {
@@ -173,7 +195,36 @@ struct FirstRow {
 
 impl Rows<'_> {
     /// Why the table's published rows are wrong after these changes, if they are.
-    async fn fault(&self, changes: &Changes) -> Result<Option<String>, tokio_postgres::Error> {
+    async fn fault(&self, changes: &Changes) -> Result<Option<Fault>, tokio_postgres::Error> {
+        let Scope { keeps_detached_rows, on_alter, .. } = self.scope;
+        let is_kept = keeps_detached_rows.unwrap_or(*on_alter == OnAlter::Ignore);
+        let has_departure = self.has_departure(changes).await?;
+        // This comes first, since the copy for any other fault would delete the rows unasked.
+        if has_departure && !is_kept {
+            return Ok(Some(Fault::Departure));
+        }
+        let fault = self.difference(changes).await?;
+        if has_departure && fault.is_none() {
+            purlin_base::warn!(
+                "table {}: {DEPARTURE}, and its rows stay in the table's copies until it is copied again",
+                self.table.label()
+            );
+        }
+        Ok(fault.map(Fault::Other))
+    }
+
+    /// Whether a partition with published rows has left the table.
+    async fn has_departure(&self, changes: &Changes) -> Result<bool, tokio_postgres::Error> {
+        for &oid in changes.left.iter().filter(|oid| !self.doubts.open().unwritten.contains(oid)) {
+            if self.partition(oid).await?.is_none() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Why the published rows of the present partitions are wrong, if they are.
+    async fn difference(&self, changes: &Changes) -> Result<Option<String>, tokio_postgres::Error> {
         if !changes.returned.is_empty() {
             return Ok(Some("a partition was attached again".to_owned()));
         }
@@ -194,24 +245,7 @@ impl Rows<'_> {
                 )));
             }
         }
-        if let Some(fault) = self.loss(changes).await? {
-            return Ok(Some(fault));
-        }
-        for &oid in changes.left.iter().filter(|oid| !self.doubts.open().unwritten.contains(oid)) {
-            if self.partition(oid).await?.is_some() {
-                continue;
-            }
-            let cause = "a partition was detached or dropped";
-            if !self.scope.keeps_detached_rows {
-                return Ok(Some(cause.to_owned()));
-            }
-            purlin_base::warn!(
-                "table {}: {cause}, and its rows stay in the table's copies unless detached_rows is \"delete\"",
-                self.table.label()
-            );
-            break;
-        }
-        Ok(None)
+        self.loss(changes).await
     }
 
     /// The fault of a partition whose file was replaced or truncated. The first rows clear most partitions.

@@ -22,7 +22,10 @@ pub(super) struct Scope {
     pub(super) tables: Vec<Table>,
     pub(super) tombstones: bool,
     pub(super) on_alter: OnAlter,
-    pub(super) keeps_detached_rows: bool,
+    /// `None` until the user has chosen.
+    pub(super) keeps_detached_rows: Option<bool>,
+    /// The tables whose earlier rows were published by a deleted pipeline, in a deleted topic.
+    pub(super) erased: Vec<String>,
     /// `None` unless the source registers schemas.
     pub(super) subjects: Option<Subjects>,
     /// Whether jq replaces the events, which then need not have the table's columns.

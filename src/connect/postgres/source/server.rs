@@ -241,8 +241,22 @@ impl Slot {
         }
     }
 
+    /// Drops the slot if it exists, and is of the kind that a source creates.
+    pub(super) async fn remove(client: &Client, name: &str) -> Result<(), Error> {
+        if Self::load_idle(client, name, false).await?.is_some_and(|slot| slot.is_usable) {
+            let dropped = client.execute("SELECT pg_drop_replication_slot($1)", &[&name]).await;
+            dropped.or_cannot(&format!("drop replication slot {name}"))?;
+        }
+        Ok(())
+    }
+
     /// Fails unless the slot still has every change from `lsn` on.
-    pub(super) fn resumable(slot: Option<Self>, name: &str, lsn: Lsn) -> Result<Self, Error> {
+    pub(super) fn resumable(
+        slot: Option<Self>,
+        name: &str,
+        lsn: Lsn,
+        pipeline: &str,
+    ) -> Result<Self, Error> {
         let cause = match slot {
             Some(slot) if slot.is_lost => {
                 "has lost its WAL (see max_slot_wal_keep_size)".to_owned()
@@ -257,8 +271,9 @@ impl Slot {
             _ => "is gone".to_owned(),
         };
         Err(Error::Fatal(format!(
-            "replication slot {name} {cause}, so changes may be missing; to start again with a \
-             new snapshot, run `purlin connect delete` on the pipeline file"
+            "replication slot {name} {cause}, so changes may be missing; to replace the copies \
+             of its tables from a new slot, run `purlin connect recopy {pipeline}`, and then run the \
+             pipeline again"
         )))
     }
 }

@@ -3,6 +3,7 @@
 use super::definition::Definition;
 use super::doubts::Doubts;
 use super::events::{Change, Events, Field, Layout, Stamp};
+use super::keyless::{self, Frontier, Tally};
 use super::position::{Copying, Lsn, Position, Sequence};
 use super::provenance::Provenance;
 use super::scope::Scope;
@@ -35,8 +36,12 @@ struct Scan {
     layout: Layout,
     /// The places of the key's columns in a row.
     key: Vec<usize>,
+    /// For a table without a key.
+    tally: Option<Tally>,
     /// See [`Copying::is_repeat`].
     is_repeat: bool,
+    /// See [`Copying::is_doubtful`].
+    is_doubtful: bool,
     /// Whether each row ends with a field that says if the topic has had it, or NULL if that is in doubt.
     tells_sent: bool,
 }
@@ -130,14 +135,25 @@ impl Snapshot {
                 let scan =
                     Scan::start(&self.connection, scope, table, after, &doubts, is_repeat).await;
                 let scan = idle.insert(scan.or_cannot(&action)?);
-                scan.layout.set_repetition(is_repeat.then_some(Repetition::Certain));
+                let replaces_rows = after.is_none() && position.known.contains_key(&label);
+                scan.is_doubtful = match after {
+                    Some(after) => after.is_doubtful,
+                    None => replaces_rows && !is_repeat && !scope.erased.contains(&label),
+                };
+                if replaces_rows {
+                    position.alterations.name_copy(&label, self.stamp.sequence.commit);
+                }
+                scan.layout.set_copy(position.alterations.copy(&label));
                 let description = definition.description();
                 scope.describe(&mut scan.layout, &label, description, position, true).await?;
-                if after.is_none() && position.known.contains_key(&label) {
+                if replaces_rows {
+                    scan.layout.set_repetition(Some(Repetition::Certain));
                     // Removes the earlier copy. It sorts after that copy's events, and before ours.
                     let sequence = Sequence { commit: Lsn(self.stamp.lsn - 1), change: 0 };
                     events.push(&scan.layout, &Stamp { sequence, ..self.stamp }, Change::Truncate);
                 }
+                let doubt = scan.is_doubtful.then_some(Repetition::Doubtful);
+                scan.layout.set_repetition(is_repeat.then_some(Repetition::Certain).or(doubt));
                 scan
             }
         };
@@ -165,14 +181,20 @@ impl Snapshot {
             if row.len() != scan.layout.width() {
                 return Err(Error::Fatal(format!("cannot {action}: a row is malformed")));
             }
-            events.push(&scan.layout, &self.stamp, Change::Read(&row));
+            if scan.tally.as_mut().is_none_or(|tally| tally.count(&row)) {
+                events.push(&scan.layout, &self.stamp, Change::Read(&row));
+            }
         }
         position.copying = Some(Copying {
             table: table.oid,
-            columns: table.key_columns().map(|column| column.number).collect(),
-            key: super::texts(&row, &scan.key),
+            columns: Copying::columns_of(table),
+            key: match &scan.tally {
+                Some(tally) => tally.frontier().into_key(),
+                None => super::texts(&row, &scan.key),
+            },
             sealed_key: None,
             is_repeat: scan.is_repeat,
+            is_doubtful: scan.is_doubtful,
         });
         Ok(())
     }
@@ -188,6 +210,8 @@ impl Scan {
         is_repeat: bool,
     ) -> Result<Self, tokio_postgres::Error> {
         let Scope { identity, salt, .. } = scope;
+        let is_keyless = table.key.is_empty();
+        let mut order = if is_keyless { keyless::digest_sql(table) } else { table.key_sql() };
         let mut filter = String::new();
         if let Some(after) = after {
             // COPY takes no parameters, so the key travels in settings.
@@ -195,19 +219,26 @@ impl Scan {
                 let name = format!("purlin.key{part}");
                 connection.execute("SELECT set_config($1, $2, true)", &[&name, value]).await?;
             }
-            let key = table.key_from(|part| format!("current_setting('purlin.key{part}')"));
+            let is_later = match is_keyless {
+                true => ">= decode(current_setting('purlin.key0'), 'hex')".to_owned(),
+                false => {
+                    format!(
+                        "> {}",
+                        table.key_from(|part| format!("current_setting('purlin.key{part}')"))
+                    )
+                }
+            };
             // The rows that a partition has brought since the copy began are left to the next one.
             let brought = Provenance::load(connection, table, salt, doubts, doubts.open())
                 .await?
                 .unsent_rows();
-            filter = format!("WHERE ({}) > {key} AND NOT {brought}", table.key_sql());
+            filter = format!("WHERE ({order}) {is_later} AND NOT {brought}");
         }
         let columns: Vec<_> = table.columns.iter().filter(|column| !column.is_generated).collect();
         let key: Vec<usize> = table
             .key_columns()
             .filter_map(|part| columns.iter().position(|column| column.number == part.number))
             .collect();
-        let order = if key.is_empty() { "" } else { "ORDER BY" };
         let tells_sent = is_repeat && doubts.copying().is_open();
         let mut was_sent = None;
         if tells_sent {
@@ -218,12 +249,15 @@ impl Scan {
                 if doubts.is_second_copy() { "NULL" } else { "false" },
                 rows.doubtful_rows()
             ));
+            if is_keyless {
+                // Equal rows may differ in this field, and a resumed copy must skip the same ones.
+                order += &format!(", {}", columns.len() + 1);
+            }
         }
         let statement = format!(
-            "COPY (SELECT {} FROM {} {filter} {order} {}) TO STDOUT",
+            "COPY (SELECT {} FROM {} {filter} ORDER BY {order}) TO STDOUT",
             list(columns.iter().map(|column| quote(&column.name)).chain(was_sent)),
             table.only_sql(),
-            table.key_sql(),
         );
         let fields = (columns.iter().enumerate())
             .map(|(place, column)| Field::new(&column.name, column.format, key.contains(&place)))
@@ -232,7 +266,10 @@ impl Scan {
             rows: Box::pin(connection.copy_out(&statement).await?),
             layout: Layout::new(identity, &table.schema, &table.name, fields),
             key,
+            tally: is_keyless
+                .then(|| Tally::new(after.and_then(|after| Frontier::from_key(&after.key)))),
             is_repeat,
+            is_doubtful: false,
             tells_sent,
         })
     }

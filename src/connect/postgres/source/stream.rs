@@ -7,8 +7,9 @@ use super::POSTGRES_EPOCH_MS;
 use super::definition::Definition;
 use super::digest::{Digest, Salt};
 use super::events::{Change, Events, Field, Layout, Stamp};
+use super::keyless::{self, Frontier};
 use super::partitions::{Identities, Partition};
-use super::position::{Lsn, Position, Sequence};
+use super::position::{Copying, Lsn, Position, Sequence};
 use super::replication::Feed;
 use super::scope::Scope;
 use super::witness::Write;
@@ -405,6 +406,14 @@ impl Relation {
         }
     }
 
+    /// Some publications send generated columns, which a copy leaves out.
+    fn keyless_digest(&self, row: &[ColumnData]) -> String {
+        let generated = || self.table.columns.iter().filter(|column| column.is_generated);
+        let is_copied = |sent: &ColumnInfo| generated().all(|column| column.name != *sent.name);
+        let cells = std::iter::zip(&self.columns, row).filter(|(sent, _)| is_copied(sent));
+        keyless::digest(cells.map(|(_, cell)| cell))
+    }
+
     /// Whether an old row may have only its key, although the table's identity is full.
     fn is_partial(&self, old: &[ColumnData]) -> Result<bool, Error> {
         let is_partial =
@@ -487,6 +496,9 @@ impl Output<'_> {
         if let Some(xid) = stamp.xid.filter(|_| relation.table.is_partitioned) {
             self.watch(relation, xid, change);
         }
+        if self.position.copying(relation.table.oid).is_some_and(Copying::is_keyless) {
+            return self.push_keyless(relation, stamp, change);
+        }
         let first = self.events.count();
         self.events.push(&relation.layout, stamp, change);
         if self.scope.tombstones
@@ -499,6 +511,51 @@ impl Output<'_> {
             let key = relation.key.as_ref().filter(|key| key.len() == copying.key.len());
             let key = key.ok_or_else(|| super::key_changed(&relation.table))?;
             self.tentative.push((first..self.events.count(), super::texts(row, key)));
+        }
+        Ok(())
+    }
+
+    /// Publishes as much of a change as concerns the rows that the interrupted copy has passed.
+    fn push_keyless(
+        &mut self,
+        relation: &Relation,
+        stamp: &Stamp,
+        change: Change<'_>,
+    ) -> Result<(), Error> {
+        let copy = self.position.alterations.copy(&relation.label);
+        let copying = self.position.copying.as_mut().expect("invariant: the caller has checked it");
+        let frontier = Frontier::from_key(&copying.key);
+        let mut frontier = frontier.ok_or_else(|| super::key_changed(&relation.table))?;
+        let (old, new) = match change {
+            Change::Read(row) | Change::Create(row) => (None, Some(row)),
+            Change::Update { before, after } => (before, Some(after)),
+            Change::Delete { row, .. } => (Some(row), None),
+            Change::Truncate => {
+                frontier.truncate();
+                (None, None)
+            }
+        };
+        let copied_old = old.filter(|row| frontier.delete(&relation.keyless_digest(row)));
+        let copied_new = new.filter(|row| frontier.insert(&relation.keyless_digest(row)));
+        copying.key = frontier.into_key();
+        copying.sealed_key = None;
+        let first = self.events.count();
+        if copied_old.is_some() == old.is_some() && copied_new.is_some() == new.is_some() {
+            self.events.push(&relation.layout, stamp, change);
+            return Ok(());
+        }
+        if copying.is_repeat {
+            self.events.push(&relation.layout, stamp, change);
+            self.events.supersede(first..first + 1, copy);
+        }
+        // An update can move a row across the frontier, in either direction.
+        let deletion =
+            copied_old.map(|row| Change::Delete { row, key_only: false, is_rekeyed: false });
+        if let Some(half) = deletion.or(copied_new.map(Change::Create)) {
+            self.events.push(&relation.layout, stamp, half);
+            if copying.is_repeat {
+                self.events.repeat(first + 1..first + 2, copy);
+            }
         }
         Ok(())
     }
@@ -567,6 +624,7 @@ impl Output<'_> {
             return Ok(());
         };
         let table = self.scope.table(copying.table);
+        let copy = self.position.alterations.copy(&table.label());
         let width = copying.key.len();
         let query = format!(
             "SELECT {} > {} FROM (SELECT generate_series(1, $3::int) AS place, {}) given \
@@ -585,7 +643,7 @@ impl Output<'_> {
         let rows = rows.or_cannot(&format!("compare keys of table {}", table.label()))?;
         for ((records, _), row) in self.tentative.into_iter().zip(rows) {
             match (row.get(0), copying.is_repeat) {
-                (true, true) => self.events.supersede(records),
+                (true, true) => self.events.supersede(records, copy),
                 (true, false) => self.events.withdraw(records),
                 (false, _) => {}
             }

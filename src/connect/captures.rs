@@ -1,0 +1,272 @@
+//! Which pipelines have captured which tables in which topics, and the requests for new copies.
+//!
+//! A topic cannot tell that itself once its records have expired. The notes outlast
+//! `purlin connect delete`, because a sink keeps the rows of a deleted capture, and its successor must
+//! replace them.
+
+use super::connector::Positions;
+use super::error::Error;
+use super::pipeline::{TABLE_PLACEHOLDER, topic_part};
+use super::postgres;
+use super::store::{self, Entry, View};
+use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
+use crate::client::{self, Cluster};
+use crate::types::Offset;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The notes are the positions `TOPIC/PIPELINE/TABLE` of this name, which no pipeline can have.
+const NOTES: &str = "_captures";
+
+/// With a table or [`ALL_TABLES`], the position by which a capture is asked for a new copy.
+const REQUEST_PREFIX: &str = "recopy/";
+const ALL_TABLES: &str = "*";
+
+/// The key of a [`Note`].
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Capture {
+    pub(super) topic: String,
+    pub(super) pipeline: String,
+    /// `schema.table`.
+    pub(super) table: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Note {
+    generation: String,
+    topic_id: Option<String>,
+    /// False once the pipeline has run without the table, or with another topic.
+    is_current: bool,
+}
+
+/// What the topic of a table has had before a source starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Past {
+    /// It has had this source's events of the table, or none.
+    Own,
+    /// This source's events went to another topic, or to one that was deleted.
+    Elsewhere,
+    /// It has had the events of a pipeline that was deleted. `is_erased` if the topic was deleted too.
+    Predecessor { is_erased: bool },
+    /// This other pipeline writes the same table to it.
+    Rival(String),
+}
+
+/// One source's access to the notes.
+#[derive(Debug, Clone)]
+pub(crate) struct Captures {
+    cluster: Arc<Cluster>,
+    pipeline: String,
+    /// The sink's topic, as the file names it.
+    topic: String,
+}
+
+impl Captures {
+    pub(super) fn new(cluster: &Arc<Cluster>, pipeline: &str, topic: &str) -> Self {
+        Self { cluster: cluster.clone(), pipeline: pipeline.to_owned(), topic: topic.to_owned() }
+    }
+
+    fn capture(&self, table: &str) -> Capture {
+        Capture {
+            topic: self.topic.replace(TABLE_PLACEHOLDER, &topic_part(table)),
+            pipeline: self.pipeline.clone(),
+            table: table.to_owned(),
+        }
+    }
+
+    /// Returns the past of each of the `tables`, for the source with this `generation`.
+    pub(super) async fn pasts(
+        &self,
+        tables: &[String],
+        generation: &str,
+    ) -> Result<Vec<Past>, Error> {
+        let notes = load(&self.cluster).await?;
+        let mut pasts = Vec::new();
+        for table in tables {
+            pasts.push(self.past(&notes, &self.capture(table), generation).await?);
+        }
+        Ok(pasts)
+    }
+
+    async fn past(
+        &self,
+        notes: &BTreeMap<Capture, Note>,
+        own: &Capture,
+        generation: &str,
+    ) -> Result<Past, Error> {
+        let mut past = Past::Own;
+        let of_table = Vec::from_iter(notes.iter().filter(|(other, _)| other.table == own.table));
+        for &(capture, note) in &of_table {
+            if capture.pipeline == own.pipeline && note.generation == generation && note.is_current
+            {
+                let is_intact = capture == own && !self.is_erased(&own.topic, note).await?;
+                return Ok(if is_intact { Past::Own } else { Past::Elsewhere });
+            }
+        }
+        for (capture, note) in of_table.into_iter().filter(|(other, _)| other.topic == own.topic) {
+            if capture != own && note.is_current && exists(&self.cluster, &capture.pipeline).await?
+            {
+                return Ok(Past::Rival(capture.pipeline.clone()));
+            }
+            if past != (Past::Predecessor { is_erased: false }) {
+                past = Past::Predecessor { is_erased: self.is_erased(&own.topic, note).await? };
+            }
+        }
+        Ok(past)
+    }
+
+    /// Whether the noted topic was deleted. A restored one has a new id too, but has its records.
+    async fn is_erased(&self, topic: &str, note: &Note) -> Result<bool, Error> {
+        let info = match self.cluster.require_topic(topic).await {
+            Err(client::Error::UnknownTopic { .. }) => return Ok(note.topic_id.is_some()),
+            info => info?,
+        };
+        if note.topic_id.as_ref().is_none_or(|id| *id == info.id.to_string()) {
+            return Ok(false);
+        }
+        let all = Vec::from_iter(0..info.partitions.len() as i32);
+        let isolation = Isolation::ReadUncommitted;
+        let ends = list_offsets(&self.cluster, topic, &all, OffsetQuery::Latest, isolation).await?;
+        Ok(ends.values().all(|end| *end == Offset::ZERO))
+    }
+
+    /// Notes that the source with this `generation` now captures exactly these `tables`.
+    pub(super) async fn note(&self, tables: &[String], generation: &str) -> Result<(), Error> {
+        let mut stored = load(&self.cluster).await?;
+        stored.retain(|capture, _| capture.pipeline == self.pipeline);
+        let mut notes = stored.clone();
+        notes.values_mut().for_each(|note| note.is_current = false);
+        for capture in tables.iter().map(|table| self.capture(table)) {
+            let topic_id = self.cluster.topic(&capture.topic).map(|info| info.id.to_string());
+            // A source that stops at its start has not opened the topic.
+            let topic_id = topic_id.or_else(|| stored.get(&capture)?.topic_id.clone());
+            let note = Note { generation: generation.to_owned(), topic_id, is_current: true };
+            notes.insert(capture, note);
+        }
+        notes.retain(|capture, note| stored.get(capture) != Some(note));
+        let records = notes.iter().map(|(Capture { topic, pipeline, table }, note)| {
+            store::set(NOTES, Entry::Position(&format!("{topic}/{pipeline}/{table}")), note)
+        });
+        let records = Vec::from_iter(records);
+        store::write(&self.cluster, records).await
+    }
+
+    /// Waits until the pipeline is asked for a new copy.
+    pub(super) async fn await_request(&self) -> Result<(), Error> {
+        store::await_position(&self.cluster, &self.pipeline, REQUEST_PREFIX).await
+    }
+}
+
+async fn load(cluster: &Arc<Cluster>) -> Result<BTreeMap<Capture, Note>, Error> {
+    let mut notes = BTreeMap::new();
+    for (key, json) in store::load(cluster, NOTES, View::Uncommitted).await?.positions {
+        let mut parts = key.splitn(3, '/').map(str::to_owned);
+        if let (Some(topic), Some(pipeline), Some(table)) =
+            (parts.next(), parts.next(), parts.next())
+            && let Ok(note) = Note::deserialize(&json)
+        {
+            notes.insert(Capture { topic, pipeline, table }, note);
+        }
+    }
+    Ok(notes)
+}
+
+async fn exists(cluster: &Arc<Cluster>, pipeline: &str) -> Result<bool, Error> {
+    Ok(!store::load(cluster, pipeline, View::Uncommitted).await?.positions.is_empty())
+}
+
+/// Returns the tables that existing pipelines capture in `topic`.
+pub(super) async fn in_topic(cluster: &Arc<Cluster>, topic: &str) -> Result<Vec<Capture>, Error> {
+    let (mut found, mut existing) = (Vec::new(), BTreeMap::new());
+    for (capture, note) in load(cluster).await? {
+        if capture.topic != topic || !note.is_current {
+            continue;
+        }
+        if !existing.contains_key(&capture.pipeline) {
+            existing.insert(capture.pipeline.clone(), exists(cluster, &capture.pipeline).await?);
+        }
+        if existing[&capture.pipeline] {
+            found.push(capture);
+        }
+    }
+    Ok(found)
+}
+
+/// The requests for new copies among a source's positions.
+pub(super) struct Requests(BTreeSet<String>);
+
+impl Requests {
+    pub(super) fn among(positions: &Positions) -> Self {
+        let mut tables = BTreeSet::new();
+        let keys = positions.keys().filter_map(|key| key.strip_prefix(REQUEST_PREFIX));
+        tables.extend(keys.map(str::to_owned));
+        Self(tables)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn is_for_all(&self) -> bool {
+        self.0.contains(ALL_TABLES)
+    }
+
+    pub(super) fn is_for(&self, table: &str) -> bool {
+        self.is_for_all() || self.0.contains(table)
+    }
+
+    /// Removes the requests, and returns their keys among the positions.
+    pub(super) fn take_keys(&mut self) -> impl Iterator<Item = String> + use<> {
+        std::mem::take(&mut self.0).into_iter().map(|table| format!("{REQUEST_PREFIX}{table}"))
+    }
+}
+
+/// What [`recopy`] has asked for.
+#[derive(Debug, Clone, Serialize)]
+pub struct Recopy {
+    /// The pipeline.
+    pub name: String,
+    /// The tables that it has captured so far, and will copy again.
+    pub tables: Vec<String>,
+}
+
+/// Asks a PostgreSQL source to send all rows of `tables` again, or of all its tables if that is empty.
+/// Returns `None` if the pipeline has no stored position.
+pub async fn recopy(
+    cluster: &Arc<Cluster>,
+    name: &str,
+    tables: &[String],
+) -> Result<Option<Recopy>, Error> {
+    let stored = store::load(cluster, name, View::Uncommitted).await?;
+    if stored.is_empty() {
+        return Ok(None);
+    }
+    let Some(mut captured) = postgres::captured_tables(&stored.positions) else {
+        return Err(Error::Fatal(format!(
+            "pipeline {name} has captured no PostgreSQL tables; name the one whose source is the \
+             database, which `purlin connect list` shows"
+        )));
+    };
+    let is_named = |label: &str, table: &str| {
+        label == table || label.split_once('.').is_some_and(|(_, bare)| bare == table)
+    };
+    if let Some(table) =
+        tables.iter().find(|table| !captured.iter().any(|label| is_named(label, table)))
+    {
+        return Err(Error::Fatal(format!(
+            "pipeline {name} has not copied a table {table}; its tables are: {}",
+            captured.join(", ")
+        )));
+    }
+    let mut requested = vec![ALL_TABLES.to_owned()];
+    if !tables.is_empty() {
+        captured.retain(|label| tables.iter().any(|table| is_named(label, table)));
+        requested.clone_from(&captured);
+    }
+    let request =
+        |table| store::set(name, Entry::Position(&format!("{REQUEST_PREFIX}{table}")), &true);
+    let records = Vec::from_iter(requested.iter().map(request));
+    store::write(cluster, records).await?;
+    Ok(Some(Recopy { name: name.to_owned(), tables: captured }))
+}

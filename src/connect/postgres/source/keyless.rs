@@ -1,0 +1,139 @@
+//! The order in which a table without a key is copied, so that an interrupted copy can resume.
+//!
+//! Rows are sorted by a digest of all their values, which the source can also compute for a row in the
+//! stream. Equal rows stand for each other, so a count tells how many of the last one the topic has.
+
+use crate::connect::postgres::catalog::{Table, quote};
+use aws_lc_rs::digest::{Context, SHA256};
+use pg_walstream::ColumnData;
+
+/// An SQL expression for a row's digest. No text has a NUL, so other values give other bytes.
+pub(super) fn digest_sql(table: &Table) -> String {
+    let mut sql = "sha256(''::bytea".to_owned();
+    for column in table.columns.iter().filter(|column| !column.is_generated) {
+        let name = quote(&column.name);
+        sql += &format!(
+            " || convert_to(format('%s%s', num_nulls({name}), {name}), 'UTF8') || decode('00', 'hex')"
+        );
+    }
+    sql + ")"
+}
+
+/// Returns the same digest in hexadecimal, which keeps its order.
+pub(super) fn digest<'a>(row: impl IntoIterator<Item = &'a ColumnData>) -> String {
+    let mut hash = Context::new(&SHA256);
+    for cell in row {
+        hash.update(if cell.is_null() { b"1" } else { b"0" });
+        hash.update(cell.as_bytes());
+        hash.update(b"\0");
+    }
+    String::from_iter(hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")))
+}
+
+/// The topic has all rows with a lower digest, and `copies` of the rows with this one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Frontier {
+    digest: String,
+    copies: u64,
+}
+
+impl Frontier {
+    /// Reads the `key` of a copy in progress.
+    pub(super) fn from_key(key: &[String]) -> Option<Self> {
+        let [digest, copies] = key else { return None };
+        Some(Self { digest: digest.clone(), copies: copies.parse().ok()? })
+    }
+
+    pub(super) fn into_key(self) -> Vec<String> {
+        vec![self.digest, self.copies.to_string()]
+    }
+
+    /// Records that the table has got a row. Returns whether the stream must publish it.
+    pub(super) fn insert(&mut self, digest: &str) -> bool {
+        self.copies += u64::from(digest == self.digest);
+        digest <= self.digest.as_str()
+    }
+
+    /// Records that the table has lost a row. Returns whether the topic has had it.
+    pub(super) fn delete(&mut self, digest: &str) -> bool {
+        let is_counted = digest == self.digest && self.copies > 0;
+        self.copies -= u64::from(is_counted);
+        is_counted || digest < self.digest.as_str()
+    }
+
+    pub(super) fn truncate(&mut self) {
+        self.copies = 0;
+    }
+}
+
+/// Follows a copy's rows, which begin with those at the frontier of the interrupted copy.
+pub(super) struct Tally {
+    resumed: Option<Frontier>,
+    last: Vec<ColumnData>,
+    /// How often the last row has occurred, and how many of those the topic had before.
+    seen: u64,
+    published: u64,
+}
+
+impl Tally {
+    pub(super) fn new(resumed: Option<Frontier>) -> Self {
+        Self { resumed, last: Vec::new(), seen: 0, published: 0 }
+    }
+
+    /// Counts the next row. Returns whether the topic lacks it.
+    pub(super) fn count(&mut self, row: &[ColumnData]) -> bool {
+        if self.last != row {
+            row.clone_into(&mut self.last);
+            let resumed = self.resumed.take().filter(|frontier| frontier.digest == digest(row));
+            self.published = resumed.map_or(0, |frontier| frontier.copies);
+            self.seen = 0;
+        }
+        self.seen += 1;
+        self.seen > self.published
+    }
+
+    pub(super) fn frontier(&self) -> Frontier {
+        Frontier { digest: digest(&self.last), copies: self.seen }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_is_interrupted_anywhere_publishes_each_row_once() {
+        let row = |value: u8| vec![ColumnData::text(vec![b'a' + value])];
+        let sorted = |mut rows: Vec<u8>| {
+            rows.sort_by_key(|value| digest(&row(*value)));
+            rows
+        };
+        let table = sorted(vec![0, 0, 0, 1, 2, 2]);
+        // Each digit in base 6 inserts or deletes one of the three rows.
+        for (copied, changes) in (1..=table.len()).flat_map(|n| (0..216).map(move |m| (n, m))) {
+            let mut topic = table[..copied].to_vec();
+            let mut tally = Tally::new(None);
+            assert!(topic.iter().all(|value| tally.count(&row(*value))));
+            let mut frontier = tally.frontier();
+            let mut now = table.clone();
+            for change in [changes % 6, changes / 6 % 6, changes / 36] {
+                let value = change % 3;
+                let place = |rows: &[u8]| rows.iter().position(|other| *other == value);
+                if change < 3 {
+                    now.push(value);
+                    topic.extend(frontier.insert(&digest(&row(value))).then_some(value));
+                } else if let Some(index) = place(&now) {
+                    now.remove(index);
+                    if frontier.delete(&digest(&row(value))) {
+                        topic.remove(place(&topic).expect("the topic has the row"));
+                    }
+                }
+            }
+            let mut rest = sorted(now.clone());
+            rest.retain(|value| digest(&row(*value)) >= frontier.digest);
+            let mut tally = Tally::new(Frontier::from_key(&frontier.into_key()));
+            topic.extend(rest.into_iter().filter(|value| tally.count(&row(*value))));
+            assert_eq!(sorted(topic), sorted(now), "{copied} {changes}");
+        }
+    }
+}

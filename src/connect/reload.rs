@@ -1,0 +1,157 @@
+//! Fills a new sink from a later copy of a captured table, because the first one has expired.
+//!
+//! For such a sink the later copy is the first. It gets nothing from before the copy's truncation, and
+//! the copy's rows repeat nothing.
+
+use super::columns::{Repetition, SUPERSEDED_HEADER, copy_of};
+use super::error::Error;
+use super::events::{is_raw_truncation_copy, table_of};
+use super::pipeline::Pipeline;
+use super::record::{Origin, Record};
+use super::store::{self, View};
+use crate::client::Cluster;
+use crate::types::Offset;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+const KEY_PREFIX: &str = "reload/";
+
+/// Where a pipeline begins in a topic that had lost its first records.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Reload {
+    pub(super) topic_id: String,
+    /// By `schema.table`.
+    pub(super) tables: BTreeMap<String, Beginning>,
+}
+
+/// A truncation, after which the topic has all rows of a table.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Beginning {
+    /// The name of the copy that follows. It is `None` after a `TRUNCATE`.
+    pub(super) copy: Option<String>,
+    /// The truncation's offset in each partition that has it.
+    pub(super) offsets: BTreeMap<i32, Offset>,
+}
+
+impl Reload {
+    /// Its key among the pipeline's positions.
+    pub(super) fn key(topic: &str) -> String {
+        format!("{KEY_PREFIX}{topic}")
+    }
+
+    /// Returns the first offset of each partition that the pipeline needs. It is `None` unless the
+    /// partitions, which begin at `starts`, still have all of those.
+    pub(super) fn offsets(&self, starts: &BTreeMap<i32, Offset>) -> Option<Vec<Offset>> {
+        let first = |(partition, start): (&i32, &Offset)| {
+            let of_table = |table: &Beginning| table.offsets.get(partition).copied();
+            let needed =
+                self.tables.values().map(|table| of_table(table).unwrap_or_default()).min();
+            needed.filter(|offset| offset >= start)
+        };
+        starts.iter().map(first).collect()
+    }
+}
+
+/// The step that applies a pipeline's [`Reload`]s to its input.
+pub(super) struct Reloads {
+    cluster: Arc<Cluster>,
+    pipeline: String,
+    skips_repeats: bool,
+    /// By topic. They are loaded at the first record of a captured table.
+    loaded: Option<BTreeMap<String, Reload>>,
+}
+
+impl Reloads {
+    /// Returns `None` unless the pipeline reads topics.
+    pub(super) fn of(pipeline: &Pipeline, cluster: &Arc<Cluster>) -> Option<Self> {
+        pipeline.route.topic_source().map(|_| Self {
+            cluster: cluster.clone(),
+            pipeline: pipeline.name.clone(),
+            skips_repeats: pipeline.route.skips_repeats(),
+            loaded: None,
+        })
+    }
+
+    /// Has them loaded again, since one may have been stored.
+    pub(super) fn forget(&mut self) {
+        self.loaded = None;
+    }
+
+    /// Applying it to the same records again changes nothing.
+    pub(super) async fn apply(&mut self, input: &mut VecDeque<Record>) -> Result<(), Error> {
+        if self.loaded.is_none() && input.iter().any(|record| table_of(record).is_some()) {
+            self.loaded = Some(Box::pin(load(&self.cluster, &self.pipeline)).await?);
+        }
+        let Some(reloads) = self.loaded.as_ref().filter(|all| !all.is_empty()) else {
+            return Ok(());
+        };
+        let mut restart = None;
+        input.retain_mut(|record| match role(reloads, record) {
+            Role::Needless => false,
+            Role::Row => {
+                Repetition::remove_from(&mut record.headers);
+                true
+            }
+            Role::Restart => {
+                restart.get_or_insert_with(|| record.origin.clone());
+                true
+            }
+            Role::Other => true,
+        });
+        match restart.filter(|_| self.skips_repeats) {
+            Some(origin) => Err(Error::Fatal(format!(
+                "the copy that fills this sink has begun again in {origin}, so rows would be added \
+                 twice; run `purlin connect delete FILE`, delete this pipeline's rows, and run it again"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// What a record is to a sink that begins at a later copy.
+enum Role {
+    /// The copy has its effect.
+    Needless,
+    /// It is a row of the copy.
+    Row,
+    /// It is the truncation of another attempt at the copy, which could not resume.
+    Restart,
+    Other,
+}
+
+fn role(reloads: &BTreeMap<String, Reload>, record: &Record) -> Role {
+    let Origin::Topic { topic, partition, offset } = &record.origin else { return Role::Other };
+    let table = table_of(record).and_then(|table| str::from_utf8(table).ok());
+    let beginning = table.and_then(|table| reloads.get(&**topic)?.tables.get(table));
+    let Some(Beginning { copy, offsets }) = beginning else { return Role::Other };
+    let truncation = offsets.get(partition).map_or(-1, |truncation| truncation.0);
+    if *offset < truncation {
+        Role::Needless
+    } else if *offset == truncation || copy.is_none() || copy_of(record) != copy.as_deref() {
+        Role::Other
+    } else if record.headers.iter().any(|header| header.key == SUPERSEDED_HEADER) {
+        Role::Needless
+    } else if is_raw_truncation_copy(record) && Repetition::of(&record.headers).is_some() {
+        Role::Restart
+    } else {
+        Role::Row
+    }
+}
+
+/// Returns a pipeline's reloads by topic, without those of topics that were created again.
+pub(super) async fn load(
+    cluster: &Arc<Cluster>,
+    pipeline: &str,
+) -> Result<BTreeMap<String, Reload>, Error> {
+    let mut reloads = BTreeMap::new();
+    for (key, json) in store::load(cluster, pipeline, View::Uncommitted).await?.positions {
+        if let Some(topic) = key.strip_prefix(KEY_PREFIX)
+            && let Ok(reload) = Reload::deserialize(&json)
+            && cluster.topic(topic).is_some_and(|info| info.id.to_string() == reload.topic_id)
+        {
+            reloads.insert(topic.to_owned(), reload);
+        }
+    }
+    Ok(reloads)
+}

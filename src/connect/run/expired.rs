@@ -1,0 +1,205 @@
+//! Keeps a sink from ending up with a part of a captured table, after retention has deleted the rest.
+//!
+//! A topic holds all rows of a table if it still has its first record, or a truncation of the table in
+//! each partition that has lost records. Every later copy of a table begins with a truncation.
+
+use super::ahead::ReadAhead;
+use super::reader;
+use crate::client::Cluster;
+use crate::client::consumer::{Isolation, Lookup, StartAt};
+use crate::connect::captures::{self, Capture};
+use crate::connect::columns::{Repetition, copy_of};
+use crate::connect::error::Error;
+use crate::connect::events::{is_raw_truncation_copy, sequence_of, table_of};
+use crate::connect::pipeline::{Pipeline, Route, is_name_char};
+use crate::connect::record::{Origin, Record};
+use crate::connect::reload::{self, Beginning, Reload};
+use crate::connect::store::{self, View};
+use crate::limits::postgres::KNOWN_TABLES_MAX;
+use crate::types::Offset;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The tables that an error names.
+const NAMED_TABLES_MAX: usize = 10;
+
+/// The last truncation of each table that the records belong to.
+#[derive(Default)]
+struct Survey {
+    /// By table and partition, the truncation's offset and the name of its copy.
+    tables: BTreeMap<String, BTreeMap<i32, (Offset, Option<String>)>>,
+}
+
+impl Survey {
+    fn add(&mut self, record: &Record) {
+        let Some(table) = table_of(record).and_then(|table| str::from_utf8(table).ok()) else {
+            return;
+        };
+        if !self.tables.contains_key(table) && self.tables.len() < KNOWN_TABLES_MAX {
+            self.tables.insert(table.to_owned(), BTreeMap::new());
+        }
+        let copy = copy_of(record);
+        // Nothing tells where a copy without a name ends, so its rows would count as repeated.
+        let is_usable = copy.is_some() || Repetition::of(&record.headers).is_none();
+        if let Origin::Topic { partition, offset, .. } = record.origin
+            && let Some(truncations) = self.tables.get_mut(table)
+            && is_usable
+            && is_raw_truncation_copy(record)
+        {
+            truncations.insert(partition, (Offset(offset), copy.map(str::to_owned)));
+        }
+    }
+
+    /// Returns the table's last truncation, if each partition that has lost records still has that.
+    fn beginning(&self, table: &str, starts: &BTreeMap<i32, Offset>) -> Option<Beginning> {
+        let truncations = self.tables.get(table)?;
+        let (_, copy) = truncations.values().next()?;
+        let is_whole = starts.iter().all(|(partition, start)| match truncations.get(partition) {
+            Some((_, other)) => other == copy,
+            None => *start == Offset::ZERO,
+        });
+        let mut offsets = BTreeMap::new();
+        offsets.extend(truncations.iter().map(|(partition, (offset, _))| (*partition, *offset)));
+        is_whole.then(|| Beginning { copy: copy.clone(), offsets })
+    }
+}
+
+/// Returns the log start offset of each partition.
+pub(super) async fn starts(cluster: &Cluster, topic: &str) -> Result<BTreeMap<i32, Offset>, Error> {
+    let count = cluster.require_topic(topic).await?.partitions.len();
+    let lookup =
+        Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: true };
+    Ok(lookup.resolve(&Vec::from_iter(0..count as i32), StartAt::Earliest).await?)
+}
+
+/// Finds where a new pipeline begins in a topic whose partitions begin at `starts`. Returns `None` if
+/// the topic holds no captured tables, and fails if it no longer has all their rows.
+pub(super) async fn find_reload(
+    cluster: &Arc<Cluster>,
+    pipeline: &Pipeline,
+    topic: &str,
+    starts: &BTreeMap<i32, Offset>,
+) -> Result<Option<Reload>, Error> {
+    // Another instance may have begun there already.
+    let stored = reload::load(cluster, &pipeline.name).await?.remove(topic);
+    if let Some(stored) = stored.filter(|stored| stored.offsets(starts).is_some()) {
+        return Ok(Some(stored));
+    }
+    let mut captures = captures::in_topic(cluster, topic).await?;
+    let mut ahead = open(cluster, topic, starts).await?;
+    let mut survey = Survey::default();
+    while let Some(batch) = ahead.next(None).await? {
+        batch.iter().for_each(|record| survey.add(record));
+        if captures.is_empty() && survey.tables.is_empty() && !batch.is_empty() {
+            return refuse_foreign_events(pipeline, topic, &batch).map(|()| None);
+        }
+    }
+    // The events of a table that is no longer captured must not stop the sink, as no copy would follow.
+    let wanted = match captures.is_empty() {
+        true => Vec::from_iter(survey.tables.keys().cloned()),
+        false => Vec::from_iter(captures.iter().map(|capture| capture.table.clone())),
+    };
+    let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
+    for table in wanted {
+        match survey.beginning(&table, starts) {
+            Some(beginning) => drop(tables.insert(table, beginning)),
+            None => missing.push(table),
+        }
+    }
+    if let Some(table) = missing.first() {
+        captures.retain(|capture| missing.contains(&capture.table));
+        return Err(Error::Fatal(format!(
+            "topic {topic} no longer has the first records of table {table}, so the sink would lack \
+             rows; to get a new copy, {}, and then run this pipeline again; to take only the records \
+             that remain, set deleted_records = \"skip\" in [source]",
+            request(&captures)
+        )));
+    }
+    let topic_id = cluster.require_topic(topic).await?.id.to_string();
+    Ok((!tables.is_empty()).then_some(Reload { topic_id, tables }))
+}
+
+/// Fails if the first run of a pipeline would stop at `topic`.
+pub(in crate::connect) async fn check(
+    cluster: &Arc<Cluster>,
+    pipeline: &Pipeline,
+    topic: &str,
+) -> Result<(), Error> {
+    let source = pipeline.route.topic_source();
+    if source.is_none_or(|source| source.start.is_some() || source.skips_deleted)
+        || !store::load(cluster, &pipeline.name, View::Statuses).await?.is_empty()
+    {
+        return Ok(());
+    }
+    let starts = starts(cluster, topic).await?;
+    if starts.values().any(|start| *start > Offset::ZERO) {
+        find_reload(cluster, pipeline, topic, &starts).await?;
+    }
+    Ok(())
+}
+
+/// A keyed sink of another connector's events is a copy of a table too.
+fn refuse_foreign_events(
+    pipeline: &Pipeline,
+    topic: &str,
+    first: &VecDeque<Record>,
+) -> Result<(), Error> {
+    let is_keyed = matches!(&pipeline.route, Route::Export(_, sink) if sink.is_keyed());
+    if is_keyed && first.iter().any(|record| sequence_of(record).1.is_some()) {
+        return Err(Error::Fatal(format!(
+            "topic {topic} has change events, but no longer its first records, so the table would \
+             lack rows; have the connector that writes it send a new snapshot, and then set \
+             deleted_records = \"skip\" in [source]"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the remedy for a sink that has missed records of `topic`, if that holds captured tables.
+pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option<String>, Error> {
+    let captures = captures::in_topic(cluster, topic).await?;
+    if captures.is_empty() {
+        let first = open(cluster, topic, &starts(cluster, topic).await?).await?.next(None).await?;
+        if !first.iter().flatten().any(|record| table_of(record).is_some()) {
+            return Ok(None);
+        }
+    }
+    Ok(Some(format!(
+        "to get a new copy, {}; then run `purlin connect delete FILE` for this pipeline, empty its \
+         output if it only adds rows, and run it again",
+        request(&captures)
+    )))
+}
+
+async fn open(
+    cluster: &Arc<Cluster>,
+    topic: &str,
+    starts: &BTreeMap<i32, Offset>,
+) -> Result<ReadAhead, Error> {
+    let ends = reader::find_ends(cluster, topic, starts.len()).await?;
+    let range = |(partition, start): (&i32, &Offset)| {
+        *start..ends.get(&(topic.to_owned(), *partition)).copied().unwrap_or(*start)
+    };
+    let ranges: Vec<Range<Offset>> = starts.iter().map(range).collect();
+    ReadAhead::open(cluster, topic, &ranges).await
+}
+
+/// Says how to have these tables copied again. They are in the order of their pipelines.
+fn request(captures: &[Capture]) -> String {
+    let command = |own: &[Capture]| {
+        let mut command = format!("purlin connect recopy {}", own[0].pipeline);
+        let is_plain = |capture: &Capture| capture.table.chars().all(is_name_char);
+        if own.len() <= NAMED_TABLES_MAX && own.iter().all(is_plain) {
+            command.extend(own.iter().map(|capture| format!(" --table {}", capture.table)));
+        }
+        format!("`{command}`")
+    };
+    let commands = Vec::from_iter(captures.chunk_by(|a, b| a.pipeline == b.pipeline).map(command));
+    match commands.is_empty() {
+        true => "run `purlin connect recopy NAME` for the pipeline that captures it, let that \
+                 pipeline send the rows"
+            .to_owned(),
+        false => format!("run {}, let that pipeline send the rows", commands.join(" and ")),
+    }
+}
