@@ -6,7 +6,7 @@ use super::inspect;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER, TopicSink, TopicSource};
 use super::record::Record;
 use super::report::{Status, shorten};
-use super::retention::Sources;
+use super::retention::{Keeper, Sources};
 use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
@@ -171,10 +171,11 @@ async fn check_ages(
     steps: &mut Steps<'_>,
 ) -> Result<(), Error> {
     let target = topics::find(cluster, &sink.topic).await.ok().flatten();
-    let Some(target) = target.filter(|target| !sink.takes_expired && sources.outlast(target))
-    else {
+    let Some(target) = target.filter(|_| !sink.takes_expired) else { return Ok(()) };
+    let target = Keeper::load(cluster, target).await?;
+    if !sources.outlast(&target) {
         return Ok(());
-    };
+    }
     let sample = sample::take(cluster, pipeline, source, steps).await?;
     let unread = sample.into_unread(cluster, pipeline).await?;
     let expired = sources.first_expired(&target, &unread, SystemClock.now().0);

@@ -6,11 +6,12 @@
 
 use super::error::Error;
 use super::pipeline::{Pipeline, TopicSink};
-use super::record::Record;
+use super::record::{Origin, Record};
 use super::topics::{self, Topic};
 use crate::client::Cluster;
 use crate::client::admin::{ConfigEntry, NewTopic};
-use crate::types::restore::LINEAGE_CONFIG;
+use crate::types::pauses::{PAUSES_CONFIG, PartitionPauses};
+use crate::types::{Offset, PartitionIndex, TimestampMs};
 use std::sync::Arc;
 
 /// A limit that never applies. Topics spell it -1.
@@ -77,15 +78,36 @@ impl Retention {
 /// The topics that a pipeline reads.
 #[derive(Default)]
 pub(super) struct Sources {
-    topics: Vec<Source>,
+    topics: Vec<Keeper>,
     /// Whether the records keep their keys and values.
     is_plain_copy: bool,
 }
 
-struct Source {
+/// A topic, with all that decides when a record in it expires.
+pub(super) struct Keeper {
     topic: Topic,
-    /// The age up to which it keeps a record for certain, or may do so if that is unknown.
-    keeps_ms: i64,
+    /// The value of [`PAUSES_CONFIG`], by which a restored topic keeps its records for longer.
+    pauses: String,
+}
+
+impl Keeper {
+    pub(super) async fn load(cluster: &Cluster, topic: Topic) -> Result<Self, Error> {
+        let configs = topics::configs(cluster, &topic.name, &[PAUSES_CONFIG]).await?;
+        let pauses = configs.and_then(|mut configs| configs.remove(PAUSES_CONFIG));
+        Ok(Self { topic, pauses: pauses.unwrap_or_default() })
+    }
+
+    /// Its `retention.ms`. An unknown one may be unlimited.
+    fn retention_ms(&self) -> i64 {
+        self.topic.retention.as_ref().map_or(UNLIMITED, |retention| retention.ms.value)
+    }
+
+    /// The age up to which it keeps the record with this place and timestamp.
+    fn keeps_ms(&self, partition: i32, offset: Offset, timestamp_ms: i64) -> i64 {
+        let pauses = PartitionPauses::parse(&self.pauses, PartitionIndex(partition));
+        let aged_from = pauses.aged_from(offset, TimestampMs(timestamp_ms));
+        self.retention_ms().saturating_add(aged_from.0 - timestamp_ms)
+    }
 }
 
 impl Sources {
@@ -97,12 +119,7 @@ impl Sources {
         let mut sources = Self { topics: Vec::new(), is_plain_copy };
         for name in pipeline.route.topics() {
             let Some(topic) = topics::find(cluster, name).await? else { continue };
-            // A restored topic keeps its records for longer, by the age of its backup.
-            let lineage = topics::configs(cluster, name, &[LINEAGE_CONFIG]).await?;
-            let is_restored = lineage.iter().flatten().any(|(_, value)| !value.is_empty());
-            let retention = topic.retention.as_ref().filter(|_| !is_restored);
-            let keeps_ms = retention.map_or(UNLIMITED, |retention| retention.ms.value);
-            sources.topics.push(Source { topic, keeps_ms });
+            sources.topics.push(Keeper::load(cluster, topic).await?);
         }
         Ok(sources)
     }
@@ -118,6 +135,7 @@ impl Sources {
     /// The sink's topic as it is created: it keeps what any of the sources would.
     pub(super) fn sink_topic(&self, sink: &TopicSink) -> NewTopic {
         let mut topic = topics::plain(&sink.topic, sink.partitions);
+        topic.configs.extend(self.pauses().map(|pauses| (PAUSES_CONFIG.to_owned(), pauses)));
         if self.retentions().count() < self.topics.len() {
             // A source that cannot be examined may keep more than the others.
             topic.configs.extend(self.extension());
@@ -133,10 +151,21 @@ impl Sources {
         topic
     }
 
+    /// The pauses of the source that has most, for all offsets: a copy numbers its records anew.
+    fn pauses(&self) -> Option<String> {
+        let all = self.topics.iter().map(|source| {
+            let times = source.pauses.split(';').filter_map(|entry| entry.split_once(':'));
+            Vec::from_iter(times.map(|(time, _)| format!("{time}:")))
+        });
+        all.max_by_key(Vec::len)
+            .filter(|entries| !entries.is_empty())
+            .map(|entries| entries.join(";"))
+    }
+
     /// The limit at which so many partitions hold as much as all sources, and one as much as any of theirs.
     fn bytes_for(&self, partitions: i32) -> Option<Limit> {
         let largest = self.retentions().map(|retention| retention.bytes).max()?;
-        let sizes = self.topics.iter().filter_map(|Source { topic, .. }| {
+        let sizes = self.topics.iter().filter_map(|Keeper { topic, .. }| {
             Some(topic.retention.as_ref()?.bytes.value.saturating_mul(topic.partitions as i64))
         });
         let value = match sizes.fold(0, i64::saturating_add) {
@@ -156,34 +185,41 @@ impl Sources {
         self.longest().filter(|limit| limit.value > DEAD_LETTERS_MS_MIN)?.config("retention.ms")
     }
 
-    /// Whether `target` keeps records for a shorter time than a source may.
-    pub(super) fn outlast(&self, target: &Topic) -> bool {
-        let Some(Retention { ms, .. }) = &target.retention else { return false };
-        self.topics.iter().any(|source| source.keeps_ms > ms.value)
+    /// Whether `target` may delete a record earlier than its source does.
+    pub(super) fn outlast(&self, target: &Keeper) -> bool {
+        let target_ms = target.retention_ms();
+        let outlasts =
+            |source: &Keeper| source.retention_ms() > target_ms || !source.pauses.is_empty();
+        target_ms != UNLIMITED && !target.topic.sets_timestamps && self.topics.iter().any(outlasts)
     }
 
     /// The first of `records` that has expired in `target` but not in its source, with the error.
     pub(super) fn first_expired(
         &self,
-        target: &Topic,
+        target: &Keeper,
         records: &[Record],
         now_ms: i64,
     ) -> Option<(usize, Error)> {
-        let target_ms = target.retention.as_ref()?.ms.value;
-        if target.sets_timestamps || !self.outlast(target) {
+        if !self.outlast(target) {
             return None;
         }
-        let (index, source) = records.iter().enumerate().find_map(|(index, record)| {
-            let age_ms = now_ms.saturating_sub(record.timestamp_ms?);
-            if age_ms <= target_ms || record.fault.is_some() {
+        let target_ms = target.retention_ms();
+        let (index, source_ms) = records.iter().enumerate().find_map(|(index, record)| {
+            let timestamp_ms = record.timestamp_ms.filter(|_| record.fault.is_none())?;
+            let age_ms = now_ms.saturating_sub(timestamp_ms);
+            // Only the pauses for all offsets cover a record that is yet to be written.
+            if age_ms <= target_ms
+                || age_ms <= target.keeps_ms(0, Offset(i64::MAX - 1), timestamp_ms)
+            {
                 return None;
             }
-            let name = record.origin.name();
-            let source = self.topics.iter().find(|source| *source.topic.name == *name)?;
-            (age_ms <= source.keeps_ms).then_some((index, source))
+            let Origin::Topic { topic, partition, offset } = &record.origin else { return None };
+            let source = self.topics.iter().find(|source| source.topic.name == *topic)?;
+            let source_ms = source.keeps_ms(*partition, Offset(*offset), timestamp_ms);
+            (age_ms <= source_ms).then_some((index, source_ms))
         })?;
-        let enough_ms = if source.keeps_ms == UNLIMITED { -1 } else { source.keeps_ms };
-        let name = &target.name;
+        let enough_ms = if source_ms == UNLIMITED { -1 } else { source_ms };
+        let name = &target.topic.name;
         let cause = format!(
             "the record in {} is older than retention.ms of topic {name} ({target_ms}), which would \
              delete it at once; to keep such records, run `purlin topic alter {name} -c \

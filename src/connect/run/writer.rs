@@ -12,7 +12,7 @@ use crate::connect::jq::Program;
 use crate::connect::pipeline::{TABLE_PLACEHOLDER, TopicSink, topic_part};
 use crate::connect::record::{Origin, Record};
 use crate::connect::report::{Counts, shorten};
-use crate::connect::retention::Sources;
+use crate::connect::retention::{Keeper, Sources};
 use crate::connect::topics::{self, Topic};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::connect as limits;
@@ -275,6 +275,8 @@ fn encoded_bytes(record: &Record) -> usize {
 pub(super) struct Targets<'a> {
     sink: &'a TopicSink,
     sources: Sources,
+    /// Set if the topic may delete a record earlier than its source, and the sink does not accept that.
+    guarded: Option<Keeper>,
     /// Set unless the name depends on the table.
     fixed: Option<Topic>,
     by_table: HashMap<String, Topic>,
@@ -288,13 +290,24 @@ impl<'a> Targets<'a> {
             true => None,
             false => Some(topics::open(attempt.cluster, &sources.sink_topic(sink)).await?),
         };
-        Ok(Self { sink, sources, fixed, by_table: HashMap::new(), counted_at: Instant::now() })
+        let guarded = match fixed.clone().filter(|_| !sink.takes_expired) {
+            Some(topic) => Some(Keeper::load(attempt.cluster, topic).await?),
+            None => None,
+        };
+        let guarded = guarded.filter(|target| sources.outlast(target));
+        Ok(Self {
+            sink,
+            sources,
+            guarded,
+            fixed,
+            by_table: HashMap::new(),
+            counted_at: Instant::now(),
+        })
     }
 
     /// See [`Sources::first_expired`]. Only the records of a topic have timestamps.
     fn first_expired(&self, records: &[Record]) -> Option<(usize, Error)> {
-        let target = self.fixed.as_ref().filter(|_| !self.sink.takes_expired)?;
-        self.sources.first_expired(target, records, SystemClock.now().0)
+        self.sources.first_expired(self.guarded.as_ref()?, records, SystemClock.now().0)
     }
 
     /// Opens a table's topic before its first record.

@@ -68,6 +68,16 @@ fn copies_last_as_long_as_their_sources() {
     copy(&site, "accepted", "'archive'", "expired_records = 'write'");
     site.drain("accepted");
     site.expect("accepted", "new\nold\n");
+
+    // After a restore, a week of retention keeps the old record too, and so does a new topic.
+    let pause = format!("purlin.retention.pauses={}-{}:2", now_ms() - 5 * DAY_MS, now_ms());
+    site.output(&format!("topic alter archive -c {pause} -d retention.ms"));
+    copy(&site, "restored", "'archive'", "");
+    site.drain("restored");
+    site.expect("restored", "new\nold\n");
+    site.output("topic create short");
+    copy(&site, "short", "'archive'", "");
+    site.fails("connect run short.toml -e", 1, &["archive-0 at offset 1"]);
 }
 
 #[test]
