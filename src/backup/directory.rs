@@ -4,6 +4,7 @@ use super::Error;
 use super::format::layout::{LOCK, PENDING, RECORDS, SNAPSHOTS, TEMPORARY, is_chunk, is_manifest};
 use crate::env::disk::{Disk, OpenMode};
 use crate::env::lock::{self, FileLock, LockOutcome};
+use crate::env::privacy;
 use crate::limits::backup::MANIFEST_BYTES_MAX;
 use crate::types::TopicId;
 use bytes::Bytes;
@@ -41,6 +42,11 @@ impl Directory {
         self.disk.create_dir_all(&self.root)?;
         let is_unused = |name: &str| [LOCK, TEMPORARY, "lost+found"].contains(&name);
         Ok(self.disk.list(&self.root)?.iter().all(|entry| is_unused(&entry.name)))
+    }
+
+    /// Keeps other users out of a directory that is known to hold only a backup.
+    pub(super) fn close_to_others(&self) {
+        privacy::close_with_entries(&self.root, &[]);
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Bytes> {

@@ -14,13 +14,14 @@
 //!   succeeds proves nothing. Callers must give the file up.
 
 use super::platform::is_linux;
+use super::privacy;
 use crate::ordered::SortDyn as _;
 use std::fmt;
 use std::fs;
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -266,14 +267,14 @@ fn joined(parts: &[IoSlice<'_>]) -> Vec<u8> {
     parts.iter().map(|part| &**part).collect::<Vec<_>>().concat()
 }
 
-/// The machine's file system.
+/// The machine's file system. What it creates is closed to other users.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = fs::OpenOptions::new();
-        options.read(true);
+        options.read(true).mode(privacy::FILE_MODE);
         match mode {
             OpenMode::Read => {}
             OpenMode::Write => {
@@ -296,7 +297,7 @@ impl Disk for RealDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        privacy::create_dir(path)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

@@ -29,6 +29,7 @@ pub mod mounts;
 pub mod owner;
 pub mod page_cache;
 pub mod platform;
+pub mod privacy;
 pub mod process;
 pub mod pulse;
 pub mod repoll;

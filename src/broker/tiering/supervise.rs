@@ -281,6 +281,8 @@ impl Tiering {
     async fn find_marker(&self, store: &Store) -> Result<(), Error> {
         let cluster = self.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
+        // An idle cluster writes nothing, but its old objects must be closed too.
+        store.bucket().close_to_others(&cluster.to_string()).await;
         if store.get(&name).await?.is_some() {
             return Ok(());
         }

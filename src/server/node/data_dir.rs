@@ -27,6 +27,7 @@ use super::Error;
 use crate::config::{HostPort, KEPT_SETTINGS_FILE, NODE_ID_DEFAULT, NodeConfig, StartMode};
 use crate::env::disk::{Disk, OpenMode, RealDisk};
 use crate::env::lock::{self, FileLock, LockOutcome};
+use crate::env::privacy;
 use crate::env::rng;
 use crate::limits::DIR_LOCK_MS_MAX;
 use crate::log::checkpoint::MetaProperties;
@@ -129,6 +130,8 @@ impl DataDir {
             return Err(Error::NoMetadata { dir: root });
         }
         dir.make_lasting().map_err(unusable)?;
+        // Clients need the CA's certificate, and the node's key has a mode of its own.
+        privacy::close_with_entries(&root, &["tls"]);
         Ok(dir)
     }
 

@@ -11,6 +11,7 @@ pub mod faulty;
 mod lease;
 mod location;
 mod multipart;
+mod private;
 #[cfg(test)]
 mod tests;
 pub mod waits;
@@ -33,6 +34,7 @@ use object_store::path::Path as Key;
 use object_store::{
     ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, PutResult, UpdateVersion,
 };
+use private::PrivateRoot;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -60,6 +62,8 @@ pub struct Bucket {
     prefix: Key,
     /// For a `file://` URL.
     directory: Option<PathBuf>,
+    /// Present if other users of the machine must not read that directory's objects.
+    private: Option<PrivateRoot>,
 }
 
 impl fmt::Debug for Bucket {
@@ -86,15 +90,22 @@ impl Bucket {
     }
 
     fn new(client: Client, prefix: Key) -> Self {
-        Self { client: Arc::new(Mutex::new(client)), prefix, directory: None }
+        Self { client: Arc::new(Mutex::new(client)), prefix, directory: None, private: None }
     }
 
     fn client(&self) -> MutexGuard<'_, Client> {
         self.client.lock()
     }
 
-    /// As [`Self::connect`], also for a `file://` URL. A directory has no conditional updates.
+    /// As [`Self::connect`], also for a `file://` URL. A directory has no conditional updates, and what
+    /// is written there is closed to other users.
     pub fn open(url: &str, options: ConnectOptions) -> Result<Self, String> {
+        let bucket = Self::open_shared(url, options)?;
+        Ok(Self { private: bucket.directory.clone().map(PrivateRoot::new), ..bucket })
+    }
+
+    /// As [`Self::open`], for objects that other programs read. Their files follow the umask.
+    pub fn open_shared(url: &str, options: ConnectOptions) -> Result<Self, String> {
         match Location::parse(url.into())? {
             Location::Bucket(url) => Self::connect(&url, options),
             Location::Directory(path) if url_scheme(url).is_some() => {
@@ -112,7 +123,21 @@ impl Bucket {
     /// The objects in one of its directories.
     pub(crate) fn below(&self, name: &str) -> io::Result<Self> {
         let directory = self.directory.as_ref().map(|it| it.join(name));
-        Ok(Self { client: Arc::clone(&self.client), prefix: self.key(name)?, directory })
+        Ok(Self { prefix: self.key(name)?, directory, ..self.clone() })
+    }
+
+    /// Keeps other users out of a top-level directory, if the bucket is local and has it.
+    pub async fn close_to_others(&self, name: &str) {
+        if let Some(root) = &self.private {
+            root.close(name).await;
+        }
+    }
+
+    /// Must precede each write, because the library creates directories with the umask's mode.
+    async fn prepare(&self, name: &str) {
+        if let Some((root, directory)) = self.private.as_ref().zip(self.directory.as_ref()) {
+            root.prepare(&directory.join(name)).await;
+        }
     }
 
     fn store(&self) -> Arc<dyn ObjectStore> {
@@ -194,6 +219,7 @@ impl Bucket {
 
     /// As [`Self::put`], without joining the content first.
     pub async fn put_chunks(&self, name: &str, chunks: Vec<Bytes>) -> io::Result<()> {
+        self.prepare(name).await;
         let result =
             self.send(&self.key(name)?, chunks.into_iter().collect(), PutMode::Overwrite).await;
         result.map(drop).map_err(|it| self.explain(it))
@@ -208,6 +234,7 @@ impl Bucket {
         let restrict = |path: &PathBuf, mode| {
             drop(std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)))
         };
+        self.prepare(name).await;
         let parent = path.with_file_name("");
         std::fs::create_dir_all(&parent)?;
         restrict(&parent, 0o700);
@@ -250,6 +277,7 @@ impl Bucket {
         bytes: Bytes,
         expected: Option<Version>,
     ) -> io::Result<Option<Version>> {
+        self.prepare(name).await;
         let mode = expected.map_or(PutMode::Create, |Version(it)| PutMode::Update(it));
         let (key, payload) = (self.key(name)?, bytes.clone().into());
         let error = match self.send(&key, payload, mode).await {
@@ -315,6 +343,7 @@ impl Bucket {
 
     /// Replaces `to` atomically.
     pub async fn copy(&self, from: &str, to: &str) -> io::Result<()> {
+        self.prepare(to).await;
         let (from, to) = (self.key(from)?, self.key(to)?);
         waits::noted(self.store().copy(&from, &to)).await.map_err(|it| self.explain(it))
     }

@@ -28,6 +28,7 @@ const SAME_STORE: &str = "invariant: an upload continues in the store where it b
 impl Multipart {
     pub async fn begin(bucket: &Bucket, name: &str) -> io::Result<Self> {
         let key = bucket.key(name)?;
+        bucket.prepare(name).await;
         let cloud = bucket.client().cloud();
         let parts = match cloud {
             Some(cloud) => waits::noted(cloud.create_multipart(&key))

@@ -150,7 +150,7 @@ impl Store {
         };
         let bucket = match Location::parse(root.into()) {
             Ok(Location::Bucket(root)) => Bucket::connect_with(&root, options, variables),
-            _ => Bucket::open(root, options),
+            _ => Bucket::open_shared(root, options),
         };
         let bucket = bucket.map_err(|cause| {
             let cause =

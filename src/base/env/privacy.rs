@@ -1,0 +1,81 @@
+//! Keeps the other users of a machine out of the directories that hold records and secrets.
+//!
+//! Only the rights of others are removed. Those of the group follow the umask, because containers and
+//! backup agents rely on them.
+
+use rustix::fs::{self, Dir, FileType, Mode, OFlags};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+/// The mode of a new file, before the umask applies.
+pub(super) const FILE_MODE: u32 = 0o660;
+const DIRECTORY_MODE: u32 = 0o770;
+
+const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::CLOEXEC);
+
+/// Creates a closed directory, unless it exists. Missing parents follow the umask, because they may
+/// come to hold the files of other programs.
+pub fn create_dir(dir: &Path) -> io::Result<()> {
+    let mut builder = std::fs::DirBuilder::new();
+    let created = match builder.mode(DIRECTORY_MODE).create(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            dir.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            builder.recursive(true).create(dir)
+        }
+        created => created,
+    };
+    created.or_else(|error| if dir.is_dir() { Ok(()) } else { Err(error) })
+}
+
+/// Closes a file or directory of this user. Some shared file systems have no modes, and then their
+/// mount options decide.
+pub fn close(path: &Path) {
+    if let Some(file) = fs::open(path, FLAGS, Mode::empty()).ok().filter(is_own) {
+        remove_others(&file);
+    }
+}
+
+/// Closes a directory that holds only Purlin's files, and its entries except those that are `public`.
+///
+/// A directory of another user, such as a mount, keeps its mode, because its users may depend on that.
+/// Its closed entries then protect the data.
+pub fn close_with_entries(dir: &Path, public: &[&str]) {
+    let Ok(dir) = fs::open(dir, FLAGS, Mode::empty()) else { return };
+    // Another owner could link to any of this user's files.
+    let follows_links = is_own(&dir);
+    if follows_links {
+        remove_others(&dir);
+    }
+    let linked = if follows_links { FLAGS | OFlags::DIRECTORY } else { FLAGS | OFlags::NOFOLLOW };
+    for entry in Dir::read_from(&dir).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let is_named = |other: &&str| name.to_bytes() == other.as_bytes();
+        if [".", ".."].iter().chain(public).any(is_named) {
+            continue;
+        }
+        let open = |flags| fs::openat(&dir, name, flags, Mode::empty());
+        if let Ok(file) = open(FLAGS | OFlags::NOFOLLOW).or_else(|_| open(linked)) {
+            remove_others(&file);
+        }
+    }
+}
+
+fn is_own(file: &OwnedFd) -> bool {
+    fs::fstat(file).is_ok_and(|stat| stat.st_uid == rustix::process::geteuid().as_raw())
+}
+
+fn remove_others(file: &OwnedFd) {
+    let Ok(stat) = fs::fstat(file) else { return };
+    let mode = Mode::from_raw_mode(stat.st_mode);
+    let is_data = match FileType::from_raw_mode(stat.st_mode) {
+        FileType::Directory => true,
+        // A file with a second name may be somebody else's.
+        FileType::RegularFile => stat.st_nlink == 1,
+        _ => false,
+    };
+    if is_data && mode.intersects(Mode::RWXO) {
+        let _ = fs::fchmod(file, mode - Mode::RWXO);
+    }
+}

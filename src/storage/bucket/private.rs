@@ -1,0 +1,36 @@
+//! Closes the objects of a `file://` bucket to other users.
+//!
+//! The URL may name a directory that holds other things too, such as a mount. So only its
+//! subdirectories that have objects are closed; each belongs to one cluster.
+
+use crate::env::{privacy, spawn};
+use std::path::{Path, PathBuf};
+
+/// The directory that a URL names.
+#[derive(Clone)]
+pub(super) struct PrivateRoot(PathBuf);
+
+impl PrivateRoot {
+    pub(super) fn new(directory: PathBuf) -> Self {
+        Self(directory)
+    }
+
+    pub(super) async fn close(&self, name: &str) {
+        let directory = self.0.join(name);
+        spawn::blocking("closing a directory", move || privacy::close(&directory)).await;
+    }
+
+    /// Creates and closes the subdirectory for `object`. The write that follows reports any failure.
+    pub(super) async fn prepare(&self, object: &Path) {
+        let relative = object.parent().and_then(|parent| parent.strip_prefix(&self.0).ok());
+        let Some(first) = relative.and_then(|path| path.iter().next()) else { return };
+        let root = self.0.clone();
+        let directory = root.join(first);
+        let create = move || {
+            if privacy::create_dir(&root).and_then(|()| privacy::create_dir(&directory)).is_ok() {
+                privacy::close(&directory);
+            }
+        };
+        spawn::blocking("creating a directory", create).await;
+    }
+}
