@@ -530,6 +530,8 @@ fn a_queue_keeps_its_configs_through_a_promotion_and_a_failback() {
 
         copies=errors.deadletterqueue.copy.record.enable=true
         a group alter q -c $copies; fails "a user's rights" m promote; b group alter q -c $copies
+        letters=errors.deadletterqueue.topic.name=dlq.t
+        a group alter q -c $letters; fails "a user's rights" m promote; b group alter q -c $letters
 
         a group alter q -c purlin.share.delay.enable=true
         echo later | a produce t -q --delay 1h; put a now; m promote

@@ -9,14 +9,19 @@ use crate::security::access::{
     Enforced, Operation, Policy, Principal, Resource, Session, TokenGroups,
 };
 use crate::types::version::{Feature, MetadataVersion};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-/// `None` for a user whom no ACL restricted.
+/// `None` for a super user whose name was not stored.
 pub(crate) struct Author(Option<Session>);
 
 impl Author {
-    pub(crate) fn of(policy: &Policy, session: &Session) -> Self {
-        Self(policy.restricts(&session.principal).then(|| session.clone()))
+    pub(crate) fn of(session: &Session) -> Self {
+        Self(Some(session.clone()))
+    }
+
+    /// Letters without an author were set up while anybody could do that, so they get anybody's rights.
+    pub(super) fn anybody() -> Self {
+        Self(Some(Session::new(Principal::anonymous(), Ipv4Addr::UNSPECIFIED.into(), "".into())))
     }
 
     /// The stored form: the address, a space and the user's name; or nothing. With a token's groups,

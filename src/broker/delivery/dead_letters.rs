@@ -20,7 +20,9 @@ use crate::metadata::state::configs::share::{DeadLetters, accepts_dead_letters};
 use crate::metadata::state::{Command, CreateTopics, NewTopic, Response};
 use crate::partition::{Isolation, next_offset};
 use crate::settings::broker::NUM_PARTITIONS;
+use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::settings::topic::DEAD_LETTER_TOPIC_FLAG;
+use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::time::Duration;
@@ -195,13 +197,7 @@ impl Delivery {
     /// Checks the name and the rights, and creates the topic if allowed.
     async fn target(&self, config: &DeadLetters, source: &str) -> Result<Target, Failure> {
         config.check_name().map_err(Failure::Refused)?;
-        if let Some(author) = config.author.as_deref().map(Author::decode) {
-            let policy = self.host.config.access_policy();
-            let image = self.host.metadata.image();
-            author
-                .check(&policy, &image, self.host.enforced(&image), config, &[source])
-                .map_err(Failure::Refused)?;
-        }
+        self.check_rights(config, source).map_err(Failure::Refused)?;
         let name = &config.topic;
         if config.auto_create && self.host.metadata.image().topic_by_name(name).is_none() {
             self.create_topic(name).await?;
@@ -226,6 +222,20 @@ impl Delivery {
         let bytes_max = usize::try_from(limits.message_bytes_max.min(limits.segment_bytes));
         let batch_bytes_max = bytes_max.unwrap_or(0).min(DEAD_LETTER_BYTES_MAX);
         Ok(Target { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
+    }
+
+    fn check_rights(&self, config: &DeadLetters, source: &str) -> Result<(), String> {
+        let policy = self.host.config.access_policy();
+        let image = self.host.metadata.image();
+        let enforced = self.host.enforced(&image);
+        let check = |author: Author| author.check(&policy, &image, enforced, config, &[source]);
+        match &config.author {
+            Some(author) => check(Author::decode(author)),
+            // Nobody could take the letters over, because no author can be stored yet.
+            None if !image.state().metadata_version().supports(Feature::Isolation) => Ok(()),
+            None => check(Author::anybody()),
+        }
+        .map_err(|cause| format!("{cause}; or set {DEAD_LETTER_TOPIC} again as a user who may"))
     }
 
     async fn create_topic(&self, name: &str) -> Result<(), Failure> {

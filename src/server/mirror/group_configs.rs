@@ -111,10 +111,11 @@ fn plan(
         // A source does not tell with whose rights it writes letters. So the mirror directs no
         // records anywhere, and uses nobody's rights.
         let copies = DEAD_LETTER_COPY.get(&Only(Some(values)));
+        let has_topic = values.get(DEAD_LETTER_TOPIC.name).is_some_and(|topic| !topic.is_empty());
         let is_new =
             |key: &&str| values.get(*key).is_some_and(|it| before.own.get(*key) != Some(it));
         if let Some(key) = [DEAD_LETTER_COPY.name, DEAD_LETTER_TOPIC.name].into_iter().find(is_new)
-            && (copies || has_author)
+            && (copies || has_topic || has_author)
             && host.config.access_policy().is_enabled()
         {
             return Err(format!(

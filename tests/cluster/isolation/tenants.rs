@@ -1,6 +1,7 @@
 //! What a tenant can do with all rights on her own prefix.
 
 use super::site::{GROUP, Site, TOPIC, set};
+use crate::common::commands::{purlin_at, well_text};
 use crate::common::msg;
 use crate::common::neighbours::{connect, registry};
 use crate::common::rest::simple;
@@ -140,7 +141,7 @@ fn stored_memberships_hold_for_open_connections_the_console_and_dead_letters() {
 }
 
 #[test]
-fn dead_letters_without_an_author_work_on_with_a_warning() {
+fn dead_letters_without_an_author_have_the_rights_of_anonymous_clients() {
     let mut node = crate::common::Node::init(&[
         "--set",
         "offsets.topic.num.partitions=1",
@@ -163,8 +164,39 @@ fn dead_letters_without_an_author_work_on_with_a_warning() {
     expect_end(&mut jobs.client, &letters, 1);
     let warns = || node.admin_get("/healthz").1.contains("dead_letters_unchecked");
     eventually("a warning", || warns().then_some(()));
+
+    let acl = "acl add --user ops --operation write --topic dlq.jobs";
+    well_text(&mut purlin_at(node.bootstrap(), &Vec::from_iter(acl.split(' '))));
+    reject(&mut jobs, connect(node.bootstrap()), 1);
+    let is_blocked = || node.admin_get("/healthz").1.contains("dead_letters_blocked");
+    eventually("blocked letters", || is_blocked().then_some(()));
+
+    node.terminate();
+    node.restart_with(&[
+        "--set",
+        "authorizer.class.name=standard",
+        "--set",
+        "super.users=User:ANONYMOUS",
+    ]);
+    jobs.client = connect(node.bootstrap());
     jobs.configure(&[(LETTERS, "dlq.jobs")]);
+    expect_end(&mut jobs.client, &letters, 2);
+    let warns = || node.admin_get("/healthz").1.contains("dead_letters_unchecked");
     eventually("no warning", || (!warns()).then_some(()));
+
+    // As after `--allow-plaintext`, the author is no longer a super user.
+    node.terminate();
+    node.restart_with(&[
+        "--set",
+        "authorizer.class.name=standard",
+        "--set",
+        "allow.everyone.if.no.acl.found=true",
+    ]);
+    jobs.client = connect(node.bootstrap());
+    jobs.expect_progress(2, 0);
+    reject(&mut jobs, connect(node.bootstrap()), 2);
+    let is_blocked = || node.admin_get("/healthz").1.contains("dead_letters_blocked");
+    eventually("blocked letters", || is_blocked().then_some(()));
 }
 
 #[test]

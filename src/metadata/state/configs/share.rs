@@ -58,7 +58,7 @@ pub struct DeadLetters {
     /// The prefix that the cluster requires of such topics.
     pub(crate) prefix: String,
     pub auto_create: bool,
-    /// Whose rights the letters are written with. `None` if they were set up without a check.
+    /// Whose rights the letters are written with. `None` if they were set up without ACLs.
     pub author: Option<String>,
 }
 

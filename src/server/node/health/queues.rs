@@ -103,7 +103,7 @@ fn unchecked(services: &Services) -> Option<Finding> {
     let next = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
     listing(
         codes::DEAD_LETTERS_UNCHECKED,
-        "dead letters are written without ACLs",
+        "dead letters have no user, so they wait unless anonymous clients may write them",
         groups.collect(),
         &next,
     )

@@ -49,7 +49,7 @@ async fn check(
             rows.iter().filter_map(|it| Some(image.topic_by_id(it.0.topic)?.name.as_str())),
         );
     }
-    let author = Author::of(&broker.policy, &call.session);
+    let author = Author::of(&call.session);
     let denied = |message| Refused { code: ErrorCode::TopicAuthorizationFailed, message };
     let enforced = image.enforced(broker.context.node_id, &broker.context.config);
     author.check(&broker.policy, &image, enforced, letters, &sources).map_err(denied)?;
