@@ -229,7 +229,7 @@ def test_a_restore_from_a_tier_learns_the_keys_that_are_not_expired(name: str, t
         eventually(is_uploaded)
 
     def write(cluster: Cluster) -> list[tuple[int, int | None]]:
-        return [it for body in (BACKFILL, SPREAD) for it in places(post(cluster, name, body, body[:8], input="jsonl"))]
+        return [it for body in (BACKFILL, SPREAD) for it in places(post(cluster, name, body, body[:8], input="jsonl", allow_expired=True))]
 
     with site(0) as lost:
         lost.create_topic(name, 1, {"remote.storage.enable": "true", "retention.ms": -1})
@@ -263,13 +263,13 @@ def test_a_restore_from_a_tier_learns_the_keys_that_are_not_expired(name: str, t
 def test_a_crowded_replica_keeps_the_key_of_a_backfill(small: Cluster, name: str) -> None:
     small.create_topic(name, 1, {"retention.ms": -1, "compression.type": "zstd"})
     assert write_an_hour_ago(small, name) == 0
-    first = places(post(small, name, BACKFILL, "k", input="jsonl"))
+    first = places(post(small, name, BACKFILL, "k", input="jsonl", allow_expired=True))
     assert [it.timestamp()[1] for it in stored(small, name).values()][1:] == [1000, 2000]
     flood(small.node(1), name, 34_000)
     small.node(1).kill()
     small.node(1).start()
     eventually(lambda: write_an_hour_ago(small, name) > 0)
-    assert places(post(small, name, BACKFILL, "k", input="jsonl")) == first
+    assert places(post(small, name, BACKFILL, "k", input="jsonl", allow_expired=True)) == first
     small.run("topic", "delete", name, "--yes")
 
 

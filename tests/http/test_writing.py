@@ -57,10 +57,22 @@ def test_lines_become_the_records_that_the_command_line_makes(single: Cluster, n
     assert len(ours) == 15 and ours == theirs
 
     before = time.time()
-    (place,) = places(post(single, name, '{"value":"job","timestamp":"2020-01-01"}', input="jsonl", delay="10m"))
+    (place,) = places(post(single, name, '{"value":"job","timestamp":"2020-01-01"}', input="jsonl", delay="10m", allow_expired=True))
     job = stored(single, name)[place]
     assert job.timestamp()[1] == 1577836800000
     assert before - 1 < int(job.headers()[0][1]) / 1000 - 600 < time.time()
+
+
+def test_a_record_that_has_already_expired_is_refused_unless_allowed(single: Cluster, name: str) -> None:
+    def aged(days: int) -> str:
+        return json.dumps({"key": "k", "value": "v", "timestamp": int(time.time() - days * 86400) * 1000}) + "\n"
+
+    single.create_topic(name)
+    assert re.match("line 2: .*retention.ms", refusal(post(single, name, aged(6) + aged(8), input="jsonl"), 400))
+    assert places(post(single, name, aged(6), input="jsonl")) == [(0, 0)]
+    assert places(post(single, name, aged(8), input="jsonl", allow_expired=True)) == [(0, 1)]
+    for number, configs in enumerate(({"retention.ms": -1}, {"cleanup.policy": "compact"}, {"message.timestamp.type": "LogAppendTime"})):
+        assert places(post(single, single.create_topic(f"{name}-{number}", 1, configs), aged(8), input="jsonl")) == [(0, 0)]
 
 
 def test_a_bad_last_line_or_parameter_writes_nothing(single: Cluster, name: str) -> None:

@@ -31,8 +31,17 @@ use headers::Carried;
 use input::Shape;
 use std::fmt::Write as _;
 
-const PARAMETERS: [&str; 8] =
-    ["key", "partition", "header", "schema", "key_schema", "delay", "input", headers::COPY];
+const PARAMETERS: [&str; 9] = [
+    "key",
+    "partition",
+    "header",
+    "schema",
+    "key_schema",
+    "delay",
+    "input",
+    headers::COPY,
+    "allow_expired",
+];
 
 pub(crate) async fn post(call: Call) -> Result<Response, Error> {
     let params = call.params(&PARAMETERS)?;
@@ -57,6 +66,11 @@ pub(crate) async fn post(call: Call) -> Result<Response, Error> {
         records.push(shape.record(body.clone()))?;
     } else {
         Box::pin(shape.read(&target, &body, &mut records)).await?;
+    }
+    if !params.flag("allow_expired")? {
+        let now = call.host().topics().clock().now();
+        plan::refuse_expired(target.rules(), records.list(), now)
+            .map_err(|fault| shape.locate(&body, fault))?;
     }
     let payment = records.payment();
     let outcomes = target.write(records, key).await.map_err(|fault| shape.locate(&body, fault))?;

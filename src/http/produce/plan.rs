@@ -1,6 +1,6 @@
 //! Checks records against their topic's rules, and divides them among partitions and batches.
 
-use super::TopicRules;
+use super::{Fault, TopicRules};
 use crate::Error;
 use bytes::Bytes;
 use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression};
@@ -117,6 +117,28 @@ pub(super) fn check(
     Ok(())
 }
 
+/// Fails for a record that the log would accept, and retention would delete within minutes.
+pub(super) fn refuse_expired(
+    topic: &TopicRules,
+    records: &[ProducerRecord],
+    now: TimestampMs,
+) -> Result<(), Fault> {
+    let Some(retention_ms) = topic.retention_ms.filter(|_| topic.keeps_timestamps) else {
+        return Ok(());
+    };
+    // A negative timestamp stands for none.
+    let expired = 0..now.0.saturating_sub(retention_ms);
+    let is_expired =
+        |record: &ProducerRecord| record.timestamp_ms.is_some_and(|ms| expired.contains(&ms));
+    let Some(index) = records.iter().position(is_expired) else { return Ok(()) };
+    let message = format!(
+        "the timestamp is older than the retention.ms of topic '{}', so the record would be deleted",
+        topic.name
+    );
+    let next = "Raise retention.ms, leave the timestamp out, or add allow_expired=true.";
+    Err(Fault { record: Some(index), error: Error::bad_request(message).next(next) })
+}
+
 /// Places keys among `count` partitions as Java's client does, and other records in `keyless`.
 /// The parts are ordered by partition, then as their records are.
 pub(super) fn divide(
@@ -175,6 +197,7 @@ pub(super) mod tests {
             is_compacted: false,
             timestamp_skew_ms: i64::MIN..=i64::MAX,
             retention_ms: None,
+            keeps_timestamps: true,
             validates_schemas: false,
         }
     }

@@ -23,6 +23,8 @@ pub struct TopicRules {
     pub timestamp_skew_ms: RangeInclusive<i64>,
     /// `None` if records are not deleted by age.
     pub retention_ms: Option<i64>,
+    /// Whether records keep the timestamps that they were sent with.
+    pub keeps_timestamps: bool,
     pub validates_schemas: bool,
 }
 

@@ -56,6 +56,7 @@ fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
             false => -config.timestamp_before_ms_max..=config.timestamp_after_ms_max,
         },
         retention_ms: Some(config.retention_ms).filter(|ms| config.delete && *ms >= 0),
+        keeps_timestamps: !config.log_append_time,
         validates_schemas: Validation::of(image.state(), &topic.name).is_some(),
     }
 }
