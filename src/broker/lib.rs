@@ -4,6 +4,7 @@
 
 pub mod delivery;
 pub mod handles;
+pub mod host_names;
 pub mod kafka;
 pub mod limits;
 pub mod registry;

@@ -38,7 +38,7 @@ pub(super) enum UserCommand {
     SetPassword(PasswordArgs),
     /// List users, with their mechanisms and groups
     List(ClusterArgs),
-    /// Delete a user
+    /// Delete a user, and close the connections that have logged in with its password
     #[command(after_help = "Examples:\n  \
         purlin user delete alice")]
     Delete(DeleteArgs),
@@ -226,13 +226,13 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     admin.delete_user(name, &mechanisms).await.map_err(|error| Failure::of_change(error, LOOK))?;
     if acls > 0 {
         warn(
-            "the user's ACLs remain, and its open connections keep those rights; \
+            "the user's ACLs remain, and apply to a new user, token or certificate of that name; \
              purlin acl remove --user NAME revokes them",
         );
     }
     if groups > 0 {
         warn(
-            "the name stays in its groups, also for open connections and for a new user of that \
+            "the name stays in its groups, also for a new user, token or certificate of that \
              name; purlin user group list --user NAME shows them",
         );
     }

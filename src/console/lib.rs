@@ -11,7 +11,7 @@ use purlin_client::internal as client;
 use purlin_connect::connect;
 use purlin_messages::types;
 use purlin_metadata::metadata;
-use purlin_net::{config, settings};
+use purlin_net::{config, http, settings};
 use purlin_records::{jq, schema_client, typed};
 use purlin_schema::schema;
 use purlin_security::security;

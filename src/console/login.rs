@@ -1,7 +1,7 @@
 //! The caller's identity: its Kafka client, and what the ACLs allow it.
 
-use super::Local;
 use super::error::Error;
+use super::{Host, Local};
 use crate::client::{Address, Cluster, ClusterOptions, Security};
 use crate::config::ListenerScope;
 use crate::limits::console::NODE_WAIT_MS;
@@ -18,6 +18,10 @@ use crate::settings::broker::{
 use crate::types::version::Feature;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a long request checks that its user still exists.
+const RECHECK: Duration = Duration::from_millis(250);
 
 /// The ACLs for one caller, at the address of its browser.
 pub(super) struct Permissions {
@@ -85,6 +89,17 @@ impl Permissions {
         }
         Err(Error::Forbidden(format!("{} may not {action}", self.session.principal)))
     }
+}
+
+/// Resolves when the caller's user, who exists in `since`, has been deleted.
+pub(super) async fn ended(host: &dyn Host, since: &Local, caller: &AdminCaller) -> Error {
+    let Some(AdminLogin { user, .. }) = &caller.login else { return std::future::pending().await };
+    let earlier = since.image.state().access();
+    let is_kept = |now: Local| now.image.state().access().has_kept_user(user, earlier);
+    while host.local().is_ok_and(is_kept) {
+        tokio::time::sleep(RECHECK).await;
+    }
+    Error::Forbidden(format!("the user {user} was deleted"))
 }
 
 fn session(caller: &AdminCaller, listener: &str) -> Session {

@@ -83,6 +83,16 @@ impl Caller {
         rights.iter().try_for_each(|(operation, resource)| self.require(*operation, *resource))
     }
 
+    /// Resolves when the login has expired or was revoked.
+    pub(crate) async fn login_ended(&self) -> Error {
+        loop {
+            tokio::time::sleep(RECHECK).await;
+            if let Err(error) = self.check(&[]) {
+                return error;
+            }
+        }
+    }
+
     /// Resolves when [`Self::check`] fails, or the node begins to stop.
     pub async fn ended(&self, rights: &[(Operation, Resource<'_>)]) -> Error {
         let can_end = self.login.can_end() || self.port.policy().restricts(self.principal());

@@ -51,6 +51,9 @@ pub trait Host: Send + Sync {
     /// Whether `purlin.http.allowed.origins` lists this origin.
     fn allows_origin(&self, origin: &str) -> bool;
 
+    /// Whether the settings or the metadata vouch for this host name.
+    fn knows_name(&self, name: &str) -> bool;
+
     /// `purlin.http.advertised.url`.
     fn advertised_url(&self) -> Option<String>;
 

@@ -27,7 +27,7 @@ mod listener;
 mod memory;
 mod metrics;
 mod network;
-pub mod origin;
+mod origin;
 mod params;
 mod port;
 mod produce;

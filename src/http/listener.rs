@@ -11,7 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use purlin_base::env::spawn;
-use purlin_net::http::{self, Guard, Handler, Limits, Peer};
+use purlin_net::http::{self, Guard, Handler, Limits, Peer, hosts};
 use std::any::Any;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -31,16 +31,12 @@ const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application
 struct Listener {
     port: Arc<Port>,
     guard: Guard,
-    /// The configured host, if loopback is the port's only protection.
-    loopback_name: Option<String>,
 }
 
-/// Serves `socket`, which is bound to `host`, on the current runtime until the port stops.
-pub fn listen(port: &Arc<Port>, socket: TcpListener, host: String, guard: Guard) {
-    let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
-    let (tls, loopback_name) =
-        (guard.to_tls(USE_HTTPS), (is_loopback && !guard.needs_login).then_some(host));
-    let listener = Arc::new(Listener { port: Arc::clone(port), guard, loopback_name });
+/// Serves `socket` on the current runtime until the port stops.
+pub fn listen(port: &Arc<Port>, socket: TcpListener, guard: Guard) {
+    let tls = guard.to_tls(USE_HTTPS);
+    let listener = Arc::new(Listener { port: Arc::clone(port), guard });
     let (mut stop, delay) = (port.shutdown(), port.delay_stop());
     spawn::spawn("http port", async move {
         let serving = http::serve_until(socket, listener, tls, LIMITS, stop.clone());
@@ -102,8 +98,10 @@ impl Handler for Listener {
 impl Listener {
     fn page(&self, headers: &HeaderMap) -> Result<Page, Error> {
         let is_listed = |origin: &str| self.port.host().allows_origin(origin);
-        if let Some(name) = &self.loopback_name {
-            origin::check_host(headers, name, &is_listed)?;
+        if !self.guard.needs_login {
+            let is_known =
+                |name: &str| self.port.host().knows_name(name) || self.guard.is_certified_for(name);
+            hosts::check(headers, &is_known)?;
         }
         Page::of(headers, &is_listed)
     }
@@ -119,6 +117,9 @@ impl Listener {
             return Ok(origin::preflight(request.headers()));
         }
         let Some(route) = route else { return Ok(routes::unknown(&request)) };
+        http::check_transfer_coding(request.headers()).map_err(|cause| {
+            Error::bad_request(cause).next("To compress the body, send Content-Encoding: gzip.")
+        })?;
         if peer.is_surplus {
             self.port.metrics().refused();
             return Err(Error::busy("this node has too many HTTP connections"));

@@ -4,7 +4,8 @@
 
 use crate::{Error, Response, no_content};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use std::net::IpAddr;
+use purlin_net::http::hosts::ForeignHost;
+use purlin_net::settings::broker::HTTP_ALLOWED_HOSTS;
 
 /// The page that sent a request.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,6 +20,13 @@ pub(crate) enum Page {
 pub(crate) fn cross_site(cause: &str) -> Error {
     let next = "Add the page's origin to purlin.http.allowed.origins.";
     Error::new(StatusCode::FORBIDDEN, "cross_site", cause, next)
+}
+
+impl From<ForeignHost> for Error {
+    fn from(host: ForeignHost) -> Self {
+        // An error in Confluent's format has only the message.
+        cross_site(&format!("{}; add it to {HTTP_ALLOWED_HOSTS}", host.cause())).next(host.next())
+    }
 }
 
 impl Page {
@@ -66,43 +74,4 @@ pub(crate) fn preflight(request: &HeaderMap) -> Response {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
     }
     response
-}
-
-/// Guards a loopback port without logins. A proxy may pass on the `Host` of a listed origin.
-pub(crate) fn check_host(
-    headers: &HeaderMap,
-    own_name: &str,
-    is_listed: &dyn Fn(&str) -> bool,
-) -> Result<(), Error> {
-    // Every browser sends one.
-    let Some(host) = headers.get(header::HOST) else { return Ok(()) };
-    let host = host.to_str().unwrap_or_default();
-    if names_this_node(headers, &[own_name])
-        || ["http", "https"].iter().any(|scheme| is_listed(&format!("{scheme}://{host}")))
-    {
-        return Ok(());
-    }
-    let next = format!("Use localhost, or add http://{host:.200} to purlin.http.allowed.origins.");
-    Err(cross_site("this request's Host does not name this node").next(next))
-}
-
-/// A `Host` header without its port and brackets.
-pub fn host_name(authority: &str) -> &str {
-    let host = match authority.rsplit_once(':') {
-        Some((host, port)) if port.parse::<u16>().is_ok() => host,
-        _ => authority,
-    };
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
-}
-
-/// Whether `Host` is an address, `localhost` or one of `own_names`. Another site can point any other
-/// name at this node, and then counts as the same origin (DNS rebinding).
-pub fn names_this_node(headers: &HeaderMap, own_names: &[&str]) -> bool {
-    let mut hosts = headers.get_all(header::HOST).iter();
-    let (Some(Ok(host)), None) = (hosts.next().map(|host| host.to_str()), hosts.next()) else {
-        return false;
-    };
-    let name = host_name(host);
-    name.parse::<IpAddr>().is_ok()
-        || ["localhost"].iter().chain(own_names).any(|own| own.eq_ignore_ascii_case(name))
 }

@@ -11,7 +11,7 @@ use purlin_backup::backup;
 #[cfg(test)]
 use purlin_base::testing::seed;
 use purlin_base::{env, metrics, protocol};
-use purlin_broker::{delivery, handles, kafka, registry, tiering};
+use purlin_broker::{delivery, handles, host_names, kafka, registry, tiering};
 use purlin_client::internal as client;
 use purlin_console::console;
 use purlin_coordinator::coordinator;

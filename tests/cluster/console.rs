@@ -184,7 +184,7 @@ fn records_stay_on_loopback_unless_enabled() {
     run(&node, "produce t --create", "confidential\n");
     let records = "GET /api/v1/topics/t/records";
     let elsewhere =
-        ["Host: metrics.example.com:9644", "Host: localhost\r\nX-Forwarded-For: 192.0.2.1"];
+        ["Host: metrics.internal:9644", "Host: localhost\r\nX-Forwarded-For: 192.0.2.1"];
     assert!(page(&node, "t/records").to_string().contains("confidential"));
     for headers in elsewhere {
         let (status, _, body) = request(&node, records, headers);

@@ -9,6 +9,7 @@ import struct
 import subprocess
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 import httpx
@@ -76,21 +77,48 @@ def test_an_outdated_password_does_not_throttle_the_current_one_but_guesses_do(s
         assert any(shared.get(path, auth=("admin", f"guess {number}")).status_code == 429 for number in range(1000))
 
 
-def test_a_stream_ends_with_its_rights_or_its_password(secure: Cluster, name: str) -> None:
+def test_a_stream_ends_with_its_rights_or_its_user(secure: Cluster, name: str) -> None:
     _, other, path = tenant(secure, name)
     deny = ["--user", name, "--deny", "--operation", "read", "--topic", name]
-    for revoke, status in ((["acl", "add", *deny], 403), (["user", "set-password", name], 401)):
+    for revoke, status in ((["acl", "add", *deny], 403), (["user", "delete", name], 401)):
         eventually(lambda: client(other, name).get(path).is_success)
         with client(other, name).stream("GET", path, headers=EVENTS) as stream:
             lines = stream.iter_lines()
             next(lines)
             secure.run("user", "create", f"{name}-{status}")
+            secure.run("user", "set-password", name, "--password-file", "-", input=PASSWORD)
             client(other, name).post(path, content="still here").raise_for_status()
             assert any("still here" in line for line in lines)
             secure.run(*revoke)
             assert all(count < 12 for count, _ in enumerate(lines)), "the stream goes on"
         eventually(lambda status=status: client(other, name).get(path, headers=EVENTS).status_code == status)
         secure.run("acl", "remove", *deny, status=None)
+
+
+def test_a_deleted_user_gets_no_newer_record_by_any_route_or_node(secure: Cluster, name: str) -> None:
+    _, other, path = tenant(secure, name)
+    secure.run("acl", "add", "--user", name, "--consumer", "--topic", name, "--group", name, "--prefix")
+    secure.run("group", "alter", f"{name}-queue", "-c", "share.auto.offset.reset=earliest")
+    secure.produce(name, [{"value": "allowed"}])
+    requests = []
+    # One node of each pair is not the group's coordinator, and forwards the request.
+    for node in secure.nodes:
+        own, instance = client(node, name), f"/consumers/{name}/instances/{node.id}"
+        eventually(lambda own=own, node=node: own.post(f"/consumers/{name}", json={"name": str(node.id), "auto.offset.reset": "earliest"}).is_success)
+        own.post(f"{instance}/assignments", json={"partitions": [{"topic": name, "partition": 0}]}).raise_for_status()
+        eventually(lambda own=own, instance=instance: own.get(f"{instance}/records").json())
+        receive = f"/v1/queues/{name}-queue/receive?topic={name}&consumer={node.id}"
+        requests += [(node, "GET", f"{instance}/records?timeout=30000"), (node, "POST", f"{receive}&wait=30s"), (node, "GET", f"{path}?offset=1&wait=30s")]
+    [job] = eventually(lambda: own.post(receive).json()["records"])
+    own.post(f"/v1/queues/{name}-queue/ack", json={"accept": [job["receipt"]]}).raise_for_status()
+
+    with ThreadPoolExecutor(len(requests)) as pool:
+        waiting = [pool.submit(client(node, name).request, method, url) for node, method, url in requests]
+        assert not wait(waiting, timeout=2).done
+        secure.run("user", "delete", name)
+        secure.run("user", "create", name)
+        client(other, "admin").post(path, content="confidential").raise_for_status()
+        assert [request.result().status_code for request in waiting] == [401] * len(requests)
 
 
 def test_quotas_are_charged_to_the_caller(secure: Cluster, name: str) -> None:

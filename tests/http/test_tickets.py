@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 from contextlib import closing
 
 import httpx
@@ -53,15 +54,21 @@ def test_a_ticket_allows_one_read_at_any_node_and_no_log_shows_it(secure: Cluste
     assert not [text for text in seen for node in secure.nodes if text in node.process.output]
 
 
-def test_tickets_and_their_streams_end_with_the_password(secure: Cluster, name: str) -> None:
+def test_a_ticket_ends_with_the_password_and_its_stream_with_the_user(secure: Cluster, name: str) -> None:
     issuer, other, path = tenant(secure, name)
     used, unused = ticket(issuer, name, name), ticket(issuer, name, name)
     with client(other).stream("GET", path, params={"ticket": used}, headers=EVENTS) as stream:
         lines = stream.iter_lines()
         assert next(lines) == "event: position"
         secure.run("user", "set-password", name)
+        eventually(lambda: client(other, name).get(path).status_code == 401)
+        assert verdict(client(other).get(path, params={"ticket": unused})) == (401, "bad_ticket")
+        # A stream checks its login once a second.
+        time.sleep(1.5)
+        secure.produce(name, [{"value": "still here"}])
+        assert any("still here" in line for line in lines)
+        secure.run("user", "delete", name)
         assert any("unauthenticated" in line for _, line in zip(range(12), lines, strict=False))
-    assert verdict(client(other).get(path, params={"ticket": unused})) == (401, "bad_ticket")
 
 
 def test_any_allowed_page_may_use_a_ticket_until_its_token_expires(own_listeners: Cluster) -> None:  # noqa: F811

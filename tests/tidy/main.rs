@@ -25,7 +25,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("settings", "types security"),
     ("config", "types env security settings"),
     ("rpc", "types env protocol metrics security"),
-    ("http", "env metrics security"),
+    ("http", "env metrics security settings"),
     ("bucket", "types env"),
     ("remote", "types env protocol bucket"),
     ("log", "types env protocol metrics"),
@@ -33,6 +33,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("partition", "types env protocol metrics config log rpc replica remote"),
     ("metadata::state", "types protocol security settings"),
     ("handles", "types env security config rpc partition metadata coordinator"),
+    ("host_names", "env settings http metadata handles"),
     (
         "delivery",
         "types env protocol metrics settings config security log rpc partition metadata coordinator handles",
@@ -49,7 +50,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "registry",
-        "types env protocol metrics security config log schema http rpc metadata coordinator kafka handles",
+        "types env protocol metrics security config log schema http rpc metadata coordinator kafka handles host_names",
     ),
     ("typed", "env protocol client schema schema_client"),
     ("spelling", "types"),
@@ -79,11 +80,12 @@ const ARROWS: &[(&str, &str)] = &[
     (
         "node",
         "types env protocol metrics security settings config http log rpc replica partition metadata \
-         coordinator kafka client console backup bucket remote tiering schema delivery registry mirror handles",
+         coordinator kafka client console backup bucket remote tiering schema delivery registry mirror handles \
+         host_names",
     ),
     (
         "console",
-        "types env protocol metrics security settings config log partition metadata coordinator kafka \
+        "types env protocol metrics security settings config http log partition metadata coordinator kafka \
          client jq connect schema delivery registry schema_client typed mirror",
     ),
 ];

@@ -140,6 +140,8 @@ pub enum Feature {
     KeyOrder,
     /// A protected copy refuses the configs of its source by which it would keep less.
     ProtectedCopies,
+    /// The metadata can store the host names of the HTTP ports without a login.
+    AllowedHosts,
     /// A replication factor that was cut down to the number of nodes grows when nodes join.
     GrowingReplication,
     /// The time that records spent in a backup or a bucket does not count towards their retention.
@@ -201,6 +203,7 @@ impl Feature {
             Self::GroupPrincipals | Self::DeletionProtection => 11,
             Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
             Self::ProtectedCopies => 12,
+            Self::AllowedHosts => 12,
             Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
         })
     }

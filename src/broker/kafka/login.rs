@@ -4,6 +4,7 @@
 //! budget that authenticated clients need.
 
 use super::connection::{self, ConnectionOptions};
+use super::deletions::UserDeletions;
 use super::dispatch::{Broker, Requests};
 use super::sasl::Gate;
 use crate::config::SaslSettings;
@@ -49,6 +50,7 @@ pub(super) struct Port {
     pub(super) guesses: Guesses,
     /// Keeps password hashing from taking every core.
     pub(super) checks: Arc<Semaphore>,
+    pub(super) deletions: UserDeletions,
     pending: Arc<PendingLogins>,
     options: ConnectionOptions,
     shutdown: Shutdown,
@@ -59,6 +61,7 @@ impl Port {
         Self {
             guesses: Guesses::new(LOGIN_REFUSALS_DELAYED_MAX),
             checks: Arc::new(Semaphore::new(LOGIN_CHECKS_MAX)),
+            deletions: UserDeletions::default(),
             pending: PendingLogins::new(LOGINS_PENDING_MAX),
             options,
             shutdown,
@@ -136,6 +139,8 @@ impl Port {
         let run = pin!(connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()));
         tokio::select! {
             biased;
+            // First, so that a waiting fetch gets no records that arrive after the deletion.
+            () = gate.revoked(), if listener.sasl.is_some() => {}
             // Its reader wakes its writer.
             () = repolled(run) => {}
             () = expiry => {}

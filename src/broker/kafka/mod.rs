@@ -21,6 +21,7 @@ mod connection;
 mod context;
 mod decoders;
 mod delegated;
+mod deletions;
 mod dispatch;
 mod errors;
 mod fetch_session;
@@ -151,5 +152,9 @@ async fn serve_with_unboxed(
             )
         },
     );
-    tokio::join!(delegated, accepting);
+    tokio::select! {
+        biased;
+        () = port.deletions.follow(&broker.context.metadata) => {}
+        _ = futures::future::join(delegated, accepting) => {}
+    }
 }

@@ -1,7 +1,8 @@
 //! SaslHandshake and SaslAuthenticate, in front of all other requests of a connection.
 //!
 //! Invariants: on a SASL listener, only ApiVersions is served without a valid session. A connection
-//! never changes its principal or mechanism (KIP-368). A failed login closes it.
+//! never changes its principal or mechanism (KIP-368). A failed login closes it, and so does the
+//! deletion of the user whose password it has used.
 
 use super::connection::{Answer, Next, Outcome, Service};
 use super::context::Context;
@@ -11,6 +12,7 @@ use super::metrics::Metrics;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
+use crate::limits::DRAIN_MS_MAX;
 use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_REQUESTS_MAX, LOGIN_THROTTLE_MS_MAX};
 use crate::metrics;
 use crate::protocol::header::{decode_request, encode_response};
@@ -19,7 +21,7 @@ use crate::protocol::messages::sasl_authenticate::{
 };
 use crate::protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use crate::protocol::{ApiKey, DecodeError, ErrorCode, Reader, Request, RequestHeader, Str};
-use crate::security::access::{Principal, audit};
+use crate::security::access::{Principal, Rules, audit};
 use crate::security::login::{
     Exchange, Login, Mechanism, PendingLogin, Rejection, Step, verify_password,
 };
@@ -55,6 +57,10 @@ struct State {
     session: Option<Session>,
     /// Set after a response that must be the last.
     closing: Option<String>,
+    /// The rules in which the login in progress has looked up its user.
+    consulted: Option<Arc<Rules>>,
+    /// Whether the latest request may have deleted the session's own user.
+    alters_users: bool,
     /// How long the refusal of a wrong password waits.
     penalty: Duration,
 }
@@ -74,6 +80,8 @@ struct Session {
     user: String,
     expires: Option<Instant>,
     renewable: Instant,
+    /// The rules that had its password. A token's session has none.
+    rules: Option<Arc<Rules>>,
 }
 
 /// What to tell the client after one of its messages.
@@ -166,12 +174,40 @@ impl<'a> Gate<'a> {
         self.state.lock().penalty
     }
 
+    /// Resolves when the connection must close, because its user was deleted.
+    pub(super) async fn revoked(&self) {
+        let mut deletions = self.port.deletions.subscribe();
+        while deletions.changed().await.is_ok() && !self.is_user_deleted() {}
+        let message = "the user was deleted";
+        self.close("user_deleted", message);
+        let is_owed_response = {
+            let mut state = self.state.lock();
+            state.session = None;
+            state.closing = Some(message.to_owned());
+            state.alters_users
+        };
+        // A user who deletes itself learns the outcome, and is served nothing else.
+        if is_owed_response {
+            sleep(Duration::from_millis(DRAIN_MS_MAX)).await;
+        }
+    }
+
+    fn is_user_deleted(&self) -> bool {
+        let image = self.context.metadata.image();
+        let state = self.state.lock();
+        let Some(Session { user, rules: Some(then), .. }) = &state.session else { return false };
+        !image.state().access().has_kept_user(user, then)
+    }
+
     /// Whether this is an ordinary request of a connection that may send one.
     fn passes(&self, frame: &[u8]) -> bool {
         let is_valid = |session: &Session| session.expires.is_none_or(|at| Instant::now() < at);
-        !is_sasl(frame)
-            && (self.listener.sasl.is_none()
-                || self.state.lock().session.as_ref().is_some_and(is_valid))
+        if is_sasl(frame) || self.listener.sasl.is_none() {
+            return !is_sasl(frame);
+        }
+        let mut state = self.state.lock();
+        state.alters_users = is_api(frame, ApiKey::AlterUserScramCredentials);
+        state.session.as_ref().is_some_and(is_valid)
     }
 
     async fn intercept(&self, frame: Bytes) -> Outcome {
@@ -321,6 +357,9 @@ impl<'a> Gate<'a> {
     async fn step(&self, sasl: &Sasl, exchange: Exchange, message: &[u8]) -> Option<Step> {
         let (port, peer) = (Arc::clone(self.port), self.peer);
         let image = self.context.metadata.image();
+        if matches!(exchange, Exchange::Begun(_)) {
+            self.state.lock().consulted = Some(Arc::clone(image.state().access()));
+        }
         // Without a key there are no users to hide.
         let decoy_key = image.state().access().decoy_key().unwrap_or_default();
         let credential =
@@ -381,7 +420,13 @@ impl<'a> Gate<'a> {
 
     /// Begins a session, and returns its lifetime; 0 if it does not end.
     fn accept(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
+        let image = self.context.metadata.image();
         let mut state = self.state.lock();
+        let rules = state.consulted.take().filter(|_| mechanism != Mechanism::OAuthBearer);
+        let is_kept = |then: &Arc<Rules>| image.state().access().has_kept_user(&login.user, then);
+        if !rules.as_ref().is_none_or(is_kept) {
+            return Err(Rejection::bad_credentials(&login.user));
+        }
         let now = Instant::now();
         let renewable = match &state.session {
             Some(session) if session.user != login.user => {
@@ -395,7 +440,7 @@ impl<'a> Gate<'a> {
             [login.valid_ms, sasl.settings.session_ms_max].into_iter().flatten().min();
         let expires = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
         self.requests.authenticate(Principal::user(&login.user), login.groups);
-        state.session = Some(Session { mechanism, user: login.user, expires, renewable });
+        state.session = Some(Session { mechanism, user: login.user, expires, renewable, rules });
         (state.pending, state.early_requests) = (None, 0);
         Ok(lifetime_ms.unwrap_or(0))
     }

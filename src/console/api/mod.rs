@@ -20,6 +20,7 @@ use super::params::Form;
 use super::session::Session;
 use super::worker::Console;
 use super::{Local, exposure, origin};
+use crate::http::check_transfer_coding;
 use crate::security::access::{Operation, Resource, ResourceType};
 use crate::security::trust::AdminCaller;
 use crate::settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
@@ -83,6 +84,7 @@ pub(super) async fn respond(
     // Topic names need no percent-encoding. Other names can be anything, and are parameters.
     let path = head.uri.path().strip_prefix("/api/v1/").unwrap_or_default();
     let path: Vec<&str> = path.trim_end_matches('/').split('/').collect();
+    check_transfer_coding(&head.headers).map_err(|cause| Error::BadRequest(cause.to_owned()))?;
     let is_post = head.method == Method::POST;
     match path[..] {
         ["actions", name] if is_post => {

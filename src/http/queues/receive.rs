@@ -124,6 +124,7 @@ impl Receiver<'_> {
                     ready = timeout_at(began + wait, self.wait()) => ready.ok().flatten(),
                     error = self.call.caller().ended(&self.rights) => return Err(error),
                 };
+                self.call.caller().check(&self.rights)?;
             }
             if target.is_none() && has_asked_all && began.elapsed() >= wait {
                 return Ok(None);

@@ -37,6 +37,8 @@ pub(super) async fn read(caller: &Caller, query: &Query) -> Result<Response, Err
     if out == OPENING && !needs_cursor {
         filled?;
     }
+    // The records may be newer than a revocation that the next recheck would have noticed.
+    caller.check(&rights)?;
     out.extend_from_slice(format!(r#"],"after":"{}"}}"#, scan.cursor()).as_bytes());
     Ok(json(scan.reader.pay(out)))
 }

@@ -129,6 +129,8 @@ impl Stream<'_> {
             let mut out = Vec::new();
             let filled = self.fill(&mut left, &mut out).boxed().await;
             if !out.is_empty() {
+                // These records may be newer than a revocation that the next recheck would notice.
+                self.caller.check(&self.query.rights())?;
                 let bytes = self.scan.reader.pay(out);
                 self.send(bytes).await;
                 last_record = Instant::now();

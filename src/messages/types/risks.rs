@@ -53,7 +53,7 @@ table! {
     DELETE_SCHEMA = "delete-schema": "Records that use it may become unreadable.";
     DELETE_TOPIC = "delete-topic": "This deletes {topics} with {records}.";
     DELETE_USER = "delete-user":
-        "The user can no longer log in. Open connections stay logged in.";
+        "The user can no longer log in. Its open connections are closed.";
     ELECT_UNCLEAN = "elect-unclean": "An unclean election can lose acknowledged records.";
     FAIL_BACK = "fail-back":
         "The records that only the old source has are moved from its topics into a backup.";

@@ -3,7 +3,7 @@
 use super::{Peer, Tls};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::metrics;
-use crate::security::access::{Principal, Rules, ScramMechanism, Session, TokenGroups, audit};
+use crate::security::access::{Principal, Rules, Session, TokenGroups, audit};
 use crate::security::login::{BasicLogins, BasicRefusal, Rejection, TokenValidator};
 use crate::security::tls::{Acceptor, MappingRules, Secret};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ enum Validity {
     Unlimited,
     /// Of a token or certificate, in milliseconds since 1970.
     Until(i64),
-    /// While the user's credentials are those in these rules.
+    /// Until the user of these rules is deleted.
     Password(Arc<Rules>),
 }
 
@@ -84,9 +84,7 @@ impl Login {
             Validity::Unlimited => true,
             Validity::Until(end_ms) => SystemClock.now().0 <= *end_ms,
             Validity::Password(then) => {
-                let now = rules().ok_or(LoginError::Starting)?;
-                let is_same = |kind| then.credential(user, kind) == now.credential(user, kind);
-                ScramMechanism::ALL.into_iter().all(is_same)
+                rules().ok_or(LoginError::Starting)?.has_kept_user(user, then)
             }
         };
         if holds { Ok(()) } else { Err(ended()) }
@@ -129,6 +127,11 @@ impl Guard {
         })
     }
 
+    /// Whether the port's certificate has this host name.
+    pub fn is_certified_for(&self, name: &str) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_valid_for(name))
+    }
+
     /// `header` is the request's `Authorization`, which overrides a certificate.
     pub async fn authenticate(
         &self,
@@ -155,6 +158,7 @@ impl Guard {
     }
 
     /// Continues the voucher's login for a client at `address`. It ends when the original would.
+    /// This begins a session, so the password must still be the same.
     pub fn honour(
         &self,
         rules: CurrentRules<'_>,

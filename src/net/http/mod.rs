@@ -3,8 +3,10 @@
 //! Invariant: a port's connections, their handshakes and their request heads are bounded. A new
 //! connection replaces the one that has been idle longest, so idle ones cannot lock a probe out.
 
+mod codings;
 mod delivery;
 mod half_close;
+pub mod hosts;
 mod idle;
 mod login;
 mod open;
@@ -15,6 +17,7 @@ mod tap;
 mod tests;
 mod unread;
 
+pub use codings::check_transfer_coding;
 pub use delivery::Delivery;
 pub use login::{CurrentRules, Guard, Login, LoginError, Voucher};
 pub use stray::NoLength;

@@ -445,6 +445,9 @@ super::key::table! {
     HTTP_ADVERTISED_URL: ClusterWide<Option<String>> = define("purlin.http.advertised.url", Text, None, Any,
         "URL at which clients reach the HTTP port, such as https://api.example/kafka, for links such as base_uri. If not set, they follow the request's Host.")
         .reloadable().since(Feature::KafkaReassignments);
+    HTTP_ALLOWED_HOSTS: ClusterWide<Vec<String>> = define("purlin.http.allowed.hosts", List, Some(""), Any,
+        "Host names, such as api.example or *.shop.example, by which clients may address the HTTP port, the console and the schema registry while those need no login. Addresses, local names and advertised names always work. * allows all names, and so lets web pages in.")
+        .reloadable().since(Feature::AllowedHosts);
     HTTP_ALLOWED_ORIGINS: ClusterWide<Vec<String>> = define("purlin.http.allowed.origins", List, Some(""), Any,
         "Web pages that may use the HTTP port, such as https://shop.example. * allows all pages, but without the browser's stored logins.")
         .reloadable().since(Feature::Tunnels);

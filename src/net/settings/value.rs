@@ -9,6 +9,12 @@ pub(super) fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
     {
         return refuse("write each origin as a browser sends it, such as https://shop.example, without a path or a default port".to_owned());
     }
+    if definition.name == super::broker::HTTP_ALLOWED_HOSTS.name && !entries(value).all(is_host) {
+        return refuse(
+            "write each name as api.example or *.shop.example, without a scheme or a port"
+                .to_owned(),
+        );
+    }
     if definition.name == super::broker::HTTP_ADVERTISED_URL.name && !is_base_url(value.trim()) {
         return refuse(
             "write a URL such as https://api.example/kafka, without a login or a query".to_owned(),
@@ -27,6 +33,14 @@ fn is_base_url(text: &str) -> bool {
     rest.map_or(text.is_empty(), |rest| {
         !rest.is_empty() && !rest.starts_with(['/', ':']) && rest.bytes().all(is_plain)
     })
+}
+
+/// Anything else would never match a `Host` header.
+fn is_host(entry: &str) -> bool {
+    let name = entry.strip_prefix("*.").unwrap_or(entry);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    ["*", ""].contains(&entry)
+        || (!name.is_empty() && !name.starts_with('.') && name.bytes().all(is_plain))
 }
 
 /// Anything else would never equal an `Origin` header, or be `null`, which any page can send.

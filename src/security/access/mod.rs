@@ -3,6 +3,7 @@
 //! [`Rules`] is the replicated part: ACLs, users, memberships and quotas. [`Policy`] is one node's
 //! settings, and decides requests by those rules. Both are pure; [`audit`] and [`Meters`] read the clock.
 
+mod accounts;
 mod acl;
 pub mod audit;
 mod groups;

@@ -1,5 +1,6 @@
 //! The replicated security state: ACLs, users, memberships and quotas.
 
+use super::accounts::Accounts;
 use super::{
     Acl, Acls, DecoyKey, Entity, EntityName, Limit, Membership, Memberships, Quota, QuotaKind,
     Rate, ScramCredential, ScramMechanism,
@@ -81,6 +82,7 @@ pub struct Rules {
     quotas: Map<(QuotaKind, Entity), Rate>,
     decoy_key: Option<DecoyKey>,
     memberships: Memberships,
+    accounts: Accounts,
 }
 
 impl Rules {
@@ -89,10 +91,14 @@ impl Rules {
             Change::AddAcl(acl) => self.acls.insert(&acl),
             Change::RemoveAcl(acl) => self.acls.remove(&acl),
             Change::SetCredential { user, mechanism, credential } => {
+                self.accounts.create_if_missing(&user);
                 self.credentials.insert_mut((user, mechanism), credential);
             }
             Change::RemoveCredential { user, mechanism } => {
-                self.credentials.remove_mut(&(user, mechanism));
+                self.credentials.remove_mut(&(user.clone(), mechanism));
+                if ScramMechanism::ALL.iter().all(|kind| self.credential(&user, *kind).is_none()) {
+                    self.accounts.delete(&user);
+                }
             }
             Change::SetQuota(Quota { entity, kind, rate }) => {
                 self.quotas.insert_mut((kind, entity), rate);
@@ -144,6 +150,16 @@ impl Rules {
         &self,
     ) -> impl ExactSizeIterator<Item = (&str, ScramMechanism, &ScramCredential)> {
         self.credentials.iter().map(|((user, mechanism), stored)| (&**user, *mechanism, stored))
+    }
+
+    /// Whether the user has had a credential ever since `earlier`. Its password sessions last that long.
+    pub fn has_kept_user(&self, user: &str, earlier: &Self) -> bool {
+        self.accounts.has_kept(user, &earlier.accounts)
+    }
+
+    /// Whether it is certain that no user was deleted since `earlier`.
+    pub fn has_kept_all_users(&self, earlier: &Self) -> bool {
+        self.accounts.has_kept_all(&earlier.accounts)
     }
 
     /// Changes with the user's credentials, and does not reveal them.

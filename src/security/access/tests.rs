@@ -315,3 +315,33 @@ fn a_credential_matches_rfc_7677() {
     assert_eq!(ScramCredential::import(mechanism, 4096, &stored.export()).as_ref(), Some(&stored));
     assert_eq!(format!("{stored:?}"), "ScramCredential { iterations: 4096, .. }");
 }
+
+#[test]
+fn a_user_is_kept_until_its_last_credential_is_removed() {
+    let set = |mechanism, password| Change::SetCredential {
+        user: "bob".to_owned(),
+        mechanism,
+        credential: ScramCredential::generate(mechanism, password),
+    };
+    let [first, second] = ScramMechanism::ALL.map(|mechanism| set(mechanism, "old"));
+    let mut rules = Rules::default();
+    rules.apply(first.clone());
+    let at_login = rules.clone();
+    let is_kept = |rules: &Rules| rules.has_kept_user("bob", &at_login);
+
+    for change in [set(ScramMechanism::Sha256, "new"), second.clone(), first.removal()] {
+        rules.apply(change);
+        assert!(is_kept(&rules) && rules.has_kept_all_users(&at_login));
+    }
+    rules.apply(second.removal());
+    assert!(!is_kept(&rules) && !rules.has_kept_all_users(&at_login));
+    rules.apply(first.clone());
+    assert!(!is_kept(&rules), "it is another user of that name");
+    assert_eq!(rules, at_login);
+
+    // A node that loads a snapshot knows only who exists.
+    let mut loaded = Rules::default();
+    assert!(!is_kept(&loaded) && !loaded.has_kept_all_users(&at_login));
+    loaded.apply(first);
+    assert!(loaded.has_kept_user("bob", &rules));
+}

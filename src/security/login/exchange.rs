@@ -24,7 +24,7 @@ impl Rejection {
         Self::new("malformed", message)
     }
 
-    pub(crate) fn bad_credentials(user: &str) -> Self {
+    pub fn bad_credentials(user: &str) -> Self {
         Self::new("bad_credentials", "wrong user name or password").of(user)
     }
 

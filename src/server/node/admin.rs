@@ -86,15 +86,16 @@ impl Probes {
     }
 }
 
-/// Serves the admin port until the shutdown begins.
+/// Serves the admin port, which is bound to `host`, until the shutdown begins.
 pub(super) async fn serve(
     listener: TcpListener,
+    host: String,
     guard: Option<Guard>,
     probes: Arc<Probes>,
     mut shutdown: Shutdown,
 ) {
     let needs_login = guard.as_ref().is_some_and(|guard| !guard.allows_plaintext);
-    let logins = auth::Logins::new(Arc::clone(&probes), needs_login);
+    let logins = auth::Logins::new(Arc::clone(&probes), needs_login, host);
     let routes = routes(probes, logins, &shutdown);
     let mut limits = Limits { connections: || Shares::current().admin, ..Limits::DEFAULT };
     if guard.is_some() {

@@ -9,6 +9,8 @@ use crate::env::descriptors::Shares;
 use crate::env::file_cache::FileCache;
 use crate::env::spawn;
 use crate::handles::Handles;
+use crate::host_names;
+use crate::http::hosts;
 use crate::kafka::{self, Delegated};
 use crate::metrics::Page;
 use crate::rpc::{Carries, Delegate};
@@ -99,10 +101,7 @@ impl Gateway {
         listeners: &mut Listeners,
         mut accepts_clients: watch::Receiver<bool>,
     ) -> Result<(), Error> {
-        let Some((bound, wanted)) = listeners.http.take().zip(web_ports::HTTP.wanted(config)?)
-        else {
-            return Ok(());
-        };
+        let Some(bound) = listeners.http.take() else { return Ok(()) };
         let guard = web_ports::HTTP.guard(config, listeners, trust, bound.address)?;
         self.address.get_or_init(|| bound.address);
         let _inside = self.node.handles.peers.data().enter();
@@ -111,7 +110,7 @@ impl Gateway {
             let serving = async {
                 let acceptor = guard.tls.clone();
                 let _ = accepts_clients.wait_for(|accepts| *accepts).await;
-                purlin_http::listen(&port, bound.socket, wanted.host, guard);
+                purlin_http::listen(&port, bound.socket, guard);
                 web_ports::refresh(acceptor).await;
             };
             tokio::select! {
@@ -224,6 +223,18 @@ impl Host for Node {
         let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
         broker::HTTP_ALLOWED_ORIGINS
             .has(&image.config_layers(None, self.handles.node, &statics), origin)
+    }
+
+    fn knows_name(&self, name: &str) -> bool {
+        // A proxy may pass on the `Host` of a page that may use the port anyway.
+        let is_of_origin = || {
+            let image = self.handles.metadata.image();
+            let statics = self.handles.statics();
+            let layers = image.config_layers(None, self.handles.node, &statics);
+            let origins = broker::HTTP_ALLOWED_ORIGINS.get(&layers);
+            origins.iter().any(|origin| hosts::leads_to(name, origin))
+        };
+        host_names::is_known(&self.handles, name) || is_of_origin()
     }
 
     fn advertised_url(&self) -> Option<String> {

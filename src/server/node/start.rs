@@ -287,8 +287,9 @@ impl Startup {
             services: OnceLock::new(),
         });
         let guard = self.security.as_ref().map(Security::admin_guard).transpose()?;
+        let host = self.config.admin.host.clone();
         let probed =
-            admin::serve(sockets.admin, guard, Arc::clone(&probes), stop_background.clone());
+            admin::serve(sockets.admin, host, guard, Arc::clone(&probes), stop_background.clone());
         let mut tasks = vec![self.spawn_control("admin port", probed)];
         let candidate = Candidate {
             own: Newcomer { incarnation: self.incarnation, would_found: false },

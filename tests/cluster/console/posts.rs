@@ -124,7 +124,7 @@ fn a_search_finds_each_committed_match_once_and_stays_within_its_bounds() {
         let (status, lines) = post_locally(&node, "topics/t/search", &query);
         assert!(status == 400 && lines[0].to_string().contains(cause), "{query}: {lines:?}");
     }
-    let elsewhere = format!("Host: metrics.example.com\r\n{JSON}");
+    let elsewhere = format!("Host: metrics.internal\r\n{JSON}");
     let (_, lines) = post(connect(&node), "topics/t/search", &elsewhere, &json!({}));
     assert_eq!(lines[0]["error"]["code"], "records_hidden");
 

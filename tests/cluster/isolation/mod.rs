@@ -1,5 +1,6 @@
 //! One client, tenant, disk or background job must not hurt the rest.
 
+mod exposure;
 mod memory;
 mod random;
 mod site;

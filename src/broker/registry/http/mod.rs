@@ -3,7 +3,8 @@
 use super::{Registry, body_too_large, reply};
 use crate::coordinator::schemas::{Error, code};
 use crate::env::descriptors::Shares;
-use crate::http::{self, Guard, Limits, LoginError, Peer};
+use crate::host_names;
+use crate::http::{self, Guard, Limits, LoginError, Peer, hosts};
 use crate::limits::registry::{
     BODIES_MAX, BODY_BYTES_MAX, CONNECTIONS_MAX, IDLE_MS_MAX, TRANSFER_MS_MAX,
 };
@@ -74,6 +75,19 @@ async fn handle(
 }
 
 impl Port {
+    fn check_host(&self, headers: &HeaderMap) -> Result<(), Error> {
+        if self.guard.needs_login {
+            return Ok(());
+        }
+        let is_known = |name: &str| {
+            host_names::is_known(&self.registry.host, name) || self.guard.is_certified_for(name)
+        };
+        hosts::check(headers, &is_known).map_err(|foreign| {
+            let message = format!("Forbidden: {}. {}", foreign.cause(), foreign.next());
+            Error::new(code::FORBIDDEN, message)
+        })
+    }
+
     /// Authenticates a request, and only then reads its body.
     async fn receive(
         &self,
@@ -81,9 +95,12 @@ impl Port {
         request: axum::extract::Request,
     ) -> Result<(Session, Request, Option<SemaphorePermit<'_>>), Error> {
         let (head, body) = request.into_parts();
+        self.check_host(&head.headers)?;
         let is_read = head.method == Method::GET || head.method == Method::HEAD;
         if !is_read {
             check_sender(&head.headers)?;
+            http::check_transfer_coding(&head.headers)
+                .map_err(|cause| Error::new(code::BAD_REQUEST, format!("Bad request: {cause}.")))?;
         }
         let login = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
         let rules = || self.registry.host.current_rules();

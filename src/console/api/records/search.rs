@@ -12,7 +12,7 @@ use super::decode::Decoding;
 use crate::console::api::{Call, topics};
 use crate::console::error::Error;
 use crate::console::login::Permissions;
-use crate::console::{Local, fields, login};
+use crate::console::{Host, Local, fields, login};
 use crate::env::turns::Turn;
 use crate::limits::console as limits;
 use crate::schema_client::Registry;
@@ -26,6 +26,7 @@ use query::Query;
 use scan::{Lines, Scan, send};
 use serde_json::json;
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -42,10 +43,11 @@ pub(in crate::console::api) async fn start(
     let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
     let (local, caller) = (call.local.clone(), call.caller.clone());
     let may = Permissions::of(&local, call.caller);
+    let host = Arc::clone(&call.console.host);
     let turn = call.console.searches.turn(call.user()).await?;
     let search = move || async move {
         tokio::select! {
-            () = run(&query, &local, &caller, &may, &lines, turn) => {}
+            () = run(&query, &local, &caller, &may, &lines, turn, &*host) => {}
             () = lines.closed() => {}
         }
     };
@@ -65,6 +67,7 @@ async fn run(
     may: &Permissions,
     lines: &Lines,
     turn: Turn,
+    host: &dyn Host,
 ) {
     let open = async {
         let cluster = login::connect(local, caller).await?;
@@ -93,6 +96,7 @@ async fn run(
     let outcome: Result<&str, Error> = tokio::select! {
         biased;
         () = report => return,
+        error = login::ended(host, local, caller) => Err(error),
         _ = timeout(Duration::from_millis(limits::SEARCH_MS_MAX), wanted) => Ok("time_limit"),
         outcome = scan.read(query, &decoding, &tally, lines) => outcome,
     };

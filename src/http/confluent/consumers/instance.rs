@@ -329,6 +329,7 @@ impl Instance {
                 }
                 first = reader.peek(Wait::Until(until)) => first,
             };
+            caller.check(&rights)?;
             if let Some(lost) = reader.lost().filter(|_| reset.is_some()) {
                 self.forget(caller, lost);
                 continue;

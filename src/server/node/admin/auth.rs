@@ -1,12 +1,14 @@
-//! Logins on the admin port: HTTP Basic against the SCRAM users.
+//! Logins on the admin port: HTTP Basic against the SCRAM users. Without them, it checks `Host`.
 
 use super::Probes;
+use crate::host_names;
 use crate::http::Peer;
+use crate::http::hosts::{self, ForeignHost};
 use crate::security::access::{Operation, Principal, Resource, Session};
 use crate::security::login::{BasicLogins, BasicRefusal};
 use crate::security::trust::{AdminCaller, AdminLogin};
 use axum::extract::{Extension, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
@@ -14,19 +16,23 @@ use std::sync::Arc;
 
 const LISTENER: &str = "admin";
 
-/// Routes that name topics and groups, and do not authorise by themselves.
-const NEED_DESCRIBE: [&str; 2] = ["/metrics", "/healthz"];
+/// The routes for monitoring, which calls a node by any name. They name topics and groups, and do not
+/// authorise by themselves.
+const MONITORING: [&str; 2] = ["/metrics", "/healthz"];
 
 /// The state of [`authenticate`].
 pub(super) struct Logins {
     probes: Arc<Probes>,
     is_required: bool,
+    /// The host that the port is bound to.
+    host: String,
     passwords: BasicLogins,
 }
 
 enum Rejection {
     Unauthenticated,
     Forbidden,
+    Foreign(ForeignHost),
     Throttled,
     Unavailable(&'static str),
 }
@@ -44,6 +50,7 @@ impl IntoResponse for Rejection {
                 (StatusCode::FORBIDDEN, "this needs Describe on the cluster; see `purlin acl`\n")
                     .into_response()
             }
+            Self::Foreign(host) => purlin_http::Error::from(host).into_response(),
             Self::Throttled => (
                 StatusCode::TOO_MANY_REQUESTS,
                 [(header::RETRY_AFTER, "1")],
@@ -70,14 +77,30 @@ pub(super) async fn authenticate(
             Ok(verified) => login = Some(verified),
             Err(rejection) => return rejection.into_response(),
         }
+    } else if !MONITORING.contains(&request.uri().path())
+        && let Err(rejection) = logins.check_host(request.headers())
+    {
+        return rejection.into_response();
     }
     request.extensions_mut().insert(AdminCaller { address: peer.address, login });
     next.run(request).await
 }
 
 impl Logins {
-    pub(super) fn new(probes: Arc<Probes>, is_required: bool) -> Arc<Self> {
-        Arc::new(Self { probes, is_required, passwords: BasicLogins::new(LISTENER) })
+    pub(super) fn new(probes: Arc<Probes>, is_required: bool, host: String) -> Arc<Self> {
+        Arc::new(Self { probes, is_required, host, passwords: BasicLogins::new(LISTENER) })
+    }
+
+    fn check_host(&self, headers: &HeaderMap) -> Result<(), Rejection> {
+        let services = self.probes.services.get();
+        let is_known = |name: &str| {
+            hosts::leads_to(name, &self.host)
+                || services.is_some_and(|services| host_names::is_known(&services.handles, name))
+        };
+        hosts::check(headers, &is_known).map_err(|foreign| match services {
+            Some(_) => Rejection::Foreign(foreign),
+            None => Rejection::Unavailable("the node is starting\n"),
+        })
     }
 
     async fn check(
@@ -101,7 +124,7 @@ impl Logins {
                 }
             },
         )?;
-        if NEED_DESCRIBE.contains(&path) {
+        if MONITORING.contains(&path) {
             let session = Session::new(Principal::user(&login.user), ip, LISTENER.into());
             let policy = services.reconciler.config.access_policy();
             let enforced = services.reconciler.enforced(&image);

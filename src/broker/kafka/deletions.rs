@@ -1,0 +1,33 @@
+//! Wakes the connections that have logged in with a password when a user may have been deleted.
+
+use crate::metadata;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// One task follows the metadata, so that other changes wake no connection.
+#[derive(Debug, Default)]
+pub(super) struct UserDeletions(watch::Sender<()>);
+
+impl UserDeletions {
+    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
+        self.0.subscribe()
+    }
+
+    /// Never ends. It looks at every applied entry, because a subscription omits changes of users.
+    pub(super) async fn follow(&self, metadata: &metadata::Handle) {
+        let mut earlier = Arc::clone(metadata.image().state().access());
+        loop {
+            let applied_count = {
+                let image = metadata.image();
+                let rules = image.state().access();
+                if !rules.has_kept_all_users(&earlier) {
+                    self.0.send_replace(());
+                }
+                earlier = Arc::clone(rules);
+                image.applied_count()
+            };
+            metadata.wait_beyond(applied_count, Duration::MAX).await;
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Tells a user whose password has changed from one who was deleted and created again.
+//!
+//! Sessions outlast the former only. A node may apply a deletion and a creation at once, so the
+//! credentials alone cannot tell them apart.
+
+use rpds::RedBlackTreeMapSync as Map;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// What one process has seen of its users. It is not replicated, so all values compare as equal.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Accounts {
+    /// Values that descend from each other share it. A loaded snapshot has a new one.
+    lineage: Arc<()>,
+    deletions: u64,
+    /// For each user, the number of deletions before its creation.
+    created_after: Map<String, u64>,
+}
+
+impl Accounts {
+    pub(super) fn create_if_missing(&mut self, user: &str) {
+        if !self.created_after.contains_key(user) {
+            self.created_after.insert_mut(user.to_owned(), self.deletions);
+        }
+    }
+
+    pub(super) fn delete(&mut self, user: &str) {
+        self.deletions += u64::from(self.created_after.remove_mut(user));
+    }
+
+    pub(super) fn has_kept(&self, user: &str, earlier: &Self) -> bool {
+        let both = self.created_after.get(user).zip(earlier.created_after.get(user));
+        both.is_some_and(|(now, then)| now == then || !self.descends_from(earlier))
+    }
+
+    pub(super) fn has_kept_all(&self, earlier: &Self) -> bool {
+        self.descends_from(earlier) && self.deletions == earlier.deletions
+    }
+
+    fn descends_from(&self, earlier: &Self) -> bool {
+        Arc::ptr_eq(&self.lineage, &earlier.lineage)
+    }
+}
+
+impl PartialEq for Accounts {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Accounts {}
+
+impl Hash for Accounts {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
