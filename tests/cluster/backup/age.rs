@@ -11,10 +11,9 @@ const DAY_MS: i64 = 24 * 3_600_000;
 /// `swept CLUSTER [FLAG…]` returns once retention has deleted an expired record of a new topic.
 const SWEPT: &str = r#"
     swept() {
-        "$1" topic create canary -p 1 "${@:2}"; echo old | "$1" produce canary -q --timestamp -30d $ALLOW_EXPIRED
+        "$1" topic create canary -p 1 "${@:2}"; echo old | "$1" produce canary -q --timestamp -30d --allow-expired
         T=canary soon is '' values "$1"; "$1" topic delete canary
-    }
-    ALLOW_EXPIRED=$(purlin produce --help | grep -om1 -- --allow-expired || true)"#;
+    }"#;
 
 /// Two single nodes and the commands, all on one clock.
 struct Sites {
@@ -59,7 +58,7 @@ fn restored_records_expire_later_by_the_age_of_their_backup() {
         b cluster restore first; swept b; T=fresh is '' values b
         records b | cmp - saved.out; is '1 0' position b g
         [[ $(b topic describe t) != *retention* ]]
-        echo old | b produce t -q -p 1 --timestamp -8d $ALLOW_EXPIRED; soon is '' values b -p 1
+        echo old | b produce t -q -p 1 --timestamp -8d --allow-expired; soon is '' values b -p 1
         echo 4 | b produce t -q -p 0"#,
     );
     sites.target.restart_all();
