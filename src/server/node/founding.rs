@@ -60,8 +60,9 @@ pub(super) async fn await_majority(
     let data = tokio::runtime::Handle::current();
     let probes = Arc::new(Probes { started, data, stage: STAGE, services: OnceLock::new() });
     let (_running, stop) = shutdown::channel();
+    let host = config.admin.host.clone();
     let responding =
-        join(own.respond(&rpc.socket), admin::serve(admin.socket, lobby.guard, probes, stop));
+        join(own.respond(&rpc.socket), admin::serve(admin.socket, host, lobby.guard, probes, stop));
     let asking = async {
         let mut reminded: Option<Instant> = None;
         while !tally.permits(&answers) {
