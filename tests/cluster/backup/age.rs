@@ -61,7 +61,8 @@ fn restored_records_expire_later_by_the_age_of_their_backup() {
         echo old | b produce t -q -p 1 --timestamp -8d --allow-expired; soon is '' values b -p 1
         echo 4 | b produce t -q -p 0"#,
     );
-    sites.target.restart_all();
+    sites.target.node(1).kill_nine();
+    sites.target.restart(1);
     // The second backup waits for ten days, with records that have five days left.
     sites.on_day(
         10,
