@@ -37,7 +37,10 @@ fn create_plain(script: &mut Script, name: &str, factor: i16, configured_default
 
 /// Starts a broker, and completes every move that follows.
 fn join(script: &mut Script, id: i32) {
-    script.start_broker(id, 1, true);
+    script.admit(id);
+    let broker = RegisterBroker { features: features::advertised(), ..registration(id, 1, true) };
+    script.apply(Command::RegisterBroker(broker));
+    script.change(id, false, false).expect("unfences");
     while let [step] = &plan(&script.state, 1)[..] {
         let replicas = Vec::from_iter(step.replicas.iter().flatten().map(|id| id.0));
         script.reassign(&step.topic, step.partition.0, Some(&replicas)).expect("accepted");
