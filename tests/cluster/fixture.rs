@@ -1,6 +1,7 @@
 //! Data written by a release opens whole. `tests/upgrade/make-fixture.sh` shows what it holds.
 
 mod aged;
+mod delays;
 mod groups;
 mod mirror;
 mod raised;

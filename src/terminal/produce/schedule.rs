@@ -4,10 +4,15 @@ use crate::client::Admin;
 use crate::client::admin::Resource;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::records::Header;
+use crate::settings::group::SHARE_DELAY_ENABLE;
 use crate::terminal::failure::{Failure, warn};
 use crate::terminal::text::{absolute_time, unit_mistaken_for_ms};
 use crate::types::queues::DELIVER_AT;
+use crate::types::version::MetadataVersion;
 use purlin_records::time::delay;
+
+/// No node that supports this version needs a group's config to obey a delay.
+const DELAYS_BY_DEFAULT: MetadataVersion = MetadataVersion(12);
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct Schedule {
@@ -59,6 +64,13 @@ impl Schedule {
             return Err(Failure::new(
                 "only Purlin delays records, and this cluster would deliver them at once",
                 format!("leave out the delay; to only set its header, use -H {DELIVER_AT}=TIME"),
+            ));
+        }
+        if wait_ms > 0 && admin.metadata_version().await? < DELAYS_BY_DEFAULT {
+            warn(&format!(
+                "below metadata version {DELAYS_BY_DEFAULT}, nodes may run a release before 0.2.0, \
+                 which delivers these records at once unless their share group has {}=true",
+                SHARE_DELAY_ENABLE.name
             ));
         }
         let configs = admin
