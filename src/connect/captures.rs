@@ -9,12 +9,14 @@ use super::error::Error;
 use super::pipeline::{TABLE_PLACEHOLDER, topic_part};
 use super::postgres;
 use super::store::{self, Entry, View};
+use super::topics;
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{self, Cluster};
 use crate::types::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The notes are the positions `TOPIC/PIPELINE/TABLE` of this name, which no pipeline can have.
 const NOTES: &str = "_captures";
@@ -22,6 +24,9 @@ const NOTES: &str = "_captures";
 /// With a table or [`ALL_TABLES`], the position by which a capture is asked for a new copy.
 const REQUEST_PREFIX: &str = "recopy/";
 const ALL_TABLES: &str = "*";
+
+/// How often a running source looks whether one of its topics was created again.
+const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The key of a [`Note`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,8 +127,14 @@ impl Captures {
             Err(client::Error::UnknownTopic { .. }) => return Ok(note.topic_id.is_some()),
             info => info?,
         };
-        if note.topic_id.as_ref().is_none_or(|id| *id == info.id.to_string()) {
+        let Some(noted) = note.topic_id.as_ref().filter(|id| **id != info.id.to_string()) else {
             return Ok(false);
+        };
+        // Records are no evidence of a restore, because a running source writes to the new topic.
+        if let Some(ancestors) = topics::ancestors(&self.cluster, topic).await?
+            && !ancestors.iter().any(|ancestor| ancestor.id.to_string() == *noted)
+        {
+            return Ok(true);
         }
         let all = Vec::from_iter(0..info.partitions.len() as i32);
         let isolation = Isolation::ReadUncommitted;
@@ -155,6 +166,28 @@ impl Captures {
     /// Waits until the pipeline is asked for a new copy.
     pub(super) async fn await_request(&self) -> Result<(), Error> {
         store::await_position(&self.cluster, &self.pipeline, REQUEST_PREFIX).await
+    }
+
+    /// Waits until the topic of one of the `tables` has another id, and returns its name.
+    pub(super) async fn await_new_topic(&self, tables: &[String]) -> String {
+        let mut known = BTreeMap::new();
+        for table in tables {
+            let topic = self.capture(table).topic;
+            if let Some(info) = self.cluster.topic(&topic) {
+                known.insert(topic, info.id);
+            }
+        }
+        let names: Vec<&str> = known.keys().map(String::as_str).collect();
+        loop {
+            tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
+            // The writer reports an outage.
+            let _ = self.cluster.refresh(Some(names.as_slice())).await;
+            for (topic, id) in &known {
+                if self.cluster.topic(topic).is_some_and(|info| info.id != *id) {
+                    return topic.clone();
+                }
+            }
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use crate::client::admin::{NewTopic, Resource};
 use crate::client::requests::{TOPIC_RESOURCE, describe_configs, none_if};
 use crate::client::{self, Admin, Cluster};
 use crate::protocol::ErrorCode;
+use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -87,4 +88,18 @@ pub(super) async fn configs(
         );
     }
     Ok(Some(values))
+}
+
+/// The topics from which one was restored. `None` without permission to read its configs.
+pub(super) async fn ancestors(
+    cluster: &Cluster,
+    topic: &str,
+) -> Result<Option<Vec<Ancestor>>, Error> {
+    let configs = configs(cluster, topic, &[LINEAGE_CONFIG, RESTORE_CONFIG]).await?;
+    let Some(configs) = configs else { return Ok(None) };
+    let value = |key: &str| configs.get(key).map_or("", String::as_str);
+    if !value(RESTORE_CONFIG).is_empty() {
+        return Err(Error::Outage(format!("topic {topic} is still being restored")));
+    }
+    Ok(Some(Ancestor::parse_all(value(LINEAGE_CONFIG))))
 }

@@ -167,6 +167,30 @@ def test_a_table_is_copied_again_after_its_topic_was_deleted(shop):
     shop.assert_mirrored()
 
 
+def test_a_running_source_fills_a_topic_that_was_created_again(shop):
+    shop.create(["stock"])
+    with shop.spawn("capture") as capture:
+        capture.wait_for("ready")
+        shop.cluster.run("topic", "delete", shop.topic("stock"), "--yes")
+        shop.cluster.create_topic(shop.topic("stock"), 3)
+        shop.source.sql("INSERT INTO stock VALUES (10)")
+        eventually(lambda: shop.truncations("stock") == 1)
+        assert capture.end() == 0
+    shop.run("capture")
+    shop.add_mirror()
+    shop.run("mirror")
+    shop.assert_mirrored()
+
+
+def test_a_restored_topic_gets_no_new_copy(shop):
+    shop.create(["stock"])
+    shop.cluster.run("cluster", "backup", shop.folder / "backup", "-t", shop.topic("stock"))
+    shop.cluster.run("topic", "delete", shop.topic("stock"), "--yes")
+    shop.cluster.run("cluster", "restore", shop.folder / "backup", "-t", shop.topic("stock"))
+    shop.run("capture")
+    assert shop.truncations("stock") == 0
+
+
 def test_two_databases_share_a_topic_if_they_keep_each_others_rows(shop):
     shop.create(["stock"])
     shop.copy.sql("INSERT INTO stock VALUES (10)")

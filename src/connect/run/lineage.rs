@@ -9,7 +9,7 @@ use crate::connect::connector::{Advance, Partition, Sink};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::topics;
-use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
+use crate::types::restore::Ancestor;
 use crate::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ impl Lineage {
                 continue;
             }
             let is_new = !stored.contains_key(id);
-            let ancestors = match ancestors(cluster, name).await? {
+            let ancestors = match topics::ancestors(cluster, name).await? {
                 Some(ancestors) => ancestors,
                 None if is_new => {
                     return Err(Error::Fatal(format!(
@@ -121,15 +121,4 @@ impl Lineage {
         }
         Ok((next, forebears))
     }
-}
-
-/// `None` without permission to read the topic's configs.
-async fn ancestors(cluster: &Cluster, topic: &str) -> Result<Option<Vec<Ancestor>>, Error> {
-    let configs = topics::configs(cluster, topic, &[LINEAGE_CONFIG, RESTORE_CONFIG]).await?;
-    let Some(configs) = configs else { return Ok(None) };
-    let value = |key: &str| configs.get(key).map_or("", String::as_str);
-    if !value(RESTORE_CONFIG).is_empty() {
-        return Err(Error::Outage(format!("topic {topic} is still being restored")));
-    }
-    Ok(Some(Ancestor::parse_all(value(LINEAGE_CONFIG))))
 }

@@ -414,8 +414,8 @@ struct Reader {
     captures: Captures,
     /// The requests that the position has taken up. The next batch removes them.
     requests: Requests,
-    /// The task that waits for another request, and its result.
-    next_request: Option<(Task, oneshot::Receiver<Result<(), Error>>)>,
+    /// The task that waits for another request or a new topic, and says which has come.
+    next_request: Option<(Task, oneshot::Receiver<Result<String, Error>>)>,
     /// Why the attempt ends after the last batch. The next one takes a snapshot of the stale tables.
     restart: Option<String>,
     /// The last position that was handed to the runner, and when.
@@ -471,8 +471,7 @@ impl Reader {
                 && let Some((_, request)) = &mut self.next_request
                 && let Ok(result) = request.try_recv()
             {
-                result?;
-                self.restart = Some("a new copy was requested".to_owned());
+                self.restart = Some(result?);
                 return Ok(self.batch(Vec::new()));
             }
             if self.verified_at.elapsed() >= limits::MONITOR_INTERVAL {
@@ -515,7 +514,18 @@ impl Reader {
     fn watch_requests(&mut self) {
         let captures = self.captures.clone();
         let (sender, receiver) = oneshot::channel();
-        let work = async move { drop(sender.send(captures.await_request().await)) };
+        let labels = Vec::from_iter(self.scope.tables.iter().map(Table::label));
+        let work = async move {
+            let cause = tokio::select! {
+                result = captures.await_request() => {
+                    result.map(|()| "a new copy was requested".to_owned())
+                }
+                topic = captures.await_new_topic(&labels) => {
+                    Ok(format!("topic {topic} was created again"))
+                }
+            };
+            drop(sender.send(cause));
+        };
         self.next_request = Some((Task::spawn("postgres requests", work), receiver));
     }
 
