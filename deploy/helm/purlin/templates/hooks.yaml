@@ -145,6 +145,7 @@ spec:
             - config
             - check
             {{- include "purlin.settings" . | nindent 12 }}
+            - --rpc=0.0.0.0:9192
             {{- if and (.Values.tieredStorage).url (or (.Values.serviceAccount).annotations (not $hasAccount)) }}
             - --set=purlin.remote.instance.credentials=true
             {{- end }}
