@@ -5,8 +5,8 @@
 
 use super::offset_copy::OffsetCopy;
 use super::{Attempt, expired};
+use crate::client::Admin;
 use crate::client::consumer::{Isolation, Lookup};
-use crate::client::{self, Admin};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::reload::Reload;
@@ -93,7 +93,7 @@ async fn save(
     store::write(attempt.cluster, vec![record]).await
 }
 
-/// Commits the start of each new topic to the pipeline's group, for sinks that read from its offsets.
+/// Commits the start of each new partition to the pipeline's group, for sinks that read from its offsets.
 /// A group that has lost its offsets gets those of `copy`. It must precede joining the group.
 pub(super) async fn seed_group(
     attempt: &Attempt<'_>,
@@ -117,13 +117,25 @@ pub(super) async fn seed_group(
         }
     }
     starts.extend(copied);
+    let is_required = !starts.is_empty();
+    // A partition without an offset is read from its log start, which would hide what has expired.
+    for topic in source.topics.iter().filter(|_| !source.skips_deleted) {
+        for (index, log_start) in expired::starts(attempt.cluster, topic).await? {
+            let place = (topic.clone(), index);
+            if !committed.contains_key(&place) {
+                starts.entry(place).or_insert(log_start);
+            }
+        }
+    }
     if starts.is_empty() {
         return Ok(());
     }
-    admin.commit(&group, &starts).await.map_err(|error: client::Error| match Error::from(error) {
-        Error::Outage(cause) => Error::Outage(format!(
+    match admin.commit(&group, &starts).await.map_err(Error::from) {
+        // Other instances are running, and they read those partitions.
+        Err(Error::Outage(_)) if !is_required => Ok(()),
+        Err(Error::Outage(cause)) => Err(Error::Outage(format!(
             "cannot store where the pipeline starts while other instances of it run: {cause}"
-        )),
-        error => error,
-    })
+        ))),
+        result => result,
+    }
 }

@@ -102,3 +102,20 @@ fn a_position_lasts_until_the_pipeline_is_deleted() {
     site.drain("out");
     site.expect("out", "1\n2\n1\n2\n");
 }
+
+#[test]
+fn records_that_expire_before_the_first_one_is_read_stop_the_pipeline() {
+    let node = super::node();
+    let site = Site::new(node.bootstrap());
+    site.output("topic create in -p 1");
+    copy(&site, "paused", "'in'", "");
+    site.drain("paused");
+    site.produce("in", "1\n2\n");
+    site.output("topic delete-records in --before 1");
+    site.fails("connect run paused.toml -e", 1, &["deleted before they were read"]);
+
+    // A new pipeline begins at what remains.
+    copy(&site, "new", "'in'", "");
+    site.drain("new");
+    site.expect("new", "2\n");
+}
