@@ -85,7 +85,9 @@ impl Follower {
                 Some((_, original)) if original.nlink() > 0 => continue,
                 Some((id, _)) => (Some(id), self.tails.remove(&id).map(|tail| tail.position)),
                 None => {
-                    let gone = self.absent.iter().find(|(_, (at, _))| is_gone_original(at));
+                    // Earlier copies of the same file fit too, and the last was read furthest.
+                    let gone = self.absent.iter().filter(|(_, (at, _))| is_gone_original(at));
+                    let gone = gone.max_by_key(|(_, (at, _))| at.mark.offset);
                     let id = gone.map(|(id, _)| *id);
                     (id, id.and_then(|id| self.absent.remove(&id)).map(|(position, _)| position))
                 }
