@@ -259,6 +259,18 @@ def test_a_position_without_definitions_resumes_and_finds_an_alteration(shop):
     assert "column price is gone" in shop.run("lake", 1).stderr
 
 
+def test_an_old_source_without_initial_copies_stops_at_an_alteration_too(shop):
+    shop.create(["stock"], "snapshot = false")
+    key = f"{shop.name}-capture/position/replication"
+    *_, stored = (record for record in shop.cluster.consume("_purlin_connect") if record["key"] == key)
+    # Release c8bc0fc did not store this field.
+    position = json.loads(stored["value"])
+    del position["checks_columns"]
+    shop.cluster.produce("_purlin_connect", [{"key": key, "partition": stored["partition"], "value": json.dumps(position)}])
+    shop.source.sql(ALTERATIONS["renamed"][0].format(t="stock"))
+    assert 'on_alter = "copy"' in shop.run("capture", 1).stderr
+
+
 def test_a_transform_does_not_hide_a_renamed_column(shop):
     shop.create(["stock"])
     flatten = """[transform]\njq = 'if .op == "d" or .op == "t" then . else .after{} end'"""

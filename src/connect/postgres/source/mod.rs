@@ -120,13 +120,9 @@ impl Connector {
         self.publication.clone().unwrap_or_else(|| self.slot(context))
     }
 
-    /// A source without initial copies makes none unasked. An earlier release's has never stopped.
-    fn on_alter(&self, position: &Position) -> OnAlter {
-        self.on_alter.unwrap_or(match (self.snapshot, position.checks_columns) {
-            (true, _) => OnAlter::Copy,
-            (false, true) => OnAlter::Stop,
-            (false, false) => OnAlter::Ignore,
-        })
+    /// A source without initial copies makes none unasked.
+    fn on_alter(&self) -> OnAlter {
+        self.on_alter.unwrap_or(if self.snapshot { OnAlter::Copy } else { OnAlter::Stop })
     }
 
     /// Checks everything but the slot, and changes nothing.
@@ -297,7 +293,7 @@ impl Connector {
             subjects: Subjects::new(context, tables.len()).filter(|_| self.schemas),
             tables,
             tombstones: self.tombstones,
-            on_alter: self.on_alter(&position),
+            on_alter: self.on_alter(),
             keeps_detached_rows: self.keeps_detached_rows,
             erased,
             transforms: context.transforms,

@@ -59,9 +59,9 @@ pub(super) struct Position {
     /// The tables that the topic has had rows of, by `schema.table`, even if no longer captured.
     #[serde(default)]
     pub(super) known: BTreeMap<String, Known>,
-    /// False if a release before 0.1.4 has created the pipeline.
+    /// Only release 0.1.4 reads this. After a rollback, it would ignore alterations without it.
     #[serde(default)]
-    pub(super) checks_columns: bool,
+    checks_columns: bool,
     /// The oldest transaction that ran at the last reading of the catalog, if a table is partitioned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) horizon: Option<u32>,
