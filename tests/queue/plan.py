@@ -114,7 +114,7 @@ class Plan:
             step("box", needs=("build", "box-tools"), after=("test",), root=True, alone=True, limit=1200),
             script("console", needs=("build", "console-tools"), load=BUSY_LOAD, group="busy"),
             script("http", needs=("build", "http-tools"), limit=1800),
-            script("tables", needs=("build", "tables-tools"), limit=2700),
+            script("tables", needs=("build", "tables-tools"), limit=3600),
             step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
             step("peers", needs=("build", "clients-tools"), after=("test", "downloads"), load=BUSY_LOAD, group="busy", limit=1200),

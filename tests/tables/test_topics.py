@@ -84,7 +84,7 @@ def test_a_leader_without_enough_replicas_holds_up_no_other_partition(sink: Sink
     target, _ = sink_of_kind(sink, "file", postgres)
     with Cluster(tmp_path / "three", nodes=3, http=False) as cluster:
         target.cluster = sink.cluster = cluster
-        cluster.create_topic(sink.name, 2, {"min.insync.replicas": 3})
+        cluster.create_topic(sink.name, 2, {"min.insync.replicas": 3, "retention.ms": -1})
         cluster.run("partition", "reassign", f"{sink.name}:1", "--to", "1,2")
         with target.spawn():
             sink.send_ids([0], partition=0)
