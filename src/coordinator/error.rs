@@ -23,7 +23,6 @@ pub enum Error {
 
 impl Error {
     /// Kafka's code for it.
-    #[doc(hidden)]
     pub fn code(self) -> ErrorCode {
         match self {
             Self::NotCoordinator => ErrorCode::NotCoordinator,

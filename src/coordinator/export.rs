@@ -62,7 +62,6 @@ impl Runtime<Groups> {
 
 impl Coordinators {
     /// Needs `Feature::Tiering`.
-    #[doc(hidden)]
     pub async fn export(&self) -> Export {
         let mut all = self.export_shards().await;
 
@@ -75,7 +74,6 @@ impl Coordinators {
     }
 
     /// The offsets of all consumer groups, unless a coordinator is unavailable.
-    #[doc(hidden)]
     pub async fn export_offsets(&self) -> Option<Positions> {
         Some(self.export_shards().await)
             .filter(|it| it.unread_shards.is_empty())

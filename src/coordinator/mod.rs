@@ -105,7 +105,6 @@ impl Coordinators {
     }
 
     /// The coordinators of a node in a cluster.
-    #[doc(hidden)]
     pub fn of_node(
         metadata: metadata::Handle,
         partitions: Arc<Table>,
@@ -134,13 +133,11 @@ impl Coordinators {
     }
 
     /// Share groups and their stored delivery state.
-    #[doc(hidden)]
     pub fn shares(&self) -> &Arc<Shares> {
         &self.shares
     }
 
     /// The transaction coordinator.
-    #[doc(hidden)]
     pub fn transactions(&self) -> &Arc<Transactions> {
         &self.transactions
     }
@@ -153,7 +150,6 @@ impl Coordinators {
     }
 
     /// As [`Self::oversee`], compiled in this crate instead of the caller's.
-    #[doc(hidden)]
     pub fn oversee_boxed(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(self.oversee(shutdown))
     }
@@ -181,7 +177,6 @@ impl Coordinators {
     }
 
     /// As [`Self::call`], for a caller that may see only some topics.
-    #[doc(hidden)]
     pub async fn call_as(
         self: &Arc<Self>,
         group: &str,
@@ -206,7 +201,6 @@ impl Coordinators {
     }
 
     /// Stores the offsets of a mirror's source, unless the group has moved here.
-    #[doc(hidden)]
     pub async fn copy_offsets(
         &self,
         group: &str,
@@ -259,7 +253,6 @@ impl Coordinators {
     }
 
     /// About the first `count_max` of [`Self::committed`], by group and topic.
-    #[doc(hidden)]
     pub fn topic_offsets(&self, mut count_max: usize) -> Vec<group::TopicOffsets> {
         let mut all = Vec::new();
         for shard in self.groups.all() {
@@ -269,19 +262,16 @@ impl Coordinators {
     }
 
     /// How many of the transactions that this node coordinates have not completed.
-    #[doc(hidden)]
     pub fn open_transactions(&self) -> usize {
         let shards = self.transactions.runtime.all();
         shards.iter().filter_map(|shard| shard.inspect(txn::TxnShard::open_count)).sum()
     }
 
-    #[doc(hidden)]
     pub fn admission(&self) -> &admission::Admission {
         &self.admission
     }
 
     /// False if a request adds to the stored state, and `owner` may add no more.
-    #[doc(hidden)]
     pub fn admits_group(
         &self,
         group: &str,
@@ -299,7 +289,6 @@ impl Coordinators {
     }
 
     /// The same for a transactional id.
-    #[doc(hidden)]
     pub fn admits_transactional_id(&self, id: &str, owner: &str) -> bool {
         self.transactions
             .runtime
@@ -308,13 +297,11 @@ impl Coordinators {
     }
 
     /// See [`admission::Admission::admit`].
-    #[doc(hidden)]
     pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool) -> bool {
         self.admission.admit(owner, bytes, is_crowded, self.groups.local.clock.monotonic_ms())
     }
 
     /// About the memory of groups, transactional ids and share state. May wait for the disk.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         self.groups.memory_bytes()
             + self.transactions.runtime.memory_bytes()
@@ -322,7 +309,6 @@ impl Coordinators {
     }
 
     /// The partitions that cannot be loaded because of a malformed record, each with the cause.
-    #[doc(hidden)]
     pub fn load_failures(&self) -> Vec<String> {
         let groups = self.groups.all().into_iter().map(|shard| shard.load_failure());
         let ids = self.transactions.runtime.all().into_iter().map(|shard| shard.load_failure());

@@ -77,7 +77,6 @@ impl Surroundings {
 
 impl Coordinators {
     /// Coordinators that [`Self::follow`] keeps current, in place of [`Self::oversee`].
-    #[doc(hidden)]
     pub fn simulated(
         surroundings: &Arc<Surroundings>,
         partitions: Arc<Table>,
@@ -91,7 +90,6 @@ impl Coordinators {
     }
 
     /// One round of [`Self::oversee`].
-    #[doc(hidden)]
     pub fn follow(&self, image: &Image, delta: &Delta) {
         if let Some(change) = change(image, delta) {
             self.groups.all().iter().for_each(|shard| shard.topics_changed(&change));

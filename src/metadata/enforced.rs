@@ -10,7 +10,6 @@ use crate::types::version::Feature;
 
 impl Image {
     /// Whether ACLs for groups apply on `node`, whose own settings are `settings`.
-    #[doc(hidden)]
     pub fn applies_groups(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> bool {
         // Requests ask, so this avoids the copy of the reloaded settings that `config_layers` needs.
         let stored = |resource| ACL_GROUPS_ENABLE.given(&Only(self.state.configs(&resource)));
@@ -23,7 +22,6 @@ impl Image {
     }
 
     /// The rules by which `node` decides requests.
-    #[doc(hidden)]
     pub fn enforced(&self, node: NodeId, settings: &dyn Source<ReadOnly>) -> Enforced<'_> {
         let rules = &**self.state.access();
         let applies_groups = rules.acls().has_groups() && self.applies_groups(node, settings);

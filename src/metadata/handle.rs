@@ -154,7 +154,6 @@ impl Handle {
 
     /// As [`Self::propose`], for validated configs of groups and client metrics. A repeated call
     /// conflicts with its first attempt, so retries are safe.
-    #[doc(hidden)]
     pub async fn set_named_configs(
         &self,
         updates: Vec<super::state::configs::named::NamedUpdate>,
@@ -191,7 +190,6 @@ impl Handle {
 
     /// If this node holds a history that the cluster has lost, has the controller record that.
     /// Returns whether it did.
-    #[doc(hidden)]
     pub fn report_divergence(&self) -> futures::future::BoxFuture<'_, bool> {
         Box::pin(async move {
             let call = ControlCall::Diverged(self.0.proposer.node_id);
@@ -208,13 +206,11 @@ impl Handle {
     }
 
     /// If this node's partitions are behind its image, when their current step towards it began.
-    #[doc(hidden)]
     pub fn partitions_behind_since(&self) -> Option<Instant> {
         self.0.proposer.publisher.behind_since()
     }
 
     /// Waits until this node's partitions follow its present image; for ever, if they never do.
-    #[doc(hidden)]
     pub async fn partitions_caught_up(&self) {
         self.0.proposer.publisher.wait_taken_up(0).await;
     }
@@ -256,7 +252,6 @@ impl Handle {
     }
 
     /// The storage faults that this node knows of in the quorum.
-    #[doc(hidden)]
     pub fn faults(&self) -> Faults {
         Faults {
             sync_overdue: self.0.proposer.log.overdue(),
@@ -267,19 +262,16 @@ impl Handle {
     }
 
     /// Takes the value of `purlin.metadata.cold.start.quorum`, before the node serves its peers.
-    #[doc(hidden)]
     pub fn configure_cold_start(&self, setting: &str) {
         self.0.voter.configure_cold_start(setting);
     }
 
     /// The nodes that this voter wants to hear before it stands for election after a cold start.
-    #[doc(hidden)]
     pub fn awaited(&self) -> Vec<NodeId> {
         self.0.voter.awaited()
     }
 
     /// The voters that this one last found with another history.
-    #[doc(hidden)]
     pub fn conflicting(&self) -> Vec<NodeId> {
         self.0.voter.conflicting()
     }
@@ -297,7 +289,6 @@ impl Handle {
 
     /// The image, once it has all that was committed before this call. If the controller does not
     /// respond `within` that time, the image as it is.
-    #[doc(hidden)]
     pub async fn current_image(&self, within: Duration) -> Arc<Image> {
         let catch_up = async {
             if let Ok(quorum) = self.quorum().await {
@@ -310,7 +301,6 @@ impl Handle {
 
     /// Whether this node's state equals the controller's after the same entries. `None` when that
     /// cannot be told now.
-    #[doc(hidden)]
     pub async fn matches_controller(&self) -> Option<bool> {
         let before = self.image();
         before.state().metadata_version().supports(Feature::MetadataDigest).then_some(())?;
@@ -381,7 +371,6 @@ impl Handle {
 
     /// Whether this process has caught up once. Until then its metadata may be older than what an
     /// earlier process showed to clients.
-    #[doc(hidden)]
     pub fn has_caught_up(&self) -> bool {
         self.0.contact.was_ever_made()
     }

@@ -39,7 +39,6 @@ impl Image {
     }
 
     /// An image of these parts; no broker has left of late.
-    #[doc(hidden)]
     pub fn of(
         cluster_id: ClusterId,
         state: State,
@@ -91,7 +90,6 @@ impl Image {
     }
 
     /// The id of the restore that keeps a topic read-only, if there is one.
-    #[doc(hidden)]
     pub fn running_restore(&self, topic: &TopicName) -> Option<&str> {
         let configs = self.state.configs(&ConfigResource::Topic(topic.clone()))?;
         configs.get(RESTORE_CONFIG).map(String::as_str).filter(|id| !id.is_empty())
@@ -144,7 +142,6 @@ impl Image {
     }
 
     /// Notes who became fenced on the way from `before` to this image, and who came back.
-    #[doc(hidden)]
     pub fn note_departures(&mut self, before: &Self, brokers: &BTreeSet<NodeId>) {
         for id in brokers {
             if before.is_alive(*id) && !self.is_alive(*id) {
@@ -192,7 +189,6 @@ impl Image {
 
     /// Reads [`Self::config_layers`] with the defaults that apply: where the nodes differ on what
     /// to delete, those that keep more.
-    #[doc(hidden)]
     pub fn in_force<T>(
         &self,
         topic: Option<&Topic>,
@@ -230,14 +226,12 @@ impl Image {
 
     /// Whether the topic is a copy that deletes whatever its source has deleted. A protected copy
     /// deletes only what its own retention asks for too.
-    #[doc(hidden)]
     pub fn follows_source_start(&self, topic: &Topic) -> bool {
         self.state.mirrors().is_mirrored(topic.id)
             && self.state.deletion_refusal(&topic.name).is_none()
     }
 
     /// The times that do not count towards the retention of a partition's records.
-    #[doc(hidden)]
     pub fn retention_pauses(&self, topic: &Topic, index: PartitionIndex) -> PartitionPauses {
         let own = self.state.configs(&ConfigResource::Topic(topic.name.clone()));
         let value = own.and_then(|configs| configs.get(PAUSES_CONFIG));
@@ -245,26 +239,22 @@ impl Image {
     }
 
     /// Whether the topic has `remote.storage.enable`.
-    #[doc(hidden)]
     pub fn is_tiered(&self, topic: &Topic) -> bool {
         tier::is_tiered(&self.state, &topic.name)
     }
 
     /// Whether restore points copy the topic, which is then not tiered.
-    #[doc(hidden)]
     pub fn has_snapshots(&self, topic: &Topic) -> bool {
         tier::has_snapshots(&self.state, &topic.name)
     }
 
     /// Whether the topic is tiered or has snapshots.
-    #[doc(hidden)]
     pub fn uses_bucket(&self, topic: &Topic) -> bool {
         tier::uses_bucket(&self.state, &topic.name)
     }
 
     /// The node that writes the catalog and removes deleted topics: the controller, unless it is cut
     /// off from the bucket.
-    #[doc(hidden)]
     pub fn bucket_keeper(&self) -> Option<NodeId> {
         let (controller, others) = (self.controller?, self.brokers().map(|it| it.id));
         let mut all = std::iter::once(controller).chain(others.filter(|id| self.is_alive(*id)));
@@ -272,13 +262,11 @@ impl Image {
     }
 
     /// The directory in the bucket under which this cluster writes.
-    #[doc(hidden)]
     pub fn bucket_prefix(&self) -> ClusterId {
         self.state.bucket().prefix(self.cluster_id())
     }
 
     /// `None` unless the topic is tiered.
-    #[doc(hidden)]
     pub fn tier_config(
         &self,
         topic: &Topic,
@@ -295,7 +283,6 @@ impl Image {
     }
 
     /// The broker configs of tiering on a node, with the URL of the cluster.
-    #[doc(hidden)]
     pub fn tier_settings(&self, node_id: NodeId, statics: &StaticConfigs) -> TierSettings {
         tier::settings(&self.state, &self.config_layers(None, node_id, statics))
     }

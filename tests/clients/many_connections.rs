@@ -3,7 +3,7 @@
 
 use crate::common::rss_bytes;
 use crate::common::wire::{TestNode, batch, fetch_request, row_of};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use std::net::TcpStream;
 
 #[test]

@@ -7,17 +7,17 @@
 use crate::common::cluster::Cluster;
 use crate::common::setting;
 use crate::common::wait::Wait;
-use purlin::client::address::Address;
-use purlin::client::connection::{Connection, ConnectionOptions};
-use purlin::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest,
 };
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::heartbeat::HeartbeatRequest;
-use purlin::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
-use purlin::protocol::messages::sync_group::{SyncGroupAssignment, SyncGroupRequest};
-use purlin::protocol::schema::Request;
-use purlin::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::heartbeat::HeartbeatRequest;
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use purlin_base::protocol::messages::sync_group::{SyncGroupAssignment, SyncGroupRequest};
+use purlin_base::protocol::schema::Request;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_client::internal::address::Address;
+use purlin_client::internal::connection::{Connection, ConnectionOptions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

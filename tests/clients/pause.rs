@@ -11,9 +11,9 @@ use crate::common::history::{Id, Outcome, Sent};
 use crate::common::load::{Plan, Run, value_of};
 use crate::common::setting;
 use crate::common::wait::Wait;
-use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{LeaderEpoch, Offset};
+use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 

@@ -6,7 +6,7 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at};
 use crate::common::wait::eventually;
 use crate::common::{Node, scratch};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -236,7 +236,7 @@ fn acls_hold_without_a_quorum_and_after_a_restart_without_one() {
     std::fs::remove_dir_all(node.data().join("metadata/state")).expect("the state store");
     std::fs::remove_file(node.data().join("metadata/raft/committed")).expect("the commit mark");
     let _process = node.spawn_again(&[]);
-    let request = purlin::protocol::messages::metadata::MetadataRequest::default();
+    let request = purlin_base::protocol::messages::metadata::MetadataRequest::default();
     node.wait_for_metric("purlin_read_only", 1);
     let error = node.direct().call(&request, 12).expect_err("the connection is closed");
     assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);

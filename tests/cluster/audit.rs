@@ -10,19 +10,23 @@ use crate::common::direct::Direct;
 use crate::common::now_ms;
 use crate::common::wait::eventually;
 use bytes::Bytes;
-use purlin::protocol::messages::add_partitions_to_txn::{
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
-use purlin::protocol::messages::create_topics::{
+use purlin_base::protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use purlin::protocol::messages::end_txn::EndTxnRequest;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::protocol::messages::end_txn::EndTxnRequest;
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{
+    NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
+};
 use std::collections::BTreeMap;
 
 /// The last version of Produce that belongs to transaction version 1.

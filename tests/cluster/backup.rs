@@ -13,25 +13,25 @@ use crate::common::shell::Guard;
 use crate::common::wait::Wait;
 use crate::common::{Node, scratch, send_signal};
 use bytes::Bytes;
-use purlin::client::admin::{Admin, ConfigChange, Resource};
-use purlin::client::producer::TransactionVersion;
-use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
-use purlin::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use purlin::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use purlin::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use purlin::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::records::{BatchHeader, BatchIter};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{LeaderEpoch, Offset, PartitionIndex};
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex};
+use purlin_client::internal::admin::{Admin, ConfigChange, Resource};
+use purlin_client::internal::producer::TransactionVersion;
+use purlin_client::internal::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -3,7 +3,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::wait::eventually;
 use crate::common::{Node, Place, scratch};
-use purlin::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
 use serde_json::{Value, json};
 
 /// Three nodes, the third with a planted bug, after a topic with a config was created.

@@ -83,11 +83,11 @@ fn produce(node: &Node, name: &str, lines: &str) {
 }
 
 fn delete_records(node: &Node, name: &str, below: i64) {
-    use purlin::protocol::messages::delete_records::{
+    use purlin_base::protocol::messages::delete_records::{
         DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
     };
     let (partition_index, offset) =
-        (purlin::types::PartitionIndex(0), purlin::types::Offset(below));
+        (purlin_base::types::PartitionIndex(0), purlin_base::types::Offset(below));
     let partitions = vec![DeleteRecordsPartition { partition_index, offset, ..Default::default() }];
     let topics = vec![DeleteRecordsTopic { name: name.into(), partitions, ..Default::default() }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() };

@@ -10,8 +10,8 @@ use crate::common::cluster::Cluster;
 use crate::common::mirror::{self, Pair, QUICK_CLEANER};
 use crate::common::script::Site;
 use crate::common::{Node, Place, msg, scratch, wire};
-use purlin::protocol::ErrorCode;
-use purlin::types::{LeaderEpoch, Offset, ProducerId};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{LeaderEpoch, Offset, ProducerId};
 use std::time::Duration;
 
 const SMALL: [&str; 5] = [
@@ -121,7 +121,7 @@ fn s05_a_mirrored_topic_refuses_changes() {
     let topic = pair.topic(&mut client);
     let topics = vec![msg!(write_txn_markers::WritableTxnMarkerTopic {
         name: "t".into(),
-        partition_indexes: vec![purlin::types::PartitionIndex(0)]
+        partition_indexes: vec![purlin_base::types::PartitionIndex(0)]
     })];
     let markers =
         vec![msg!(write_txn_markers::WritableTxnMarker { producer_id: ProducerId(7), topics })];

@@ -4,7 +4,7 @@ use crate::common::cluster::{Cluster, metric};
 use crate::common::mirror::Pair;
 use crate::common::share::offset_at;
 use crate::common::{Node, msg, scratch, wire};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use std::time::{Duration, Instant};
 
 const SMALL: [&str; 4] = [

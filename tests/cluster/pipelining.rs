@@ -5,10 +5,10 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
 use crate::common::wait::eventually;
 use crate::recovery::{restore, snapshot};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 fn send(node: &mut Direct, topic: &str, id: ProducerId, sequence: i32) -> Result<i64, ErrorCode> {
     let mut batch = BatchBuilder::new(Compression::None);

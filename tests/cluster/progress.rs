@@ -3,9 +3,9 @@
 use crate::common::cluster::Cluster;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::wait::Wait;
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use purlin::types::Offset;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use purlin_base::types::Offset;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 

@@ -221,7 +221,7 @@ fn stalled_large_requests_do_not_hold_up_other_clients() {
 
 #[test]
 fn idle_connections_on_every_port_leave_descriptors_for_segment_rolls() {
-    purlin::env::descriptors::raise_limit();
+    purlin_base::env::descriptors::raise_limit();
     let dir = scratch("descriptors-");
     let within = ["sh", "-c", r#"ulimit -n 1024 && exec "$0" "$@""#].map(str::to_owned).to_vec();
     let place = Place { within, ..Place::loopback(&dir.path().join("data")) };

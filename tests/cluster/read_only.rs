@@ -7,18 +7,18 @@ use crate::common::shell::{Guard, Output};
 use crate::common::survivor::RECORDS;
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, send_signal, try_http_get};
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::messages::metadata::{
+use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition,
 };
-use purlin::protocol::messages::offset_for_leader_epoch::{
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, Offset};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, Offset};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::Duration;

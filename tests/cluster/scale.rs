@@ -3,11 +3,11 @@
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct, PRODUCE_VERSION};
 use crate::common::scale::{PATIENCE, connect, creation, outnumber_descriptors, write_all};
-use purlin::protocol::messages::create_topics::CreatableReplicaAssignment;
-use purlin::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use purlin::protocol::messages::produce::PartitionProduceData;
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, PartitionIndex};
+use purlin_base::protocol::messages::create_topics::CreatableReplicaAssignment;
+use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use purlin_base::protocol::messages::produce::PartitionProduceData;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, PartitionIndex};
 use rustix::process::Signal;
 use std::fs;
 use std::time::Duration;

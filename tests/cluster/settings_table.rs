@@ -3,7 +3,7 @@
 use crate::audit::{create, expiry, leader, record, send};
 use crate::common::cluster::Cluster;
 use crate::common::{now_ms, scratch};
-use purlin::protocol::records::{BatchHeader, TimestampKind};
+use purlin_base::protocol::records::{BatchHeader, TimestampKind};
 use purlin_net::settings::{self, Dynamic, Listed, Safer, Setting, Verdict};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -4,8 +4,8 @@ use crate::common::rest::Rest;
 use crate::common::script::Site;
 use crate::common::wire::{Client, eventually, now, patched, produce_request};
 use bytes::Bytes;
-use purlin::protocol::ErrorCode;
-use purlin::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
 use serde_json::json;
 
 /// The tagged field of a restore's Produce requests, which store a batch as it is.
@@ -23,7 +23,7 @@ fn a_stored_lz4_batch_without_its_end_mark_is_read_compacted_and_restored() {
     let mut client = Client::connect(site.node.bootstrap().parse().expect("an address"));
     let (mut builder, start) = (BatchBuilder::new(Compression::Lz4), now().0 - 10_000);
     for (step, (key, value)) in (0..).zip([("a", "1"), ("b", "2"), ("a", "3")]) {
-        let time = purlin::types::TimestampMs(start + step);
+        let time = purlin_base::types::TimestampMs(start + step);
         builder.append(time, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
     }
     let whole = builder.build();

@@ -9,16 +9,16 @@ use crate::common::load::native::connect;
 use crate::common::scratch;
 use crate::common::shell::{Guard, Output};
 use crate::common::wait::Wait;
-use purlin::client::admin::NewTopic;
-use purlin::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use purlin::client::group::Next;
-use purlin::client::producer::TransactionVersion::{self, V1, V2};
-use purlin::client::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::Offset;
+use purlin_client::internal::admin::NewTopic;
+use purlin_client::internal::consumer::{Isolation, OffsetQuery, list_offsets};
+use purlin_client::internal::group::Next;
+use purlin_client::internal::producer::TransactionVersion::{self, V1, V2};
+use purlin_client::internal::{
     self, Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions,
     ProducerRecord, StartAt, TransactionError, TransactionOptions, TransactionalProducer,
 };
-use purlin::protocol::ErrorCode;
-use purlin::types::Offset;
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::process::Stdio;
@@ -392,8 +392,8 @@ fn an_operator_lists_describes_and_aborts_a_transaction() {
 fn a_hanging_transaction_is_found_and_aborted() {
     use crate::common::direct::{self, Direct};
     use crate::common::{Node, Place};
-    use purlin::protocol::records::{BatchBuilder, Compression};
-    use purlin::types::{Sequence, TimestampMs};
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::types::{Sequence, TimestampMs};
 
     let folder = scratch("hanging-");
     let within = crate::common::with_bug("VerificationSkipped");

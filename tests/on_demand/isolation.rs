@@ -8,7 +8,7 @@ use crate::common::neighbours::{REGISTRY, backlog, connect, peak_mib, records, w
 use crate::common::wire::{Client, Topic, eventually};
 use crate::common::{Node, scratch, setting};
 use loads::{LOADS, Scene, Step};
-use purlin::protocol::records::Compression;
+use purlin_base::protocol::records::Compression;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::scale::{connect, creation, outnumber_descriptors};
 use crate::common::scratch;
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use serde_json::Value;
 use std::fs;
 

@@ -1,8 +1,8 @@
 //! A node at its limit of share-partitions, which takes a minute. `tests/tier scale` runs it.
 
-use purlin::protocol::ErrorCode::UnknownServerError;
-use purlin::protocol::messages::alter_share_group_offsets::AlterSharePartition;
-use purlin::types::PartitionIndex;
+use purlin_base::protocol::ErrorCode::UnknownServerError;
+use purlin_base::protocol::messages::alter_share_group_offsets::AlterSharePartition;
+use purlin_base::types::PartitionIndex;
 
 use crate::common::msg;
 use crate::common::share::*;

@@ -9,11 +9,11 @@
 use crate::common::shell::{Guard, run_well};
 use crate::common::wait::Wait;
 use crate::common::{purlin, scratch, setting, tools};
-use purlin::client::Address;
-use purlin::env::shutdown;
-use purlin::torture::disk::{Cut, FileSystem, PowerDisk};
-use purlin::torture::history::{self, Action, Kind, Op, Step};
-use purlin::torture::{Anomaly, Bounds, Options, Target, Workload, report, run};
+use purlin_base::env::shutdown;
+use purlin_client::internal::Address;
+use purlin_torture::torture::disk::{Cut, FileSystem, PowerDisk};
+use purlin_torture::torture::history::{self, Action, Kind, Op, Step};
+use purlin_torture::torture::{Anomaly, Bounds, Options, Target, Workload, report, run};
 use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};

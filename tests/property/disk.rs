@@ -1,8 +1,8 @@
 //! One conformance suite for every `Disk`, run against the machine's and the one in memory, and
 //! what only the one in memory can show: what a power cut may and may not take.
 
-use purlin::env::disk::{Disk, DiskFile, OpenMode, RealDisk};
-use purlin::env::disk_memory::{MemoryDisk, OpKind};
+use purlin_base::env::disk::{Disk, DiskFile, OpenMode, RealDisk};
+use purlin_base::env::disk_memory::{MemoryDisk, OpKind};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -7,20 +7,20 @@
 //! `PURLIN_TEST_SEED=N cargo test --test property partition`; `PURLIN_PARTITION_ROUNDS` sets how many.
 
 use bytes::Bytes;
-use purlin::env::clock::ManualClock;
-use purlin::env::disk::Disk;
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::log::flush::Flusher;
-use purlin::log::{LogConfig, OpenHints};
-use purlin::partition::{
-    Acks, Appended, Assignment, Checkpoint, Isolation, Notices, OpenOptions, Partition, ReadRequest,
-};
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
-use purlin::replica::{IsrProposal, Settings};
-use purlin::types::{
+use purlin_base::env::clock::ManualClock;
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs, TopicId, TopicName, TopicPartition,
 };
+use purlin_replication::partition::{
+    Acks, Appended, Assignment, Checkpoint, Isolation, Notices, OpenOptions, Partition, ReadRequest,
+};
+use purlin_replication::replica::{IsrProposal, Settings};
+use purlin_storage::log::flush::Flusher;
+use purlin_storage::log::{LogConfig, OpenHints};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -102,7 +102,7 @@ fn open(
     disk: &MemoryDisk,
     flusher: &Flusher,
     checkpoint: Option<Checkpoint>,
-) -> Result<Arc<Partition>, purlin::partition::Error> {
+) -> Result<Arc<Partition>, purlin_replication::partition::Error> {
     let options = OpenOptions {
         name: TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0)),
         topic_id: TOPIC,
@@ -234,7 +234,9 @@ impl World {
                 .block_on(self.partition.committed(&appended, Instant::now() + Duration::ZERO));
             match waited {
                 Ok(()) => self.acknowledge(&appended, &sent),
-                Err(purlin::partition::Error::Timeout) => self.open.push((appended, sent)),
+                Err(purlin_replication::partition::Error::Timeout) => {
+                    self.open.push((appended, sent))
+                }
                 // Its fate is unknown, as to a client.
                 Err(_) => {}
             }

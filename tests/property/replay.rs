@@ -3,11 +3,11 @@
 //! The expected values come from building this file against that release, so its seeds never
 //! change. If a test here fails, gate the new rule, limit or config on a metadata version.
 
-use purlin::env::rng::Seeded;
-use purlin::limits;
-use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigResource, TOPIC_CONFIGS};
-use purlin::metadata::state::*;
-use purlin::types::*;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::*;
+use purlin_metadata::limits;
+use purlin_metadata::metadata::state::configs::{BROKER_CONFIGS, ConfigResource, TOPIC_CONFIGS};
+use purlin_metadata::metadata::state::*;
 
 const NOW: TimestampMs = TimestampMs(1);
 
@@ -196,8 +196,14 @@ fn exactly_the_released_configs_are_accepted() {
 
 #[test]
 fn the_limits_that_apply_reads_are_the_released_ones() {
-    assert_eq!((limits::TOPICS_MAX, limits::PARTITIONS_MAX), (100_000, 200_000));
+    assert_eq!((limits::TOPICS_MAX, purlin_base::limits::PARTITIONS_MAX), (100_000, 200_000));
     assert_eq!((limits::PARTITIONS_PER_TOPIC_MAX, limits::REASSIGNMENTS_MAX), (50_000, 20_000));
-    assert_eq!((limits::METADATA_BROKERS_MAX, limits::METADATA_NODES_EVER_MAX), (1_000, 100_000));
-    assert_eq!((limits::CONFIG_VALUE_BYTES_MAX, limits::FEATURES_MAX), (16_384, 1_000));
+    assert_eq!(
+        (purlin_base::limits::METADATA_BROKERS_MAX, limits::METADATA_NODES_EVER_MAX),
+        (1_000, 100_000)
+    );
+    assert_eq!(
+        (purlin_base::limits::CONFIG_VALUE_BYTES_MAX, limits::FEATURES_MAX),
+        (16_384, 1_000)
+    );
 }

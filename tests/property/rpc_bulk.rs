@@ -8,17 +8,17 @@
 //! `PURLIN_BULK_MIB` moves another amount per round; `PURLIN_BULK_ROUNDS` makes more rounds.
 
 use bytes::Bytes;
-use purlin::env::shutdown;
-use purlin::rpc::replica::{
+use purlin_base::env::shutdown;
+use purlin_base::types::{
+    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId,
+};
+use purlin_net::rpc::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report,
     ReportResponse,
 };
-use purlin::rpc::{
+use purlin_net::rpc::{
     BulkPeer, Caller, ControlHandler, Declined, Handlers, Own, Payload, Pool, RaftHandler,
     ReplicaHandler, Server,
-};
-use purlin::types::{
-    BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId,
 };
 use std::io::IoSlice;
 use std::net::SocketAddr;
@@ -147,13 +147,13 @@ fn servers(batches: &[Bytes]) -> Servers {
             replica: Arc::new(Leader(batches.to_vec())),
         };
         let server = Server::new(Pool::new(own(1, rpc.to_string())), handlers);
-        purlin::env::spawn::spawn("rpc port", server.serve(listener, stop));
+        purlin_base::env::spawn::spawn("rpc port", server.serve(listener, stop));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let plain = listener.local_addr().expect("bound");
         let batches = batches.to_vec();
-        purlin::env::spawn::spawn("plain port", async move {
+        purlin_base::env::spawn::spawn("plain port", async move {
             while let Ok((socket, _)) = listener.accept().await {
-                purlin::env::spawn::spawn(
+                purlin_base::env::spawn::spawn(
                     "plain connection",
                     plain_server(socket, batches.clone()),
                 );
@@ -263,7 +263,7 @@ fn measure(bytes: usize, round: impl FnOnce()) -> Rate {
 /// Runs one round on the runtime's own thread, as the fetcher would.
 fn run(runtime: &Runtime, round: impl Future<Output = ()> + Send + 'static) {
     let _inside = runtime.enter();
-    let round = purlin::env::spawn::spawn("round", round);
+    let round = purlin_base::env::spawn::spawn("round", round);
     runtime.block_on(round).expect("joined").expect("no panic");
 }
 

@@ -3,19 +3,19 @@
 //!
 //! A partition is shown as `replicas / isr / elr / leader @ leader epoch . partition epoch`.
 
-use purlin::metadata::liveness::{
+use purlin_base::types::{
+    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
+    TopicName,
+};
+use purlin_metadata::metadata::liveness::{
     Beat, BrokerView, FenceReason, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
-use purlin::metadata::state::configs::ConfigResource;
-use purlin::metadata::state::{
+use purlin_metadata::metadata::state::configs::ConfigResource;
+use purlin_metadata::metadata::state::{
     AdmitNode, AlterConfigs, AlterPartitions, AlterReassignments, ChangeFencing, Command,
     ConfigAlteration, ConfigChange, CreateTopics, DeleteTopics, Delta, FencingChange, IsrChange,
     LeaderRecoveryState, NewTopic, Partition, Reassignment, RefusalKind, RegisterBroker,
     ReplicasFailed, Response, State, TopicSelector, apply,
-};
-use purlin::types::{
-    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
-    TopicName,
 };
 
 /// The metadata of a cluster of three brokers or more, and what is done to it.

@@ -1,6 +1,6 @@
 //! Notices panics on this thread, also those that the code under test catches.
 
-use purlin::types::mutant::{Mutant, Planted};
+use purlin_base::types::mutant::{Mutant, Planted};
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;

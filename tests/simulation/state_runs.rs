@@ -104,7 +104,7 @@ fn explore(test: &str, always: &str, seeds: u64) {
         return;
     }
     let soak = number("PURLIN_SIMULATION_SECONDS").map(Duration::from_secs);
-    let fresh = || u64::from(purlin::env::rng::positive_i32().unsigned_abs()) * 1_000;
+    let fresh = || u64::from(purlin_base::env::rng::positive_i32().unsigned_abs()) * 1_000;
     let first = seed::get(if soak.is_some() { fresh() } else { 1 });
     let count =
         number("PURLIN_SIMULATION_SEEDS").unwrap_or(if soak.is_some() { u64::MAX } else { seeds });

@@ -7,7 +7,7 @@ use crate::simulation::plan::Mode;
 use crate::simulation::run;
 use crate::simulation::storage::{Damage, Harm, Moment, Target};
 use crate::{number, seed, wrong};
-use purlin::types::mutant::Planted;
+use purlin_base::types::mutant::Planted;
 use std::collections::BTreeSet;
 
 const LEADER: i32 = 1;

@@ -10,9 +10,9 @@ mod wire;
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};
-use purlin::env::rng;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::types::TimestampMs;
+use purlin_base::env::rng;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::TimestampMs;
 use std::time::Duration;
 
 /// A producer's batch of records of 1 KiB, half of it random bytes.

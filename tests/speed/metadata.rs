@@ -1,14 +1,14 @@
 //! The metadata of a cluster with 10,000 partitions.
 
 use criterion::Criterion;
-use purlin::metadata::state::{
+use purlin_base::types::{
+    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
+};
+use purlin_metadata::metadata::state::{
     AdmitNode, AlterPartitions, ChangeFencing, CreateTopics, Delta, FencingChange, IsrChange,
     LeaderRecoveryState, NewTopic, RegisterBroker, State, apply, record,
 };
-use purlin::metadata::{Command, Response};
-use purlin::types::{
-    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
-};
+use purlin_metadata::metadata::{Command, Response};
 
 const TOPICS: u8 = 10;
 const PARTITIONS_OF_TOPIC: i32 = 1000;

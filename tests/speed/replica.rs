@@ -1,8 +1,8 @@
 //! The replication rules of one partition.
 
 use criterion::Criterion;
-use purlin::replica::{Input, LogView, Settings, State, step};
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
+use purlin_replication::replica::{Input, LogView, Settings, State, step};
 
 /// One batch on its way: appended, flushed here, fetched and flushed by two followers, committed.
 pub(crate) fn steps(criterion: &mut Criterion) {

@@ -3,11 +3,15 @@
 use crate::batch;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput};
-use purlin::protocol::messages::fetch::{FetchResponse, FetchableTopicResponse, PartitionData};
-use purlin::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use purlin::protocol::records::{BatchHeader, Compression, scan_records};
-use purlin::protocol::{Message, Reader, Writer};
-use purlin::types::{PartitionIndex, TopicId};
+use purlin_base::protocol::messages::fetch::{
+    FetchResponse, FetchableTopicResponse, PartitionData,
+};
+use purlin_base::protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use purlin_base::protocol::records::{BatchHeader, Compression, scan_records};
+use purlin_base::protocol::{Message, Reader, Writer};
+use purlin_base::types::{PartitionIndex, TopicId};
 use std::hint::black_box;
 
 /// Partitions in each message.
@@ -77,7 +81,7 @@ pub(crate) fn batches(criterion: &mut Criterion) {
         group.bench_function(format!("scan, {codec:?}"), |bencher| {
             bencher.iter(|| {
                 let mut bytes = 0;
-                let each = |record: purlin::protocol::records::RecordMeta| {
+                let each = |record: purlin_base::protocol::records::RecordMeta| {
                     bytes += record.value_bytes.unwrap_or_default();
                 };
                 scan_records(&packed, usize::MAX, each).expect("ours");

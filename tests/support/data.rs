@@ -1,6 +1,6 @@
 //! Records that look like what people send: lines of a web server's access log, from a seed.
 
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 
 /// A stream of numbers that is the same for the same seed.
 #[derive(Debug, Clone)]

@@ -2,12 +2,14 @@
 //! try to write through it.
 
 use bytes::Bytes;
-use purlin::env::clock::{Clock as _, SystemClock};
-use purlin::protocol::header::{decode_response, encode_request};
-use purlin::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::protocol::{ErrorCode, Request, Str};
-use purlin::types::PartitionIndex;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::header::{decode_response, encode_request};
+use purlin_base::protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::PartitionIndex;
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

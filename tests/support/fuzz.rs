@@ -5,18 +5,8 @@
 //! when it is written and read again.
 
 use bytes::Bytes;
-use purlin::coordinator::group::record::{
-    ClassicGroupValue, ConsumerGroupValue, CurrentMemberValue, Encoded, MemberValue, OffsetKey,
-    OffsetValue, PatternValue, Record as GroupRecord, TargetMemberValue, TargetValue,
-};
-use purlin::coordinator::group::{
-    Call, Caller, Groups, Now, Request as GroupRequest, Ticket, Topic, Topics,
-};
-use purlin::coordinator::txn::record::Record as TxnRecord;
-use purlin::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
-pub use purlin::node::fuzz::{sasl, security_settings};
-use purlin::protocol::header::decode_request;
-use purlin::protocol::messages::{
+use purlin_base::protocol::header::decode_request;
+use purlin_base::protocol::messages::{
     add_offsets_to_txn, add_partitions_to_txn, all_served, alter_configs,
     alter_share_group_offsets, api_versions, consumer_group_describe, consumer_group_heartbeat,
     create_partitions, create_topics, delete_groups, delete_records, delete_share_group_offsets,
@@ -28,29 +18,39 @@ use purlin::protocol::messages::{
     sasl_authenticate, sasl_handshake, share_acknowledge, share_fetch, share_group_describe,
     share_group_heartbeat, sync_group, txn_offset_commit, write_txn_markers,
 };
-use purlin::protocol::messages::{
+use purlin_base::protocol::messages::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
     describe_client_quotas, describe_user_scram_credentials,
 };
-use purlin::protocol::messages::{
+use purlin_base::protocol::messages::{
     alter_partition_reassignments, alter_replica_log_dirs, describe_quorum, elect_leaders,
     list_config_resources, list_partition_reassignments, unregister_broker, update_features,
 };
-use purlin::protocol::records::{
-    BatchError, BatchHeader, BatchIter, Compression, ControlRecord, Record, codec, decode_records,
-    scan_records,
-};
-use purlin::protocol::sample::Tape;
-use purlin::protocol::{
-    ApiKey, DecodeError, Message, Reader, Request, RequestHeader, ResponseHeader, Writer,
-};
-use purlin::rpc::frame::FrameReader;
-use purlin::rpc::{Payload, handshake, replica};
-use purlin::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_base::protocol::messages::{
     delegation_tokens, streams_group_describe, streams_group_heartbeat,
     streams_group_topology_description_update,
 };
+use purlin_base::protocol::records::{
+    BatchError, BatchHeader, BatchIter, Compression, ControlRecord, Record, codec, decode_records,
+    scan_records,
+};
+use purlin_base::protocol::sample::Tape;
+use purlin_base::protocol::{
+    ApiKey, DecodeError, Message, Reader, Request, RequestHeader, ResponseHeader, Writer,
+};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_coordinator::coordinator::group::record::{
+    ClassicGroupValue, ConsumerGroupValue, CurrentMemberValue, Encoded, MemberValue, OffsetKey,
+    OffsetValue, PatternValue, Record as GroupRecord, TargetMemberValue, TargetValue,
+};
+use purlin_coordinator::coordinator::group::{
+    Call, Caller, Groups, Now, Request as GroupRequest, Ticket, Topic, Topics,
+};
+use purlin_coordinator::coordinator::txn::record::Record as TxnRecord;
+use purlin_net::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_AHEAD_MAX};
+use purlin_net::rpc::frame::FrameReader;
+use purlin_net::rpc::{Payload, handshake, replica};
+pub use purlin_server::node::fuzz::{sasl, security_settings};
 use std::sync::Arc;
 
 /// Bytes that a batch may unpack to here.

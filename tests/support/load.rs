@@ -7,11 +7,11 @@ pub mod native;
 use super::direct::{Direct, PRODUCE_VERSION, produce};
 use super::history::{History, Id, Outcome, Reading, Sent, Watermark};
 use crate::wait::Wait;
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{LeaderEpoch, NodeId, PartitionIndex};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -5,10 +5,10 @@ use crate::wire::{
     Client, Topic, eventually, fetch_partition, fetch_request, now, produce_request,
 };
 use bytes::Bytes;
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::types::PartitionIndex;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::PartitionIndex;
 use serde_json::{Value, json};
 
 /// As many as fill a consumer's default fetch.

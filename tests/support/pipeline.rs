@@ -6,11 +6,11 @@ use crate::direct::Direct;
 use crate::load::librdkafka::producer_config;
 use crate::shell::Guard;
 use crate::{scratch, tools};
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, PartitionIndex};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, PartitionIndex};
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message as _;

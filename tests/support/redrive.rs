@@ -5,8 +5,8 @@ use crate::load::native;
 use crate::msg;
 use crate::wire::{Client, eventually, idempotent};
 use bytes::Bytes;
-use purlin::client::{TransactionOptions, TransactionalProducer};
-use purlin::types::Offset;
+use purlin_base::types::Offset;
+use purlin_client::internal::{TransactionOptions, TransactionalProducer};
 use std::time::Duration;
 
 /// On a single broker, stores the intent to write these letters of `dlq.TOPIC` at `end`. Returns

@@ -1,6 +1,6 @@
 //! A plain HTTP client for the registry, and the same requests through the Kafka port.
 
-use purlin::protocol::messages::describe_cluster::{
+use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
 use serde_json::{Value, json};

@@ -4,13 +4,13 @@ use crate::cluster::{Cluster, Plan, metric};
 use crate::direct::{self, Direct, PRODUCE_VERSION};
 use crate::wait::Wait;
 use crate::{Node, Place, scratch};
-use purlin::env::clock::{Clock as _, SystemClock};
-use purlin::protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::messages::produce::PartitionProduceData;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::PartitionIndex;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::messages::produce::PartitionProduceData;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::PartitionIndex;
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -84,7 +84,7 @@ const LARGE_PARTITIONS: i32 = 100;
 
 /// The life of `total` partitions on three nodes with `limit` descriptors, and `idle` clients each on two.
 pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
-    purlin::env::descriptors::raise_limit();
+    purlin_base::env::descriptors::raise_limit();
     let (plain, compacted) = (total - 20, 20);
     let dir = scratch("scale-");
     let script = format!(r#"ulimit -n {limit} && exec "$0" "$@""#);

@@ -7,18 +7,20 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use purlin::config::{HostPort, StartMode};
-use purlin::node::RunningNode;
-use purlin::protocol::messages::alter_share_group_offsets::AlterSharePartition;
-use purlin::protocol::messages::share_acknowledge::{
+use purlin_base::protocol::messages::alter_share_group_offsets::AlterSharePartition;
+use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgedPartition,
 };
-use purlin::protocol::messages::share_fetch::{
+use purlin_base::protocol::messages::share_fetch::{
     AcknowledgementBatch, ShareFetchRequest, ShareFetchResponse, ShareFetchedPartition,
 };
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, Record, decode_records};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{Offset, PartitionIndex};
+use purlin_base::protocol::records::{
+    BatchBuilder, BatchIter, Compression, Record, decode_records,
+};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex};
+use purlin_net::config::{HostPort, StartMode};
+use purlin_server::node::RunningNode;
 
 use crate::msg;
 use crate::wire::{Client, Topic, eventually, fresh_name, launch, now};

@@ -6,9 +6,9 @@ use crate::cluster::Cluster;
 use crate::direct::Direct;
 use crate::load::librdkafka::quiet_admin;
 use crate::wait::Wait;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::{ErrorCode, Request, Str};
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::{ErrorCode, Request, Str};
 use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
 use std::time::Duration;
 
@@ -194,13 +194,13 @@ impl Site {
 }
 
 fn is_named(
-    topic: &purlin::protocol::messages::metadata::MetadataResponseTopic,
+    topic: &purlin_base::protocol::messages::metadata::MetadataResponseTopic,
     name: &str,
 ) -> bool {
     topic.name.as_ref().is_some_and(|found| &**found == name)
 }
 
-fn is_found(one: &purlin::protocol::messages::find_coordinator::Coordinator) -> Option<i32> {
+fn is_found(one: &purlin_base::protocol::messages::find_coordinator::Coordinator) -> Option<i32> {
     (one.error_code == ErrorCode::None).then_some(one.node_id.0)
 }
 

@@ -5,12 +5,14 @@ use super::direct::{Direct, PRODUCE_VERSION, produce};
 use super::shell::Guard;
 use super::{Node, purlin};
 use crate::wait::{LIMIT, eventually};
-use purlin::protocol::messages::create_topics::{
+use purlin_base::protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
-use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, Offset, PartitionIndex};
+use purlin_base::protocol::messages::fetch::{
+    FetchPartition, FetchRequest, FetchTopic, PartitionData,
+};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, Offset, PartitionIndex};
 use std::process::Stdio;
 
 /// The records that [`Cluster::fill`] writes, as a consumer prints them.

@@ -8,24 +8,24 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use purlin::config::{HostPort, NodeConfig, StartMode};
-use purlin::node::{self, RunningNode};
-use purlin::protocol::header::{decode_response, encode_request};
-use purlin::protocol::messages::create_topics::{
+use purlin_base::protocol::header::{decode_response, encode_request};
+use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use purlin::protocol::messages::fetch::{
+use purlin_base::protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::messages::produce::{
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::protocol::{ErrorCode, Request, Str};
-use purlin::types::{
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::{
     LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
+use purlin_net::config::{HostPort, NodeConfig, StartMode};
+use purlin_server::node::{self, RunningNode};
 
 /// How long a test waits for an answer before it counts as none.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -345,7 +345,7 @@ pub fn row_of(response: &FetchResponse) -> PartitionData {
 
 /// Now, as clients stamp their records.
 pub fn now() -> TimestampMs {
-    use purlin::env::clock::{Clock as _, SystemClock};
+    use purlin_base::env::clock::{Clock as _, SystemClock};
     SystemClock.now()
 }
 

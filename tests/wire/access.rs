@@ -12,10 +12,10 @@ use std::num::NonZeroU32;
 use std::sync::OnceLock;
 
 use aws_lc_rs::pbkdf2;
-use purlin::protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
-use purlin::protocol::messages::create_acls::AclCreation;
-use purlin::protocol::messages::delete_acls::DeleteAclsFilter;
-use purlin::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
+use purlin_base::protocol::messages::create_acls::AclCreation;
+use purlin_base::protocol::messages::delete_acls::DeleteAclsFilter;
+use purlin_base::protocol::{ErrorCode, Str};
 
 use crate::common::msg;
 use crate::harness::{Client, TestNode, eventually, fresh_name};

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use purlin::config::{HostPort, StartMode};
-use purlin::node::RunningNode;
-use purlin::protocol::messages::metadata::{
+use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::NodeId;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::NodeId;
+use purlin_net::config::{HostPort, StartMode};
+use purlin_server::node::RunningNode;
 
 use crate::harness::{Client, Topic, create_request, eventually, fresh_name};
 

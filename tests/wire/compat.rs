@@ -5,24 +5,24 @@ use crate::harness::{
     produce_request,
 };
 use bytes::Bytes;
-use purlin::protocol::messages::consumer_group_heartbeat::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use purlin::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use purlin::protocol::messages::describe_groups::DescribeGroupsRequest;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::messages::describe_groups::DescribeGroupsRequest;
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use purlin::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
-use purlin::protocol::messages::list_config_resources::ListConfigResourcesRequest;
-use purlin::protocol::records::{
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use purlin_base::protocol::messages::list_config_resources::ListConfigResourcesRequest;
+use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, Record, decode_records,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{ProducerEpoch, ProducerId, Sequence};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::time::{Duration, Instant};
 
 const TOPIC: i8 = 2;
@@ -210,7 +210,7 @@ fn a_group_session_timeout_removes_a_silent_member() {
     await_coordinator(&mut client, "g");
     heartbeat(&mut client, "g", 0);
     let request =
-        purlin::protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest {
+        purlin_base::protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest {
             group_ids: vec![Str::from("g")],
             ..Default::default()
         };

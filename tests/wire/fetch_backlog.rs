@@ -1,8 +1,8 @@
 //! `min_bytes` counts the records that are available, not only those that fit the response.
 
 use crate::harness::{Client, batch, fetch_request, row_of};
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::protocol::records::BatchIter;
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::records::BatchIter;
 use std::time::{Duration, Instant};
 
 const MIB: i32 = 1 << 20;

@@ -3,12 +3,12 @@
 
 use crate::harness::{TestNode, Topic, batch, eventually, fetch_request, row_of};
 use bytes::Bytes;
-use purlin::env::disk::{Disk as _, OpenMode, RealDisk};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::header::{decode_response, encode_request};
-use purlin::protocol::messages::delete_topics::DeleteTopicsRequest;
-use purlin::protocol::messages::fetch::{FetchRequest, PartitionData};
-use purlin::protocol::records::BatchIter;
+use purlin_base::env::disk::{Disk as _, OpenMode, RealDisk};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::header::{decode_response, encode_request};
+use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
+use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
+use purlin_base::protocol::records::BatchIter;
 use std::fs::OpenOptions;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

@@ -3,9 +3,9 @@
 
 use crate::harness::{Client, TestNode, batch, fetch_request, produce_request, row_of};
 use bytes::Bytes;
-use purlin::protocol::messages::all_served;
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::{ApiKey, ErrorCode};
+use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::{ApiKey, ErrorCode};
 
 /// Deterministic noise.
 struct Noise(u64);
@@ -127,7 +127,7 @@ fn half_frames_cost_nothing() {
     let mut honest = Client::shared();
     let topic = honest.create("half", 1, &[]);
     let request = produce_request(&topic, Some(batch(&["x"])), -1);
-    let whole = purlin::protocol::header::encode_request(&request, 9, 1, None).concat();
+    let whole = purlin_base::protocol::header::encode_request(&request, 9, 1, None).concat();
     for cut in 0..whole.len() {
         let mut client = Client::shared();
         client.try_send_raw(&whole[..cut]);
@@ -156,7 +156,7 @@ fn wrong_checksums_and_flipped_bits_in_a_batch() {
 
 #[test]
 fn a_compression_bomb_is_refused_or_stored_without_unpacking_it_whole() {
-    use purlin::protocol::records::{Compression, codec};
+    use purlin_base::protocol::records::{Compression, codec};
     let mut client = Client::shared();
     let topic = client.create("bomb", 1, &[]);
     let before = resident_bytes();
@@ -210,7 +210,8 @@ fn a_flood_of_requests_without_reading_answers_is_held_back() {
     // Who reads after all gets every answer, in order.
     let patient = &mut flooders[0];
     for _ in 0..100 {
-        let (_, response) = patient.receive::<purlin::protocol::messages::fetch::FetchRequest>(12);
+        let (_, response) =
+            patient.receive::<purlin_base::protocol::messages::fetch::FetchRequest>(12);
         assert!(row_of(&response).records.expect("never null").len() > 900_000);
     }
 }

@@ -5,21 +5,21 @@ use crate::compat::await_coordinator;
 use crate::harness::{
     Client, TestNode, batch, eventually, fetch_request, patched, produce_request, row_of,
 };
-use purlin::protocol::messages::add_partitions_to_txn::{
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
-use purlin::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use purlin::protocol::messages::delete_groups::DeleteGroupsRequest;
-use purlin::protocol::messages::delete_topics::DeleteTopicsRequest;
-use purlin::protocol::messages::describe_cluster::DescribeClusterRequest;
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
-use purlin::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember};
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use purlin_base::protocol::messages::delete_groups::DeleteGroupsRequest;
+use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use purlin_base::protocol::messages::leave_group::{LeaveGroupRequest, LeavingMember};
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, PartitionIndex};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, PartitionIndex};
 
 fn join_as_consumer(client: &mut Client, group: &str) {
     await_coordinator(client, group);
@@ -118,7 +118,7 @@ fn a_fetch_session_tells_a_deleted_topic_from_a_recreated_one() {
     let mut client = Client::shared();
     let topic = client.create("session", 1, &[]);
     let full = FetchRequest { session_epoch: 0, ..fetch_request(&topic, 0) };
-    let ignored = vec![purlin::protocol::messages::fetch::ForgottenTopic {
+    let ignored = vec![purlin_base::protocol::messages::fetch::ForgottenTopic {
         topic_id: full.topics[0].topic_id,
         partitions: vec![PartitionIndex(0)],
         ..Default::default()

@@ -1,28 +1,28 @@
 //! Section 9: admin and configs.
 
 use crate::harness::{Client, TestNode, Topic, batch, create_request, fresh_name};
-use purlin::protocol::messages::alter_configs::{self, AlterConfigsRequest};
-use purlin::protocol::messages::create_partitions::{
+use purlin_base::protocol::messages::alter_configs::{self, AlterConfigsRequest};
+use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use purlin::protocol::messages::create_topics::{
+use purlin_base::protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopicResult, CreateTopicsRequest,
 };
-use purlin::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use purlin::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use purlin::protocol::messages::describe_cluster::DescribeClusterRequest;
-use purlin::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResult,
 };
-use purlin::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use purlin::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, Offset, PartitionIndex, TopicId};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -2,34 +2,34 @@
 
 use crate::cluster::TestCluster;
 use crate::harness::{Client, Topic, batch, eventually, fetch_request, produce_request, row_of};
-use purlin::protocol::messages::alter_partition_reassignments::{
+use purlin_base::protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
-use purlin::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use purlin::protocol::messages::describe_cluster::DescribeClusterRequest;
-use purlin::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use purlin::protocol::messages::describe_quorum::{
+use purlin_base::protocol::messages::describe_quorum::{
     DescribeQuorumRequest, PartitionData as QuorumPartition, TopicData,
 };
-use purlin::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::messages::unregister_broker::UnregisterBrokerRequest;
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use std::collections::BTreeSet;
 
 /// A node that does not lead.

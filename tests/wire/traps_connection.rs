@@ -2,15 +2,15 @@
 
 use crate::harness::{Client, batch, fetch_request, produce_request};
 use bytes::Bytes;
-use purlin::protocol::header::decode_response;
-use purlin::protocol::messages::all_served;
-use purlin::protocol::messages::api_versions::ApiVersionsRequest;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use purlin::protocol::{ApiKey, ErrorCode, Str};
-use purlin::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::protocol::header::decode_response;
+use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use purlin_base::protocol::{ApiKey, ErrorCode, Str};
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
 
 fn api_versions() -> ApiVersionsRequest {
     ApiVersionsRequest {

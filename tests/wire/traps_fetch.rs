@@ -4,14 +4,14 @@ use crate::harness::{
     Client, Topic, batch, fetch_partition, fetch_request, produce_request, row_of,
 };
 use bytes::Bytes;
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
-use purlin::protocol::messages::offset_for_leader_epoch::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::records::{BatchHeader, BatchIter};
-use purlin::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::records::{BatchHeader, BatchIter};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use std::time::{Duration, Instant};
 
 /// A wait that no test may sit out.
@@ -28,7 +28,7 @@ fn base_offsets(records: &Bytes) -> Vec<i64> {
     offsets
 }
 
-fn records(row: &purlin::protocol::messages::fetch::PartitionData) -> Bytes {
+fn records(row: &purlin_base::protocol::messages::fetch::PartitionData) -> Bytes {
     row.records.clone().expect("records are never null")
 }
 
@@ -167,7 +167,7 @@ fn trap_5_wait_long_poll_wake_by_error() {
 
 #[test]
 fn trap_5_wait_long_poll_wake_by_deletion() {
-    use purlin::protocol::messages::delete_topics::DeleteTopicsRequest;
+    use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
     let mut client = Client::shared();
     let topic = client.create("deleted", 1, &[]);
     let waiting = FetchRequest { max_wait_ms: LONG_WAIT_MS, ..fetch_request(&topic, 0) };

@@ -2,13 +2,13 @@
 
 use crate::harness::{Client, TestNode, Topic, idempotent};
 use bytes::Bytes;
-use purlin::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use purlin::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{Offset, PartitionIndex, ProducerEpoch, ProducerId};
+use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex, ProducerEpoch, ProducerId};
 use std::collections::BTreeSet;
 
 fn produce(client: &mut Client, topic: &Topic, batch: Bytes) -> (ErrorCode, i64) {

@@ -1,15 +1,15 @@
 //! Section 6: ListOffsets.
 
 use crate::harness::{Client, Topic, batch, now};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::delete_records::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::records::{BatchBuilder, BatchHeader, Compression};
-use purlin::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 
 fn request(topic: &Topic, timestamps: &[i64]) -> ListOffsetsRequest {
     let partition = |timestamp: &i64| ListOffsetsPartition {

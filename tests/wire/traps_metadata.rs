@@ -3,18 +3,18 @@
 use crate::harness::{
     Client, TestNode, batch, eventually, fetch_request, fresh_name, produce_request, row_of,
 };
-use purlin::protocol::messages::create_partitions::{
+use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
-use purlin::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
-use purlin::protocol::messages::describe_topic_partitions::{
+use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use purlin_base::protocol::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, TopicRequest,
 };
-use purlin::protocol::messages::metadata::{
+use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{NodeId, PartitionIndex, TopicId};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{NodeId, PartitionIndex, TopicId};
 
 fn named(names: &[&str]) -> MetadataRequest {
     let topic =

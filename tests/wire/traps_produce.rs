@@ -4,10 +4,10 @@ use crate::harness::{
     Client, Topic, batch, batch_with, fetch_request, now, patched, produce_request, row_of,
 };
 use bytes::Bytes;
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::records::{BatchBuilder, BatchHeader, Compression, decode_records};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression, decode_records};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 const UNPACKED_MAX: usize = 1 << 20;
 
@@ -246,7 +246,7 @@ fn trap_3_errors_unknown_topics_and_partitions() {
     let unknown = Topic { name: Str::from_static("nobody-knows-me"), ..topic.clone() };
     assert_eq!(refused(&mut client, &unknown, batch(&["x"])), ErrorCode::UnknownTopicOrPartition);
     let mut request = produce_request(&topic, Some(batch(&["x"])), -1);
-    request.topic_data[0].partition_data[0].index = purlin::types::PartitionIndex(3);
+    request.topic_data[0].partition_data[0].index = purlin_base::types::PartitionIndex(3);
     let row = client.call(&request, 9).responses[0].partition_responses[0].clone();
     assert_eq!(row.error_code, ErrorCode::UnknownTopicOrPartition);
 }
@@ -254,8 +254,10 @@ fn trap_3_errors_unknown_topics_and_partitions() {
 #[test]
 fn trap_3_internal_writes_to_internal_topics() {
     let mut client = Client::shared();
-    let topic =
-        Topic { name: Str::from_static("__consumer_offsets"), id: purlin::types::TopicId::ZERO };
+    let topic = Topic {
+        name: Str::from_static("__consumer_offsets"),
+        id: purlin_base::types::TopicId::ZERO,
+    };
     assert_eq!(refused(&mut client, &topic, batch(&["x"])), ErrorCode::InvalidTopicException);
 }
 

@@ -124,7 +124,6 @@ impl Catalog {
     }
 
     /// Takes `purlin.http.confluent.bytes.enable`, as it is in force.
-    #[doc(hidden)]
     pub fn set_confluent_bytes(&mut self, is_enabled: bool) {
         self.key_bytes = KeyBytes::of(is_enabled);
     }

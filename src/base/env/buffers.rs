@@ -52,7 +52,6 @@ impl Buffers {
     }
 
     /// Returns a buffer that was not lent.
-    #[doc(hidden)]
     pub fn give_back(&self, buffer: Vec<u8>) {
         let mut kept = self.kept.lock();
         let bytes: usize = kept.iter().map(Vec::capacity).sum();

@@ -20,14 +20,12 @@ pub trait Clock: Send + Sync + fmt::Debug {
     fn monotonic_ms(&self) -> i64;
 
     /// As [`Self::monotonic_ms`], but with pauses and sleep: the time that has passed for other nodes.
-    #[doc(hidden)]
     fn elapsed_ms(&self) -> i64 {
         self.monotonic_ms()
     }
 
     /// Whether the wall clock has just jumped, and the other nodes are being asked if it is right.
     /// Never true for long, so callers may wait it out.
-    #[doc(hidden)]
     fn is_settling(&self) -> bool {
         false
     }
@@ -40,13 +38,11 @@ pub trait Clock: Send + Sync + fmt::Debug {
 
     /// The time to expire data by: `now`, or less if that reading may be ahead. `None` while the
     /// time is unknown.
-    #[doc(hidden)]
     fn expiry_time(&self, now: TimestampMs) -> Option<TimestampMs> {
         self.is_trusted().then_some(now)
     }
 
     /// As [`Self::now`], but the earliest time that it can be while the nodes' clocks disagree.
-    #[doc(hidden)]
     fn earliest(&self) -> TimestampMs {
         let now = self.now();
         self.expiry_time(now).unwrap_or(now)
@@ -120,7 +116,6 @@ impl ManualClock {
     }
 
     /// Lets time pass while the process does not run.
-    #[doc(hidden)]
     pub fn pause(&self, span_ms: i64) {
         self.jump(span_ms);
         self.0.paused_ms.fetch_add(span_ms, Ordering::SeqCst);

@@ -154,7 +154,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
 
     /// As [`Self::read_at`], if the page cache holds all the bytes. It never waits for the device,
     /// so an async worker may call it. After `None`, only [`Self::read_at`] can tell what is there.
-    #[doc(hidden)]
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         let _ = (buffer, position);
         None
@@ -170,7 +169,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// As [`Self::write_all_at`].
-    #[doc(hidden)]
     fn write_parts_at(&self, parts: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
         self.write_all_at(&joined(parts), position)
     }
@@ -206,7 +204,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn has_name(&self) -> io::Result<bool>;
 
     /// False if its next use has to open it again. Never waits.
-    #[doc(hidden)]
     fn has_descriptor(&self) -> bool {
         true
     }
@@ -251,7 +248,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// An error counts as a failed sync, because no later sync reports it again.
-    #[doc(hidden)]
     fn write_back(&self) -> io::Result<()> {
         Ok(())
     }

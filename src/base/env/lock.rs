@@ -75,7 +75,6 @@ pub fn hold_within(path: &Path, patience: Duration) -> io::Result<LockOutcome> {
 ///
 /// # Errors
 /// Those of the system.
-#[doc(hidden)]
 pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
     let held = match super::platform::is_linux() {
         // An abstract socket needs no writable directory.

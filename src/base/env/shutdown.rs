@@ -32,7 +32,6 @@ impl Shutdown {
     }
 
     /// Runs `work` until the shutdown, and returns only then.
-    #[doc(hidden)]
     pub async fn bound(mut self, work: impl Future<Output = ()>) {
         tokio::select! {
             () = self.wait() => {}

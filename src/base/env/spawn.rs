@@ -280,11 +280,9 @@ pub fn thread(
 }
 
 /// Makes a future on the thread that will run it.
-#[doc(hidden)]
 pub type LocalWork = Box<dyn FnOnce() -> std::pin::Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Runs `work` on a new thread with a runtime of its own. If that cannot start, `work` is dropped.
-#[doc(hidden)]
 pub fn runtime_thread(name: &'static str, work: LocalWork) {
     let failed = move |error: std::io::Error| crate::error!(%error, name, "cannot start a thread");
     let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {

@@ -19,7 +19,6 @@ pub struct Tape<'a> {
 
 /// Values that mean something to a running cluster. The first entry whose key is a part of
 /// `Struct.field` applies.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Vocabulary {
@@ -40,13 +39,11 @@ impl<'a> Tape<'a> {
     }
 
     /// A tape that takes its values from `vocabulary`, and keeps arrays short.
-    #[doc(hidden)]
     #[must_use]
     pub fn with(self, vocabulary: &'a Vocabulary) -> Self {
         Self { vocabulary: Some(vocabulary), ..self }
     }
 
-    #[doc(hidden)]
     pub fn enter(&mut self, field: &'static str) {
         self.field = field;
     }

@@ -14,7 +14,7 @@ pub const FEATURE_NAME: &str = "purlin.metadata.version";
 
 /// A level of behaviour that every node of a cluster must support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct MetadataVersion(#[doc(hidden)] pub i16);
+pub struct MetadataVersion(pub i16);
 
 /// Behaviour that needs a minimum metadata version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -229,7 +229,6 @@ impl MetadataVersion {
     }
 
     /// Tells the operator how to enable `subject`, unless its feature is enabled already.
-    #[doc(hidden)]
     pub fn require(self, feature: Feature, subject: &str) -> Result<(), String> {
         if self.supports(feature) {
             return Ok(());

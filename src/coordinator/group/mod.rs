@@ -43,7 +43,6 @@ mod timers;
 pub use api::{Call, Caller, FetchOffsets, Request, Response, Ticket};
 pub use config::GroupConfig;
 pub(super) use offsets::OF_DELETED_TOPIC;
-#[doc(hidden)]
 pub use offsets::{CopyMode, GroupType, TopicOffsets, Unread};
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};

@@ -42,27 +42,22 @@ pub trait Topics {
     fn by_id(&self, id: TopicId) -> Option<Topic>;
     /// Calls `each` with every topic's name, in order.
     fn each_name(&self, each: &mut dyn FnMut(&str));
-    #[doc(hidden)]
     fn leader(&self, _: TopicId, _: crate::types::PartitionIndex) -> Option<crate::types::NodeId> {
         None
     }
     /// That of each partition, in order.
-    #[doc(hidden)]
     fn leader_epochs(&self, _: TopicId) -> Vec<crate::types::LeaderEpoch> {
         Vec::new()
     }
-    #[doc(hidden)]
     fn supports(&self, _: crate::types::version::Feature) -> bool {
         true
     }
     /// Whether a mirror has ever copied a topic into this cluster.
-    #[doc(hidden)]
     fn has_mirrored(&self) -> bool {
         false
     }
     /// The part of the time from `since` to `now` that counts towards the expiry of a committed offset.
     /// While a copy's source is gone, nothing refreshes the offsets that a failover will need.
-    #[doc(hidden)]
     fn counted_ms(
         &self,
         _: TopicId,
@@ -73,12 +68,10 @@ pub trait Topics {
         now.since(since).0
     }
     /// Whether the topic was promoted or failed over.
-    #[doc(hidden)]
     fn is_cut_over(&self, _: TopicId) -> bool {
         false
     }
     /// Where a mirror's copy of a partition ended, if a position with this leader epoch may be the source's.
-    #[doc(hidden)]
     fn fork(
         &self,
         _: TopicId,
@@ -88,17 +81,14 @@ pub trait Topics {
         None
     }
     /// The leader epochs below this one are those of deleted topics of the same name.
-    #[doc(hidden)]
     fn first_epoch(&self, _: TopicId) -> crate::types::LeaderEpoch {
         crate::types::LeaderEpoch::ZERO
     }
     /// Where a partition ended when it was restored. Up to there it has the offsets of its original.
-    #[doc(hidden)]
     fn restored_end(&self, _: TopicId, _: PartitionIndex) -> Option<crate::types::Offset> {
         None
     }
     /// The log start offset that the cluster has decided.
-    #[doc(hidden)]
     fn log_start(&self, _: TopicId, _: PartitionIndex) -> crate::types::Offset {
         crate::types::Offset::ZERO
     }

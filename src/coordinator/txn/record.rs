@@ -64,12 +64,10 @@ impl State {
         (Self::PrepareEpochFence, "PrepareEpochFence"),
     ];
 
-    #[doc(hidden)]
     pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
     }
 
-    #[doc(hidden)]
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, known)| *known == name).map(|(state, _)| *state)
     }
@@ -142,7 +140,6 @@ impl Record {
 
 impl Transaction {
     /// The partitions by topic.
-    #[doc(hidden)]
     pub fn topics(&self) -> Vec<(Str, Vec<PartitionIndex>)> {
         let mut topics: Vec<(Str, Vec<_>)> = Vec::new();
         for TopicPartition { topic, partition } in &self.partitions {

@@ -335,7 +335,6 @@ pub(super) async fn pass_on(proposer: &Proposer, transfers: &[Transfer]) -> Resu
 
 impl Handle {
     /// Has the controller move partitions that this stopping node leads. The metadata shows the result.
-    #[doc(hidden)]
     pub fn pass_on(&self, transfers: Vec<Transfer>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if let Err(error) = self.commit(ControlCall::PassOn(transfers), CALL_TIMEOUT).await {
@@ -346,7 +345,6 @@ impl Handle {
     }
 
     /// The last step of a stop's handover.
-    #[doc(hidden)]
     pub fn collect_last_records(&self, collection: Collection) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let handovers = self.control_service().handovers();
@@ -371,7 +369,6 @@ impl Handle {
     }
 
     /// As [`Self::wait_taken_up`], for the many writes that wait for one successor: they share a call.
-    #[doc(hidden)]
     pub fn wait_for_successor(&self, node: NodeId, applied_count: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let known = self.control_service().handovers().taken_up_by(node);

@@ -196,7 +196,6 @@ impl Handle {
 
     /// Lets this node report its replicas' sizes and hand its partitions over, and run rebalances
     /// while it is the controller.
-    #[doc(hidden)]
     pub fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
         self.control_service().handovers().attach(Arc::clone(&node));
         let _ = self.rebalancer().node.set(node);
@@ -204,7 +203,6 @@ impl Handle {
 
     /// The high watermarks of partitions on another node, in order; none if it does not respond.
     /// Needs `Feature::Security`.
-    #[doc(hidden)]
     pub async fn high_watermarks_on(
         &self,
         node: NodeId,
@@ -222,7 +220,6 @@ impl Handle {
     }
 
     /// Proposes reassignments that an operator chose, and pins them if the version allows it.
-    #[doc(hidden)]
     pub async fn assign(&self, command: AlterReassignments) -> Result<Response, Error> {
         if self.image().state().metadata_version().supports(Feature::Rebalance) {
             self.propose_rebalance(Change::Assign(command)).await
@@ -241,7 +238,6 @@ impl Handle {
     }
 
     /// Responds from this node's metadata.
-    #[doc(hidden)]
     pub async fn rebalance_query(&self, query: Query) -> Reply {
         let image = self.image();
         let state = image.state();
@@ -275,7 +271,6 @@ impl Handle {
     }
 
     /// Carries out an order of `purlin cluster rebalance` or `purlin topic alter`.
-    #[doc(hidden)]
     pub async fn rebalance_order(&self, order: Order) -> Result<Reply, Error> {
         let (subject, change) = match order {
             Order::Start { throttle: Some(0) } => {

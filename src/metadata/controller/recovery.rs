@@ -29,7 +29,6 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEO
 
 impl Handle {
     /// Sends this node's reports on leaderless partitions to the controller.
-    #[doc(hidden)]
     pub async fn report_logs(&self, reports: LogReports) -> Result<(), Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
         self.ask(ControlCall::ReportLogs(reports), within).await.map(drop)

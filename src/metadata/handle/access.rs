@@ -11,7 +11,6 @@ use std::time::Duration;
 impl Handle {
     /// Commits validated changes as one entry, and waits until it is applied here. Without changes,
     /// it only brings this node's image up to date.
-    #[doc(hidden)]
     pub async fn alter_access(&self, mut changes: Vec<Change>) -> Result<(), Error> {
         // An older controller could not decode the call.
         let image = self.image();
@@ -29,7 +28,6 @@ impl Handle {
 
     /// Whether a restart may have undone a change of ACLs or users: the log holds one that this
     /// process has not applied yet. Until it has, the image may allow what was revoked.
-    #[doc(hidden)]
     pub fn has_outdated_access(&self) -> bool {
         !self.has_caught_up() && !self.0.proposer.publisher.has_applied_access()
     }

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 impl Handle {
     /// Commits the change, and waits until it is applied here.
-    #[doc(hidden)]
     pub async fn change_mirror(&self, change: mirror::Change) -> Result<(), Error> {
         self.image()
             .state()
@@ -28,7 +27,6 @@ impl Handle {
     }
 
     /// Commits the change, and waits until it is applied here.
-    #[doc(hidden)]
     pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {
         let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         self.commit(ControlCall::Bucket(change), within).await.map(drop)
@@ -36,7 +34,6 @@ impl Handle {
 
     /// Commits the commands, and waits until they are applied here. The image then shows which
     /// decisions took effect.
-    #[doc(hidden)]
     pub async fn advance_bounds(
         &self,
         commands: Vec<AdvanceBounds>,

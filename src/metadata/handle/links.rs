@@ -8,7 +8,6 @@ use std::sync::Arc;
 impl Handle {
     /// The controller moves leaders and fences nodes by this. It resigns if most voters cannot
     /// connect to it: its own appends still reach them, so they would never elect another.
-    #[doc(hidden)]
     pub fn set_links(&self, links: Links) {
         let is_lost = |id: &u64| {
             links.locked_out.contains(&node_id(*id)) && self.0.contacts.is_missed(node_id(*id))
@@ -21,7 +20,6 @@ impl Handle {
     }
 
     /// The links, as they were last set.
-    #[doc(hidden)]
     pub fn links(&self) -> Arc<Links> {
         self.0.contacts.links()
     }

@@ -16,7 +16,6 @@ impl Handle {
     }
 
     /// Notes an address to try for a node that is not where the metadata says.
-    #[doc(hidden)]
     pub fn found_at(&self, node: NodeId, address: &str) {
         if node.0 >= 0 {
             self.0.contacts.heard_from(raft::raft_id(node), address);
@@ -47,7 +46,6 @@ impl Handle {
     }
 
     /// As [`Self::serve_control`], compiled in this crate instead of the caller's.
-    #[doc(hidden)]
     pub fn serve_control_boxed<'a>(
         &'a self,
         call: &'a Payload,

@@ -13,7 +13,6 @@ pub(super) const KEY: u8 = b'x';
 
 impl State {
     /// ACLs, users and quotas.
-    #[doc(hidden)]
     pub fn access(&self) -> &Arc<Rules> {
         &self.access
     }

@@ -104,7 +104,6 @@ impl AdvanceBounds {
     }
 
     /// Splits decisions into commands that each fit a Raft entry.
-    #[doc(hidden)]
     pub fn batches(advances: Vec<Advance>) -> Vec<Self> {
         advances.chunks(BATCH_PARTITIONS_MAX).map(|batch| Self(batch.to_vec())).collect()
     }
@@ -118,18 +117,15 @@ impl FromIterator<Advance> for AdvanceBounds {
 
 impl Topic {
     /// Whether any partition has ever uploaded.
-    #[doc(hidden)]
     pub fn has_tier(&self) -> bool {
         self.bounds.values().any(|bounds| bounds.tier.is_some())
     }
 
-    #[doc(hidden)]
     pub fn pointers(&self) -> impl Iterator<Item = Pointer> {
         self.bounds.values().filter_map(LogBounds::pointer)
     }
 
     /// Zero until a leader advances them.
-    #[doc(hidden)]
     pub fn bounds(&self, index: PartitionIndex) -> LogBounds {
         self.bounds.get(&index).copied().unwrap_or_default()
     }
@@ -137,7 +133,6 @@ impl Topic {
 
 impl State {
     /// Whether log starts and compaction horizons are decided through the metadata.
-    #[doc(hidden)]
     pub fn holds_bounds(&self) -> bool {
         self.metadata_version().supports(Feature::SharedHistory)
     }

@@ -128,13 +128,11 @@ impl BucketState {
 }
 
 impl State {
-    #[doc(hidden)]
     pub fn bucket(&self) -> &Arc<BucketState> {
         &self.bucket
     }
 
     /// Whether `Feature::BucketClaims` is enabled.
-    #[doc(hidden)]
     pub fn claims_bucket(&self) -> bool {
         self.metadata_version().supports(Feature::BucketClaims)
     }

@@ -119,7 +119,6 @@ fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<
 impl State {
     /// Why a partition limit forbids a new topic of this size, if one does. A replication factor
     /// below 1 means the default.
-    #[doc(hidden)]
     pub fn partition_limit_refusal(&self, count: usize, factor: i16) -> Option<Refusal> {
         let factor = if factor > 0 { factor } else { self.replication_factor_derived() };
         let place = |()| {

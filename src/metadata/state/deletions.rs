@@ -66,7 +66,6 @@ pub(super) fn note(state: &mut State, ids: &[TopicId]) {
 
 impl State {
     /// Whether the topic is on record as deleted. False says nothing: old deletions are forgotten.
-    #[doc(hidden)]
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.deletions.0.contains_key(&id) && self.topic_by_id(id).is_none()
     }

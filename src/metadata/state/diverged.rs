@@ -23,13 +23,11 @@ pub(super) fn refuse_registration(state: &State, id: NodeId) -> Result<(), Refus
 
 impl State {
     /// The nodes that hold a history which this one has lost.
-    #[doc(hidden)]
     pub fn diverged_nodes(&self) -> Vec<NodeId> {
         self.diverged.iter().copied().collect()
     }
 
     /// What has happened if these nodes have diverged, and what to do.
-    #[doc(hidden)]
     pub fn divergence_advice(nodes: &[NodeId]) -> String {
         let nodes: Vec<String> = nodes.iter().map(|id| format!("node {id}")).collect();
         format!(

@@ -80,7 +80,6 @@ pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
 
 impl Topic {
     /// The leader epoch at which its partitions started. Lower ones are of deleted topics.
-    #[doc(hidden)]
     pub fn first_epoch(&self) -> LeaderEpoch {
         self.first_epoch
     }

@@ -172,7 +172,6 @@ impl Topic {
     }
 
     /// Whether an election of this partition is on record as possibly having lost records.
-    #[doc(hidden)]
     pub fn had_risky_election(&self, index: PartitionIndex) -> bool {
         self.risky_elections.contains_key(&index)
     }
@@ -283,7 +282,6 @@ impl State {
     }
 
     /// Whether the broker gets no new replicas at all (`cordoned.log.dirs`). It keeps leading its own.
-    #[doc(hidden)]
     pub fn is_cordoned(&self, id: NodeId) -> bool {
         crate::settings::broker::CORDONED_LOG_DIRS
             .has(&Only(self.configs(&ConfigResource::Broker(id))), "*")
@@ -416,7 +414,6 @@ impl State {
 
     /// `purlin.http.confluent.bytes.enable`, whose default depends on the cluster's age.
     #[must_use]
-    #[doc(hidden)]
     pub fn has_confluent_bytes(&self) -> bool {
         let cluster = crate::settings::Only(self.configs(&ConfigResource::BrokerDefault));
         let given = crate::settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.get(&cluster);

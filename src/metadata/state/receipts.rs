@@ -73,7 +73,6 @@ impl Receipt {
 
 impl State {
     /// Those within their grace period.
-    #[doc(hidden)]
     pub fn receipts(&self) -> &Receipts {
         &self.receipts
     }

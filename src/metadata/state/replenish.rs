@@ -20,13 +20,11 @@ pub(super) const FACTOR_DEFAULT: i16 = 3;
 
 impl Topic {
     /// The replication factor that the topic has, or will get once there are enough nodes.
-    #[doc(hidden)]
     pub fn replication_factor_intended(&self) -> i16 {
         self.replenish_to.unwrap_or(self.replication_factor())
     }
 
     /// The topic's target, until it is reached.
-    #[doc(hidden)]
     pub fn replenish_to(&self) -> Option<i16> {
         self.replenish_to
     }

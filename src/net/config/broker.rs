@@ -43,7 +43,6 @@ impl BrokerConfig {
     }
 
     /// `purlin.memory.bytes`, or the budget that fits the container or the machine.
-    #[doc(hidden)]
     pub fn memory_budget(&self) -> MemoryBudget {
         static LIMIT: std::sync::LazyLock<Option<u64>> =
             std::sync::LazyLock::new(usage::memory_limit_bytes);
@@ -54,14 +53,12 @@ impl BrokerConfig {
     }
 
     /// `purlin.metadata.heartbeat.interval.ms`, at most a quarter of the election timeout.
-    #[doc(hidden)]
     pub fn metadata_heartbeat_ms(&self) -> u64 {
         let most = broker::METADATA_ELECTION_TIMEOUT_MS.get(self) / 4;
         broker::METADATA_HEARTBEAT_INTERVAL_MS.get(self).min(most)
     }
 
     /// `authorizer.class.name`, `super.users` and `allow.everyone.if.no.acl.found`.
-    #[doc(hidden)]
     pub fn access_policy(&self) -> Policy {
         Policy::from_settings(|name| self.get(name))
     }

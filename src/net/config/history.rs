@@ -36,26 +36,22 @@ impl BrokerConfig {
     }
 
     /// What the settings ask of the cluster.
-    #[doc(hidden)]
     pub fn provisions(&self) -> &Provisions {
         &self.history.provisions
     }
 
     /// Changes settings of the running node, all at once.
-    #[doc(hidden)]
     pub fn reload(&self, changes: BTreeMap<String, Option<String>>) {
         self.history.reloaded.write().extend(changes);
         self.history.reloads.fetch_add(1, Ordering::Release);
     }
 
     /// Changes with every reload, after the settings have.
-    #[doc(hidden)]
     pub fn reload_count(&self) -> u64 {
         self.history.reloads.load(Ordering::Acquire)
     }
 
     /// `at_startup` with the changes of all reloads applied; nothing if there were none.
-    #[doc(hidden)]
     pub fn with_reloads(
         &self,
         at_startup: &BTreeMap<String, String>,

@@ -87,13 +87,11 @@ fn bind_address(address: &HostPort) -> HostPort {
 
 impl HostPort {
     /// Whether the host stands for every interface.
-    #[doc(hidden)]
     pub fn is_wildcard(&self) -> bool {
         self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
     }
 
     /// Whether the host means the machine that uses the address.
-    #[doc(hidden)]
     pub fn is_loopback(&self) -> bool {
         self.host.eq_ignore_ascii_case("localhost")
             || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
@@ -118,7 +116,6 @@ impl NodeConfig {
     ///
     /// # Errors
     /// The first setting that does not fit the others.
-    #[doc(hidden)]
     pub fn listeners(&self) -> Result<Vec<ListenerConfig>, Error> {
         self.resolve_listeners(Protocol::Plaintext).map_err(|Invalid { key, reason }| {
             let value = self.broker.get(&key).unwrap_or_default();

@@ -302,7 +302,6 @@ impl NodeConfig {
     }
 
     /// The addresses, the identity and every broker setting that is given, by key.
-    #[doc(hidden)]
     pub fn values(&self) -> BTreeMap<String, String> {
         let seeds: Vec<String> = self.seeds.iter().map(HostPort::to_string).collect();
         let own = [

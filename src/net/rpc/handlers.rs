@@ -117,7 +117,6 @@ pub trait ControlHandler: Send + Sync + 'static {
     }
 
     /// A call about mirrors. Declined by default.
-    #[doc(hidden)]
     fn mirror(
         &self,
         _caller: Caller,
@@ -127,7 +126,6 @@ pub trait ControlHandler: Send + Sync + 'static {
     }
 
     /// A call about the bucket or a restore point. Declined by default.
-    #[doc(hidden)]
     fn bucket(
         &self,
         _caller: Caller,
@@ -137,7 +135,6 @@ pub trait ControlHandler: Send + Sync + 'static {
     }
 
     /// A call for the positions of groups. Declined by default.
-    #[doc(hidden)]
     fn lag(
         &self,
         _caller: Caller,
@@ -147,7 +144,6 @@ pub trait ControlHandler: Send + Sync + 'static {
     }
 
     /// A call for the administrator's login. Declined by default.
-    #[doc(hidden)]
     fn login(
         &self,
         _caller: Caller,

@@ -26,7 +26,6 @@ mod envelope;
 mod error;
 mod exchange;
 pub mod frame;
-#[doc(hidden)]
 pub mod fuzzing;
 mod gate;
 mod handlers;

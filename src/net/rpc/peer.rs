@@ -483,14 +483,12 @@ impl ControlPeer {
     }
 
     /// Reads the node's wall clock.
-    #[doc(hidden)]
     pub async fn clock(&self, deadline: Duration) -> Result<TimestampMs, Error> {
         let nothing = Payload::encode(&());
         call!(self.0, nothing, deadline, ClusterRequest, ClusterResponse, Clock)?.decode()
     }
 
     /// Checks the link, and exchanges routes.
-    #[doc(hidden)]
     pub async fn ping(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Ping)
     }
@@ -570,7 +568,6 @@ impl BulkPeer {
     }
 
     /// Reads batches for a repair. A peer that cannot supply them declines.
-    #[doc(hidden)]
     pub async fn read_range(
         &self,
         request: &replica::RangeRequest,

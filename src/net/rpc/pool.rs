@@ -110,7 +110,6 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
 
 impl Pool {
     /// Makes new bulk connections receive responses that are huge for `budget` one at a time.
-    #[doc(hidden)]
     pub fn limit_memory(&self, budget: MemoryBudget) {
         // No cache keeps half of such a frame, so its turn ends with its append.
         self.live.take_turns_above(budget.share(memory::Pool::RESPONSES));
@@ -123,7 +122,6 @@ impl Pool {
     }
 
     /// With `trust`, the pool and its [`Server`](super::Server) use mutual TLS.
-    #[doc(hidden)]
     pub fn with_trust(own: Own, trust: Option<Arc<Trust>>) -> Self {
         let (own, live) = (Arc::new(own), Live::new(trust));
         let relay = Relay::new(Arc::clone(&own), Arc::clone(&live));
@@ -135,7 +133,6 @@ impl Pool {
     }
 
     /// Sets the next hop to each peer. Calls in flight to a peer whose hop changes fail.
-    #[doc(hidden)]
     pub fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) {
         for node in self.relay.set_routes(routes) {
             self.slots.raft.reroute(node);
@@ -146,19 +143,16 @@ impl Pool {
     }
 
     /// Control calls to `node` on a connection of their own, which is never relayed.
-    #[doc(hidden)]
     pub fn direct(&self, node: NodeId, address: &str) -> ControlPeer {
         self.relay.direct(node, address)
     }
 
     /// Who is at `address`; authenticated on a secure node.
-    #[doc(hidden)]
     pub async fn identify(&self, address: &str) -> Result<Identity, Error> {
         dial::identify_with(address, self.live.trust.as_deref()).await
     }
 
     /// The nodes with open connections, in either direction.
-    #[doc(hidden)]
     pub fn connected(&self) -> Vec<NodeId> {
         self.live.nodes()
     }

@@ -162,7 +162,6 @@ pub struct RangeRequest {
 }
 
 impl RangeRequest {
-    #[doc(hidden)]
     pub fn new(
         topic_id: TopicId,
         partition: PartitionIndex,

@@ -101,7 +101,6 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     }
 
     /// Accepts half as many again as this share, and half of it before they identify themselves.
-    #[doc(hidden)]
     pub fn within_descriptors(self, share: usize) -> Self {
         self.0.crowd.lock().share = Some(share);
         self

@@ -22,21 +22,18 @@ pub struct Watermark {
 
 impl Partition {
     /// Whether this node leads, and has committed everything from before its election.
-    #[doc(hidden)]
     pub fn knows_high_watermark(&self) -> bool {
         self.lock().replica.knows_high_watermark()
     }
 
     /// As [`Self::read`] in any role, without a leader epoch check. An offset outside the committed
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
-    #[doc(hidden)]
     pub fn read_known(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
         self.reads_for(Audience::Consumer).read_known(request)
     }
 
     /// As [`Self::list_offset`] in any role. A result that later records could change gives
     /// [`Error::OffsetNotAvailable`].
-    #[doc(hidden)]
     pub async fn list_known_offset(
         self: &Arc<Self>,
         spec: OffsetSpec,
@@ -60,7 +57,6 @@ impl Partition {
 
     /// Looks up a position in this replica's own log, for tools that compare replicas. As in Kafka,
     /// the latest is the log end offset, which makes no claim that it is committed.
-    #[doc(hidden)]
     pub async fn list_local_offset(
         self: &Arc<Self>,
         spec: OffsetSpec,
@@ -85,7 +81,6 @@ impl Partition {
 
     /// As [`Self::epoch_end_offset`] in any role; `None` unless a committed record of a later epoch
     /// proves where `epoch` ended.
-    #[doc(hidden)]
     pub fn known_epoch_end(
         &self,
         epoch: LeaderEpoch,
@@ -96,7 +91,6 @@ impl Partition {
     }
 
     /// The high watermark, unless no committed record is stored.
-    #[doc(hidden)]
     pub fn watermark(&self) -> Option<Watermark> {
         let inner = self.lock();
         let (log, offset) = (inner.log.as_ref()?, inner.replica.high_watermark());
@@ -105,7 +99,6 @@ impl Partition {
     }
 
     /// Raises the high watermark of a newly opened replica, as far as its log matches `stored`.
-    #[doc(hidden)]
     pub fn restore_watermark(&self, stored: Watermark) {
         let mut inner = self.lock();
         let (Some(log), Role::Idle { epoch: LeaderEpoch::NONE }) =

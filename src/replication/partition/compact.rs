@@ -122,7 +122,6 @@ impl Compaction<'_> {
 }
 
 impl Partition {
-    #[doc(hidden)]
     pub fn compaction(&self) -> Compaction<'_> {
         Compaction(self)
     }

@@ -60,7 +60,6 @@ impl Partition {
 
     /// Reads the records above the high watermark, once in a leader epoch. No other replica may have
     /// them, so an election has to know whether they are intact. May wait for the disk.
-    #[doc(hidden)]
     pub fn verify_tail(&self) {
         let mut from = {
             let mut inner = self.lock();

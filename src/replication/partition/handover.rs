@@ -14,7 +14,6 @@ type Missing = (LeaderEpoch, Vec<(NodeId, i64)>);
 
 impl Partition {
     /// Whether `successor` is close enough to take over the leadership of `epoch`. Never blocks.
-    #[doc(hidden)]
     pub fn approach(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
             handover.approach(state, epoch, successor, now_ms)
@@ -23,7 +22,6 @@ impl Partition {
 
     /// Seals the leadership of `epoch`. Call it until it is done: `successor` then has every
     /// acknowledged record, or that leadership is over. Never blocks.
-    #[doc(hidden)]
     pub fn hand_over(&self, epoch: LeaderEpoch, successor: NodeId) -> Drain {
         self.poll_drain(|handover, state, now_ms| {
             handover.drain_to(state, epoch, successor, now_ms)
@@ -31,14 +29,12 @@ impl Partition {
     }
 
     /// As [`Self::hand_over`], for a replica that stops with this registration.
-    #[doc(hidden)]
     pub fn collect(&self, epoch: LeaderEpoch, collector: (NodeId, BrokerEpoch)) -> Drain {
         self.poll_drain(|handover, state, now_ms| handover.collect(state, epoch, collector, now_ms))
     }
 
     /// Seals until the process ends. It is pending while the replica is busy, and `None` if that
     /// leads no others.
-    #[doc(hidden)]
     pub fn prepare_stop(&self) -> Poll<Option<Missing>> {
         let stop = |handover: &mut Handover, state: &mut State, now_ms| {
             let missing = handover.stop(state, now_ms)?;
@@ -50,14 +46,12 @@ impl Partition {
     }
 
     /// The records that were acknowledged before a planned change, unless they are committed.
-    #[doc(hidden)]
     pub fn promised(&self) -> Option<Acknowledged> {
         let inner = self.lock();
         inner.handover.promised(&inner.replica)
     }
 
     /// Takes what [`Self::promised`] returned before a restart.
-    #[doc(hidden)]
     pub fn restore_promised(&self, promised: Acknowledged) {
         self.lock().handover.restore(promised);
     }
@@ -78,7 +72,6 @@ impl Partition {
 
     /// Refuses clients' writes for `span_ms`, because the topic is about to be deleted. Every
     /// acknowledged record lies below the returned offset.
-    #[doc(hidden)]
     pub fn close_for_deletion(&self, epoch: LeaderEpoch, span_ms: u32) -> Result<Offset, Error> {
         let mut inner = self.lock();
         inner.check_leader(epoch)?;
@@ -88,13 +81,11 @@ impl Partition {
 
     /// Precedes [`Self::assign`]. A leader that planned stops have left in the minority acknowledges
     /// only what is committed.
-    #[doc(hidden)]
     pub fn set_in_minority(&self, is_in_minority: bool) {
         self.lock().handover.set_in_minority(is_in_minority);
     }
 
     /// The leader epoch that is being handed over, and how long a refusal may wait for the next.
-    #[doc(hidden)]
     pub fn handover_pause(&self) -> Option<(LeaderEpoch, Duration)> {
         let (epoch, left_ms) = self.lock().handover.pause(self.monotonic_ms())?;
         Some((epoch, Duration::from_millis(left_ms)))

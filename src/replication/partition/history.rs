@@ -105,7 +105,6 @@ impl History {
 impl Partition {
     /// Notes what the metadata says. The log start takes effect with the next leader epoch, or with
     /// [`Self::adopt_log_start`]; this call does not touch the disk.
-    #[doc(hidden)]
     pub fn set_bounds(&self, bounds: LogBounds) {
         let wake = {
             let known = &mut self.lock().history.bounds;
@@ -116,7 +115,6 @@ impl Partition {
     }
 
     /// Applies the decisions of mirrors, before the replica is assigned. May wait for the disk.
-    #[doc(hidden)]
     pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
         let mut inner = self.lock();
         inner.history.writers = writers;
@@ -138,7 +136,6 @@ impl Partition {
     }
 
     /// Deletes the records below the decided log start. May wait for the disk.
-    #[doc(hidden)]
     pub fn adopt_log_start(&self) {
         let has_moved = self.change(|inner| {
             let before = inner.replica.log().start;
@@ -151,13 +148,11 @@ impl Partition {
     }
 
     /// The log start in the metadata. A restarted replica may not have adopted it yet.
-    #[doc(hidden)]
     pub fn decided_start(&self) -> Offset {
         self.lock().history.log_start()
     }
 
     /// Whether the metadata proves that this replica lacks committed records.
-    #[doc(hidden)]
     pub fn lacks_committed(&self) -> bool {
         let inner = self.lock();
         inner.replica.log().end < inner.history.bounds.committed()
@@ -165,7 +160,6 @@ impl Partition {
 
     /// The log start that retention asks for, with the leader epoch. `None` unless this replica
     /// leads and that offset has yet to be decided. May wait for the disk.
-    #[doc(hidden)]
     pub fn retention_start(
         &self,
         pauses: &PartitionPauses,
@@ -182,14 +176,12 @@ impl Partition {
 
     /// Removes the segments below the log start, and forgets expired producers. May wait for the
     /// disk.
-    #[doc(hidden)]
     pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
         self.remove_segments(Log::remove_deleted)
     }
 
     /// The horizon that would let this leader drop its expired tombstones and markers, if it is
     /// higher than the decided one and every replica has flushed up to it.
-    #[doc(hidden)]
     pub fn wanted_horizon(&self) -> Option<(Offset, (LeaderEpoch, PartitionEpoch))> {
         let now = self.clock.now();
         let inner = self.lock();
@@ -202,20 +194,17 @@ impl Partition {
     }
 
     /// The compaction horizon as readers see it; `None` once the partition is closed.
-    #[doc(hidden)]
     pub fn horizon(&self) -> Option<Horizon> {
         let inner = self.lock();
         Some(Horizon { offset: inner.history.horizon(), expiries: inner.log.as_ref()?.expiries() })
     }
 
     /// The offset after the last tombstone that a horizon at `horizon` lets expire.
-    #[doc(hidden)]
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.lock().log.as_ref().map_or(horizon, |log| log.tombstones_below(horizon))
     }
 
     /// What compaction has done to a leader's tombstones; `None` once the partition is closed.
-    #[doc(hidden)]
     pub fn tombstones(&self) -> Option<Tombstones> {
         let inner = self.lock();
         let log = inner.log.as_ref()?;
@@ -225,7 +214,6 @@ impl Partition {
 
     /// Gives up this replica's contents, because they differ from those of the others. A leader
     /// yields. A follower leaves the ISR, quarantines its log, and copies the leader's.
-    #[doc(hidden)]
     pub fn copy_afresh(&self, reason: &str) {
         let mut inner = self.lock();
         let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();

@@ -5,7 +5,6 @@ use crate::log::Log;
 
 impl Partition {
     /// May wait for the disk.
-    #[doc(hidden)]
     pub fn release_unused(&self) {
         if let Some(Err(error)) = self.lock().log.as_mut().map(Log::release_unused) {
             purlin_base::debug!(partition = %self.name, %error, "reserved space was not given back");
@@ -13,7 +12,6 @@ impl Partition {
     }
 
     /// Shrinks the state of producers, and forgets nothing.
-    #[doc(hidden)]
     pub fn pack_producers(&self) {
         if let Some(log) = &mut self.lock().log {
             log.producer_state_mut().pack();
@@ -21,13 +19,11 @@ impl Partition {
     }
 
     /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
-    #[doc(hidden)]
     pub fn expire_keys(&self, lifetime_ms: i64) -> (usize, bool) {
         self.lock().log.as_mut().map_or((0, false), |log| log.expire_keys(lifetime_ms))
     }
 
     /// Expires the producers that have been idle for `idle_ms`.
-    #[doc(hidden)]
     pub fn forget_producers(&self, idle_ms: i64) {
         let mut inner = self.lock();
         let high_watermark = inner.replica.high_watermark();

@@ -46,7 +46,6 @@ pub struct Audited<'a> {
 }
 
 impl Partition {
-    #[doc(hidden)]
     pub fn audit(&self, epoch: LeaderEpoch) -> Audited<'_> {
         Audited { partition: self, epoch }
     }

@@ -231,7 +231,6 @@ impl Partition {
     }
 
     /// Repeats a flush that found no file descriptor, and reports a failed background sync or a panic.
-    #[doc(hidden)]
     pub fn retry_flush(&self) {
         let mut inner = self.lock();
         let flush = inner.condition.take_postponed_flush()
@@ -310,7 +309,6 @@ impl Partition {
 
     /// Takes note that the checkpoint files now promise only `flushed`, which is less than
     /// [`Self::checkpoint`] returned. No other checkpoint may have begun since.
-    #[doc(hidden)]
     pub fn checkpointed_at(&self, flushed: Offset) {
         self.lock().promise.note_checkpoint(flushed);
     }
@@ -334,7 +332,6 @@ impl Partition {
     }
 
     /// Writes the recovery point to `durable-offsets`.
-    #[doc(hidden)]
     pub fn record_recovery_point(&self) {
         let update = self.lock().log.as_ref().and_then(|log| log.durable_update(false));
         if let Some(update) = update {

@@ -114,7 +114,6 @@ pub trait Notices: Send + Sync + fmt::Debug {
     fn recovery_point_lowered(&self, _partition: &TopicPartition) {}
 
     /// A leader has a [`Partition::withheld_commit`].
-    #[doc(hidden)]
     fn commit_withheld(&self, _partition: &TopicPartition, _topic_id: TopicId) {}
 }
 
@@ -127,17 +126,12 @@ pub struct Partition {
     inner: Mutex<Inner>,
     inbox: inbox::Inbox,
     watchers: Watchers,
-    #[doc(hidden)]
     pub changes: Arc<changes::Changes>,
     sessions: Sessions,
     ahead: ahead::Ahead,
-    #[doc(hidden)]
     pub tiers: tiers::Tiers,
-    #[doc(hidden)]
     pub point: point::Point,
-    #[doc(hidden)]
     pub settled: share::Settled,
-    #[doc(hidden)]
     pub source_start: mirrored::SourceStart,
     /// The runs of the cleaner.
     compactions: AtomicU64,
@@ -282,7 +276,6 @@ impl Partition {
     }
 
     /// Looks at the log under the lock; the default once it is closed.
-    #[doc(hidden)]
     pub fn ask_log<T: Default>(&self, ask: impl FnOnce(&Log) -> T) -> T {
         self.lock().log.as_ref().map(ask).unwrap_or_default()
     }

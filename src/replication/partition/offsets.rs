@@ -159,7 +159,6 @@ impl Partition {
 
     /// Checks a deletion as [`Self::delete_records`] does, and returns the log start that it would
     /// lead to, with the leader epoch.
-    #[doc(hidden)]
     pub fn deletion(&self, upto: Offset) -> Result<(Offset, LeaderEpoch), Error> {
         let inner = self.lock();
         let wanted = inner.deletable_upto(&self.name, upto)?;

@@ -25,7 +25,6 @@ struct PointState {
 
 impl Partition {
     /// The leader's offsets now.
-    #[doc(hidden)]
     pub fn cut(&self, epoch: LeaderEpoch, holds: bool) -> Result<(Cut, Option<Hold>), Error> {
         let inner = self.lock();
         let log = inner.led_log(epoch)?;

@@ -62,7 +62,6 @@ impl Progress {
 impl Partition {
     /// The writes that have waited at least this long on this leader. None below the minimum ISR,
     /// where new writes are rejected instead.
-    #[doc(hidden)]
     pub fn stall(&self, waited_ms_min: i64) -> Option<Stall> {
         let inner = self.lock();
         inner
@@ -73,7 +72,6 @@ impl Partition {
 
     /// Fails the requests that have waited this long for followers, so that their clients look
     /// for another leader. The records may still commit.
-    #[doc(hidden)]
     pub fn release_stalled(&self, waited_ms_min: i64) {
         let mut inner = self.lock();
         let stall =

@@ -55,7 +55,6 @@ pub enum Records {
 }
 
 impl Records {
-    #[doc(hidden)]
     #[must_use]
     pub fn within(mut self, limit: &std::sync::Arc<log::BatchLimit>) -> Self {
         if let Self::Cold(plan) = &mut self {
@@ -112,7 +111,6 @@ impl Partition {
         self.reads_for(Audience::Consumer).read_from_any(request)
     }
 
-    #[doc(hidden)]
     pub fn reads_for(&self, audience: Audience) -> Reads<'_> {
         Reads { partition: self, audience, cursors: None }
     }

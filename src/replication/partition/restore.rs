@@ -12,7 +12,6 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Self::append`], except that a full disk may leave some of the batches appended.
-    #[doc(hidden)]
     pub fn restore(&self, batches: &[u8]) -> Result<Appended, Error> {
         spawn::in_place(|| {
             let batches = RestoredBatches::check(batches)?;
@@ -21,7 +20,6 @@ impl Partition {
     }
 
     /// As [`Self::restore`], for a mirror that copies in `epoch`.
-    #[doc(hidden)]
     pub fn append_mirrored(&self, batches: Vec<u8>, epoch: LeaderEpoch) -> Result<Appended, Error> {
         let batches = RestoredBatches::mirrored(batches)?;
         self.change(|inner| inner.restore(batches, epoch))

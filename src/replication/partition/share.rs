@@ -25,7 +25,6 @@ impl Settled {
 impl Partition {
     /// Whether every replica that could be elected has fetched in `epoch`, and so has truncated the
     /// records that this leader lacks.
-    #[doc(hidden)]
     pub fn have_candidates_fetched(&self, epoch: LeaderEpoch) -> bool {
         let inner = self.lock();
         inner.replica.leader().filter(|leader| leader.epoch() == epoch).is_some_and(|leader| {
@@ -36,14 +35,12 @@ impl Partition {
     }
 
     /// The offsets, if this node leads in `epoch`, or in any if that is negative.
-    #[doc(hidden)]
     pub fn led_offsets(&self, epoch: LeaderEpoch) -> Result<Offsets, Error> {
         let inner = self.lock();
         Ok(inner.offsets(inner.led_log(epoch)?))
     }
 
     /// Waits until everything that was in the log at `offsets` is committed.
-    #[doc(hidden)]
     pub async fn drained(&self, offsets: &Offsets, deadline: Instant) -> Result<(), Error> {
         if offsets.high_watermark >= offsets.log_end {
             return Ok(());
@@ -60,7 +57,6 @@ impl Partition {
     }
 
     /// As [`Self::append`] with [`Acks::All`], but only in `epoch`.
-    #[doc(hidden)]
     pub fn append_in(&self, batch: Bytes, epoch: LeaderEpoch) -> Result<Appended, Error> {
         self.append_with(batch, Origin::Client, |inner, batch| {
             inner.check_leader(epoch)?;

@@ -61,13 +61,11 @@ impl Table {
     }
 
     /// The batches that this node has rejected, also of partitions that it lacks.
-    #[doc(hidden)]
     pub fn rejected(&self) -> &Rejected {
         &self.rejected
     }
 
     /// Where its partitions read their remote tiers.
-    #[doc(hidden)]
     pub fn remote(&self) -> &Remote {
         &self.remote.0
     }
@@ -91,7 +89,6 @@ impl Table {
     }
 
     /// The partitions that have changed lately, or have work left.
-    #[doc(hidden)]
     pub fn active(&self) -> Vec<Arc<Partition>> {
         let (inner, mut found) = (self.inner.read(), Vec::new());
         // A removed partition may have woken up.
@@ -104,13 +101,11 @@ impl Table {
     }
 
     /// False only if [`Self::active`] is empty.
-    #[doc(hidden)]
     pub fn has_active(&self) -> bool {
         !self.active.keys().is_empty()
     }
 
     /// [`Self::active`], and a few of the others in turn: for faults that readers only flag.
-    #[doc(hidden)]
     pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {
         let mut found = self.active();
         let inner = self.inner.read();
@@ -127,7 +122,6 @@ impl Table {
     }
 
     /// Calls [`Partition::tick`] on the active partitions, and lets the idle ones among them rest.
-    #[doc(hidden)]
     pub fn tick(&self) {
         for partition in self.active() {
             partition.tick();
@@ -136,7 +130,6 @@ impl Table {
     }
 
     /// The partitions of one topic that are here.
-    #[doc(hidden)]
     pub fn indexes_of(&self, topic_id: TopicId) -> Vec<PartitionIndex> {
         let all = (topic_id, PartitionIndex(0))..=(topic_id, PartitionIndex(i32::MAX));
         self.inner.read().ids.range(all).map(|(_, index)| *index).collect()

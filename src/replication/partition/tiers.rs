@@ -76,7 +76,6 @@ impl Inner {
 }
 
 impl Partition {
-    #[doc(hidden)]
     pub fn tiered(&self) -> TieredLog<'_> {
         TieredLog(self)
     }

@@ -70,7 +70,6 @@ impl TxnGuard {
 impl Partition {
     /// Begins a transactional write. With `starts_at_zero`, a producer that is new here must start
     /// at sequence 0, as in transaction version 2.
-    #[doc(hidden)]
     pub fn guard_transaction(
         &self,
         (id, epoch): (ProducerId, ProducerEpoch),
@@ -102,7 +101,6 @@ impl Partition {
 
     /// Fails if a verified write of transaction version 1 may belong to an earlier transaction.
     /// `repeats` tells whether the write has the contents of a stored batch.
-    #[doc(hidden)]
     pub fn screen(
         &self,
         guard: &mut TxnGuard,
@@ -139,14 +137,12 @@ impl Partition {
     }
 
     /// Whether the guarded write may still be appended.
-    #[doc(hidden)]
     pub fn check_transaction(&self, guard: &TxnGuard) -> Result<(), Error> {
         self.lock().check_guard(guard)
     }
 
     /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.
     /// `is_current` gets the leader epoch under the lock, and can reject a delayed marker.
-    #[doc(hidden)]
     pub fn append_marker(
         &self,
         marker: &Marker,
@@ -185,7 +181,6 @@ impl Partition {
 
     /// The producer and first offset of each transaction that has been open for longer than
     /// `age_ms`. Empty on a follower.
-    #[doc(hidden)]
     pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
         let inner = self.lock();
         let log = inner.led_log(LeaderEpoch::NONE);

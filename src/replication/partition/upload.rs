@@ -100,13 +100,11 @@ impl Uploads<'_> {
 }
 
 impl Partition {
-    #[doc(hidden)]
     pub fn uploads(&self, epoch: LeaderEpoch) -> Uploads<'_> {
         Uploads { partition: self, epoch }
     }
 
     /// An upper bound on the timestamps of the local records below `offset`, if the log can tell.
-    #[doc(hidden)]
     pub fn max_timestamp_below(&self, offset: Offset) -> Option<TimestampMs> {
         let inner = self.lock();
         let is_whole = |log: &&Log| {

@@ -101,14 +101,12 @@ impl Partition {
     /// Precedes [`Self::assign`]. `records_commits` says that the node proposes
     /// [`Self::withheld_commit`], and `missed_election` that a leader was elected at a risk while
     /// this replica was absent.
-    #[doc(hidden)]
     pub fn set_witness(&self, records_commits: bool, missed_election: bool) {
         let witness = &mut self.lock().witness;
         (witness.records_commits, witness.missed_election) = (records_commits, missed_election);
     }
 
     /// What the metadata has to record before this leader's high watermark advances.
-    #[doc(hidden)]
     pub fn withheld_commit(&self) -> Option<Commit> {
         let inner = self.lock();
         commit_upto(&inner, inner.replica.withheld()?)
@@ -116,7 +114,6 @@ impl Partition {
 
     /// What the metadata has to record with a log start that deletes every committed record. No log
     /// will show their epoch any more.
-    #[doc(hidden)]
     pub fn commit_deleted_by(&self, start: Offset) -> Option<Commit> {
         let inner = self.lock();
         let empties =

@@ -26,9 +26,7 @@ mod judge;
 mod leader;
 mod markers;
 mod retained;
-#[doc(hidden)]
 pub mod seal;
-#[doc(hidden)]
 pub mod short;
 mod watermark;
 
@@ -39,7 +37,6 @@ pub use isr::IsrProposal;
 pub use judge::{FetchClaim, Verdict};
 pub use leader::{Leader, Progress};
 pub(crate) use seal::{Drain, Handover, Intake};
-#[doc(hidden)]
 pub use watermark::unrecorded;
 
 use crate::types::invariant::{Invariant, ensure};
@@ -197,7 +194,6 @@ impl State {
     }
 
     /// Applies from the next input on.
-    #[doc(hidden)]
     pub fn set_barrier(&mut self, unrecorded: std::ops::Range<Offset>) {
         self.barrier = Barrier::over(unrecorded);
     }
@@ -225,7 +221,6 @@ impl State {
     }
 
     /// The high watermark that this leader will show once the metadata has recorded it.
-    #[doc(hidden)]
     pub fn withheld(&self) -> Option<Offset> {
         self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
     }

@@ -14,7 +14,6 @@ pub(super) const RETAINED_WAIT_MS: i64 = 5_000;
 
 impl State {
     /// The replicas outside the ISR that this leader's commits wait for.
-    #[doc(hidden)]
     pub fn retained(&self) -> impl Iterator<Item = NodeId> {
         let retains = self.has_enough_replicas() && !Planted::RetainedNotAwaited.is_active();
         let leader = self.leader().filter(|_| retains);

@@ -119,19 +119,16 @@ impl RunningNode {
     }
 
     /// The bound address of the schema registry.
-    #[doc(hidden)]
     pub fn registry_address(&self) -> Option<SocketAddr> {
         self.parts.services.registry.get()?.address
     }
 
     /// The bound address of the HTTP port.
-    #[doc(hidden)]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.parts.services.http.address()
     }
 
     /// [`Self::ready_line`] without the optional ports.
-    #[doc(hidden)]
     pub fn basic_ready_line(&self) -> String {
         format!(
             "ready kafka={} rpc={} admin={} node={} cluster={}",

@@ -26,7 +26,6 @@ mod discovery;
 mod error;
 mod evidence;
 mod founding;
-#[doc(hidden)]
 pub mod fuzz;
 mod handover;
 mod health;
@@ -61,7 +60,6 @@ pub mod secure;
 mod seeds;
 mod services;
 pub mod settings;
-#[doc(hidden)]
 pub mod simulated;
 mod start;
 pub mod throwaway;
@@ -69,7 +67,6 @@ mod version;
 mod web_ports;
 
 pub use error::Error;
-#[doc(hidden)]
 pub use join::Seeding;
 pub use lifecycle::{RunningNode, Signals};
 pub use listeners::check_certificates;

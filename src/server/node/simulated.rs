@@ -108,13 +108,11 @@ impl Host {
     }
 
     /// This process's part in tiering. The caller runs it.
-    #[doc(hidden)]
     pub fn tiering(&self, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
         Tiering::new(Arc::clone(&self.reconciler.core), metadata)
     }
 
     /// Follows another registration of the same process.
-    #[doc(hidden)]
     pub fn set_broker_epoch(&mut self, epoch: BrokerEpoch) {
         self.broker_epoch = epoch;
     }

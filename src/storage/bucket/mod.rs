@@ -178,7 +178,6 @@ impl Bucket {
     }
 
     /// When the object was written, by the store's clock. `None` if there is no such object.
-    #[doc(hidden)]
     pub async fn modified_ms(&self, name: &str) -> io::Result<Option<i64>> {
         Ok(self.meta(name).await?.map(|meta| meta.last_modified.timestamp_millis()))
     }

@@ -57,7 +57,6 @@ impl ReadPlan {
 
 impl AheadPlan {
     /// Whether a fetch could stream these batches from the page cache. Never waits for the device.
-    #[doc(hidden)]
     #[must_use]
     pub fn can_stream(&self) -> bool {
         self.plan.can_stream()

@@ -62,7 +62,6 @@ impl Log {
     }
 
     /// As [`Self::append_as_leader`], for a batch that may be validated already.
-    #[doc(hidden)]
     pub fn append_incoming(
         &mut self,
         mut incoming: Incoming,
@@ -203,7 +202,6 @@ impl Log {
 
     /// A leader checks this before it appends a batch with an idempotency key. `admit_new` is the
     /// caller's own condition for a key that the log does not know.
-    #[doc(hidden)]
     pub fn admit_key(
         &self,
         header: &BatchHeader,

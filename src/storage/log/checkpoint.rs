@@ -53,7 +53,6 @@ impl MetaProperties {
     }
 
     /// Also returns the metadata version that a binary must support to use the directory.
-    #[doc(hidden)]
     pub fn read_versioned(
         disk: &Arc<dyn Disk>,
         data_dir: &Path,
@@ -104,7 +103,6 @@ impl MetaProperties {
     }
 
     /// Writes the file so that a binary without support for `version` refuses the directory.
-    #[doc(hidden)]
     pub fn write_versioned(
         &self,
         disk: &Arc<dyn Disk>,
@@ -117,7 +115,6 @@ impl MetaProperties {
     }
 
     /// The content of the file at this version.
-    #[doc(hidden)]
     pub fn to_text(&self, version: MetadataVersion) -> String {
         let version = match version {
             MetadataVersion::INITIAL => "version=1".to_owned(),

@@ -228,19 +228,16 @@ impl Log {
 
     /// How far a high watermark from before the start still applies. An older copy of the log can
     /// hold records below it that were never committed.
-    #[doc(hidden)]
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
         self.departs_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
     }
 
     /// The leader epochs that have records, each with its first offset.
-    #[doc(hidden)]
     pub fn epochs_with_records(&self) -> Vec<(LeaderEpoch, Offset)> {
         self.epochs.between(self.segments.start(), self.segments.end())
     }
 
     /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
-    #[doc(hidden)]
     pub fn expire_keys(&mut self, lifetime_ms: i64) -> (usize, bool) {
         let (keys, count_max) = (&mut self.producers.keys, self.dir.shared.keys_max());
         let was_full = keys.is_full(count_max);
@@ -253,39 +250,32 @@ impl Log {
     }
 
     /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.
-    #[doc(hidden)]
     pub fn forget_producers(&mut self, idle_ms: i64, high_watermark: Offset) {
         if let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) {
             self.producers.expire(now, idle_ms, high_watermark);
         }
     }
 
-    #[doc(hidden)]
     pub fn home(&self) -> &LogDir {
         &self.dir
     }
 
-    #[doc(hidden)]
     pub fn home_mut(&mut self) -> &mut LogDir {
         &mut self.dir
     }
 
-    #[doc(hidden)]
     pub fn ledger(&self) -> &Ledger {
         &self.damage
     }
 
-    #[doc(hidden)]
     pub fn segments(&self) -> &Segments {
         &self.segments
     }
 
-    #[doc(hidden)]
     pub fn producer_state(&self) -> &Producers {
         &self.producers
     }
 
-    #[doc(hidden)]
     pub fn producer_state_mut(&mut self) -> &mut Producers {
         &mut self.producers
     }

@@ -54,7 +54,6 @@ impl Log {
     }
 
     /// The ranges that have a placeholder and wait for repair.
-    #[doc(hidden)]
     pub fn holes(&self) -> impl Iterator<Item = Damage> {
         let live = self.damage.holes().iter().filter(|(_, upto)| **upto > self.segments.start());
         live.map(|(from, upto)| Damage {
@@ -81,7 +80,6 @@ impl Log {
     }
 
     /// Forgets the missing tail: the leader has committed nothing that this log lacks.
-    #[doc(hidden)]
     pub fn forget_missing_tail(&mut self) -> Result<(), Error> {
         if self.damage.forget_missing() {
             spawn::in_place(|| self.damage.save(&self.dir))
@@ -92,7 +90,6 @@ impl Log {
 
     /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded
     /// and the log continues after it, so that its offsets are not assigned twice.
-    #[doc(hidden)]
     pub fn skip_missing_tail(&mut self, epoch: LeaderEpoch) -> Result<(), Error> {
         let Some(Damage { from, upto, kind }) = self.missing_tail() else { return Ok(()) };
         if kind == DamageKind::Suspect {
@@ -112,7 +109,6 @@ impl Log {
     }
 
     /// Whether it has neither damage nor a missing tail.
-    #[doc(hidden)]
     #[inline]
     pub fn is_whole(&self) -> bool {
         self.damaged_from().is_none() && self.missing_tail().is_none()

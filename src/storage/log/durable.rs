@@ -114,7 +114,6 @@ fn log_failure(written: Result<(), Error>) {
 
 impl Log {
     /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
-    #[doc(hidden)]
     pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
         if self.failure().is_some() || !self.dir.supports(Feature::CheckedFiles) {
             return None;

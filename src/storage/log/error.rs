@@ -84,12 +84,10 @@ pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
 
 impl Error {
     /// Whether a failed flush may be repeated.
-    #[doc(hidden)]
     pub fn is_postponed(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_postponed(source))
     }
 
-    #[doc(hidden)]
     pub fn is_descriptor_shortage(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_descriptor_shortage(source))
     }
@@ -102,7 +100,6 @@ impl Error {
     }
 
     /// Whether the disk failed an operation for another reason than a lack of space or descriptors.
-    #[doc(hidden)]
     pub fn is_disk_fault(&self) -> bool {
         matches!(self, Self::Io { source, .. } if !is_shortage(source) && !super::append::is_full(source))
     }

@@ -55,7 +55,6 @@ pub(super) struct SmallFlush {
 }
 
 /// A small flush that is durable and in `durable-offsets`, for [`Log::finish_logged_flush`].
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedFlush {
     upto: Offset,
@@ -76,13 +75,11 @@ impl FlushJob {
     }
 
     /// Whether `durable-offsets` has this flush already.
-    #[doc(hidden)]
     pub fn is_recorded(&self) -> bool {
         self.is_recorded
     }
 
     /// All that its log needs to hear of it, if nothing else is left to do.
-    #[doc(hidden)]
     pub fn logged(&self) -> Option<LoggedFlush> {
         self.is_recorded.then_some(LoggedFlush { upto: self.upto, bytes: self.bytes })
     }
@@ -122,13 +119,11 @@ impl Log {
     }
 
     /// As [`Self::start_flush`], without the write-ahead log.
-    #[doc(hidden)]
     pub fn start_segment_flush(&mut self) -> Option<FlushJob> {
         (self.can_flush() && self.needs_flush()).then(|| self.start_sync())?
     }
 
     /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the disk.
-    #[doc(hidden)]
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
         let entry = self.can_flush().then(|| self.wal_entry())??;
         self.segments.active().dirty = false;
@@ -138,26 +133,22 @@ impl Log {
     }
 
     /// Takes back a job of [`Self::start_small_flush`] that has not run. The log must be unchanged since.
-    #[doc(hidden)]
     pub fn abandon_small_flush(&mut self, job: FlushJob) {
         self.unsynced.abandon_flush(job.bytes, job.epochs.is_some());
         self.segments.active().dirty = true;
     }
 
     /// How far the flush in flight will count. A truncation lowers that.
-    #[doc(hidden)]
     pub fn flush_in_flight(&self) -> Option<Offset> {
         self.unsynced.in_flight()
     }
 
     /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
-    #[doc(hidden)]
     pub fn is_flushed(&self) -> bool {
         !self.needs_flush() && self.failure().is_none() && !self.has_failed_in_background()
     }
 
     /// The bytes that were appended since the last flush began.
-    #[doc(hidden)]
     pub fn unflushed_bytes(&self) -> u64 {
         self.unsynced.bytes()
     }
@@ -237,7 +228,6 @@ impl Log {
     }
 
     /// As [`Self::finish_flush`].
-    #[doc(hidden)]
     pub fn finish_logged_flush(&mut self, flush: LoggedFlush) -> Result<Offset, Error> {
         self.end_flush(flush.upto, flush.bytes)
     }

@@ -41,7 +41,6 @@ pub trait FlushTarget: Send + Sync {
     }
 
     /// As [`Self::start_flush`], for a stream, which does not use the write-ahead log.
-    #[doc(hidden)]
     fn start_segment_flush(&self) -> Option<FlushJob> {
         self.start_flush()
     }
@@ -52,7 +51,6 @@ pub trait FlushTarget: Send + Sync {
     }
 
     /// As [`Self::finish_flush`] for a durable entry, without waiting. Gives the job back if it would.
-    #[doc(hidden)]
     fn finish_small_flush(&self, job: FlushJob) -> Option<FlushJob> {
         if self.is_busy() {
             return Some(job);
@@ -219,7 +217,6 @@ impl Flusher {
     }
 
     /// Leaves the wake-ups after a flush to the runtime of `doorbell`. Only the first call counts.
-    #[doc(hidden)]
     pub fn wake_through(&self, doorbell: Arc<Doorbell>) {
         let _ = self.0.0.doorbell.set(doorbell);
     }
@@ -238,7 +235,6 @@ impl Flusher {
     }
 
     /// How long the oldest request has waited for a thread.
-    #[doc(hidden)]
     pub fn longest_wait(&self) -> Duration {
         let queue = self.0.0.queue.lock();
         let requests = queue.requested.front().into_iter().chain(queue.waiting.front());
@@ -256,7 +252,6 @@ impl Flusher {
 
     /// As [`Self::request`], for `bytes` in all. A small flush that `can_wait`, because its commit
     /// needs followers too, may be delayed to share a sync.
-    #[doc(hidden)]
     pub fn ask(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
         if !flush_batch::hold(self, &target, bytes, can_wait) {
             self.enqueue([(&target, bytes)].into_iter(), false);
@@ -264,7 +259,6 @@ impl Flusher {
     }
 
     /// Takes whether a leader's flush ended after those of its followers.
-    #[doc(hidden)]
     pub fn note_leader_flush(&self, was_last: bool) {
         self.0.0.delay.note_leader(was_last);
     }
@@ -319,7 +313,6 @@ impl Flusher {
     }
 
     /// As [`Self::flush_waiting`], with the requests as one group of streams. For simulations.
-    #[doc(hidden)]
     pub fn flush_waiting_as_streams(&self) {
         let work = &self.0.0;
         let mut queue = work.queue.lock();

@@ -13,7 +13,6 @@ const COPY_AFRESH: &str = "copy-afresh";
 
 impl Log {
     /// Whether nothing is left of any earlier contents, other than producers' sequences.
-    #[doc(hidden)]
     pub fn is_pristine(&self) -> bool {
         self.segments.start() == self.segments.end()
             && self.size_bytes() == 0
@@ -22,7 +21,6 @@ impl Log {
     }
 
     /// Records that the offsets up to `upto` were committed, and that this log lacks them.
-    #[doc(hidden)]
     pub fn note_missing(&mut self, upto: Offset) {
         if self.segments.end() < upto {
             self.damage.add_missing(Damage {
@@ -34,7 +32,6 @@ impl Log {
     }
 
     /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
-    #[doc(hidden)]
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_damaged(self.segments.start());
         if self.dir.supports(Feature::SharedHistory) {
@@ -45,7 +42,6 @@ impl Log {
     }
 
     /// Whether [`Self::owe_fresh_copy`] was called on the present contents.
-    #[doc(hidden)]
     pub fn owes_fresh_copy(&self) -> bool {
         self.damage.reported().is_some()
             && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)

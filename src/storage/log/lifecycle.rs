@@ -51,7 +51,6 @@ impl Log {
     }
 
     /// Whether all of it is intact and durable in its own files.
-    #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
         self.is_flushed()
             && !self.is_flushing()

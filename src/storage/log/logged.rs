@@ -40,7 +40,6 @@ impl Log {
     }
 
     /// Whether a background sync has failed, which the next flush reports.
-    #[doc(hidden)]
     pub fn has_failed_in_background(&self) -> bool {
         self.failure().is_none() && self.member.as_ref().is_some_and(|one| one.failure().is_some())
     }

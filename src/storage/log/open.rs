@@ -116,7 +116,6 @@ impl Log {
     }
 
     /// As [`Self::open`], for a partition whose number of replicas is known.
-    #[doc(hidden)]
     pub fn open_with(
         disk: Arc<dyn Disk>,
         dir: &Path,

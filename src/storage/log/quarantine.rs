@@ -100,7 +100,6 @@ pub struct Quarantined {
 
 impl Quarantined {
     /// Shows each intact batch to `visit`, and returns how many other bytes the file has.
-    #[doc(hidden)]
     pub fn read_batches(
         &self,
         disk: &dyn Disk,
@@ -374,7 +373,6 @@ impl Quarantine {
 
 impl Log {
     /// Quarantines the batches that truncating to `offset` would remove.
-    #[doc(hidden)]
     pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
         let offset = offset.max(self.segments.start());
         if offset >= self.segments.end() {

@@ -197,14 +197,12 @@ impl ReadPlan {
         Some(Self { limit: self.limit.clone(), ..plan })
     }
 
-    #[doc(hidden)]
     pub fn set_limit(&mut self, limit: &Arc<BatchLimit>) {
         self.limit = Some(Arc::clone(limit));
     }
 
     /// The result of `execute`. If the first batch exceeds `allowed`, it is left unread, and its size
     /// is the error.
-    #[doc(hidden)]
     pub fn execute_within<T>(
         &mut self,
         allowed: usize,
@@ -225,7 +223,6 @@ impl ReadPlan {
     }
 
     /// Whether the tail cache holds the batches.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_cached(&self) -> bool {
         matches!(self.source, Source::Cached(_))

@@ -141,7 +141,6 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Moved`] if it is not isolated: it is then reported, to be located again.
-    #[doc(hidden)]
     pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
         self.dir.check_failure()?;
         let place = self.segments.place_of(offset);
@@ -189,7 +188,6 @@ impl Log {
     }
 
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
-    #[doc(hidden)]
     pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
         let place = self.editor().unchanged_place(&job.source, &job.moves)?;
         // Producer state that was replayed across the hole lacks its batches.

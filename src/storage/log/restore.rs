@@ -89,7 +89,6 @@ fn check_batch(header: &BatchHeader, batch: &[u8]) -> Result<(), AppendError> {
 
 impl Log {
     /// Appends the batches that the log lacks, in `epoch`. Repeating a call changes nothing.
-    #[doc(hidden)]
     pub fn append_restored(
         &mut self,
         batches: RestoredBatches,

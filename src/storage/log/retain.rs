@@ -53,7 +53,6 @@ impl Log {
     }
 
     /// As [`Self::apply_retention`], but removes only what lies below the log start.
-    #[doc(hidden)]
     pub fn remove_deleted(
         &mut self,
         now: TimestampMs,
@@ -63,7 +62,6 @@ impl Log {
         self.remove_below(self.segments.start(), now, high_watermark)
     }
 
-    #[doc(hidden)]
     pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> Retainer<'_> {
         let Self { segments, damage, ages, config, dir, .. } = self;
         let clock = &*dir.clock;

@@ -128,13 +128,11 @@ impl Segment {
 
 impl super::Log {
     /// Disk space that is set aside for later appends.
-    #[doc(hidden)]
     pub fn unused_bytes(&self) -> u64 {
         self.segments.back().map_or(0, |active| active.blocks_end.saturating_sub(active.size))
     }
 
     /// Gives that space back. After an error it stays set aside.
-    #[doc(hidden)]
     pub fn release_unused(&mut self) -> io::Result<()> {
         if self.failure().is_some() || self.unused_bytes() == 0 {
             return Ok(());

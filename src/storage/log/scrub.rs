@@ -152,7 +152,6 @@ impl ScrubJob {
 
 impl Log {
     /// Whether a repair has something to do: a corrupt range, or a file that a read found wrong.
-    #[doc(hidden)]
     pub fn needs_repair(&self) -> bool {
         let is_suspect = |segment: &Segment| {
             segment.files.is_txn_index_suspect()
@@ -163,7 +162,6 @@ impl Log {
     }
 
     /// Prepares to verify the segment that holds `offset`.
-    #[doc(hidden)]
     pub fn start_scrub(&self, offset: Offset) -> ScrubJob {
         let place = self.segments.place_of(offset.max(self.segments.start()));
         ScrubJob {
@@ -189,7 +187,6 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
-    #[doc(hidden)]
     pub fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
         let place = self.editor().unchanged_place(&job.files, &job.moves)?;
         self.dir.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);

@@ -121,7 +121,6 @@ impl Shared {
     }
 
     /// As [`Self::with_bounds`], with the read buffers that `budget` allows.
-    #[doc(hidden)]
     pub fn within(
         disk: Arc<dyn Disk>,
         data_dir: &Path,
@@ -157,7 +156,6 @@ impl Shared {
     }
 
     /// The bytes in the logs' pools.
-    #[doc(hidden)]
     pub fn memory(&self) -> [(Pool, usize); 3] {
         let ahead = self.ahead_bytes_max - self.ahead_bytes.available_permits();
         [
@@ -168,14 +166,12 @@ impl Shared {
     }
 
     /// Frees the read buffers, and the cached batches that were there at the previous call.
-    #[doc(hidden)]
     pub fn age_caches(&self) {
         self.tails.age();
         self.buffers.clear();
     }
 
     /// Makes the logs that know this many producers refuse new ones.
-    #[doc(hidden)]
     pub fn limit_producers(&self, count: usize) {
         self.producers_max.store(count as u64, Ordering::Relaxed);
     }
@@ -185,7 +181,6 @@ impl Shared {
     }
 
     /// Makes the logs that know this many idempotency keys refuse new ones.
-    #[doc(hidden)]
     pub fn limit_keys(&self, count: usize) {
         self.keys_max.store(count, Ordering::Relaxed);
     }
@@ -195,7 +190,6 @@ impl Shared {
     }
 
     /// The idempotency keys of all logs.
-    #[doc(hidden)]
     pub fn key_index(&self) -> &Arc<KeyIndex> {
         &self.key_index
     }
@@ -215,7 +209,6 @@ impl Shared {
 
     /// Adds the write-ahead log of `data_dir` for the logs in `logs_dir`, and replays it. A log
     /// whose entries cannot be replayed does not open until they are.
-    #[doc(hidden)]
     pub fn with_wal(
         self: Arc<Self>,
         env: (Arc<dyn Disk>, Arc<dyn Clock>),
@@ -229,49 +222,41 @@ impl Shared {
     }
 
     /// Sets which large writes may bypass the page cache. Follows [`Self::with_wal`].
-    #[doc(hidden)]
     pub fn with_direct_writes(self: Arc<Self>, writes: DirectWrites) -> Arc<Self> {
         self.wal.get().inspect(|wal| wal.stage.set_direct_writes(writes));
         self
     }
 
     /// Syncs the segments of all entries in the write-ahead log, and releases the entries.
-    #[doc(hidden)]
     pub fn checkpoint_wal(&self) -> Result<(), Error> {
         self.wal.get().map_or(Ok(()), |wal| wal.checkpoint())
     }
 
     /// As [`Self::checkpoint_wal`], and removes the files.
-    #[doc(hidden)]
     pub fn clear_wal(&self) -> Result<(), Error> {
         self.wal.get().map_or(Ok(()), |wal| wal.clear())
     }
 
     /// Never waits for the disk.
-    #[doc(hidden)]
     pub fn wal_stats(&self) -> WalStats {
         self.wal.get().map(|wal| wal.stats()).unwrap_or_default()
     }
 
     /// Whether `durable-offsets` knows the replica in `dir` under this topic id.
-    #[doc(hidden)]
     pub fn has_durable_offsets(&self, topic_id: crate::types::TopicId, dir: &Path) -> bool {
         matches!(self.durable.get(super::durable::key_of(Some(topic_id), dir)), Ok(Some(_)))
     }
 
-    #[doc(hidden)]
     pub fn supports(&self, feature: Feature) -> bool {
         self.gate.get().is_some_and(|gate| gate.supports(feature))
     }
 
     /// `None` while the metadata version forbids the file.
-    #[doc(hidden)]
     pub fn discards(&self) -> Option<&Discards> {
         self.supports(Feature::Witnesses).then_some(&self.discards)
     }
 
     /// Stops reporting the loss that a quarantined file records. Its bytes are kept.
-    #[doc(hidden)]
     pub fn acknowledge_loss(&self, file: &Quarantined) -> Result<(), Error> {
         self.quarantine.acknowledge(file).map_err(Error::io(&file.path))
     }
@@ -289,7 +274,6 @@ impl Shared {
     }
 
     /// The logs in which a read has failed since the start. Never waits for the disk.
-    #[doc(hidden)]
     pub fn logs_with_read_errors(&self) -> Vec<String> {
         self.read_errors.dirs()
     }
@@ -313,19 +297,16 @@ impl Shared {
         }
     }
 
-    #[doc(hidden)]
     pub fn note_scrub_pass(&self) {
         self.counts.scrub_passes.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Brings [`Integrity::quarantined`] up to date with the directory.
-    #[doc(hidden)]
     pub fn refresh_quarantine(&self) -> Result<(), Error> {
         self.quarantine.refresh()
     }
 
     /// Drops the entries of `durable-offsets` whose partitions are not `assigned`, and syncs it.
-    #[doc(hidden)]
     pub fn sync_durable_offsets(
         &self,
         assigned: impl Fn(TopicId, PartitionIndex) -> bool,
@@ -336,7 +317,6 @@ impl Shared {
     }
 
     /// Syncs `durable-offsets` with all its entries.
-    #[doc(hidden)]
     pub fn sync_all_durable_offsets(&self) -> Result<(), Error> {
         self.durable.sync_if_dirty()
     }

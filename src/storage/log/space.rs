@@ -38,26 +38,22 @@ pub(super) struct Space {
 
 impl super::Shared {
     /// Whether an append was rejected for lack of space since the previous call.
-    #[doc(hidden)]
     pub fn take_space_rejection(&self) -> bool {
         self.space.rejected.swap(false, Ordering::Relaxed)
     }
 
     /// The free bytes beyond the reserve, if the disk tells. May wait for it.
-    #[doc(hidden)]
     pub fn usable_bytes(&self) -> Option<u64> {
         Some(self.space.available_bytes()?.saturating_sub(self.space.reserve_bytes))
     }
 
     /// Whether the unused blocks may be near their limit, so that they have to be counted.
-    #[doc(hidden)]
     pub fn may_have_much_unused(&self) -> bool {
         let bytes = self.space.unused_bytes.load(Ordering::Relaxed);
         bytes > 0 && self.usable_bytes().is_some_and(|usable| 4 * bytes >= usable / UNUSED_DIVISOR)
     }
 
     /// Takes the sum of all logs' unused blocks, and returns whether they must be given back.
-    #[doc(hidden)]
     pub fn count_unused(&self, bytes: u64) -> bool {
         self.space.unused_bytes.store(bytes, Ordering::Relaxed);
         bytes > 0 && self.usable_bytes().is_some_and(|usable| bytes / 2 >= usable / UNUSED_DIVISOR)

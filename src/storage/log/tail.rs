@@ -101,7 +101,6 @@ impl Tail {
 
 impl Log {
     /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds them.
-    #[doc(hidden)]
     pub fn read_cached(
         &self,
         from: Offset,

@@ -120,7 +120,6 @@ impl Log {
     }
 
     /// As [`Self::reset_to`], with the producers of a snapshot, unless that is empty.
-    #[doc(hidden)]
     pub fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.dir.check_failure()?;
         self.editor().begin_move()?;

@@ -76,7 +76,6 @@ impl TxnIndexJob {
 impl Log {
     /// Prepares to rebuild the first transaction index that failed its check. `None` if there is
     /// none, or a hole has to be repaired first.
-    #[doc(hidden)]
     pub fn start_txn_rebuild(&self) -> Result<Option<TxnIndexJob>, Error> {
         let Some(place) = self.segments.iter().position(|one| one.files.is_txn_index_suspect())
         else {
@@ -111,7 +110,6 @@ impl Log {
     }
 
     /// Writes the index, after [`TxnIndexJob::run`].
-    #[doc(hidden)]
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
         let place = self.editor().unchanged_place(&job.target.0, &job.moves)?;
         job.replay_target(self.segments.extent(place))?;

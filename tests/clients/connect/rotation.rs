@@ -8,7 +8,7 @@ use super::kubelet;
 use crate::common::commands::LIMIT;
 use crate::common::shell::run_well;
 use crate::common::{Node, setting};
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use std::fs;
 use std::process::Command;
 

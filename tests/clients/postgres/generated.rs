@@ -8,7 +8,7 @@ use super::server::Postgres;
 use crate::common::broker::Broker;
 use crate::common::commands::{finish, well};
 use crate::common::setting;
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use std::fmt::Write as _;
 
 const ACTIONS: [&str; 6] =

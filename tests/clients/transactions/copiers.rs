@@ -7,9 +7,9 @@
 use super::harness::{INPUT, OUTPUT, Pipeline, Table, key, line};
 use super::site::Site;
 use crate::common::tools;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::metadata::MetadataRequest;
-use purlin::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use purlin_base::protocol::{ErrorCode, Str};
 use std::process::Command;
 
 const GROUP: &str = "copiers";

@@ -5,7 +5,7 @@ use crate::common::load::librdkafka::producer_config;
 use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, Place, binary, scratch};
-use purlin::protocol::ApiKey;
+use purlin_base::protocol::ApiKey;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

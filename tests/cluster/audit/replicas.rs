@@ -6,7 +6,7 @@ use crate::common::commands::{finish, purlin_at};
 use crate::common::data::Chance;
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, now_ms};
-use purlin::protocol::records::{BatchHeader, BatchIter, ControlKind, ControlRecord};
+use purlin_base::protocol::records::{BatchHeader, BatchIter, ControlKind, ControlRecord};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;

@@ -10,15 +10,15 @@ use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{finish, well_text};
 use crate::common::load::native;
 use crate::common::{Node, purlin, scratch};
-use purlin::client::admin::Resource;
-use purlin::client::{TransactionOptions, TransactionalProducer};
-use purlin::protocol::messages::describe_configs::{
+use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use purlin::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use purlin::types::{Offset, PartitionIndex};
+use purlin_base::types::{Offset, PartitionIndex};
+use purlin_client::internal::admin::Resource;
+use purlin_client::internal::{TransactionOptions, TransactionalProducer};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

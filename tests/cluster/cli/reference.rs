@@ -2,7 +2,7 @@
 
 use super::{json_lines, well_text};
 use crate::common::purlin;
-use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, Valid};
+use purlin_metadata::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, Valid};
 use purlin_metadata::metadata::state::configs::{fixed_default, named::Named};
 use purlin_net::settings::{ABSENT, Listed, TOPIC, Verdict, verdict};
 

@@ -4,8 +4,8 @@ use crate::audit::Transactional;
 use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::operations::on_terminal;
-use purlin::protocol::messages::delete_topics::DeleteTopicsRequest;
-use purlin::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
+use purlin_base::protocol::{ErrorCode, Str};
 use serde_json::{Value, json};
 use std::process::Command;
 

@@ -4,8 +4,8 @@ use super::{GROUP, OK, Producer, commit, committed, coordinator, settled, start}
 use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
 use crate::common::scratch;
-use purlin::protocol::ErrorCode;
-use purlin::types::LeaderEpoch;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::LeaderEpoch;
 
 /// The epoch of the second topic of a name. Epoch 0 would prove nothing.
 const OLD: LeaderEpoch = LeaderEpoch(1);

@@ -4,8 +4,8 @@ use super::{GROUP, OK, Producer, committed, coordinator, settled, start};
 use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
 use crate::common::wait::LIMIT;
-use purlin::protocol::ErrorCode;
-use purlin::types::LeaderEpoch;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::LeaderEpoch;
 
 impl Producer {
     fn send(&mut self, node: &mut Direct, partition: i32, offset: i64) -> ErrorCode {

@@ -8,10 +8,12 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::Direct;
 use crate::common::msg;
 use crate::common::wait::eventually;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use purlin::protocol::{ErrorCode, Request};
-use purlin::types::{LeaderEpoch, Offset, PartitionIndex};
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::init_producer_id::{
+    InitProducerIdRequest, InitProducerIdResponse,
+};
+use purlin_base::protocol::{ErrorCode, Request};
+use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex};
 
 const OK: ErrorCode = ErrorCode::None;
 const GROUP: i8 = 0;

@@ -4,7 +4,7 @@ use super::site::Site;
 use crate::common::msg;
 use crate::common::wait::eventually;
 use crate::common::wire::{batch, fetch_request};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use serde_json::json;
 use std::fs::{self, Permissions};
 use std::io::BufRead as _;
@@ -77,7 +77,7 @@ fn records_backups_and_the_tier_are_closed_to_others_and_a_file_sink_is_not() {
 
 #[test]
 fn a_deleted_user_loses_her_connections_and_searches_and_a_new_password_ends_none() {
-    use purlin::protocol::messages::alter_user_scram_credentials::ScramCredentialDeletion;
+    use purlin_base::protocol::messages::alter_user_scram_credentials::ScramCredentialDeletion;
     let site = Site::start(&[]);
     let mut root = site.login("root");
     let topic = root.create_named("eve-t", 1, &[]);

@@ -9,8 +9,8 @@ use crate::common::neighbours::{
 use crate::common::share::{Queue, row_of};
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::wire::{Topic, fetch_request, produce_request};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::records::Compression;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::Compression;
 use std::time::Duration;
 
 fn pool(node: &Node, what: &str, name: &str) -> i64 {

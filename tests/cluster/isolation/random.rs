@@ -13,10 +13,10 @@ use crate::common::{msg, seed, setting};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use purlin::protocol::Request;
-use purlin::protocol::messages::all_served;
-use purlin::protocol::sample::{Tape, Vocabulary};
-use purlin::types::ProducerId;
+use purlin_base::protocol::Request;
+use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::sample::{Tape, Vocabulary};
+use purlin_base::types::ProducerId;
 use serde_json::{Value, json};
 use std::io::Read as _;
 

@@ -5,7 +5,7 @@ use crate::common::neighbours::{REGISTRY, connect};
 use crate::common::wire::Client;
 use crate::common::{Node, Place, msg, scratch};
 use crate::console::{connect_from, connect_securely, exchange, login_headers, posts, with_input};
-use purlin::protocol::{ErrorCode, Str};
+use purlin_base::protocol::{ErrorCode, Str};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::process::Command;

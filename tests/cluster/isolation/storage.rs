@@ -6,8 +6,8 @@ use crate::common::neighbours::{connect, records, write};
 use crate::common::now_ms;
 use crate::common::wait::{LIMIT, Wait};
 use crate::common::wire::Topic;
-use purlin::protocol::records::Compression;
-use purlin::types::TopicId;
+use purlin_base::protocol::records::Compression;
+use purlin_base::types::TopicId;
 
 fn start(nodes: usize, settings: &str) -> Cluster {
     Cluster::start_with(nodes, &Vec::from_iter(settings.split(' ').flat_map(|it| ["--set", it])))

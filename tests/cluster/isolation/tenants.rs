@@ -8,7 +8,7 @@ use crate::common::rest::simple;
 use crate::common::share::{OK, Queue, REJECT};
 use crate::common::wait::eventually;
 use crate::common::wire::{Client, Topic};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -247,7 +247,7 @@ fn she_cannot_use_up_the_memory_for_groups() {
     let mut jobs = queue(site.login("eve"), "eve-t", "eve-g");
     let commit_to = |client: &mut Client, group: &str, index: i32| {
         let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
-            partition_index: purlin::types::PartitionIndex(index),
+            partition_index: purlin_base::types::PartitionIndex(index),
             committed_metadata: Some(format!("{group:x<4000}").into())
         })];
         let topics =

@@ -9,7 +9,7 @@ use crate::common::rest::{Answer, JSON, Rest, exchange, simple};
 use crate::common::shell::Output;
 use crate::common::wait::eventually;
 use crate::common::{Node, Place, msg, now_ms, scratch};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use serde_json::{Value, json};
 
 struct Site {

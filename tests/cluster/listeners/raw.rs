@@ -3,15 +3,17 @@
 use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use purlin::protocol::header::{decode_response, encode_request};
-use purlin::protocol::messages::alter_user_scram_credentials::{
+use purlin_base::protocol::header::{decode_response, encode_request};
+use purlin_base::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
 };
-use purlin::protocol::messages::sasl_authenticate::{
+use purlin_base::protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
 };
-use purlin::protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
-use purlin::protocol::{ErrorCode, Request};
+use purlin_base::protocol::messages::sasl_handshake::{
+    SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use purlin_base::protocol::{ErrorCode, Request};
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;

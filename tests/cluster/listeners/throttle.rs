@@ -5,15 +5,15 @@ use super::{PASSWORD, client, fails};
 use crate::common::commands::finish;
 use crate::common::wait::eventually;
 use crate::common::{Node, Place, ports::Ports, scratch};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 /// The verdict, unless the node closes the connection.
 fn try_log_in(address: &str, user: &str, password: &str) -> Option<ErrorCode> {
     let mut raw = Raw(std::net::TcpStream::connect(address).ok()?);
-    let handshake = purlin::protocol::messages::sasl_handshake::SaslHandshakeRequest {
+    let handshake = purlin_base::protocol::messages::sasl_handshake::SaslHandshakeRequest {
         mechanism: "PLAIN".into(),
         ..Default::default()
     };

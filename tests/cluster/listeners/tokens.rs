@@ -8,7 +8,7 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{self as lc, EcdsaKeyPair, KeyPair as _, RsaKeyPair};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use serde_json::{Value, json};
 use std::fmt::Display;
 

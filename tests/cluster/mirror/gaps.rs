@@ -5,8 +5,8 @@ use crate::common::cluster::{Cluster, metric};
 use crate::common::mirror::Pair;
 use crate::common::share::offset_at;
 use crate::common::{Node, Place, binary, link::Links, msg, ports::Ports, scratch, wire};
-use purlin::protocol::ErrorCode;
-use purlin::types::Offset;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::Offset;
 use std::time::Duration;
 
 pub(super) const REGISTRY: &str = "--schema-registry=127.0.0.1:0";

@@ -5,8 +5,8 @@ use super::waiting::next;
 use crate::common::scratch;
 use crate::common::share::{ACCEPT, offset_at, records_in};
 use crate::common::wire::{Topic, eventually, now};
-use purlin::protocol::records::Compression;
-use purlin::types::TopicId;
+use purlin_base::protocol::records::Compression;
+use purlin_base::types::TopicId;
 use std::path::Path;
 
 fn start(bucket: &Path) -> Jobs {

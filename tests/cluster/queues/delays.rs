@@ -5,7 +5,7 @@ use super::waiting::next;
 use crate::common::share::{ACCEPT, RELEASE};
 use crate::common::wire::now;
 use crate::common::{commands, scratch};
-use purlin::protocol::records::Compression;
+use purlin_base::protocol::records::Compression;
 
 #[test]
 fn delayed_jobs_count_as_delayed_without_workers() {

@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::share::{self, Member, OK, ONE_SHARD, Queue, REJECT, http_get, records_in};
 use crate::common::wire::{Client, eventually, now};
 use bytes::Bytes;
-use purlin::protocol::records::{BatchBuilder, Compression, Header, Record};
+use purlin_base::protocol::records::{BatchBuilder, Compression, Header, Record};
 use std::net::SocketAddr;
 
 pub(super) const LETTERS: [(&str, &str); 2] = [

@@ -12,7 +12,7 @@ mod waiting;
 use crate::common::cluster::Cluster;
 use crate::common::load::native;
 use crate::common::wait::Wait;
-use purlin::client::{
+use purlin_client::internal::{
     Producer, ProducerOptions, ProducerRecord, ShareConsumer, ShareOptions, ShareRecord,
 };
 use std::time::{Duration, Instant};

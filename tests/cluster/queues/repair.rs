@@ -5,7 +5,7 @@ use crate::common::cluster::{Cluster, block_on};
 use crate::common::purlin;
 use crate::common::shell::run;
 use crate::common::wait::Wait;
-use purlin::protocol::records::BatchIter;
+use purlin_base::protocol::records::BatchIter;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

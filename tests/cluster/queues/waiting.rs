@@ -7,8 +7,8 @@ use crate::common::share::{
     ACCEPT, Got, Member, OK, REJECT, RELEASE, acks, got, keyed, records_in, row_of,
 };
 use crate::common::wire::{eventually, now};
-use purlin::protocol::records::{BatchBuilder, BatchHeader, Compression};
-use purlin::types::TimestampMs;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression};
+use purlin_base::types::TimestampMs;
 
 /// The next records, through a change of leader.
 pub(super) fn next(member: &mut Member) -> Got {

@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::link::Links;
 use crate::common::wait::{LIMIT, eventually};
-use purlin::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::messages::produce::ProduceRequest;
 use rustix::process::Signal;
 use std::sync::atomic::{AtomicBool, Ordering};
 

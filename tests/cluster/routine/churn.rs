@@ -6,7 +6,7 @@ use crate::common::share::{OK, Queue};
 use crate::common::wait::eventually;
 use crate::common::wire::{Client, Topic, idempotent, produce_request};
 use crate::common::{Node, msg};
-use purlin::types::{Offset, PartitionIndex, ProducerId};
+use purlin_base::types::{Offset, PartitionIndex, ProducerId};
 
 const PARTITIONS: i32 = 100;
 

@@ -5,8 +5,8 @@ use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, Place, binary, purlin, scratch};
-use purlin::metadata::{Admission, admission_call};
-use purlin::types::{DirectoryId, IncarnationId};
+use purlin_base::types::{DirectoryId, IncarnationId};
+use purlin_metadata::metadata::{Admission, admission_call};
 use std::path::Path;
 
 const FLAGS: [&str; 4] = [
@@ -143,7 +143,7 @@ fn a_node_that_never_finished_joining_can_be_removed() {
     let [_, rpc, _] = ports.addresses("127.0.0.1");
     let admission = Admission { directory: DirectoryId([7; 16]), wanted: None, rpc: rpc.clone() };
     let (seed, call) = (&cluster.nodes()[0].ready().rpc, admission_call(&admission));
-    block_on(purlin::rpc::admit(seed, IncarnationId([7; 16]), &rpc, call, LIMIT))
+    block_on(purlin_net::rpc::admit(seed, IncarnationId([7; 16]), &rpc, call, LIMIT))
         .expect("admitted");
     cluster.output("node remove 2");
     let again = cluster.command(&["node", "remove", "2"]).expect_err("it is gone");

@@ -7,7 +7,7 @@ use crate::common::wait::{LIMIT, Wait, eventually};
 use crate::common::{Node, purlin, send_signal, try_http_get};
 use crate::forks::{assert_reported, write_back};
 use crate::recovery::{restore, snapshot};
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::process::Stdio;

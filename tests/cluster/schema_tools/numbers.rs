@@ -1,7 +1,7 @@
 //! One table as CSV, JSON, Avro and Protobuf: every tool computes the same from it, or says why not.
 
 use super::{Shell, Site};
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use serde_json::json;
 
 const TOPICS: [&str; 4] = ["csv", "json", "avro", "proto"];

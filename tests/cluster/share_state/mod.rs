@@ -4,9 +4,9 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
 use crate::common::msg;
 use crate::common::wait::Wait;
-use purlin::protocol::messages::share_fetch::ShareFetchRequest;
-use purlin::protocol::{ErrorCode, Request, Str};
-use purlin::types::{Offset, TopicId};
+use purlin_base::protocol::messages::share_fetch::ShareFetchRequest;
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::{Offset, TopicId};
 use std::fmt::Debug;
 use std::time::Duration;
 

@@ -8,8 +8,8 @@ use crate::common::direct::{PRODUCE_VERSION, produce};
 use crate::common::now_ms;
 use crate::common::wait::eventually;
 use crate::operations::on_terminal;
-use purlin::protocol::messages::delete_topics::DeleteTopicsRequest;
-use purlin::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
+use purlin_base::protocol::{ErrorCode, Str};
 
 const DEFAULTS: &str = "purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms";
 const TIERED: &str = "remote.storage.enable=true";

@@ -8,12 +8,12 @@ use crate::common::direct::{PRODUCE_VERSION, produce};
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{now_ms, purlin};
 use crate::recovery::{back_up, restore};
-use purlin::protocol::messages::offset_for_leader_epoch::{
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{ProducerEpoch, ProducerId, Sequence};
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

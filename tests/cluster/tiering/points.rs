@@ -8,10 +8,10 @@ use crate::common::commands::{finish, purlin_at};
 use crate::common::load::native;
 use crate::common::wait::{LIMIT, Wait, eventually};
 use crate::common::{now_ms, scratch};
-use purlin::client::{
+use purlin_base::types::Offset;
+use purlin_client::internal::{
     Admin, GroupOffsets, ProducerRecord, TransactionOptions, TransactionalProducer,
 };
-use purlin::types::Offset;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::ops::Range;

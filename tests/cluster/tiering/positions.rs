@@ -9,7 +9,7 @@ use crate::common::ports::Ports;
 use crate::common::wait::{LIMIT, Wait, eventually};
 use crate::common::{http_get, now_ms, setting};
 use crate::tiering::s3::Action;
-use purlin::client::{Admin, ProducerRecord, TransactionOptions, TransactionalProducer};
+use purlin_client::internal::{Admin, ProducerRecord, TransactionOptions, TransactionalProducer};
 use purlin_torture::torture::model::{Model, Partition, Policy, Reach, Seen, View, Write};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -8,11 +8,11 @@ use crate::audit;
 use crate::common::cluster::metric;
 use crate::common::now_ms;
 use crate::common::wait::eventually;
-use purlin::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use purlin::protocol::messages::list_offsets::ListOffsetsRequest;
-use purlin::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use purlin_base::protocol::messages::list_offsets::ListOffsetsRequest;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex, TimestampMs};
 use std::collections::BTreeMap;
 
 #[test]

@@ -4,7 +4,7 @@ use super::s3::Action;
 use super::site::{EARLIEST, LOCAL, PENDING, Site, TIERED, is_put, numbered};
 use crate::common::now_ms;
 use crate::common::wait::eventually;
-use purlin::protocol::ErrorCode;
+use purlin_base::protocol::ErrorCode;
 
 #[test]
 fn scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing() {

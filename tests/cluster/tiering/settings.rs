@@ -5,8 +5,8 @@ use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
 use crate::common::wait::eventually;
 use crate::common::{Node, Place, purlin, scratch};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
 
 fn assert_refused(cluster: &Cluster, line: &str, cause: &str) {
     let error = cluster.command(&Vec::from_iter(line.split(' '))).expect_err(line);

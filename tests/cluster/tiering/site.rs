@@ -8,12 +8,12 @@ use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Place, now_ms, purlin, scratch};
 use bytes::Bytes;
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::records::{BatchBuilder, BatchIter, decode_records};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::PartitionIndex;
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, decode_records};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::PartitionIndex;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -207,8 +207,12 @@ impl Site {
         for offset in offsets {
             let mut batch = numbered(offset, now_ms());
             // With a producer of its own, a retry is recognised.
-            let id = purlin::types::ProducerId(1_000_000 + offset);
-            batch.set_producer(id, purlin::types::ProducerEpoch(0), purlin::types::Sequence(0));
+            let id = purlin_base::types::ProducerId(1_000_000 + offset);
+            batch.set_producer(
+                id,
+                purlin_base::types::ProducerEpoch(0),
+                purlin_base::types::Sequence(0),
+            );
             assert_eq!(self.send_to(0, batch.build()), offset);
         }
     }

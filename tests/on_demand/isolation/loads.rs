@@ -6,7 +6,7 @@ use crate::common::neighbours::{
 };
 use crate::common::share::{ACCEPT, Queue, RELEASE, acks, delete_records, row_of};
 use crate::common::wire::{Client, Topic, eventually, idempotent};
-use purlin::protocol::records::Compression;
+use purlin_base::protocol::records::Compression;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};

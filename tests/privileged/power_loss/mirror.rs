@@ -3,7 +3,7 @@
 use super::bench::Bench;
 use crate::common::Node;
 use crate::common::mirror::Pair;
-use purlin::torture::disk::Cut;
+use purlin_torture::torture::disk::Cut;
 
 #[test]
 fn a_mirror_has_no_gap_or_duplicate_after_a_power_loss() {

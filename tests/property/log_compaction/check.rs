@@ -2,12 +2,12 @@
 
 use super::world::{Entry, PLAIN_PRODUCERS, World};
 use bytes::Bytes;
-use purlin::env::clock::Clock as _;
-use purlin::log::{AppendError, Origin};
-use purlin::protocol::records::{
+use purlin_base::env::clock::Clock as _;
+use purlin_base::protocol::records::{
     BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
-use purlin::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_base::types::{LeaderEpoch, Offset, TimestampMs};
+use purlin_storage::log::{AppendError, Origin};
 use std::collections::{BTreeMap, BTreeSet};
 
 const ALL: Offset = Offset(i64::MAX);

@@ -1,17 +1,17 @@
 //! A compacted log, what was written to it, and everything that happens to both.
 
 use bytes::Bytes;
-use purlin::env::clock::{Clock, ManualClock};
-use purlin::env::disk::Disk;
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::env::rng::Seeded;
-use purlin::log::compact::{Allowance, CompactTarget, compact};
-use purlin::log::{
-    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
-};
-use purlin::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
-use purlin::types::{
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
+};
+use purlin_storage::log::compact::{Allowance, CompactTarget, compact};
+use purlin_storage::log::{
+    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -6,16 +6,16 @@
 #![allow(dead_code, reason = "each of the tests uses its part")]
 
 use bytes::Bytes;
-use purlin::env::clock::{Clock, ManualClock};
-use purlin::env::disk::Disk;
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::env::rng::Seeded;
-use purlin::log::{
-    AppendError, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
-};
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
-use purlin::types::{
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
+};
+use purlin_storage::log::{
+    AppendError, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Opens the log. An error can only come from a power cut.
-    pub fn open(&mut self, clean: bool) -> Result<RecoveryReport, purlin::log::Error> {
+    pub fn open(&mut self, clean: bool) -> Result<RecoveryReport, purlin_storage::log::Error> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let clock: Arc<dyn Clock> = Arc::new(self.clock.clone());
         // A tail cache that is now and then too small, and few open files.

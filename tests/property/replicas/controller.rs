@@ -1,7 +1,7 @@
 //! A controller in a hundred lines: elections from ISR and ELR, ISR changes by partition epoch.
 
-use purlin::replica::IsrProposal;
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch};
+use purlin_replication::replica::IsrProposal;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What is decided about one partition.

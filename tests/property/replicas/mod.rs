@@ -13,7 +13,7 @@ mod controller;
 mod node;
 mod world;
 
-use purlin::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 use world::{Tally, World};
 
 const LIVES_DEFAULT: u64 = 50;

@@ -1,18 +1,20 @@
 //! One node: its disk, and while it runs, its partitions, sessions and fetchers.
 
 use super::controller::Image;
-use purlin::env::clock::{Clock, ManualClock};
-use purlin::env::disk::Disk;
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::log::flush::Flusher;
-use purlin::log::{LogConfig, OpenHints};
-use purlin::partition::fetcher::{Core, Options, Throttle};
-use purlin::partition::serve::{Fetching, ReplicaServer};
-use purlin::partition::{Assignment, Checkpoint, Notices, OpenOptions, Partition, Table};
-use purlin::replica::{FlushReport, IsrProposal, Settings};
-use purlin::types::{
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::types::{
     BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicName, TopicPartition,
 };
+use purlin_replication::partition::fetcher::{Core, Options, Throttle};
+use purlin_replication::partition::serve::{Fetching, ReplicaServer};
+use purlin_replication::partition::{
+    Assignment, Checkpoint, Notices, OpenOptions, Partition, Table,
+};
+use purlin_replication::replica::{FlushReport, IsrProposal, Settings};
+use purlin_storage::log::flush::Flusher;
+use purlin_storage::log::{LogConfig, OpenHints};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};

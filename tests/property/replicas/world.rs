@@ -3,16 +3,16 @@
 use super::controller::{Answer, Controller};
 use super::node::{ISR_MIN, LAG_MS_MAX, Node, TOPIC};
 use bytes::Bytes;
-use purlin::env::clock::{Clock, ManualClock};
-use purlin::env::rng::Seeded;
-use purlin::partition::{Acks, Appended, Error, Isolation, Partition, ReadRequest};
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
-use purlin::replica::IsrProposal;
-use purlin::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
-use purlin::types::{
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::rng::Seeded;
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
     TimestampMs,
 };
+use purlin_net::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
+use purlin_replication::partition::{Acks, Appended, Error, Isolation, Partition, ReadRequest};
+use purlin_replication::replica::IsrProposal;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -260,7 +260,7 @@ impl World {
             }
             Err(Error::NotLeader | Error::NotEnoughReplicas | Error::Storage(_)) => {}
             // A former leader that has not heard yet lacks what the producer wrote since.
-            Err(Error::Append(purlin::log::AppendError::OutOfOrderSequence(_)))
+            Err(Error::Append(purlin_storage::log::AppendError::OutOfOrderSequence(_)))
                 if leader != self.controller.partition(index).leader => {}
             Err(error) => panic!("{} refused its producer: {error}", partition.topic_partition()),
         }

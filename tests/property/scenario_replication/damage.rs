@@ -2,11 +2,11 @@
 
 use super::trio::{ONE, THREE, TWO, Trio};
 use bytes::Bytes;
-use purlin::env::disk::{Disk, OpenMode};
-use purlin::env::disk_memory::OpKind;
-use purlin::partition::{Error, Isolation, ReadRequest};
-use purlin::protocol::records::BatchIter;
-use purlin::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::disk_memory::OpKind;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_replication::partition::{Error, Isolation, ReadRequest};
 use std::io;
 use std::path::Path;
 

@@ -1,10 +1,10 @@
 //! Truncation by leader epoch, and what old epochs may not do.
 
 use super::trio::{ONE, THREE, TOPIC, TWO, Trio};
-use purlin::partition::{LeaderAnswer, Took};
-use purlin::replica::FetchClaim;
-use purlin::rpc::replica::ReplicaError;
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_net::rpc::replica::ReplicaError;
+use purlin_replication::partition::{LeaderAnswer, Took};
+use purlin_replication::replica::FetchClaim;
 
 /// Appends to a leader that nobody follows, on disk.
 fn write(trio: &mut Trio, id: NodeId, epoch: i32, values: &[&str]) {
@@ -134,7 +134,7 @@ fn scenario_06_a_fetch_of_an_old_epoch_counts_for_nothing() {
     let partition = trio.partition(ONE);
     assert_eq!(partition.offsets().expect("open").high_watermark, Offset(0));
     // Nor does one of an old registration.
-    let fetch = purlin::partition::ReplicaFetch {
+    let fetch = purlin_replication::partition::ReplicaFetch {
         claim: FetchClaim {
             follower: TWO,
             broker_epoch: BrokerEpoch(19),

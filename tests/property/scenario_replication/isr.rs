@@ -1,8 +1,8 @@
 //! Who counts, and when.
 
 use super::trio::{ONE, THREE, TWO, Trio};
-use purlin::partition::{Error, Isolation, OffsetSpec};
-use purlin::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, Offset, PartitionEpoch};
+use purlin_replication::partition::{Error, Isolation, OffsetSpec};
 
 /// A follower that is about to join counts before the controller has answered.
 #[test]
@@ -96,7 +96,7 @@ fn scenario_14_a_replica_that_was_added_again_has_to_prove_itself() {
     assert_eq!(trio.proposals(ONE), [vec![ONE, TWO, THREE]]);
     // It lost its log meanwhile, under the same registration.
     trio.crash(THREE);
-    trio.node(THREE).disk = purlin::env::disk_memory::MemoryDisk::new();
+    trio.node(THREE).disk = purlin_base::env::disk_memory::MemoryDisk::new();
     trio.node(THREE).broker_epoch = BrokerEpoch(30);
     trio.start(THREE);
     trio.elect(ONE, 2, &[ONE, TWO]);

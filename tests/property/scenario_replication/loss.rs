@@ -1,8 +1,8 @@
 //! What must survive when nodes go down, and what must not come back.
 
 use super::trio::{ONE, THREE, TWO, Trio};
-use purlin::partition::Error;
-use purlin::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_replication::partition::Error;
 
 /// KIP-101's first case: a restarted follower keeps what lies above its high watermark.
 #[test]
@@ -138,7 +138,9 @@ fn scenario_36_a_retry_after_a_failover_gets_its_first_offset() {
     let mut trio = Trio::led();
     let batches: Vec<_> = (0..5).map(|sequence| Trio::batch(Some((7, sequence)), &["v"])).collect();
     for batch in &batches {
-        trio.partition(ONE).append(batch.clone(), purlin::partition::Acks::All).expect("taken");
+        trio.partition(ONE)
+            .append(batch.clone(), purlin_replication::partition::Acks::All)
+            .expect("taken");
     }
     trio.settle();
     trio.crash(ONE);
@@ -146,7 +148,8 @@ fn scenario_36_a_retry_after_a_failover_gets_its_first_offset() {
     trio.settle();
     // The last five of a producer are known to every replica (KIP-98).
     for (base, batch) in (0..).zip(&batches) {
-        let again = trio.partition(TWO).append(batch.clone(), purlin::partition::Acks::All);
+        let again =
+            trio.partition(TWO).append(batch.clone(), purlin_replication::partition::Acks::All);
         let again = again.expect("taken");
         assert!(again.duplicate);
         assert_eq!(again.base_offset, Offset(base));
@@ -159,9 +162,11 @@ fn scenario_37_cutting_the_log_takes_the_producers_state_back_with_it() {
     let mut trio = Trio::led();
     let first = Trio::batch(Some((7, 0)), &["first"]);
     let second = Trio::batch(Some((7, 1)), &["second"]);
-    trio.partition(ONE).append(first, purlin::partition::Acks::All).expect("taken");
+    trio.partition(ONE).append(first, purlin_replication::partition::Acks::All).expect("taken");
     trio.settle();
-    trio.partition(ONE).append(second.clone(), purlin::partition::Acks::All).expect("taken");
+    trio.partition(ONE)
+        .append(second.clone(), purlin_replication::partition::Acks::All)
+        .expect("taken");
     trio.flush(ONE);
     trio.elect(TWO, 2, &[TWO, THREE]);
     trio.produce(TWO, "other").expect("taken");
@@ -170,7 +175,10 @@ fn scenario_37_cutting_the_log_takes_the_producers_state_back_with_it() {
     // Back at the first leader the batch is new: what it knew of it was cut.
     trio.elect(ONE, 3, &[ONE, TWO, THREE]);
     trio.settle();
-    let again = trio.partition(ONE).append(second, purlin::partition::Acks::All).expect("taken");
+    let again = trio
+        .partition(ONE)
+        .append(second, purlin_replication::partition::Acks::All)
+        .expect("taken");
     assert!(!again.duplicate);
     assert_eq!((again.base_offset, again.leader_epoch), (Offset(2), LeaderEpoch(3)));
 }

@@ -1,14 +1,14 @@
 //! Online repair of corrupt ranges from peers, and the quarantine of truncated records.
 
 use super::trio::{NOW, ONE, THREE, TWO, Trio};
-use purlin::env::disk::{Disk, OpenMode};
-use purlin::env::disk_memory::OpKind;
-use purlin::log::{Origin, Reason, read_small};
-use purlin::partition::{Acks, Isolation, ReadRequest};
-use purlin::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
-use purlin::types::mutant::Planted;
-use purlin::types::version::MetadataVersion;
-use purlin::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
+use purlin_base::env::disk::{Disk, OpenMode};
+use purlin_base::env::disk_memory::OpKind;
+use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
+use purlin_base::types::mutant::Planted;
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
+use purlin_replication::partition::{Acks, Isolation, ReadRequest};
+use purlin_storage::log::{Origin, Reason, read_small};
 use std::path::{Path, PathBuf};
 
 const ALL: [NodeId; 3] = [ONE, TWO, THREE];

@@ -1,9 +1,9 @@
 //! Sessions, and readers at followers.
 
 use super::trio::{ONE, THREE, TWO, Trio};
-use purlin::partition::{Error, Isolation, ReadRequest};
-use purlin::rpc::replica::{FetchResponse, ReplicaError};
-use purlin::types::{LeaderEpoch, Offset};
+use purlin_base::types::{LeaderEpoch, Offset};
+use purlin_net::rpc::replica::{FetchResponse, ReplicaError};
+use purlin_replication::partition::{Error, Isolation, ReadRequest};
 use std::collections::BTreeMap;
 
 #[test]

@@ -1,25 +1,25 @@
 //! Three nodes with one partition each, moved by hand.
 
 use bytes::Bytes;
-use purlin::env::clock::{Clock, ManualClock};
-use purlin::env::disk::Disk;
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::log::flush::Flusher;
-use purlin::log::{LogConfig, OpenHints, RecoveryReport, Shared};
-use purlin::partition::fetcher::{Core, Options, Sent, Throttle};
-use purlin::partition::serve::ReplicaServer;
-use purlin::partition::{
-    Acks, Appended, Assignment, Checkpoint, Error, Isolation, Notices, Offsets, OpenOptions,
-    Partition, ReadRequest, Table,
-};
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
-use purlin::replica::{FlushReport, IsrProposal, Settings};
-use purlin::rpc::replica::FetchResponse;
-use purlin::types::version::VersionGate;
-use purlin::types::{
+use purlin_base::env::clock::{Clock, ManualClock};
+use purlin_base::env::disk::Disk;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin_base::types::version::VersionGate;
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs, TopicId, TopicName, TopicPartition,
 };
+use purlin_net::rpc::replica::FetchResponse;
+use purlin_replication::partition::fetcher::{Core, Options, Sent, Throttle};
+use purlin_replication::partition::serve::ReplicaServer;
+use purlin_replication::partition::{
+    Acks, Appended, Assignment, Checkpoint, Error, Isolation, Notices, Offsets, OpenOptions,
+    Partition, ReadRequest, Table,
+};
+use purlin_replication::replica::{FlushReport, IsrProposal, Settings};
+use purlin_storage::log::flush::Flusher;
+use purlin_storage::log::{LogConfig, OpenHints, RecoveryReport, Shared};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex};

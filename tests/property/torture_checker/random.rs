@@ -1,9 +1,9 @@
 //! Judge and witness on random histories: small ones, in which much goes wrong.
 
 use super::{notation, witness};
-use purlin::env::rng::Seeded;
-use purlin::torture::Bounds;
-use purlin::torture::check::check;
+use purlin_base::env::rng::Seeded;
+use purlin_torture::torture::Bounds;
+use purlin_torture::torture::check::check;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 

@@ -8,13 +8,13 @@ use super::recovery::{self, BRIEF_WAIT_MS, Shutdown};
 use super::replication::{self, learn, step};
 use super::sights::Sight;
 use super::world::{Message, World};
-use purlin::metadata::state::{Command, ElectLeaders, ElectionKind};
-use purlin::replica::seal::{Handover, Intake};
-use purlin::replica::short::News;
-use purlin::replica::{self, Follower, Input, Role};
-use purlin::types::NodeId;
+use purlin_base::types::NodeId;
 use purlin_base::types::version::{Feature, MetadataVersion};
 use purlin_metadata::metadata::state::handover::PlannedChange;
+use purlin_metadata::metadata::state::{Command, ElectLeaders, ElectionKind};
+use purlin_replication::replica::seal::{Handover, Intake};
+use purlin_replication::replica::short::News;
+use purlin_replication::replica::{self, Follower, Input, Role};
 
 /// More steps than this without a fault or a fetch are a livelock.
 const SETTLE_STEPS_MAX: usize = 500;

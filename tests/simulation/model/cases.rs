@@ -3,7 +3,7 @@
 use super::actions::Action;
 use super::sights::Sight;
 use super::storage::Value;
-use purlin::types::NodeId;
+use purlin_base::types::NodeId;
 use purlin_base::types::version::MetadataVersion;
 
 /// Each replication factor with each minimum ISR.

@@ -6,9 +6,9 @@ use super::recovery;
 use super::sights::Sight;
 use super::storage::{Value, index};
 use super::world::World;
-use purlin::replica::State;
-use purlin::types::invariant::{self as catalogue, Check, Invariant, LogImage};
-use purlin::types::{NodeId, Offset};
+use purlin_base::types::invariant::{self as catalogue, Check, Invariant, LogImage};
+use purlin_base::types::{NodeId, Offset};
+use purlin_replication::replica::State;
 
 pub fn note(world: &mut World, check: Check) {
     if let Err(violation) = check

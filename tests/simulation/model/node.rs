@@ -3,12 +3,12 @@
 use super::planned::Stop;
 use super::storage::{Storage, offset};
 use super::world::Image;
-use purlin::replica::seal::Handover;
-use purlin::replica::short::{self, Tally};
-use purlin::replica::{self, IsrProposal};
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_base::types::version::Feature;
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_metadata::metadata::state::recovery::{Departures, Provenance, Trust};
+use purlin_replication::replica::seal::Handover;
+use purlin_replication::replica::short::{self, Tally};
+use purlin_replication::replica::{self, IsrProposal};
 
 /// How far a process has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

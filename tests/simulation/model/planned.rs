@@ -8,11 +8,7 @@ use super::recovery::Shutdown;
 use super::replication;
 use super::sights::Sight;
 use super::world::{Alter, PARTITION, TOPIC, World, reassignment};
-use purlin::metadata::state::{
-    ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, State,
-};
-use purlin::replica::seal::{Drain, PAUSE_MS, SEAL_MS};
-use purlin::types::{BrokerEpoch, NodeId};
+use purlin_base::types::{BrokerEpoch, NodeId};
 use purlin_metadata::metadata::state::handover::preparation::{
     Next, Preparation, Question, Readiness,
 };
@@ -20,6 +16,10 @@ use purlin_metadata::metadata::state::handover::stop::{
     Backlog, StopFacts, StopSequence, StopStep,
 };
 use purlin_metadata::metadata::state::handover::{Clearance, Due, PlannedChange, Transfer};
+use purlin_metadata::metadata::state::{
+    ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, State,
+};
+use purlin_replication::replica::seal::{Drain, PAUSE_MS, SEAL_MS};
 
 /// Ends a pause of writes. Two of these end the controller's wait for an optional change.
 pub const MOMENT_MS: u32 = PAUSE_MS as u32 + 200;

@@ -5,14 +5,14 @@ use super::check;
 use super::node::{Life, Node, Process};
 use super::sights::Sight;
 use super::world::{Message, PARTITION, TOPIC, World};
-use purlin::metadata::state::recovery::{self, ElectRecovered, LogReports, Risk};
-use purlin::metadata::state::{Command, ReplicasFailed};
-use purlin::types::invariant::{self as catalogue, Check, Invariant};
-use purlin::types::{NodeId, Offset, TimestampMs};
 use purlin_base::types::bounds::Commit;
+use purlin_base::types::invariant::{self as catalogue, Check, Invariant};
 use purlin_base::types::version::Feature;
+use purlin_base::types::{NodeId, Offset, TimestampMs};
 use purlin_metadata::metadata::state::bounds::{self, Advance};
+use purlin_metadata::metadata::state::recovery::{self, ElectRecovered, LogReports, Risk};
 use purlin_metadata::metadata::state::recovery::{Inspection, LogReport, Trust};
+use purlin_metadata::metadata::state::{Command, ReplicasFailed};
 
 // The waits that the manual promises.
 pub const BRIEF_WAIT_MS: u64 = 2_000;

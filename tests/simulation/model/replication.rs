@@ -7,10 +7,12 @@ use super::sights::Sight;
 use super::storage::{Storage, index};
 use super::world::{Alter, Image, Message, PARTITION, TOPIC, Told, World};
 use super::{check, recovery};
-use purlin::metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
-use purlin::replica::short::{self, Extension, News, Tallied, Tally};
-use purlin::replica::{self, Effect, FetchClaim, Input, Settings, Verdict};
-use purlin::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_metadata::metadata::state::{
+    AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response,
+};
+use purlin_replication::replica::short::{self, Extension, News, Tallied, Tally};
+use purlin_replication::replica::{self, Effect, FetchClaim, Input, Settings, Verdict};
 
 /// What the node makes of the metadata that it has applied.
 pub fn learn(world: &mut World, config: &Config, id: NodeId) {
@@ -269,7 +271,7 @@ pub fn step(world: &mut World, id: NodeId, input: Input) {
     step_with(world, id, input, &[]);
 }
 
-/// Feeds the replica, and carries out what it says, as `purlin::partition` does.
+/// Feeds the replica, and carries out what it says, as `purlin_replication::partition` does.
 fn step_with(world: &mut World, id: NodeId, input: Input, records: &[(LeaderEpoch, u8)]) {
     settle(world, id);
     run(world, id, records, |replica, effects| *effects = replica::step(replica, input));

@@ -7,20 +7,20 @@ use super::planned::Change;
 use super::recovery::{Decision, Shutdown};
 use super::sights::Seen;
 use super::storage::{Storage, Value};
-use purlin::metadata::state::recovery::{LogReports, Recovery};
-use purlin::metadata::state::{
-    self, AdmitNode, AlterReassignments, ChangeFencing, Command, CreateTopics, Delta, Endpoint,
-    FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response, Topic,
-};
-use purlin::replica::{Answer, FetchClaim, IsrProposal};
-use purlin::types::invariant::{EpochLeaders, PartitionImage, Violation};
-use purlin::types::{
+use purlin_base::types::invariant::{EpochLeaders, PartitionImage, Violation};
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionEpoch,
     PartitionIndex, TimestampMs, TopicId,
 };
-use purlin_base::types::version::MetadataVersion;
 use purlin_metadata::metadata::state::features;
 use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
+use purlin_metadata::metadata::state::recovery::{LogReports, Recovery};
+use purlin_metadata::metadata::state::{
+    self, AdmitNode, AlterReassignments, ChangeFencing, Command, CreateTopics, Delta, Endpoint,
+    FencingChange, NewTopic, Partition, Reassignment, RegisterBroker, Response, Topic,
+};
+use purlin_replication::replica::{Answer, FetchClaim, IsrProposal};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};

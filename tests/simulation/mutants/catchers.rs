@@ -1,7 +1,7 @@
 //! The table of what catches each planted bug, and the check that it is complete.
 
 use crate::simulation::state::swarm::Features;
-use purlin::types::mutant::{Mutant, Planted};
+use purlin_base::types::mutant::{Mutant, Planted};
 use std::path::Path;
 
 /// A bug of either list.

@@ -14,7 +14,7 @@ use crate::simulation::plan::Mode;
 use crate::simulation::state::swarm::{Features, Focus};
 use crate::{panics, wrong};
 use catchers::{Bug, Catcher};
-use purlin::types::mutant::Mutant;
+use purlin_base::types::mutant::Mutant;
 use stateright::Checker as _;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -36,7 +36,7 @@ struct Catch {
 const ASSERTION: &str = "an assertion of the code";
 
 fn script(mutant: Mutant) -> Option<Catch> {
-    let failed = |script: &fn() -> purlin::types::invariant::Check| {
+    let failed = |script: &fn() -> purlin_base::types::invariant::Check| {
         let outcome = panics::caught(|| mutant.with(script));
         match outcome {
             Ok(check) => check.err().map(|violation| violation.invariant.to_string()),

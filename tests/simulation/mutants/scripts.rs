@@ -3,18 +3,20 @@
 
 use crate::model::cases::Config;
 use crate::model::world::{PARTITION, TOPIC, World, reassignment};
-use purlin::env::clock::ManualClock;
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::log::{Log, LogConfig, OpenHints, Origin};
-use purlin::metadata::state::{AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response};
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::replica::{self, Answer, Effect, Input, LogView, Settings, State, Verdict};
-use purlin::types::invariant::{Check, Invariant, check};
-use purlin::types::{
+use purlin_base::env::clock::ManualClock;
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::invariant::{Check, Invariant, check};
+use purlin_base::types::version::MetadataVersion;
+use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence,
     TimestampMs,
 };
-use purlin_base::types::version::MetadataVersion;
+use purlin_metadata::metadata::state::{
+    AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response,
+};
+use purlin_replication::replica::{self, Answer, Effect, Input, LogView, Settings, State, Verdict};
+use purlin_storage::log::{Log, LogConfig, OpenHints, Origin};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@
 
 mod world;
 
-use purlin::types::mutant::Planted;
+use purlin_base::types::mutant::Planted;
 use stateright::{Checker, HasDiscoveries, Model, Path, Property};
 use std::time::Instant;
 use world::Address::{Home, New, Peer, Seed};

@@ -4,7 +4,7 @@
 //! runs and responds. Raft is abstract: one committed registration, and proposals that a change of
 //! controller may drop. A lease ends no later than its session.
 
-use purlin::types::{IncarnationId, NodeId};
+use purlin_base::types::{IncarnationId, NodeId};
 use purlin_metadata::metadata::ownership::{
     AddressRecord, CopyCheck, Decision, Holder, Presence, Probe, Process, Registrations, Round,
     Start, Verdict,

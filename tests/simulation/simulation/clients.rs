@@ -3,18 +3,18 @@
 use super::node::dir_of;
 use super::{Event, Id, Sim, TOPIC, Waiting};
 use bytes::Bytes;
-use purlin::log::AppendError;
-use purlin::partition::{Acks, Error, Isolation, ReadRequest, Records};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::records::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, decode_records,
 };
-use purlin::types::invariant as catalogue;
-use purlin::types::{
+use purlin_base::types::invariant as catalogue;
+use purlin_base::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
     TopicId,
 };
 use purlin_replication::partition::rejected::{Sent, Topic};
+use purlin_replication::partition::{Acks, Error, Isolation, ReadRequest, Records};
+use purlin_storage::log::AppendError;
 use purlin_storage::log::Cursors;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -412,7 +412,7 @@ impl Sim {
 
     /// Everything that lies in the segment files of one replica, in order.
     pub fn stored(&self, id: NodeId, index: PartitionIndex) -> Bytes {
-        use purlin::env::disk::{Disk as _, OpenMode};
+        use purlin_base::env::disk::{Disk as _, OpenMode};
         let disk = &self.node(id).disk;
         let bad = self.node(id).partition(index).filter(|_| self.plan.bad_node == Some(id.0));
         let epochs = bad.and_then(|one| one.log_summary()).map_or(Vec::new(), |log| log.epochs);

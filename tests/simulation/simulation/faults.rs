@@ -3,13 +3,13 @@
 use super::node::{DATA, dir_of};
 use super::plan::FaultKind;
 use super::{Event, Sim, TOPIC_NAME};
-use purlin::env::disk::Disk as _;
-use purlin::env::disk_memory::OpKind;
-use purlin::metadata::state::{
+use purlin_base::env::disk::Disk as _;
+use purlin_base::env::disk_memory::OpKind;
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_metadata::metadata::state::{
     AlterReassignments, Command, ElectLeaders, ElectionKind, Reassignment,
 };
-use purlin::partition::Partition;
-use purlin::types::{NodeId, PartitionIndex};
+use purlin_replication::partition::Partition;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -2,9 +2,9 @@
 
 use super::clients::decode;
 use super::{Sim, TOPIC};
-use purlin::types::invariant::LogImage;
-use purlin::types::invariant::{Check, Invariant, ProducerLog, check, log_matching};
-use purlin::types::{NodeId, Offset, PartitionIndex, ProducerId};
+use purlin_base::types::invariant::LogImage;
+use purlin_base::types::invariant::{Check, Invariant, ProducerLog, check, log_matching};
+use purlin_base::types::{NodeId, Offset, PartitionIndex, ProducerId};
 use std::collections::BTreeSet;
 
 impl Sim {
@@ -127,8 +127,10 @@ impl Sim {
         index: PartitionIndex,
         leader: NodeId,
         replicas: &[NodeId],
-    ) -> Result<Vec<(purlin::types::LeaderEpoch, super::Id)>, purlin::types::invariant::Violation>
-    {
+    ) -> Result<
+        Vec<(purlin_base::types::LeaderEpoch, super::Id)>,
+        purlin_base::types::invariant::Violation,
+    > {
         let wanted = self.stored(leader, index);
         let rows: Vec<_> = decode(&wanted).into_iter().map(|(_, epoch, id)| (epoch, id)).collect();
         for replica in replicas {

@@ -11,18 +11,20 @@ use super::plan::Plan;
 use super::state::rare::Rare;
 use super::state::swarm::Feature;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME};
-use purlin::metadata::liveness::{
+use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::{
+    BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs,
+};
+use purlin_metadata::metadata::liveness::{
     Beat, BrokerView, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
-use purlin::metadata::state::bounds::{self, AdvanceBounds};
-use purlin::metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
-use purlin::metadata::state::{
+use purlin_metadata::metadata::state::bounds::{self, AdvanceBounds};
+use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
+use purlin_metadata::metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
+use purlin_metadata::metadata::state::{
     self, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
     RegisterBroker, State, TopicChange,
 };
-use purlin::types::version::{FEATURE_NAME, MetadataVersion};
-use purlin::types::{BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs};
-use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
 
 const TICK_MS: i64 = 25;
 /// A proposal that nobody waits for.

@@ -3,8 +3,8 @@
 use super::group::NO_CALL;
 use super::state::rare::Rare;
 use super::{Event, Sim};
-use purlin::metadata::state::Command;
-use purlin::types::NodeId;
+use purlin_base::types::NodeId;
+use purlin_metadata::metadata::state::Command;
 use purlin_metadata::metadata::state::handover::preparation::{
     Inquiry, Next, Preparation, Question, Readiness,
 };

@@ -2,7 +2,7 @@
 
 use super::state::rare::Rare;
 use super::{Event, Sim};
-use purlin::types::NodeId;
+use purlin_base::types::NodeId;
 use purlin_base::types::version::Feature;
 use purlin_metadata::metadata::state::handover::Due;
 use purlin_metadata::metadata::state::handover::preparation::Preparation;

@@ -1,11 +1,11 @@
 //! Whole clusters in one thread and one queue of events, by seed.
 //!
-//! Real: `purlin::partition` (log, replica rules, waiters, fetcher core, fetch sessions) on
-//! `env::disk_memory`, `purlin::metadata::state` and `purlin::metadata::liveness`. Simulated: the
+//! Real: `purlin_replication::partition` (log, replica rules, waiters, fetcher core, fetch sessions) on
+//! `env::disk_memory`, `purlin_metadata::metadata::state` and `purlin_metadata::metadata::liveness`. Simulated: the
 //! network, the clocks, the flusher's moments, and the metadata group as a replicated log with
 //! terms (openraft runs on a runtime of its own and cannot be made to do the same thing twice; it
 //! is tested in `src/metadata/raft/tests`). The node's reconciler, checkpoints and ISR proposals are
-//! real too, through `purlin::node::simulated`.
+//! real too, through `purlin_server::node::simulated`.
 //!
 //! Everything follows from the seed: one generator, ordered maps, no thread, no clock.
 
@@ -25,14 +25,14 @@ use clients::{Producer, Reader};
 use group::Group;
 use node::Node;
 use plan::{Mode, Plan};
-use purlin::env::rng::Seeded;
-use purlin::metadata::liveness::{Beat, BeatAnswer};
-use purlin::metadata::state::bounds::AdvanceBounds;
-use purlin::metadata::state::recovery::{ElectRecovered, LogReports};
-use purlin::metadata::state::{Command, Response};
-use purlin::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
-use purlin::types::invariant::{EpochLeaders, Violation};
-use purlin::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::invariant::{EpochLeaders, Violation};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_metadata::metadata::liveness::{Beat, BeatAnswer};
+use purlin_metadata::metadata::state::bounds::AdvanceBounds;
+use purlin_metadata::metadata::state::recovery::{ElectRecovered, LogReports};
+use purlin_metadata::metadata::state::{Command, Response};
+use purlin_net::rpc::replica::{FetchRequest, FetchResponse, Report, ReportResponse};
 use purlin_replication::partition::rejected::Sent;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -166,7 +166,7 @@ pub enum Event {
         controller: NodeId,
         term: u64,
         node: NodeId,
-        epoch: purlin::types::BrokerEpoch,
+        epoch: purlin_base::types::BrokerEpoch,
     },
     Suspect {
         node: NodeId,
@@ -260,7 +260,7 @@ pub struct Waiting {
     pub base_offset: Offset,
     pub sent: Sent,
     /// `Partition::committed`.
-    pub committed: Pin<Box<dyn Future<Output = Result<(), purlin::partition::Error>>>>,
+    pub committed: Pin<Box<dyn Future<Output = Result<(), purlin_replication::partition::Error>>>>,
 }
 
 /// Runs one seed. `skip` names faults to leave out.
@@ -404,7 +404,7 @@ impl Sim {
         }
     }
 
-    pub fn broken(&mut self, check: purlin::types::invariant::Check) {
+    pub fn broken(&mut self, check: purlin_base::types::invariant::Check) {
         if let Err(violation) = check
             && self.violation.is_none()
         {

@@ -4,7 +4,7 @@
 use super::state::routine::chores::Chore;
 use super::state::swarm::{Focus, Swarm, Work};
 use super::storage::Damage;
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 
 /// What kind of run a seed is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

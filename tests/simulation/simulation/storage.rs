@@ -3,11 +3,11 @@
 use super::node::DATA;
 use super::state::rare::Rare;
 use super::{Event, Sim};
-use purlin::env::disk::{Disk as _, OpenMode};
-use purlin::env::disk_memory::MemoryDisk;
-use purlin::log::read_small;
-use purlin::protocol::records::BatchIter;
-use purlin::types::{LeaderEpoch, NodeId};
+use purlin_base::env::disk::{Disk as _, OpenMode};
+use purlin_base::env::disk_memory::MemoryDisk;
+use purlin_base::protocol::records::BatchIter;
+use purlin_base::types::{LeaderEpoch, NodeId};
+use purlin_storage::log::read_small;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;

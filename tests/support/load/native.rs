@@ -3,13 +3,13 @@
 use super::{Client, Plan, READ_STALL_LIMIT, Shared, Watch, note, send_by_plan, value_of};
 use crate::cluster::block_on;
 use crate::history::Reading;
-use purlin::client::consumer::Batch;
-use purlin::client::producer::Acks;
-use purlin::client::{
+use purlin_base::types::Offset;
+use purlin_client::internal::consumer::Batch;
+use purlin_client::internal::producer::Acks;
+use purlin_client::internal::{
     Address, Admin, Cluster, ClusterOptions, Consumer, ConsumerOptions, Producer, ProducerOptions,
     ProducerRecord, StartAt,
 };
-use purlin::types::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

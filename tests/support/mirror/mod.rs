@@ -3,8 +3,8 @@
 use crate::script::Shell;
 use crate::wire::{self, Client, Topic};
 use crate::{broker::Broker, msg};
-use purlin::protocol::ErrorCode;
-use purlin::types::ProducerId;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::ProducerId;
 
 /// For a source that compacts within a test.
 pub const QUICK_CLEANER: &str = "log.cleaner.backoff.ms=200";
@@ -63,7 +63,7 @@ pub fn s01_records_keep_their_form(pair: &Pair) {
         (
             topic.id,
             Vec::from_iter(
-                purlin::protocol::records::BatchIter::new(&batches)
+                purlin_base::protocol::records::BatchIter::new(&batches)
                     .map(|it| it.unwrap().0.attributes),
             ),
         )
@@ -218,7 +218,7 @@ pub fn s17_groups_follow_until_they_move(pair: &Pair) {
         for group in moved rewound share; do a group seek $T$group -t $T --to 2; done
         soon is 2 position b ${T}rewound; soon is 2 position b ${T}share; is 7 position b ${T}moved"#);
     let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
-        committed_offset: purlin::types::Offset(99)
+        committed_offset: purlin_base::types::Offset(99)
     })];
     let topics = vec![msg!(offset_commit::OffsetCommitTopic {
         name: pair.name.as_str().into(),
@@ -246,7 +246,8 @@ pub fn s17_groups_follow_until_they_move(pair: &Pair) {
         let mut late = request.clone();
         (late.group_id, late.generation_id_or_member_epoch) =
             (format!("{}{group}", pair.name).into(), 3);
-        late.topics[0].partitions[0].committed_leader_epoch = purlin::types::LeaderEpoch(epoch);
+        late.topics[0].partitions[0].committed_leader_epoch =
+            purlin_base::types::LeaderEpoch(epoch);
         let commit = |address: &str| {
             Client::connect(address.parse().unwrap()).call(&late, 8).topics[0].partitions[0]
                 .error_code

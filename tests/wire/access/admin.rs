@@ -1,7 +1,7 @@
 //! The APIs that manage ACLs and users.
 
 use crate::common::msg;
-use purlin::protocol::messages::describe_acls::DescribeAclsRequest;
+use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
 
 use super::*;
 

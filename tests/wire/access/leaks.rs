@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use purlin::protocol::Request;
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::types::{PartitionIndex, TopicId};
+use purlin_base::protocol::Request;
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::types::{PartitionIndex, TopicId};
 
 use super::*;
 use crate::common::msg;

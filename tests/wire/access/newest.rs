@@ -2,9 +2,9 @@
 
 use std::ops::RangeInclusive;
 
-use purlin::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use purlin::protocol::sample::Tape;
-use purlin::protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request, Writer};
+use purlin_base::protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use purlin_base::protocol::sample::Tape;
+use purlin_base::protocol::{ApiKey, DecodeError, ErrorCode, Message, Reader, Request, Writer};
 
 /// The body of a request, by its API's number.
 #[derive(Debug)]

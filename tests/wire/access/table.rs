@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
-use purlin::protocol::messages::all_served;
-use purlin::protocol::{ApiKey, Request, Str, TaggedFields};
-use purlin::types::{NodeId, PartitionIndex};
+use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::{ApiKey, Request, Str, TaggedFields};
+use purlin_base::types::{NodeId, PartitionIndex};
 
 use super::*;
 use crate::common::msg;
@@ -263,7 +263,10 @@ impl Table {
         let request = msg!(delete_groups::DeleteGroupsRequest { groups_names: vec![group_id()] });
         self.check(&request, &[on_group(DELETE)]);
         self.check(&newest::delete_groups_v3(&group_id()), &[on_group(DELETE)]);
-        self.check(&purlin::protocol::messages::list_groups::ListGroupsRequest::default(), &[]);
+        self.check(
+            &purlin_base::protocol::messages::list_groups::ListGroupsRequest::default(),
+            &[],
+        );
     }
 
     fn offsets(&mut self) {

@@ -5,18 +5,20 @@ use super::Random;
 use super::allocator::peak_bytes;
 use super::harness::{UNPACKED_BYTES_MAX, mutate};
 use bytes::Bytes;
-use purlin::limits;
-use purlin::protocol::header::decode_request;
-use purlin::protocol::messages::create_topics::CreateTopicsRequest;
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use purlin::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use purlin::protocol::records::{
+use purlin_base::limits;
+use purlin_base::protocol::header::decode_request;
+use purlin_base::protocol::messages::create_topics::CreateTopicsRequest;
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use purlin_base::protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
+use purlin_base::protocol::records::{
     BatchBuilder, BatchError, Compression, codec, decode_records, scan_records,
 };
-use purlin::protocol::sample::Tape;
-use purlin::protocol::{DecodeError, Message, Reader, Request, RequestHeader, Writer};
-use purlin::types::TimestampMs;
+use purlin_base::protocol::sample::Tape;
+use purlin_base::protocol::{DecodeError, Message, Reader, Request, RequestHeader, Writer};
+use purlin_base::types::TimestampMs;
 
 /// What decoding a frame may take: the bound that `limits` promises, and room for bookkeeping.
 fn bound(frame_bytes: usize) -> usize {
@@ -224,7 +226,7 @@ fn damaged_packed_bytes_take_little() {
 
 #[test]
 fn calls_between_nodes_take_what_was_sent_and_no_more() {
-    use purlin::rpc::{Payload, replica};
+    use purlin_net::rpc::{Payload, replica};
     // Counts without end, in front of as many bytes as a real call has.
     let mut random = Random::new(crate::seed::get(13));
     for size in [0, 10, 1_000, 100_000] {

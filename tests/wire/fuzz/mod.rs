@@ -103,8 +103,8 @@ fn record_batches() {
 
 #[test]
 fn built_batches_damaged() {
-    use purlin::protocol::records::{BatchBuilder, Compression};
-    use purlin::types::TimestampMs;
+    use purlin_base::protocol::records::{BatchBuilder, Compression};
+    use purlin_base::types::TimestampMs;
     run(harness::record_batch, 5_000, |random| {
         let codec = Compression::from_bits(random.below(5) as u8).expect("below 5");
         let mut builder = BatchBuilder::new(codec);
@@ -132,7 +132,7 @@ fn records_in_every_codec() {
 
 #[test]
 fn packed_bytes() {
-    use purlin::protocol::records::{Compression, codec};
+    use purlin_base::protocol::records::{Compression, codec};
     run(harness::codec, 5_000, |random| {
         let which = random.below(5) as u8;
         let codec = Compression::from_bits(which).expect("below 5");
@@ -238,8 +238,8 @@ fn frames_between_nodes() {
 
 #[test]
 fn hellos_between_nodes() {
-    use purlin::rpc::handshake::{Class, Hello, hello_bytes};
-    use purlin::types::{ClusterId, IncarnationId, NodeId};
+    use purlin_base::types::{ClusterId, IncarnationId, NodeId};
+    use purlin_net::rpc::handshake::{Class, Hello, hello_bytes};
     run(harness::rpc_hello, 20_000, |random| {
         let text = |random: &mut Random| String::from_utf8_lossy(&random.bytes(20)).into_owned();
         let hello = Hello {
@@ -259,7 +259,7 @@ fn hellos_between_nodes() {
 
 #[test]
 fn tokens_proofs_and_certificates() {
-    use purlin::rpc::fuzzing::{trust, trust_samples};
+    use purlin_net::rpc::fuzzing::{trust, trust_samples};
     let samples = trust_samples();
     run(trust, 2_000, |random| {
         let damage = random.bytes(6);

@@ -3,8 +3,8 @@
 //! Equal bytes cannot tell whether two neighbouring fields of one type have swapped their names;
 //! this can.
 
-use purlin::protocol::ErrorCode;
-use purlin::types::{DirectoryId, TopicId};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{DirectoryId, TopicId};
 
 /// Purlin's tagged fields.
 const OURS_ALONE: [&str; 2] = ["include_finished", "finished"];

@@ -1,30 +1,30 @@
 //! Bytes written out by hand, for recent versions, and for layouts that clients are known to trip over.
 
 use bytes::Bytes;
-use purlin::protocol::messages::create_topics::{CreatableTopicResult, CreateTopicsResponse};
-use purlin::protocol::messages::describe_log_dirs::{
+use purlin_base::protocol::messages::create_topics::{CreatableTopicResult, CreateTopicsResponse};
+use purlin_base::protocol::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use purlin::protocol::messages::fetch::{
+use purlin_base::protocol::messages::fetch::{
     FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData, ReplicaState,
 };
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
-use purlin::protocol::messages::metadata::{MetadataRequest, MetadataResponseBroker};
-use purlin::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponseBroker};
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitPartitionResult, OffsetCommitRequest, OffsetCommitResponse,
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
-use purlin::protocol::messages::offset_fetch::{
+use purlin_base::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchGroupTopicResult,
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse,
 };
-use purlin::protocol::schema::{Layout, Wire};
-use purlin::protocol::{ErrorCode, Message, Reader, Str, Writer};
-use purlin::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_base::protocol::schema::{Layout, Wire};
+use purlin_base::protocol::{ErrorCode, Message, Reader, Str, Writer};
+use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use std::fmt::Debug;
 
 fn check<M: Message + Debug + PartialEq>(message: &M, version: i16, golden: &[&[u8]]) {
@@ -98,7 +98,7 @@ fn list_offsets_11() {
 
 #[test]
 fn txn_offset_commit_6() {
-    use purlin::protocol::messages::txn_offset_commit as m;
+    use purlin_base::protocol::messages::txn_offset_commit as m;
     let (topic_id, partition_index) = (TopicId([7; 16]), PartitionIndex(3));
     let partitions = vec![m::TxnOffsetCommitRequestPartition {
         partition_index,
@@ -110,8 +110,8 @@ fn txn_offset_commit_6() {
     let request = m::TxnOffsetCommitRequest {
         transactional_id: "t".into(),
         group_id: "g".into(),
-        producer_id: purlin::types::ProducerId(8),
-        producer_epoch: purlin::types::ProducerEpoch(9),
+        producer_id: purlin_base::types::ProducerId(8),
+        producer_epoch: purlin_base::types::ProducerEpoch(9),
         topics,
         ..Default::default()
     };
@@ -136,10 +136,10 @@ fn txn_offset_commit_6() {
 
 #[test]
 fn write_txn_markers_2() {
-    use purlin::protocol::messages::write_txn_markers as m;
+    use purlin_base::protocol::messages::write_txn_markers as m;
     let marker = m::WritableTxnMarker {
-        producer_id: purlin::types::ProducerId(8),
-        producer_epoch: purlin::types::ProducerEpoch(9),
+        producer_id: purlin_base::types::ProducerId(8),
+        producer_epoch: purlin_base::types::ProducerEpoch(9),
         transaction_result: true,
         coordinator_epoch: 4,
         transaction_version: 2,
@@ -385,6 +385,6 @@ fn trap_2_fields_small_defaults() {
     MetadataResponseBroker::default().write(&mut writer, layout);
     let bytes = writer.into_bytes();
     assert_eq!(bytes[bytes.len() - 2..], [0, 0], "a null rack, not an empty one");
-    let topic = purlin::protocol::messages::metadata::MetadataResponseTopic::default();
+    let topic = purlin_base::protocol::messages::metadata::MetadataResponseTopic::default();
     assert_eq!(topic.topic_authorized_operations, i32::MIN);
 }

@@ -3,12 +3,12 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
-use purlin::protocol::header::{decode_response, encode_request, encode_response};
-use purlin::protocol::messages::all_served;
-use purlin::protocol::messages::api_versions::{
+use purlin_base::protocol::header::{decode_response, encode_request, encode_response};
+use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse,
 };
-use purlin::protocol::{
+use purlin_base::protocol::{
     ApiKey, DecodeError, ErrorCode, Reader, RequestHeader, ResponseHeader, SERVED, Str,
     TaggedFields, Writer,
 };

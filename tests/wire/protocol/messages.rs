@@ -5,9 +5,9 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, Message as TheirMessage};
 use proptest::prelude::*;
-use purlin::protocol::sample::Tape;
-use purlin::protocol::{ApiKey, Message, Reader, Request, Writer};
 use purlin_base::protocol::messages as ours;
+use purlin_base::protocol::sample::Tape;
+use purlin_base::protocol::{ApiKey, Message, Reader, Request, Writer};
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 

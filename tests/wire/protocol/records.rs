@@ -5,11 +5,11 @@ use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records as theirs;
 use proptest::prelude::*;
-use purlin::protocol::records::{
+use purlin_base::protocol::records::{
     BatchBuilder, BatchHeader, BatchIter, Compression, Header, Record, codec, decode_records,
     record_bytes, scan_records,
 };
-use purlin::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 const CODECS: [Compression; 5] = [
     Compression::None,

@@ -3,11 +3,11 @@
 use super::rest::{record, simple};
 use super::{SETTINGS, referring, rest_of, shared, through_kafka, with};
 use crate::harness::{TestNode, Topic, batch, eventually};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use purlin::types::TopicId;
+use purlin_base::types::TopicId;
 use serde_json::{Value, json};
 
 #[test]

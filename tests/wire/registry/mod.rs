@@ -6,9 +6,9 @@ mod validation;
 
 use crate::common::rest;
 use crate::harness::{Client, TestNode};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
-use purlin::protocol::messages::describe_acls::DescribeAclsRequest;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
+use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
 use rest::{Answer, Rest};
 use serde_json::{Value, json};
 use std::net::SocketAddr;

@@ -4,8 +4,8 @@ use super::rest::{framed, simple};
 use super::{shared, typed};
 use crate::harness::{Client, Topic, eventually, now};
 use bytes::Bytes;
-use purlin::protocol::ErrorCode;
-use purlin::protocol::records::{BatchBuilder, Compression, Header};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchBuilder, Compression, Header};
 
 const VALUES: (&str, &str) = ("confluent.value.schema.validation", "true");
 const STRATEGY: &str = "confluent.value.subject.name.strategy";

@@ -1,7 +1,7 @@
 //! Dead letters on one node.
 
 use bytes::Bytes;
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, Header, Record};
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, Header, Record};
 
 use super::support::*;
 use crate::harness::{Client, TestNode, Topic, eventually, fresh_name, now};
@@ -157,6 +157,6 @@ fn the_topic_is_created_if_the_cluster_allows_that() {
     assert_eq!(member.fetch(1), [(0..1, 1)]);
     member.ack(0..1, REJECT);
     queue.expect_progress(1, 0);
-    let dead = Topic { name: "dlq.new".into(), id: purlin::types::TopicId::ZERO };
+    let dead = Topic { name: "dlq.new".into(), id: purlin_base::types::TopicId::ZERO };
     assert_eq!(sources(&letters(&mut queue.client, &dead)), [0]);
 }

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use purlin::protocol::ErrorCode::{OffsetOutOfRange, RequestTimedOut};
-use purlin::protocol::records::{BatchBuilder, Compression, Header};
+use purlin_base::protocol::ErrorCode::{OffsetOutOfRange, RequestTimedOut};
+use purlin_base::protocol::records::{BatchBuilder, Compression, Header};
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, letters, sources};
 use super::support::*;

@@ -1,9 +1,11 @@
 //! One share-partition through the changes and crashes of its leaders, on three nodes.
 
-use purlin::node::RunningNode;
-use purlin::protocol::ErrorCode::{CoordinatorNotAvailable, MessageTooLarge, NotLeaderOrFollower};
-use purlin::protocol::records::{BatchBuilder, Compression, Header};
-use purlin::types::{NodeId, PartitionIndex};
+use purlin_base::protocol::ErrorCode::{
+    CoordinatorNotAvailable, MessageTooLarge, NotLeaderOrFollower,
+};
+use purlin_base::protocol::records::{BatchBuilder, Compression, Header};
+use purlin_base::types::{NodeId, PartitionIndex};
+use purlin_server::node::RunningNode;
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, expect_blocked, letters, sources};
 use super::support::*;

@@ -1,8 +1,8 @@
 //! The limit on stored share state, and the finding that reports it.
 
-use purlin::protocol::ErrorCode::UnknownServerError;
-use purlin::protocol::messages::alter_share_group_offsets::AlterSharePartition;
-use purlin::types::Offset;
+use purlin_base::protocol::ErrorCode::UnknownServerError;
+use purlin_base::protocol::messages::alter_share_group_offsets::AlterSharePartition;
+use purlin_base::types::Offset;
 
 use super::support::*;
 use crate::harness::{Client, eventually};

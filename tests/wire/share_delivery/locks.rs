@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use purlin::protocol::ErrorCode::{InvalidRecordState, InvalidRequest};
-use purlin::protocol::messages::share_fetch::ShareFetchRequest;
-use purlin::protocol::records::Compression;
-use purlin::types::PartitionIndex;
+use purlin_base::protocol::ErrorCode::{InvalidRecordState, InvalidRequest};
+use purlin_base::protocol::messages::share_fetch::ShareFetchRequest;
+use purlin_base::protocol::records::Compression;
+use purlin_base::types::PartitionIndex;
 
 use super::support::*;
 use crate::common::msg;

@@ -1,7 +1,7 @@
 //! Delivery while the log changes: retention, compaction, transactions and deletion.
 
-use purlin::protocol::ErrorCode::UnknownTopicId;
-use purlin::protocol::records::Compression;
+use purlin_base::protocol::ErrorCode::UnknownTopicId;
+use purlin_base::protocol::records::Compression;
 
 use super::support::*;
 use crate::common::msg;

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use purlin::protocol::ErrorCode::{
+use purlin_base::protocol::ErrorCode::{
     InvalidRequest, InvalidShareSessionEpoch, ShareSessionLimitReached, ShareSessionNotFound,
     UnknownTopicOrPartition,
 };
-use purlin::protocol::messages::share_acknowledge::ShareAcknowledgeRequest;
-use purlin::protocol::messages::share_fetch::ShareFetchRequest;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::types::{PartitionIndex, TimestampMs};
+use purlin_base::protocol::messages::share_acknowledge::ShareAcknowledgeRequest;
+use purlin_base::protocol::messages::share_fetch::ShareFetchRequest;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::{PartitionIndex, TimestampMs};
 
 use super::support::*;
 use crate::common::msg;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use purlin::node::RunningNode;
-use purlin::protocol::ErrorCode::KafkaStorageError;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::types::TimestampMs;
+use purlin_base::protocol::ErrorCode::KafkaStorageError;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::TimestampMs;
+use purlin_server::node::RunningNode;
 
 use super::dead_letters::{COPY, ENABLED, TOPIC_NAME, letters};
 use super::support::*;

@@ -7,12 +7,12 @@ mod offsets;
 use std::net::SocketAddr;
 use std::sync::OnceLock;
 
-use purlin::protocol::messages::alter_share_group_offsets::AlterShareGroupOffsetsResponse;
-use purlin::protocol::messages::describe_share_group_offsets::DescribedSharePartition;
-use purlin::protocol::messages::share_group_describe::DescribedShareGroup;
-use purlin::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{Offset, PartitionIndex};
+use purlin_base::protocol::messages::alter_share_group_offsets::AlterShareGroupOffsetsResponse;
+use purlin_base::protocol::messages::describe_share_group_offsets::DescribedSharePartition;
+use purlin_base::protocol::messages::share_group_describe::DescribedShareGroup;
+use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex};
 
 use crate::common::msg;
 use crate::harness::{Client, TestNode, Topic, eventually, fresh_name};

@@ -1,13 +1,13 @@
 //! Transactions while coordinators, leaders and disks fail.
 
 use bytes::Bytes;
-use purlin::protocol::header::encode_request;
-use purlin::protocol::messages::delete_topics::DeleteTopicsRequest;
-use purlin::protocol::messages::describe_cluster::DescribeClusterRequest;
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::protocol::{ErrorCode as E, Str};
-use purlin::types::{NodeId, Offset, TopicId};
+use purlin_base::protocol::header::encode_request;
+use purlin_base::protocol::messages::delete_topics::DeleteTopicsRequest;
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::protocol::{ErrorCode as E, Str};
+use purlin_base::types::{NodeId, Offset, TopicId};
 
 use super::session::{
     END_V1, END_V2, OK, PRODUCE_V1, PRODUCE_V2, Session, coordinator, settled, visible,

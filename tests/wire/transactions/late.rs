@@ -1,7 +1,7 @@
 //! Requests of transaction version 1 that arrive on a connection which their producer has left.
 
-use purlin::protocol::{ErrorCode as E, Str};
-use purlin::types::TimestampMs;
+use purlin_base::protocol::{ErrorCode as E, Str};
+use purlin_base::types::TimestampMs;
 
 use super::session::{END_V1, OK, PRODUCE_V1, Session, coordinator, settled};
 use crate::cluster::TestCluster;

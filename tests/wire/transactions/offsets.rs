@@ -1,18 +1,18 @@
 //! Consumer offsets that are committed in transactions.
 
-use purlin::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
-use purlin::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use purlin::protocol::messages::delete_groups::DeleteGroupsRequest;
-use purlin::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
-use purlin::protocol::messages::offset_commit::{
+use purlin_base::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use purlin_base::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use purlin_base::protocol::messages::delete_groups::DeleteGroupsRequest;
+use purlin_base::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use purlin::protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchTopic};
-use purlin::protocol::messages::txn_offset_commit::{
+use purlin_base::protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchTopic};
+use purlin_base::protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use purlin::protocol::{ErrorCode as E, Str};
-use purlin::types::{Offset, PartitionIndex};
+use purlin_base::protocol::{ErrorCode as E, Str};
+use purlin_base::types::{Offset, PartitionIndex};
 
 use super::session::{END_V1, END_V2, OK, Session, coordinator, settled};
 use crate::cluster::TestCluster;

@@ -1,10 +1,10 @@
 //! Verification, epochs and fencing on one healthy node.
 
-use purlin::protocol::ErrorCode as E;
-use purlin::protocol::messages::find_coordinator::FindCoordinatorRequest;
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::messages::list_transactions::ListTransactionsRequest;
-use purlin::types::{Offset, ProducerEpoch};
+use purlin_base::protocol::ErrorCode as E;
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::list_transactions::ListTransactionsRequest;
+use purlin_base::types::{Offset, ProducerEpoch};
 
 use super::session::{END_V1, END_V2, OK, PRODUCE_V1, PRODUCE_V2, Session, node, settled};
 use crate::harness::{Client, TestNode, Topic, eventually, idempotent};
@@ -181,7 +181,7 @@ fn invalid_requests_get_clear_errors() {
         session.timeout_ms = timeout_ms;
         assert_eq!(session.init(false), E::InvalidTransactionTimeout);
     }
-    let key: purlin::protocol::Str = "x".repeat(1025).into();
+    let key: purlin_base::protocol::Str = "x".repeat(1025).into();
     let init = InitProducerIdRequest { transactional_id: Some(key.clone()), ..Default::default() };
     assert_eq!(session.client.call(&init, 5).error_code, E::InvalidRequest);
     let find =

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use purlin::protocol::messages::delete_records::{
+use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use purlin::protocol::messages::fetch::FetchRequest;
-use purlin::protocol::messages::list_offsets::{
+use purlin_base::protocol::messages::fetch::FetchRequest;
+use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use purlin::protocol::records::{BatchBuilder, Compression};
-use purlin::types::Offset;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::Offset;
 
 use super::session::{END_V2, OK, PRODUCE_V2, Session, committed_fetch, node, visible};
 use crate::harness::{Client, TestNode, Topic, batch, eventually, now, row_of};
@@ -74,7 +74,7 @@ fn offset_at(client: &mut Client, topic: &Topic, timestamp: i64, isolation_level
     let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
     let topics =
         vec![ListOffsetsTopic { name: topic.name.clone(), partitions, ..Default::default() }];
-    let replica_id = purlin::types::NodeId::NONE;
+    let replica_id = purlin_base::types::NodeId::NONE;
     let request = ListOffsetsRequest { replica_id, isolation_level, topics, ..Default::default() };
     let row = client.call(&request, 7).topics.remove(0).partitions.remove(0);
     assert_eq!(row.error_code, OK);

@@ -5,23 +5,23 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use purlin::protocol::messages::add_partitions_to_txn::{
+use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
-use purlin::protocol::messages::describe_transactions::{
+use purlin_base::protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, TransactionState,
 };
-use purlin::protocol::messages::end_txn::EndTxnRequest;
-use purlin::protocol::messages::fetch::{FetchRequest, PartitionData};
-use purlin::protocol::messages::find_coordinator::{Coordinator, FindCoordinatorRequest};
-use purlin::protocol::messages::init_producer_id::InitProducerIdRequest;
-use purlin::protocol::messages::produce::ProduceRequest;
-use purlin::protocol::messages::write_txn_markers::{
+use purlin_base::protocol::messages::end_txn::EndTxnRequest;
+use purlin_base::protocol::messages::fetch::{FetchRequest, PartitionData};
+use purlin_base::protocol::messages::find_coordinator::{Coordinator, FindCoordinatorRequest};
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::protocol::messages::produce::ProduceRequest;
+use purlin_base::protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
-use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::harness::{
     Client, TestNode, Topic, eventually, fetch_request, fresh_name, now, produce_request, row_of,

@@ -164,7 +164,6 @@ impl MemoryDisk {
 
     /// The bytes of files that [`DiskFile::write_direct_at`] wrote, in that order.
     #[cfg(any(test, feature = "testing"))]
-    #[doc(hidden)]
     pub fn direct_writes(&self) -> Vec<Range<u64>> {
         self.state().direct_writes.clone()
     }

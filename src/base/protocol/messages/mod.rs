@@ -17,7 +17,6 @@ pub mod consumer_group_heartbeat;
 pub mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
-#[doc(hidden)]
 pub mod delegation_tokens;
 pub mod delete_acls;
 pub mod delete_groups;

@@ -84,7 +84,6 @@ impl TaggedFields {
     }
 
     /// The content of the first field with this tag.
-    #[doc(hidden)]
     pub fn get(&self, tag: u32) -> Option<&Bytes> {
         self.as_slice().iter().find(|field| field.0 == tag).map(|(_, content)| content)
     }
@@ -95,13 +94,11 @@ impl TaggedFields {
     }
 
     /// Adds a field that is a count, as a u32.
-    #[doc(hidden)]
     pub fn push_count(&mut self, tag: u32, count: usize) {
         self.push(tag, (count as u32).to_be_bytes().to_vec().into());
     }
 
     /// Reads a field of [`Self::push_count`].
-    #[doc(hidden)]
     pub fn count(&self, tag: u32) -> Option<usize> {
         Some(u32::from_be_bytes(*self.get(tag)?.first_chunk()?) as usize)
     }

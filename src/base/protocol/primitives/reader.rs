@@ -187,7 +187,6 @@ impl Reader {
     }
 
     /// As [`Self::tagged_fields`], compiled once for all structures.
-    #[doc(hidden)]
     pub fn tagged_fields_dyn(
         &mut self,
         known: &mut dyn FnMut(u32, &mut Self) -> Result<bool, DecodeError>,

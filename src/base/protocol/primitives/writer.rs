@@ -70,14 +70,12 @@ impl Writer {
 
     /// Makes the message's fields of bytes longer than their values, by one of `lengths` each. The
     /// sender adds those bytes at [`Self::deferred_places`].
-    #[doc(hidden)]
     pub fn defer(&mut self, lengths: Vec<usize>) {
         self.deferred =
             Some(Box::new(Deferred { lengths: lengths.into_iter(), places: Vec::new() }));
     }
 
     /// For each field with deferred bytes, how many of [`Self::into_chunks`] come before those.
-    #[doc(hidden)]
     pub fn deferred_places(&self) -> &[usize] {
         self.deferred.as_ref().map_or(&[], |deferred| &deferred.places)
     }
@@ -90,7 +88,6 @@ impl Writer {
     }
 
     /// The distinct errors of the message so far, outside of tagged fields.
-    #[doc(hidden)]
     pub fn errors(&self) -> &[ErrorCode] {
         &self.errors
     }

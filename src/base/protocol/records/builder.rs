@@ -79,7 +79,6 @@ impl BatchBuilder {
 
     /// Sets the time that the records' timestamps are relative to, in place of the first record's.
     /// Must be called before the first record.
-    #[doc(hidden)]
     pub fn set_base_timestamp(&mut self, timestamp: TimestampMs) {
         self.base_timestamp = timestamp;
     }

@@ -137,7 +137,6 @@ fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
 
 impl Compression {
     /// Refuses what Purlin unpacks only because it may be stored already, and Kafka's clients do not.
-    #[doc(hidden)]
     pub fn check_arriving(self, packed: &[u8]) -> Result<(), BatchError> {
         if self == Self::Lz4 && !lz4::has_end_mark(packed) {
             return Err(BatchError::Malformed("the LZ4 frame has no end mark"));
@@ -147,7 +146,6 @@ impl Compression {
 
     /// The most output that a decoder of `packed` has to keep at once, by what `packed` declares.
     /// Zero for the codecs whose formats keep that small.
-    #[doc(hidden)]
     pub fn window_bytes(self, mut packed: &[u8]) -> usize {
         let mut largest = 0;
         match self {

@@ -317,7 +317,6 @@ impl BatchHeader {
     }
 
     /// Whether the batch comes from an HTTP write with an `Idempotency-Key`.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_idempotency_key(&self) -> bool {
         self.producer_id >= KEY_PRODUCER_MIN
@@ -328,7 +327,6 @@ impl BatchHeader {
 
     /// When a node wrote this batch with an idempotency key, whatever its records' timestamps are.
     /// `None` if compaction has put a delete horizon in its place.
-    #[doc(hidden)]
     #[must_use]
     pub fn key_time(&self) -> Option<TimestampMs> {
         let time = match self.timestamp_kind() {
@@ -341,7 +339,6 @@ impl BatchHeader {
 
     /// Takes a batch outside a transaction from its producer, for another cluster. The first batch
     /// of a raised epoch keeps a trace, by which a redrive finds its own.
-    #[doc(hidden)]
     pub fn disown(&mut self) {
         let is_raised = self.producer_epoch.0 > 0;
         if is_raised && self.has_producer() && self.base_sequence.0 == 0 {
@@ -353,7 +350,6 @@ impl BatchHeader {
     }
 
     /// Whether it has records of this producer epoch, or [their trace](Self::disown).
-    #[doc(hidden)]
     pub fn is_from(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
         let is_copy = !self.has_producer() && self.base_sequence == Self::trace(id);
         self.producer_epoch == epoch && !self.is_control() && (self.producer_id == id || is_copy)

@@ -44,25 +44,18 @@ planted! {
     /// ISR lag ignores whether a follower flushes.
     LagByLogEnd,
     /// A follower that stays behind remains in the ISR.
-    #[doc(hidden)]
     LaggardKept,
     /// A member of the ISR or ELR remains one although it has lost committed records.
-    #[doc(hidden)]
     LostMemberKept,
     /// A follower whose log was found to match still truncates on a response of that epoch.
-    #[doc(hidden)]
     MatchedLogTruncated,
     /// A new leader shows its high watermark before that has reached the start of its epoch.
-    #[doc(hidden)]
     EarlyOffsetsShown,
     /// Commits never wait for a distant follower that could join the ISR.
-    #[doc(hidden)]
     DistantFollowerIgnored,
     /// A leader whose storage has failed does not tell the controller.
-    #[doc(hidden)]
     FailedLeaderStays,
     /// A report counts although it may be from before the follower lost records.
-    #[doc(hidden)]
     ReportAfterLossCounted,
     /// A node with a hung or full disk keeps its leaderships.
     BadDiskKeepsLeading,
@@ -143,336 +136,228 @@ planted! {
     /// The orphan sweep deletes data objects that the manifest lists.
     LiveObjectsSwept,
     /// A stream's flush hands its bytes to the device, and is acknowledged without a sync.
-    #[doc(hidden)]
     StreamNotSynced,
     /// A segment is synced without the batches that are queued for it.
     StagedNotSynced,
     /// Reads do not see the batches that are queued for a segment.
     StagedUnreadable,
     /// A streamed response checks no checksum after its first batch.
-    #[doc(hidden)]
     StreamUnchecked,
     /// A streamed response goes on after its log was truncated or rewritten.
-    #[doc(hidden)]
     StreamIgnoresMoves,
     /// Batches are queued without reserved disk space.
     StagedWithoutSpace,
     /// A produce with `acks=1` gets its response while its batch is only in memory.
     StagedAcknowledged,
     /// A replica that stops by plan is not eligible, although its leader has no majority in sync.
-    #[doc(hidden)]
     StoppedReplicaDropped,
     /// A leader commits records that a retained replica lacks.
-    #[doc(hidden)]
     RetainedNotAwaited,
     /// A leader waits for a retained replica for ever.
-    #[doc(hidden)]
     RetainedNeverReleased,
     /// A leader in the minority releases a retained replica that is still stopping.
-    #[doc(hidden)]
     RetainedReleasedEarly,
     /// A last leader that has crashed waits for a retained replica as for a witness.
-    #[doc(hidden)]
     RetainedWitnessAwaited,
     /// A leader that planned stops have left in the minority acknowledges uncommitted records.
-    #[doc(hidden)]
     MinorityAcknowledges,
     /// A leader takes a stop that no controller has confirmed for a crash.
-    #[doc(hidden)]
     AnnouncedStopIgnored,
     /// A clean stop lets a replica lead although its leader may have gone on without it.
-    #[doc(hidden)]
     StopVouchesAlone,
     /// A recovery election does not wait for a replica that its running node is reopening.
-    #[doc(hidden)]
     ReopeningNotAwaited,
     /// A log report of an earlier leader epoch counts.
-    #[doc(hidden)]
     OutdatedReportCounts,
     /// A recovery election applies although the partition or its winner has changed since.
-    #[doc(hidden)]
     OutdatedElectionApplied,
     /// A replica reports records that are not on its disk.
-    #[doc(hidden)]
     UnflushedLogReported,
     /// A recovery election trusts the logs outside the ELR too.
-    #[doc(hidden)]
     IneligibleLogTrusted,
     /// A recovery election ignores a longer log that extends the eligible one.
-    #[doc(hidden)]
     LongerLogIgnored,
     /// One witness and any other replica confirm a log, although the ELR has two members.
-    #[doc(hidden)]
     OneWitnessConfirms,
     /// A recovery election trusts a replica that knows it has lost records.
-    #[doc(hidden)]
     KnownLossIgnored,
     /// A recovery election trusts a log that ends below another replica's high watermark.
-    #[doc(hidden)]
     OtherWatermarksIgnored,
     /// A node does not compare its checkpoint's registration with the metadata.
-    #[doc(hidden)]
     RollbackUnnoticed,
     /// A sole witness leads after 20 s, even if it is damaged.
-    #[doc(hidden)]
     SoleWitnessLeads,
     /// A leader accepts a follower's log although a corrupt range may hide where they diverge.
-    #[doc(hidden)]
     HiddenEpochIgnored,
     /// A leader commits records of an older epoch without recording that in the metadata.
-    #[doc(hidden)]
     OldEpochCommitted,
     /// After a cold start, voters elect a controller without hearing the other nodes.
-    #[doc(hidden)]
     ColdStartUnchecked,
     /// A node at a new address starts like one at its stored address.
-    #[doc(hidden)]
     CopyUnchecked,
     /// A copy that has seen its original exits, and its next start knows nothing of that.
-    #[doc(hidden)]
     CopyNotRecorded,
     /// A new address is stored at the start, before the node has registered there.
-    #[doc(hidden)]
     AddressStoredEarly,
     /// A node at its stored address looks for copies too.
-    #[doc(hidden)]
     StoredAddressBarred,
     /// A node at a new address looks only for a second process with its own id.
-    #[doc(hidden)]
     OnlyOwnIdCompared,
     /// Two responses for one id count as two live processes, although one may have replaced the other.
-    #[doc(hidden)]
     RestartTakenForCopy,
     /// A node at a new address does not wait for seeds that may be starting copies.
-    #[doc(hidden)]
     SeedsNotAwaited,
     /// A registration replaces one with a live session, without a probe.
-    #[doc(hidden)]
     HolderNotProbed,
     /// A registration replaces one with a live session, if the probe gets no response.
-    #[doc(hidden)]
     SilentHolderReplaced,
     /// A registration is admitted although its node has restarted at the registered address.
-    #[doc(hidden)]
     RestartedHolderReplaced,
     /// The probe of an earlier registration counts for the current one.
-    #[doc(hidden)]
     StaleProbeTrusted,
     /// A registration is admitted while another one for the same id is being committed.
-    #[doc(hidden)]
     RegistrationsOverlap,
     /// A session is renewed while the registration that ends it is being committed.
-    #[doc(hidden)]
     ReplacedSessionRenewed,
     /// A voter with corrupt files is treated like any that has restarted.
-    #[doc(hidden)]
     DamagedVoterVotes,
     /// A voter that has just started votes without hearing the others.
-    #[doc(hidden)]
     RestartedVoterVotes,
     /// A voter that has just started waits for the others without limit.
-    #[doc(hidden)]
     RestartWaitUnbounded,
     /// A recovering voter counts itself towards the quorum that it must hear.
-    #[doc(hidden)]
     TargetCountsItself,
     /// A voter that lost state counts the abstention of another one as a report.
-    #[doc(hidden)]
     TargetCountsAbstention,
     /// A recovering voter does not hear the leader that holds its lost acknowledgement.
-    #[doc(hidden)]
     TargetWithoutLeader,
     /// A recovering voter keeps its target when the voters change.
-    #[doc(hidden)]
     TargetOutlivesVoters,
     /// A recovering voter votes again before it has reached the others' vote.
-    #[doc(hidden)]
     TargetVoteIgnored,
     /// A recovering voter votes again before it has reached the others' log end.
-    #[doc(hidden)]
     TargetLogIgnored,
     /// A recovering voter follows a leader that the others have deposed.
-    #[doc(hidden)]
     DeposedLeaderFollowed,
     /// A voter that lost state acknowledges new entries before it has heard the others.
-    #[doc(hidden)]
     DamagedVoterAcknowledges,
     /// A voter that has just started acknowledges new entries before it has heard the others.
-    #[doc(hidden)]
     RestartedVoterAcknowledges,
     /// A voter resumes its leadership after a restart.
-    #[doc(hidden)]
     LeadershipResumed,
     /// A sole voter leads although a learner has a longer log.
-    #[doc(hidden)]
     SoleVoterUnchecked,
     /// A vote counts although the voter's log lacks one of its own starts.
-    #[doc(hidden)]
     UndoneStartsIgnored,
     /// The starts in a received snapshot are no evidence of a rollback.
-    #[doc(hidden)]
     SnapshotStartsIgnored,
     /// A leader keeps its term although a member has lost an acknowledged entry.
-    #[doc(hidden)]
     LostAckIgnored,
     /// A candidate adopts a vote for itself from a term that it has forgotten.
-    #[doc(hidden)]
     ForgottenVoteAdopted,
     /// A leader adopts a vote for itself from a term that it has forgotten.
-    #[doc(hidden)]
     ForgottenLeadershipAdopted,
     /// A voter stands for election although it cannot win.
-    #[doc(hidden)]
     PreVoteIgnored,
     /// Nobody stands for election after a majority was rolled back.
-    #[doc(hidden)]
     MajorityLossBlocks,
     /// A candidate goes on from its own term, although another voter has a higher one.
-    #[doc(hidden)]
     SurveyedTermIgnored,
     /// A candidate skips no terms.
-    #[doc(hidden)]
     TermsNotSkipped,
     /// A voter skips no terms once it has met a leader.
-    #[doc(hidden)]
     TermsSkippedOnlyWhenCold,
     /// A candidate that has heard all of its voters skips no terms, although the voters may have changed.
-    #[doc(hidden)]
     TermsSkippedOnlyForAbsentees,
     /// A candidate skips no terms if its term is beyond the one that its clean stop gives.
-    #[doc(hidden)]
     OvertakenStopSkipsNothing,
     /// A voter that has withheld its term counts as heard.
-    #[doc(hidden)]
     AbstainerHidesTerm,
     /// After a cold start, a voter stands although another has a longer log.
-    #[doc(hidden)]
     LongerLogNotAwaited,
     /// A member that its own log makes a learner refuses every candidate with a shorter log.
-    #[doc(hidden)]
     LearnerBlocksElection,
     /// It accepts a candidate that lacks the last committed change of members.
-    #[doc(hidden)]
     LearnerWaivesChange,
     /// After a cold start, voters do not wait for a learner that may have replaced one of them.
-    #[doc(hidden)]
     SilentLearnerNotAwaited,
     /// After a cold start, voters ignore a learner's newer membership.
-    #[doc(hidden)]
     NewerMembershipIgnored,
     /// They ignore it if that change is older than their own last entry.
-    #[doc(hidden)]
     OlderChangeIgnored,
     /// After a cold start, voters do not wait for one that outlived them.
-    #[doc(hidden)]
     LastVoterNotAwaited,
     /// A run that has met no leader records a clean stop of its own.
-    #[doc(hidden)]
     StopRecordRenewed,
     /// Voters with different histories support each other.
-    #[doc(hidden)]
     HistoriesNotCompared,
     /// A member of a working quorum yields to a leader of another history.
-    #[doc(hidden)]
     StrangerFollowed,
     /// A member follows a leader that contradicts its applied entries.
-    #[doc(hidden)]
     AppliedEntriesUnchecked,
     /// A member with a lost history and a later term deposes the working leader.
-    #[doc(hidden)]
     EarlierLeaderDeposed,
     /// A member installs a snapshot with a registration that its own history lacks.
-    #[doc(hidden)]
     SnapshotRegistrationsUnchecked,
     /// A member installs a snapshot that lacks one of its own runs.
-    #[doc(hidden)]
     SnapshotServiceUnchecked,
     /// Elections count a node that is recorded as diverged.
-    #[doc(hidden)]
     DivergedVoterCounted,
     /// A connection speaks for a transactional producer that has moved to a newer one.
-    #[doc(hidden)]
     OldConnectionsServed,
     /// A transactional request counts as new unless a newer connection has been used.
-    #[doc(hidden)]
     LateRequestsTrusted,
     /// `write.caching` also applies to transaction markers.
-    #[doc(hidden)]
     MarkersCached,
     /// `write.caching` also applies to internal topics.
-    #[doc(hidden)]
     InternalTopicsCached,
     /// Transactions commit while a restore point reads its offsets.
-    #[doc(hidden)]
     PointDuringCommits,
     /// The cleaner goes on between a restore point's cut and its copy.
-    #[doc(hidden)]
     PointOvertaken,
     /// A node uses a bucket that is ahead of its metadata.
-    #[doc(hidden)]
     BucketAheadIgnored,
     /// Local retention does not look for the objects that replace its segments.
-    #[doc(hidden)]
     EvictedUnchecked,
     /// A node that has read only one other clock stamps with its own, which is behind.
-    #[doc(hidden)]
     SlowClockStamps,
     /// Readings from before a jump of the wall clock outvote it.
-    #[doc(hidden)]
     JumpOutvoted,
     /// A node keeps the replicas of topics that were deleted while it was down.
-    #[doc(hidden)]
     DeletionsIgnored,
     /// A planned change goes on as a failover when its successor does not catch up in time.
-    #[doc(hidden)]
     TimeoutMovesLeader,
     /// An entry replaces running leaders that its clearance does not name.
-    #[doc(hidden)]
     ClearanceIgnored,
     /// A leader is sealed although its successor is far behind.
-    #[doc(hidden)]
     SealedWhileBehind,
     /// A sealed leader acknowledges uncommitted records again after its pause.
-    #[doc(hidden)]
     SealEndsWithPause,
     /// A successor counts as drained as soon as its leader is sealed.
-    #[doc(hidden)]
     SealNotAwaited,
     /// A leader that stops, or that stops have left in the minority, acknowledges uncommitted records.
-    #[doc(hidden)]
     StoppingLeaderAcknowledges,
     /// A node whose stop ends the quorum does not catch up with the remaining leaders.
-    #[doc(hidden)]
     LastRecordsNotCollected,
     /// A stopping leader gives its followers only a moment.
-    #[doc(hidden)]
     StopCutShort,
     /// A stopping leader is followed by the first in-sync replica, however far behind that is.
-    #[doc(hidden)]
     StopIgnoresFurthest,
     /// Acknowledged records that a handover left behind are truncated without a copy.
-    #[doc(hidden)]
     StrandedRecordsDropped,
     /// A stopping node uploads to the bucket before it hands over.
-    #[doc(hidden)]
     UploadBeforeHandover,
     /// Elections after a clean stop wait for absent nodes, as if any disk could be an old copy.
-    #[doc(hidden)]
     CleanStopIgnored,
     /// A clean stop vouches for a replica that has not been in sync since a crash.
-    #[doc(hidden)]
     AnyStopTrusted,
     /// A leader's tally takes a fetch of any leader epoch.
-    #[doc(hidden)]
     TallyTakesOldEpoch,
     /// A leader's tally counts what a follower has appended as flushed.
-    #[doc(hidden)]
     TallyCountsAppended,
     /// A leader's tally also holds the news that completes a commit.
-    #[doc(hidden)]
     TallyHoldsCommit,
     /// A follower reports a flush in full, although its log was truncated meanwhile.
-    #[doc(hidden)]
     TruncatedFlushReported,
 }
 

@@ -123,7 +123,6 @@ impl Rebalancer {
 
 impl Handle {
     /// Has the nodes that are down and the crowded disks only on the controller.
-    #[doc(hidden)]
     pub fn healing_status(&self) -> HealingStatus {
         let rebalancer = self.rebalancer();
         let known = self.image().state().healing_status(rebalancer.timeout_setting());
@@ -135,7 +134,6 @@ impl Handle {
     }
 
     /// Needs `Feature::SelfHealing`.
-    #[doc(hidden)]
     pub async fn report_disk(&self, node: NodeId, disk: Disk) -> Result<(), Error> {
         self.propose_rebalance(Change::Heal(Heal::Disk(node, disk))).await.map(drop)
     }

@@ -370,7 +370,6 @@ fn check_together(resource: &ConfigResource, configs: &ConfigMap) -> Result<(), 
 
 impl State {
     /// Whether a new topic could have this config.
-    #[doc(hidden)]
     pub fn accepts_topic_config(&self, key: &str, value: &str) -> bool {
         let change = ConfigChange::Replace(vec![(key.to_owned(), Some(value.to_owned()))]);
         crate::types::TopicName::new("any").is_ok_and(|name| {

@@ -136,13 +136,11 @@ impl<'a> ConfigLayers<'a> {
 
     /// `max.connections` and `max.connections.per.ip`. At least 1, so that an operator can always
     /// connect to undo a dynamic setting.
-    #[doc(hidden)]
     pub fn connection_limits(&self) -> (usize, usize) {
         (MAX_CONNECTIONS.get(self).max(1), MAX_CONNECTIONS_PER_IP.get(self).max(1))
     }
 
     /// The connections that one address may have: its override, or else `max.connections.per.ip`.
-    #[doc(hidden)]
     pub fn connection_limit_of(&self, address: IpAddr) -> usize {
         let overrides = self.broker_given(MAX_CONNECTIONS_PER_IP_OVERRIDES.row);
         let own = overrides.and_then(|list| settings::address_limits::find(&list, address));
@@ -150,7 +148,6 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The value of a topic config as it was written, for code that passes it on.
-    #[doc(hidden)]
     pub fn topic_text(&self, row: &Setting) -> String {
         self.topic_value_and_source(row).0.unwrap_or_default()
     }

@@ -107,13 +107,11 @@ impl fmt::Display for Named {
 
 impl State {
     /// The configs that are set for a resource.
-    #[doc(hidden)]
     pub fn named_configs(&self, resource: &Named) -> Option<&ConfigMap> {
         self.named_configs.get(resource).map(Arc::as_ref)
     }
 
     /// The resources that have configs.
-    #[doc(hidden)]
     pub fn named_resources(&self) -> impl Iterator<Item = &Named> {
         self.named_configs.keys()
     }

@@ -27,7 +27,6 @@ fn refusal(topic: &TopicName) -> Refusal {
 
 impl State {
     /// Why neither the topic nor any of its records may be deleted.
-    #[doc(hidden)]
     pub fn deletion_refusal(&self, topic: &TopicName) -> Option<Refusal> {
         let configs = self.configs(&ConfigResource::Topic(topic.clone()))?;
         is_protected(configs).then(|| refusal(topic))

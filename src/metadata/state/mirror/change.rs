@@ -539,7 +539,6 @@ fn epoch_above(epoch: i32) -> i32 {
 
 impl Topic {
     /// Whether no partition has deleted or uploaded records beyond its entry in `ends`.
-    #[doc(hidden)]
     pub fn can_rewind(&self, ends: &[Offset]) -> bool {
         let fits = |(index, end): (i32, &Offset)| {
             let bounds = self.bounds(PartitionIndex(index));

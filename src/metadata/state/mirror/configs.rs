@@ -8,7 +8,6 @@ use crate::types::restore::HIDDEN_CONFIGS;
 impl State {
     /// Why a mirror keeps clients from making this change. Setting a copied value again is allowed,
     /// because provisioning tools do that.
-    #[doc(hidden)]
     pub fn mirror_config_refusal(
         &self,
         resource: &ConfigResource,

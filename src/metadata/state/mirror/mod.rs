@@ -263,20 +263,17 @@ impl Mirrors {
 }
 
 impl State {
-    #[doc(hidden)]
     pub fn mirrors(&self) -> &Mirrors {
         &self.mirrors
     }
 
     /// The topics of a mirror, also those that it has opened.
-    #[doc(hidden)]
     pub fn mirrored<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a Topic, &'a Link)> {
         let own = self.mirrors.links().filter(move |(_, it)| it.mirror.as_deref() == Some(mirror));
         own.filter_map(|(id, link)| Some((self.topic_by_id(*id)?, link)))
     }
 
     /// Why a mirror keeps clients from changing the topic's records.
-    #[doc(hidden)]
     pub fn mirror_refusal(&self, topic: &str) -> Option<String> {
         if self.mirrors.links.is_empty() {
             return None;

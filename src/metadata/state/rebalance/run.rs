@@ -171,7 +171,6 @@ impl State {
     }
 
     /// The catch-up rate of the running rebalance, if it has its own.
-    #[doc(hidden)]
     pub fn rebalance_throttle(&self) -> Option<u64> {
         let run = &self.rebalancing.run;
         run.throttle.filter(|_| run.phase == Phase::Running)

@@ -34,14 +34,12 @@ impl State {
     /// Whether a planned stop has left an ISR that the stopped replicas could later do without:
     /// they are retained, or it can commit nothing and is a minority. Its leader must not
     /// acknowledge what only it holds.
-    #[doc(hidden)]
     pub fn is_left_in_minority(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
         let has_left = |id| self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown);
         self.is_left_in_minority_by(topic_id, index, has_left)
     }
 
     /// As [`Self::is_left_in_minority`], for a caller that knows better who has stopped by plan.
-    #[doc(hidden)]
     pub fn is_left_in_minority_by(
         &self,
         topic_id: TopicId,
@@ -60,13 +58,11 @@ impl State {
     }
 
     /// Whether `Feature::Witnesses` is enabled.
-    #[doc(hidden)]
     pub fn weighs_witnesses(&self) -> bool {
         self.metadata_version().supports(Feature::Witnesses)
     }
 
     /// Whether a replicated partition with an empty ISR waits for a recovery election.
-    #[doc(hidden)]
     pub fn holds_recovery_elections(&self) -> bool {
         self.metadata_version().supports(Feature::RecoveryElections)
             && !Planted::RestartedIsrTrusted.is_active()

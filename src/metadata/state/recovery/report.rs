@@ -13,11 +13,8 @@ const REPORTED_EPOCHS_MAX: usize = 16;
 /// One node's reports on leaderless partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogReports {
-    #[doc(hidden)]
     pub node_id: NodeId,
-    #[doc(hidden)]
     pub broker_epoch: BrokerEpoch,
-    #[doc(hidden)]
     pub logs: Vec<((TopicId, PartitionIndex), LogReport)>,
 }
 

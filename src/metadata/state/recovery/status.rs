@@ -50,7 +50,6 @@ impl RiskyElection {
 
 impl Topic {
     /// The partition's election that may have lost records, until that is acknowledged or disproved.
-    #[doc(hidden)]
     pub fn open_risk(&self, index: PartitionIndex) -> Option<&RiskyElection> {
         let election = self.risky_elections.get(&index)?;
         election.is_open(self.partition(index)?).then_some(election)
@@ -58,7 +57,6 @@ impl Topic {
 
     /// Whether a leader was elected at a risk that no operator has acknowledged. That its log ended
     /// where the others did proves nothing about its contents.
-    #[doc(hidden)]
     pub fn had_unacknowledged_risk(&self, index: PartitionIndex) -> bool {
         self.risky_elections.get(&index).is_some_and(|it| it.at != RiskyElection::ACKNOWLEDGED)
     }
@@ -114,14 +112,12 @@ impl State {
 
     /// The node's latest registration that was unfenced. A data directory that only remembers an
     /// earlier one was rolled back.
-    #[doc(hidden)]
     pub fn last_served(&self, node: NodeId) -> Option<BrokerEpoch> {
         self.served.get(&node).copied()
     }
 
     /// Whether a node's logs are from before its last run, going by the registration that their
     /// checkpoint has `stored`.
-    #[doc(hidden)]
     pub fn is_rolled_back(&self, node: NodeId, stored: Option<BrokerEpoch>) -> bool {
         stored.is_some()
             && stored < self.last_served(node)

@@ -174,13 +174,11 @@ impl Manager {
     }
 
     /// Gives some replicas a rate of their own, in place of the general one.
-    #[doc(hidden)]
     pub fn set_listed_replicas(&self, listed: Option<ListedReplicas>) {
         lock(&self.throttle).set_listed(listed, self.clock.monotonic_ms());
     }
 
     /// The partitions that a throttle holds back now.
-    #[doc(hidden)]
     pub fn throttled(&self) -> Vec<(TopicId, PartitionIndex)> {
         let workers: Vec<_> = lock(&self.inner).workers.values().cloned().collect();
         let now_ms = self.clock.monotonic_ms();
@@ -206,7 +204,6 @@ impl Manager {
     }
 
     /// Asks any replica for the batches of a range that is being repaired.
-    #[doc(hidden)]
     pub async fn read_range(
         &self,
         peer: NodeId,

@@ -21,7 +21,6 @@ mod throttle;
 
 pub use self::core::{Core, Options, Sent};
 pub use manager::{Manager, ManagerOptions};
-#[doc(hidden)]
 pub use throttle::ListedReplicas;
 pub use throttle::Throttle;
 

@@ -5,7 +5,6 @@ use crate::types::{PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 /// Replicas that share a rate of their own.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedReplicas {
     pub bytes_per_second: u64,

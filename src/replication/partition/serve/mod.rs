@@ -109,7 +109,6 @@ impl ReplicaServer {
     }
 
     /// As [`Self::new`], with the memory for large batches that `budget` allows.
-    #[doc(hidden)]
     pub fn within(table: Arc<Table>, clock: Arc<dyn Clock>, budget: MemoryBudget) -> Arc<Self> {
         let (sessions, moved) = (Mutex::default(), Notify::new());
         Arc::new(Self { table, clock, sessions, moved, cold: ColdReads::new(budget) })
@@ -274,7 +273,6 @@ impl ReplicaServer {
     }
 
     /// As [`Self::fetch`], compiled in this crate instead of the caller's.
-    #[doc(hidden)]
     pub fn fetch_boxed(
         &self,
         caller: NodeId,

@@ -32,7 +32,6 @@ pub struct Transactor {
     /// Whether it speaks transaction version 2.
     pub is_version_2: bool,
     /// The connection that its request is sent on. Without one, no request counts as late.
-    #[doc(hidden)]
     pub connection: Option<Arc<Connection>>,
 }
 

@@ -61,7 +61,6 @@ impl Upkeep {
     }
 
     /// The time that this node would stamp; `None` until it has read another clock.
-    #[doc(hidden)]
     pub fn time(&self) -> Option<TimestampMs> {
         let now = self.clock.now();
         self.clock.expiry_time(now).map(|_| now)
@@ -74,7 +73,6 @@ impl Upkeep {
     }
 
     /// The commits of older epochs to propose.
-    #[doc(hidden)]
     pub fn commits(&self) -> Vec<AdvanceBounds> {
         commits::withheld(self.reconciler.table.active(), &self.image)
     }

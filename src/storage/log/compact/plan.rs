@@ -79,25 +79,21 @@ impl Log {
     }
 
     /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
-    #[doc(hidden)]
     pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
         self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
     }
 
     /// Changes whenever compaction drops an expired tombstone or marker.
-    #[doc(hidden)]
     pub fn expiries(&self) -> i64 {
         self.compacted.expiries()
     }
 
     /// The offset after the last tombstone that a compaction horizon at `horizon` lets expire.
-    #[doc(hidden)]
     pub fn tombstones_below(&self, horizon: Offset) -> Offset {
         self.compacted.tombstones_below(horizon)
     }
 
     /// The offset after the last expired tombstone that compaction has dropped since the log was opened.
-    #[doc(hidden)]
     pub fn tombstones_removed_below(&self) -> Offset {
         self.compacted.tombstones_removed_below()
     }
@@ -146,7 +142,6 @@ impl Log {
     }
 
     /// As [`Self::roll_for_compaction`], and also from a size on. After `true`, the log needs a flush.
-    #[doc(hidden)]
     pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
         self.dir.check_failure()?;
         let (now, roll_ms, end) =

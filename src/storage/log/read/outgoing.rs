@@ -50,7 +50,6 @@ impl From<Bytes> for Outgoing {
 impl ReadPlan {
     /// The offset after the batches, if the tail cache holds several and every reader needs all of
     /// them. They can then be sent as they are.
-    #[doc(hidden)]
     #[must_use]
     pub fn shareable_upto(&self) -> Option<Offset> {
         let Source::Cached(batches) = &self.source else { return None };
@@ -64,7 +63,6 @@ impl ReadPlan {
     }
 
     /// The batches, if the tail cache holds them. Only small ones are copied.
-    #[doc(hidden)]
     #[must_use]
     pub fn share(&self) -> Option<Outgoing> {
         let Source::Cached(batches) = &self.source else { return None };

@@ -76,7 +76,6 @@ enum Halt {
 impl ReadPlan {
     /// Verifies the first batch, and leaves the others to a stream. It never waits for the device.
     /// After `None`, the batches have to come from [`Self::execute`].
-    #[doc(hidden)]
     #[must_use]
     pub fn stream(&self, cursors: &Cursors) -> Option<Outgoing> {
         let Source::Disk { epochs, .. } = &self.source else { return None };

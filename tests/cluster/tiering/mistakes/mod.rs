@@ -12,7 +12,7 @@ use super::undo::{SNAPSHOTS_UNSET, TIER_OFF};
 use crate::audit::{self, Transactional};
 use crate::common::now_ms;
 use judge::{Moment, Written};
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 use purlin_torture::torture::model::Write;
 use std::collections::BTreeSet;
 use std::thread::sleep;

@@ -9,8 +9,8 @@ use super::routine::clients::{hasty_writer, persistent_writer};
 use super::routine::promise::Need;
 use super::swarm::Feature;
 use bytes::Bytes;
-use purlin::partition::Acks;
-use purlin::types::{Offset, ProducerEpoch, ProducerId, Sequence};
+use purlin_base::types::{Offset, ProducerEpoch, ProducerId, Sequence};
+use purlin_replication::partition::Acks;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -59,7 +59,7 @@ async fn produce(world: &World, place: Place, writes: &[Write], batch: Bytes) ->
         match server.write(&partition, batch, Acks::All).await {
             Ok(produced) => produced,
             // A failed write may have left the batch in the file.
-            Err(purlin::partition::Error::Storage(_)) => Produced::Unknown,
+            Err(purlin_replication::partition::Error::Storage(_)) => Produced::Unknown,
             Err(_) => Produced::Rejected,
         }
     };

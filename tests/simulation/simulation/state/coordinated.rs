@@ -10,15 +10,15 @@ use super::reference::{Commit, OffsetRead, Outcome};
 use super::routine::chores::DAY_MS;
 use super::routine::promise::Need;
 use super::swarm::{Feature, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use purlin::coordinator::{Caller, FetchOffsets, Request, Response};
-use purlin::node::simulated::{Refusal, Transactor};
-use purlin::protocol::ErrorCode;
-use purlin::protocol::messages::offset_commit::{
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
-use purlin::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupTopic};
-use purlin::types::{Offset, ProducerId, Sequence, TopicName, TopicPartition};
+use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupTopic};
+use purlin_base::types::{Offset, ProducerId, Sequence, TopicName, TopicPartition};
 use purlin_broker::kafka::partition_code;
+use purlin_coordinator::coordinator::{Caller, FetchOffsets, Request, Response};
+use purlin_server::node::simulated::{Refusal, Transactor};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -14,12 +14,12 @@ use super::reference::{Reach, View};
 use super::swarm::{Feature, Finale};
 use super::{Step, clients, coordinated};
 use bytes::Bytes;
-use purlin::log::read_small;
-use purlin::metadata::state::Partition as Decided;
-use purlin::partition::{Isolation, OffsetSpec, Partition};
-use purlin::protocol::records::{BatchIter, Record, decode_records};
-use purlin::types::invariant::Invariant;
-use purlin::types::{LeaderEpoch, NodeId, Offset};
+use purlin_base::protocol::records::{BatchIter, Record, decode_records};
+use purlin_base::types::invariant::Invariant;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_metadata::metadata::state::Partition as Decided;
+use purlin_replication::partition::{Isolation, OffsetSpec, Partition};
+use purlin_storage::log::read_small;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -160,7 +160,7 @@ impl Sim {
         let start = replica.offsets().map_or(0, |offsets| offsets.log_start.0);
         if start > 0 && !replica.is_leader() && world.swarm.has(Feature::Tiering) {
             let earlier = process.runtime.block_on(fetch(&replica, start - 1, 1));
-            if matches!(earlier, Err(purlin::partition::Error::NotLeader)) {
+            if matches!(earlier, Err(purlin_replication::partition::Error::NotLeader)) {
                 return;
             }
         }

@@ -23,13 +23,13 @@ use super::{Event, Sim};
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use port::{Handler, Place, Route, Want, World};
-use purlin::metadata::state::configs::ConfigResource;
-use purlin::metadata::state::{
+use purlin_base::types::invariant::{Invariant, check};
+use purlin_base::types::{NodeId, PartitionIndex, TimestampMs};
+use purlin_metadata::metadata::state::configs::ConfigResource;
+use purlin_metadata::metadata::state::{
     AlterReassignments, Command, CreateTopics, DeleteTopics, NewTopic, Reassignment, TopicSelector,
 };
-use purlin::node::simulated::PeerCall;
-use purlin::types::invariant::{Invariant, check};
-use purlin::types::{NodeId, PartitionIndex, TimestampMs};
+use purlin_server::node::simulated::PeerCall;
 use purlin_torture::torture::model as reference;
 use rare::Rare;
 use routine::operator::Operator;
@@ -199,7 +199,7 @@ impl Sim {
     }
 
     /// Notes a deleted topic as soon as the deletion is committed.
-    pub fn note_topics(&mut self, deleted: impl Iterator<Item = purlin::types::TopicId>) {
+    pub fn note_topics(&mut self, deleted: impl Iterator<Item = purlin_base::types::TopicId>) {
         for id in deleted {
             self.count(Rare::TopicRecreated);
             self.world().incarnations.borrow_mut()[Place::of(id, PartitionIndex(0)).topic] += 1;
@@ -210,7 +210,7 @@ impl Sim {
     pub fn note_leader(
         &mut self,
         node: NodeId,
-        topic: purlin::types::TopicId,
+        topic: purlin_base::types::TopicId,
         index: PartitionIndex,
     ) {
         let Some(swarm) = self.state.as_ref().map(|workload| &workload.world.swarm) else { return };

@@ -3,12 +3,12 @@
 use super::super::node::WALL_MS;
 use super::reference::{Seen, Write};
 use bytes::Bytes;
-use purlin::partition::{Error, Isolation, Partition, ReadRequest, Records};
-use purlin::protocol::records::{
+use purlin_base::protocol::records::{
     BatchBuilder, BatchIter, Compression, ControlKind, ControlRecord, Header, Record,
     decode_records,
 };
-use purlin::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_base::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_replication::partition::{Error, Isolation, Partition, ReadRequest, Records};
 use std::collections::BTreeSet;
 
 /// One batch with these writes. Each carries its id in a header, as a tombstone has no value.

@@ -6,7 +6,7 @@ use super::super::storage::{Damage, Harm, Moment, Target};
 use super::reference::Policy;
 use super::routine::chores::DAY_MS;
 use super::routine::promise::Replication;
-use purlin::env::rng::Seeded;
+use purlin_base::env::rng::Seeded;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";

@@ -8,10 +8,10 @@ use super::Step;
 use super::port::Place;
 use super::rare::Rare;
 use super::swarm::{Feature, Work};
-use purlin::node::simulated::{Symptom, Upkeep};
-use purlin::partition::Partition;
-use purlin::types::NodeId;
-use purlin::types::invariant::Invariant;
+use purlin_base::types::NodeId;
+use purlin_base::types::invariant::Invariant;
+use purlin_replication::partition::Partition;
+use purlin_server::node::simulated::{Symptom, Upkeep};
 use std::path::Path;
 
 /// How far the clock may advance during one step of background work.

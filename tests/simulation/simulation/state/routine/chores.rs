@@ -4,8 +4,8 @@
 use super::super::super::plan::FaultKind;
 use super::super::swarm::{Feature, Nemesis, between, pick};
 use super::operator::Action::{self, *};
-use purlin::env::rng::Seeded;
-use purlin::types::NodeId;
+use purlin_base::env::rng::Seeded;
+use purlin_base::types::NodeId;
 
 const HOUR_MS: i64 = 3_600_000;
 pub const DAY_MS: i64 = 24 * HOUR_MS;

@@ -10,7 +10,7 @@ use super::super::reference::Time;
 use super::super::swarm::Feature;
 use super::lag::{BATCH_MS, Receipt};
 use super::promise::{Need, Promise};
-use purlin::partition::Acks;
+use purlin_replication::partition::Acks;
 use std::rc::Rc;
 
 /// One attempt with `acks=1`. Returns whether it was acknowledged.

@@ -13,9 +13,9 @@ pub mod promise;
 use super::super::Sim;
 use super::swarm::Feature;
 use promise::Need;
-use purlin::protocol::ErrorCode;
-use purlin::types::TimestampMs;
-use purlin::types::invariant::Invariant;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::TimestampMs;
+use purlin_base::types::invariant::Invariant;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 

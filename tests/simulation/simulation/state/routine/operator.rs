@@ -9,15 +9,15 @@ use super::super::{Client, Step};
 use super::chores::Chore;
 use super::clients::{outrun_followers, visitor};
 use super::promise::Promise;
-use purlin::env::clock::ManualClock;
-use purlin::metadata::state::configs::{ConfigResource, DRAIN};
-use purlin::metadata::state::plan::{Layout, LayoutPartition, plan_removal};
-use purlin::metadata::state::{
+use purlin_base::env::clock::ManualClock;
+use purlin_base::types::invariant::Invariant;
+use purlin_base::types::{NodeId, TopicName};
+use purlin_metadata::metadata::state::configs::{ConfigResource, DRAIN};
+use purlin_metadata::metadata::state::plan::{Layout, LayoutPartition, plan_removal};
+use purlin_metadata::metadata::state::{
     AlterConfigs, AlterReassignments, Command, ConfigAlteration, ConfigChange, ConfigOp,
     ConfigOpKind, Reassignment, UnregisterBroker,
 };
-use purlin::types::invariant::Invariant;
-use purlin::types::{NodeId, TopicName};
 use std::collections::VecDeque;
 
 /// Longer than a command takes to commit.

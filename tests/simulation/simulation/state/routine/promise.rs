@@ -2,8 +2,8 @@
 
 use super::super::super::Sim;
 use super::super::port::Place;
-use purlin::metadata::state::{Partition, State};
-use purlin::types::NodeId;
+use purlin_base::types::NodeId;
+use purlin_metadata::metadata::state::{Partition, State};
 
 /// A topic's replication factor and `min.insync.replicas`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
