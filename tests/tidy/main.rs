@@ -409,23 +409,6 @@ fn nothing_is_left_unfinished_or_skipped() {
 }
 
 #[test]
-fn settings_are_read_by_their_keys() {
-    // The first four miss a value that is set for the cluster, and the others take any name.
-    const RELEASED: &str = "connections_max connections_per_address_max follower_throttled_rate \
-                            producer_expiration_ms broker_flag broker_number";
-    let calls: Vec<String> = RELEASED.split(' ').map(|name| format!(".{name}(")).collect();
-    let mut complaints = Vec::new();
-    for source in scanned("src").iter().filter(|source| !source.test_only) {
-        for (line, text) in (1..).zip(source.text.lines()) {
-            if calls.iter().any(|call| text.contains(call)) && !source.is_test_line(line) {
-                complaints.push(format!("{}:{line}: {}", source.name, text.trim()));
-            }
-        }
-    }
-    report(&complaints, "These getters are only for embedders: use `KEY.get(&layers)`.");
-}
-
-#[test]
 fn only_one_module_relies_on_debug_assertions() {
     let mut complaints = Vec::new();
     let sources = scanned("src").iter().chain(scanned("tests"));

@@ -1,4 +1,4 @@
-//! Restoring a cluster from the bucket of its tiered storage (docs/operating/TIER_RESTORE.md).
+//! Restoring a cluster from the bucket of its tiered storage (docs/operating/TIERING.md).
 //!
 //! The source's catalog and heads are turned into a snapshot without chunks, which the usual restore
 //! job loads.

@@ -1,4 +1,4 @@
-//! The resources under `/api/v1`. docs/using/CONSOLE_API.md describes their parameters and fields.
+//! The resources under `/api/v1`. docs/reference/CONSOLE_API.md describes their parameters and fields.
 
 mod access;
 mod actions;
