@@ -16,7 +16,7 @@ use purlin_client::internal::consumer::{Isolation, OffsetQuery, list_offsets};
 use purlin_client::internal::group::Next;
 use purlin_client::internal::producer::TransactionVersion::{self, V1, V2};
 use purlin_client::internal::{
-    self, Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions,
+    self as client, Admin, Consumer, ConsumerOptions, GroupConsumer, GroupOffsets, GroupOptions,
     ProducerRecord, StartAt, TransactionError, TransactionOptions, TransactionalProducer,
 };
 use serde_json::{Value, json};
