@@ -102,6 +102,7 @@ fn commands_manage_users_acls_and_quotas_and_are_audited() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see() {
     let (source, mut target) = (Node::init(&AUTHORIZER), Node::init(&AUTHORIZER));
     let scratch = scratch("access-");
@@ -158,6 +159,7 @@ fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn commands_manage_memberships_and_a_backup_keeps_them() {
     let source = Node::init(&AUTHORIZER);
     let mut target = Node::init(&AUTHORIZER);
@@ -214,6 +216,7 @@ fn commands_manage_memberships_and_a_backup_keeps_them() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn acls_hold_without_a_quorum_and_after_a_restart_without_one() {
     let mut cluster = Cluster::start_with(3, &AUTHORIZER);
     cluster.fill("open", &[3, 1, 2]);

@@ -226,6 +226,7 @@ fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn increments_follow_every_change_and_restore_durably_on_more_nodes() {
     let source = Cluster::start_with(1, &["--set", "log.cleaner.backoff.ms=20"]);
     let dir = scratch("backup-");
@@ -458,6 +459,7 @@ fn a_partition_that_lost_records_is_copied_again() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn configs_and_offset_metadata_are_restored_and_the_targets_own_configs_stay() {
     const GROUP: i8 = 32;
     let source = Cluster::start_with(1, &["--set", "log.retention.hours=24"]);
@@ -559,6 +561,7 @@ fn committed_values(cluster: &Cluster) -> [Vec<String>; 2] {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn aborted_records_stay_invisible_and_open_transactions_do_not_hang() {
     let (source, mut target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     source.create_topic("t", 2, 1, &[]);
@@ -611,6 +614,7 @@ fn aborted_records_stay_invisible_and_open_transactions_do_not_hang() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn snapshots_of_running_transactions_are_atomic_across_partitions() {
     let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     source.create_topic("t", 2, 1, &[]);
@@ -700,6 +704,7 @@ fn overtaken_backup(source: &Cluster, dir: &Path, partitions: usize, meanwhile: 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn keys_that_are_updated_and_compacted_during_a_backup_are_restored() {
     let (source, target, dir) = (compacting(1, "86400000"), Cluster::start(1), scratch("backup-"));
     produce(&source, "t -K : --batch-bytes 2000", numbered(0..2_000));
@@ -713,6 +718,7 @@ fn keys_that_are_updated_and_compacted_during_a_backup_are_restored() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn keys_whose_tombstones_expire_during_a_backup_stay_deleted() {
     let (source, target, dir) = (compacting(1, "0"), Cluster::start(1), scratch("backup-"));
     produce(&source, "t -K : --batch-bytes 2000", numbered(0..2_000));
@@ -725,6 +731,7 @@ fn keys_whose_tombstones_expire_during_a_backup_stay_deleted() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_deleted_and_topics_recreated_during_a_backup_do_not_return() {
     let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     for topic in ["trimmed", "recreated"] {
@@ -742,6 +749,7 @@ fn records_deleted_and_topics_recreated_during_a_backup_do_not_return() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_abort_marker_that_expires_between_snapshots_still_hides_its_records() {
     let (source, target, dir) = (compacting(1, "0"), Cluster::start(1), scratch("backup-"));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -780,6 +788,7 @@ fn an_abort_marker_that_expires_between_snapshots_still_hides_its_records() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_url_never_becomes_a_local_directory() {
     let dir = scratch("backup-");
     for verb in ["backup", "backup --verify", "restore"] {

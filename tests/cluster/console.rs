@@ -179,6 +179,7 @@ fn one_node_shows_the_whole_cluster_also_without_its_peers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_stay_on_loopback_unless_enabled() {
     let node = Node::init(&[]);
     run(&node, "produce t --create", "confidential\n");
@@ -202,6 +203,7 @@ fn records_stay_on_loopback_unless_enabled() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn bad_requests_are_explained_and_nothing_can_be_changed() {
     let node = Node::init(&[]);
     run(&node, "produce t --create", &format!("{}\n", "é".repeat(20_000)));
@@ -292,6 +294,7 @@ fn api_as(node: &Node, from: [u8; 4], login: &str, path: &str) -> (u16, Value) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_login_sees_what_its_acls_allow_on_every_node() {
     let folder = scratch("console-");
     let start = |name: &str, how: &[&str]| {

@@ -79,6 +79,7 @@ fn read(bootstrap: &str, topic: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn staging_copies_stay_out_while_production_restarts_and_become_their_own_cluster() {
     let mut production = Cluster::start(3);
     production.fill_with("single", &[3], RECORDS);
@@ -130,6 +131,7 @@ fn staging_copies_stay_out_while_production_restarts_and_become_their_own_cluste
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn nodes_that_swap_addresses_and_an_old_image_of_a_dead_one_start_unaided() {
     let home = scratch("moves-");
     let dirs: Vec<PathBuf> = (1..=3).map(|id| home.path().join(format!("node-{id}"))).collect();
@@ -162,6 +164,7 @@ fn nodes_that_swap_addresses_and_an_old_image_of_a_dead_one_start_unaided() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_secure_copy_is_barred_until_the_move_is_confirmed_or_it_has_the_stored_address() {
     let mut original = Node::init(&["--secure"]);
     let copy = image(&original);
@@ -187,6 +190,7 @@ fn a_secure_copy_is_barred_until_the_move_is_confirmed_or_it_has_the_stored_addr
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_that_advertises_its_originals_addresses_never_sends_clients_there() {
     let home = scratch("advertised-");
     let ports = Ports::reserve();
@@ -214,6 +218,7 @@ fn a_copy_that_advertises_its_originals_addresses_never_sends_clients_there() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_separated_copy_of_a_standby_leaves_the_source_alone() {
     let small = ["--set=offsets.topic.num.partitions=1"];
     let source = Node::init(&small);

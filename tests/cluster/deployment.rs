@@ -14,6 +14,7 @@ fn check(words: &str) -> Output {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_packaged_file_keeps_a_node_on_the_loopback_even_if_it_has_saved_other_addresses() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/purlin.env");
     let file = std::fs::read_to_string(file).expect("the packaged file");
@@ -29,6 +30,7 @@ fn the_packaged_file_keeps_a_node_on_the_loopback_even_if_it_has_saved_other_add
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_open_rpc_port_beside_logins_or_acls_needs_consent() {
     const SASL: &str = "--set listeners=SASL_PLAINTEXT://:9092";
     for guarded in [SASL, "--set authorizer.class.name=standard"] {
@@ -52,6 +54,7 @@ fn an_open_rpc_port_beside_logins_or_acls_needs_consent() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_node_refuses_a_placeholder_that_nothing_has_expanded() {
     let refusal = check("--rack ${ZONE}");
     assert!(refusal.code == 2 && refusal.all().contains("without expansion"), "{}", refusal.all());

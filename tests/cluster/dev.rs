@@ -37,6 +37,7 @@ fn a_command_gets_its_own_cluster_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn processes_that_leave_the_group_of_the_command_end_too() {
     let said = run(r#"
         purlin dev -n 1 -- timeout 600 bash -c 'sleep 600 & setsid sleep 600 & set -m; sleep 600 & exit 7' || echo $?
@@ -45,6 +46,7 @@ fn processes_that_leave_the_group_of_the_command_end_too() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn signals_reach_the_command_while_the_cluster_still_runs() {
     let said = run(r#"
         for signal in TERM INT; do
@@ -57,6 +59,7 @@ fn signals_reach_the_command_while_the_cluster_still_runs() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_fixture_reads_one_line_of_addresses() {
     let said = run(r#"
         mkfifo out; purlin dev -n 1 --topic t -o json >out & read -r line <out
@@ -74,6 +77,7 @@ fn a_fixture_reads_one_line_of_addresses() {
 
 /// The output is read to its end, which `dev` and its nodes hold open.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_fixture_ends_with_its_test_runner_but_a_background_job_stays() {
     let said = run(r#"
         for signal in TERM KILL; do
@@ -88,6 +92,7 @@ fn a_fixture_ends_with_its_test_runner_but_a_background_job_stays() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_command_is_not_warned_of_the_variables_that_dev_gave_it() {
     let said = run(r#"
         mkdir -p purlin/contexts; echo bootstrap.servers=127.0.0.1:1 >purlin/contexts/other.properties; echo other >purlin/current-context
@@ -96,6 +101,7 @@ fn a_command_is_not_warned_of_the_variables_that_dev_gave_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_settings_of_a_kafka_container_are_applied_or_named() {
     let said = run(r#"
         export PURLIN_LOG=off
@@ -115,6 +121,7 @@ fn the_settings_of_a_kafka_container_are_applied_or_named() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn other_nodes_ignore_the_group_protocols_of_a_kafka_file() {
     let said = run(r#"
         echo group.coordinator.rebalance.protocols=consumer >server.properties
@@ -123,6 +130,7 @@ fn other_nodes_ignore_the_group_protocols_of_a_kafka_file() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_command_that_begins_after_a_restart_still_loses_a_response() {
     let said = run(r#"
         purlin dev -n 1 --chaos --seed 1 --topic t:1 -- bash -ec '
@@ -133,6 +141,7 @@ fn a_command_that_begins_after_a_restart_still_loses_a_response() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_secure_cluster_gives_its_login_to_the_command_and_survives_chaos() {
     let said = run(r#"
         purlin dev -n 2 --secure --chaos --seed 1 --set offsets.topic.num.partitions=1 --topic t -- bash -ec '
@@ -150,6 +159,7 @@ fn a_secure_cluster_gives_its_login_to_the_command_and_survives_chaos() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_short_command_meets_faults_and_an_idle_one_is_warned() {
     let said = run(r#"
         purlin dev --chaos --seed 4 --topic t:1 -- bash -ec 'echo record | purlin produce t -q; purlin consume t --from-beginning -eq' 2>short || { cat short; false; }
@@ -167,6 +177,7 @@ fn a_short_command_meets_faults_and_an_idle_one_is_warned() {
 
 /// The consumer can be removed a second time only if it has joined again.
 #[test]
+#[ignore = "tests/tier long"]
 fn chaos_removes_a_consumer_from_its_group() {
     let said = run(r#"
         purlin dev -n 1 --chaos --seed 1 --set offsets.topic.num.partitions=1 --topic t:1 -- bash -ec '
@@ -178,6 +189,7 @@ fn chaos_removes_a_consumer_from_its_group() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn no_other_server_can_take_the_port_of_a_node_that_is_down() {
     let shell = Shell::new("127.0.0.1:1");
     let mut command = shell.command("exec purlin dev -n 1 --chaos --seed 1 -o json");
@@ -194,6 +206,7 @@ fn no_other_server_can_take_the_port_of_a_node_that_is_down() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn chaos_follows_its_seed_and_loses_nothing() {
     let said = run(r#"
         purlin dev --chaos --seed 1 --topic t:1 -- bash -ec '
@@ -211,6 +224,7 @@ fn chaos_follows_its_seed_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_behind_a_mapped_port_works_and_can_be_told_its_address() {
     let (mut cluster, mut links) =
         (Cluster::start_with(1, &["--advertise", "127.0.0.1:1"]), Links::default());

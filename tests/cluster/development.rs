@@ -7,6 +7,7 @@ use crate::common::{Node, Place, purlin, scratch};
 const ADVICE: &str = "cargo install --locked";
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_and_the_benchmark_name_the_fast_build_once() {
     let node = Node::init(&[]);
     eventually("the advice", || node.log().contains(ADVICE).then_some(()));
@@ -35,6 +36,7 @@ fn a_planted_bug_needs_its_confirmation() {
 
 /// With this bug, a node cannot apply the creation of a topic that has a config.
 #[test]
+#[ignore = "tests/tier long"]
 fn the_variable_of_the_unit_tests_plants_no_bug_in_a_node() {
     let folder = scratch("development-");
     let within = ["env", "PURLIN_TEST_MUTANT=ExtensionsUndecodable"].map(String::from).into();

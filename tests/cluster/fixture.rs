@@ -247,6 +247,7 @@ fn assert_backup_continues(cluster: &Cluster, folder: &Path) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_of_1691147_restores_with_its_logins() {
     let folder = scratch("fixture-");
     let folder = folder.path();

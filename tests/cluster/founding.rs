@@ -78,6 +78,7 @@ impl Site {
 const SHARED: &str = "join --or-start --or-init";
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_first_node_on_a_new_disk_waits_for_its_seeds_and_joins_their_cluster() {
     let site = Site::of(3);
     let first = site.start(0, SHARED);
@@ -111,6 +112,7 @@ fn a_sole_seed_creates_its_cluster_at_once() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_waits_to_join_outlasts_a_late_first_node() {
     let site = Site::of(2);
     let _second = site.start(1, SHARED);
@@ -125,6 +127,7 @@ fn a_node_that_waits_to_join_outlasts_a_late_first_node() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn of_two_nodes_that_would_each_create_a_cluster_only_one_does() {
     let site = Site::of(2);
     let _first = site.start(0, "init");

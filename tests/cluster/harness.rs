@@ -184,6 +184,7 @@ fn gaps_count_for_each_partition_and_from_the_windows_edges() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_under_load_without_faults_gives_a_faultless_history() {
     let cluster = Cluster::start(1);
     cluster.create_topic("calm", 4, 1, &[]);

@@ -26,6 +26,7 @@ fn with_bug_in_node_3(bug: &str, check: impl FnOnce(&mut Cluster)) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_cannot_decode_the_log_is_fenced_and_reported() {
     with_bug_in_node_3("ExtensionsUndecodable", |cluster| {
         cluster.wait_for_output(&["cluster", "health"], "node 3 is fenced");
@@ -40,6 +41,7 @@ fn a_node_that_cannot_decode_the_log_is_fenced_and_reported() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_whose_metadata_diverged_is_reported() {
     with_bug_in_node_3("TopicConfigsDropped", |cluster| {
         cluster.expect_finding(3, "metadata_mismatch", true);
@@ -79,6 +81,7 @@ fn single_replicas_are_a_warning_once_there_are_several_nodes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn commands_reach_the_cluster_when_the_first_bootstrap_node_is_frozen() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 3, 3, &[]);
@@ -88,6 +91,7 @@ fn commands_reach_the_cluster_when_the_first_bootstrap_node_is_frozen() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_at_its_connection_limit_says_so_until_a_client_leaves() {
     let node = Node::init(&["--set", "max.connections=1"]);
     // The node's own check of its advertised address may have the only connection at first.

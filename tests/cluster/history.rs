@@ -93,6 +93,7 @@ fn assert_doomed_is_gone(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn deleted_records_stay_deleted_when_a_replica_that_missed_it_is_elected() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 3, &[]);

@@ -135,6 +135,7 @@ fn a_node_is_made_once_and_started_again_as_itself() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_bare_start_keeps_what_init_was_told() {
     let mut node = Node::init(&["--set", "num.partitions=4", "--rack", "north"]);
     assert!(node.terminate().success());
@@ -146,6 +147,7 @@ fn a_bare_start_keeps_what_init_was_told() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn starts_that_cannot_work_say_why_and_what_next() {
     let folder = scratch("lifecycle-");
     let missing = folder.path().join("missing");
@@ -182,6 +184,7 @@ fn starts_that_cannot_work_say_why_and_what_next() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_init_that_stopped_half_way_is_taken_up_again() {
     let folder = scratch("lifecycle-");
     let dir = folder.path().join("data");
@@ -197,6 +200,7 @@ fn an_init_that_stopped_half_way_is_taken_up_again() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn strays_are_set_aside_and_deleted_topics_stay_deleted() {
     let mut node = Node::init(&[]);
     topic(&node, "create", "kept", &[]);
@@ -220,6 +224,7 @@ fn strays_are_set_aside_and_deleted_topics_stay_deleted() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_topic_made_anew_under_an_old_name_is_empty_and_served() {
     let mut node = Node::init(&[]);
     for _ in 0..5 {
@@ -238,6 +243,7 @@ fn a_topic_made_anew_under_an_old_name_is_empty_and_served() {
 /// a new one of that name: its log would begin at the old one's start, and what was acknowledged
 /// below would be gone.
 #[test]
+#[ignore = "tests/tier long"]
 fn checkpoints_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name() {
     let mut node = Node::init(&[]);
     topic(&node, "create", "orders", &[]);
@@ -259,6 +265,7 @@ fn checkpoints_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name() {
 
 /// A log start above the high watermark is damage: to believe it would delete every record.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_log_start_checkpoint_that_cannot_be_right_costs_no_record() {
     let mut node = Node::init(&[]);
     topic(&node, "create", "orders", &[]);
@@ -274,6 +281,7 @@ fn a_log_start_checkpoint_that_cannot_be_right_costs_no_record() {
 /// A directory whose identity file names another cluster is refused, as is one without the vote
 /// that its Raft log shows to have been given.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_changed_identity_and_a_missing_vote_are_refused() {
     let mut node = Node::init(&[]);
     assert!(node.terminate().success(), "{}", node.log());
@@ -298,6 +306,7 @@ fn a_changed_identity_and_a_missing_vote_are_refused() {
 
 /// Logs often share the disk that is full: they get lost then, and the node goes on.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stderr_that_takes_nothing_does_not_end_the_node() {
     let dir = scratch("full-stderr");
     let data = dir.path().join("data").to_string_lossy().into_owned();
@@ -341,6 +350,7 @@ fn the_admin_port_answers_probes_and_shows_numbers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_advertised_address_that_leads_nowhere_is_said_at_the_start() {
     let reserved = Ports::reserve();
     let [unused, ..] = reserved.addresses("127.0.0.1");

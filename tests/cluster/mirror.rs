@@ -39,6 +39,7 @@ fn several_mirrors_pass_the_shared_scenarios() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn verify_waits_for_new_partitions_to_open() {
     let (pair, [_source, target]) = single_nodes();
     // The pipe holds up the opening. Creating the topic of the schemas would wait for that by itself.
@@ -51,6 +52,7 @@ fn verify_waits_for_new_partitions_to_open() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn advice_names_the_cluster_that_the_command_chose() {
     let target = node(&[]);
     let address = target.bootstrap();
@@ -59,6 +61,7 @@ fn advice_names_the_cluster_that_the_command_chose() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s02_a_log_start_above_32_bits_survives_a_restart() {
     let (pair, [_source, mut target]) = single_nodes();
     let [mut client, _] = pair.clients();
@@ -111,6 +114,7 @@ fn s03_s11_copies_and_cut_overs_survive_kills() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s05_a_mirrored_topic_refuses_changes() {
     let (pair, [_source, target]) = single_nodes();
     pair.run(r#"
@@ -148,6 +152,7 @@ fn s05_a_mirrored_topic_refuses_changes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s07_the_sources_epochs_end_at_the_fork() {
     let (pair, _nodes) = single_nodes();
     pair.run("a topic create t -p 1; put a 0 1; mirror; same; m pause; put a 2 3; fails 'ends at offset 2' m verify");
@@ -171,6 +176,7 @@ fn s07_the_sources_epochs_end_at_the_fork() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s07_running_members_commit_after_a_failover_but_skip_nothing() {
     let (pair, _nodes) = single_nodes();
     pair.run(
@@ -210,6 +216,7 @@ fn s07_running_members_commit_after_a_failover_but_skip_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s06_members_of_groups_without_offsets_are_told_to_rejoin() {
     let (pair, _nodes) = single_nodes();
     pair.run("a topic create t -p 1; mirror; m promote; b group seek other -t t --to 0");
@@ -246,6 +253,7 @@ fn s12_s13_replicas_copy_afresh_and_stop_together() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
     // The source checks its retention too rarely to delete the record.
     let (mut source, target) = (Node::init(&SMALL[..3]), node(&[]));
@@ -298,6 +306,7 @@ fn s18_logins_rights_and_secrets() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s19_schemas_keep_their_ids() {
     let [source, target, other] = [(); 3].map(|()| Site::start(&[]));
     Pair::new(source.node.bootstrap(), target.node.bootstrap(), "t").run(r#"
@@ -346,6 +355,7 @@ fn s20_failback_saves_the_tail_and_copies_the_difference() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s20_chains_work_and_cycles_are_refused() {
     let ((pair, _nodes), third) = (single_nodes(), node(&[]));
     pair.run(&format!(r#"
@@ -440,6 +450,7 @@ fn the_standby_drill_runs_as_written() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn failback_saves_a_transaction_that_only_the_old_source_committed() {
     let (pair, _nodes) = single_nodes();
     pair.run(r#"
@@ -450,6 +461,7 @@ fn failback_saves_a_transaction_that_only_the_old_source_committed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn failback_skips_no_record_for_running_consumers() {
     let (pair, _nodes) = single_nodes();
     pair.run(r#"
@@ -461,6 +473,7 @@ fn failback_skips_no_record_for_running_consumers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn failback_saves_all_of_a_source_that_was_rolled_back() {
     let (pair, [mut source, _target]) = single_nodes();
     let data = source.data().display().to_string();
@@ -495,6 +508,7 @@ fn revocations_follow_a_failback_but_not_a_moved_topic() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_topic_moves_once_and_stays_moved() {
     let ((pair, _nodes), third) = (single_nodes(), node(&[]));
     pair.run(&format!(r#"
@@ -508,6 +522,7 @@ fn a_topic_moves_once_and_stays_moved() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_queue_keeps_its_configs_through_a_promotion_and_a_failback() {
     let nodes = [
         node(&[]),
@@ -541,6 +556,7 @@ fn a_queue_keeps_its_configs_through_a_promotion_and_a_failback() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_that_is_a_minute_behind_is_reported_until_it_catches_up() {
     let (dir, source) = (scratch("mirror-"), node(&[]));
     let clock = ShiftedClock::new(dir.path());

@@ -136,6 +136,7 @@ fn a_lost_site_is_fenced_when_it_returns_but_not_by_a_rehearsal() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_refused_failback_says_what_to_do() {
     let nodes = [node(&[]), node(&[])];
     pair_of(nodes.each_ref(), "t").run(r#"
@@ -149,6 +150,7 @@ fn a_refused_failback_says_what_to_do() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copied_config_changes_only_at_the_source() {
     let nodes = [node(&[]), node(&[])];
     let pair = pair_of(nodes.each_ref(), "t");
@@ -174,6 +176,7 @@ fn a_copied_config_changes_only_at_the_source() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn verify_obeys_the_mirrors_rate() {
     let nodes = [node(&[]), node(&[])];
     let pair = pair_of(nodes.each_ref(), "t");

@@ -103,6 +103,7 @@ fn three_nodes_become_a_cluster_that_says_what_a_kill_costs() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
     let first = Node::init(&[]);
     let seed = first.ready().rpc.clone();
@@ -136,6 +137,7 @@ fn a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn seeds_that_are_none_are_named_with_what_is_wrong() {
     let node = Node::init(&[]);
     let folder = scratch("seeds-");
@@ -172,6 +174,7 @@ fn seeds_that_are_none_are_named_with_what_is_wrong() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let seed = listener.local_addr().expect("bound").to_string();
@@ -208,6 +211,7 @@ fn a_seed_of_a_newer_release_is_refused_by_name_at_once() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn init_founds_no_second_cluster_beside_its_seeds() {
     let first = Node::init(&[]);
     let seed = first.ready().rpc.clone();
@@ -227,6 +231,7 @@ fn init_founds_no_second_cluster_beside_its_seeds() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn seeds_of_another_cluster_do_not_take_over_a_node() {
     let mut ours = Node::init(&[]);
     let theirs = Node::init(&[]);
@@ -255,6 +260,7 @@ fn seeds_of_another_cluster_do_not_take_over_a_node() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 3, 3, &[]);
@@ -281,6 +287,7 @@ fn a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn two_processes_with_one_id_never_both_serve() {
     let mut cluster = Cluster::start(2);
     let folder = scratch("copy-");
@@ -300,6 +307,7 @@ fn two_processes_with_one_id_never_both_serve() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn sigterm_hands_leaderships_over_and_ends_with_zero() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 12, 3, &[]);
@@ -371,6 +379,7 @@ fn a_node_is_removed_once_its_replicas_are_elsewhere() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn more_replicas_come_with_one_command_once_nodes_have_joined() {
     let first = Node::init(&[]);
     let bootstrap = first.bootstrap().to_owned();
@@ -406,6 +415,7 @@ fn more_replicas_come_with_one_command_once_nodes_have_joined() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_leader_whose_disk_dies_while_its_heartbeats_live_is_replaced() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 1, 3, &[("segment.bytes", "1048576")]);
@@ -439,6 +449,7 @@ fn a_leader_whose_disk_dies_while_its_heartbeats_live_is_replaced() {
 
 /// What cannot be opened at first and can be soon after costs no restart. Found by `purlin torture`.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_replica_that_opens_at_the_second_try_is_in_sync_again() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 1, 3, &[]);
@@ -504,6 +515,7 @@ fn the_native_producer_goes_on_through_kills_once_and_in_order() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn dev_is_a_cluster_that_leaves_nothing_behind() {
     let folder = scratch("dev-");
     let mut process = purlin()
@@ -541,6 +553,7 @@ fn dev_is_a_cluster_that_leaves_nothing_behind() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn or_start_makes_a_node_once_and_starts_it_from_then_on() {
     let folder = scratch("or-start-");
     let place = Place::loopback(&folder.path().join("data"));

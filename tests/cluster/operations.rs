@@ -68,6 +68,7 @@ fn total(cluster: &Cluster, name: &str) -> i64 {
 
 /// Users name these targets in `PURLIN_LOG` and in logger configs.
 #[test]
+#[ignore = "tests/tier long"]
 fn log_targets_are_paths_below_purlin() {
     let cluster = Cluster::start_with(1, &["--log-format", "json"]);
     let node = &cluster.nodes()[0];
@@ -174,6 +175,7 @@ pub fn on_terminal(mut command: Command, typed: &str) -> (bool, String) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn operators_move_partitions_change_settings_and_watch_a_failure() {
     let mut cluster = Cluster::start_with(
         3,
@@ -278,6 +280,7 @@ fn settings(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_healthy_dev_cluster_prints_no_warnings() {
     let folder = scratch("quiet-dev-");
     let errors = folder.path().join("stderr");

@@ -49,17 +49,20 @@ fn becomes_leader_after(first: i32) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_leader_gives_a_pipelining_producer_no_reason_to_change_its_epoch() {
     becomes_leader_after(2);
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_leader_takes_a_new_producers_batches_in_order() {
     becomes_leader_after(0);
 }
 
 /// librdkafka can write to a new leader before it has queued what the old one rejected.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_leader_waits_for_a_batch_that_only_the_old_one_saw() {
     let mut cluster = Cluster::start(2);
     let id = new_producer(cluster.node(1));
@@ -79,6 +82,7 @@ fn a_new_leader_waits_for_a_batch_that_only_the_old_one_saw() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_leader_waits_for_a_first_batch_that_only_the_old_one_saw() {
     let mut cluster = Cluster::start(2);
     let [young, expired] = [(); 2].map(|()| new_producer(cluster.node(1)));
@@ -94,6 +98,7 @@ fn a_new_leader_waits_for_a_first_batch_that_only_the_old_one_saw() {
 
 /// A node without a quorum presents itself as the leader, and rejects what it is then sent.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_leader_waits_for_a_batch_that_an_isolated_node_may_have_rejected() {
     let mut cluster = Cluster::start(3);
     let id = new_producer(cluster.node(1));
@@ -106,6 +111,7 @@ fn a_leader_waits_for_a_batch_that_an_isolated_node_may_have_rejected() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_producer_that_outlives_its_cluster_is_no_duplicate_of_a_new_one() {
     let of_another_cluster = new_producer(&Node::init(&[]));
     let mut cluster = Cluster::start(1);

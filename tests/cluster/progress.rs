@@ -16,6 +16,7 @@ fn connect(cluster: &mut Cluster, id: i32) -> Direct {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn health_reports_writes_that_wait_for_a_replica_in_sync() {
     let mut cluster = Cluster::start_with(3, &["--set", "broker.session.timeout.ms=60000"]);
     cluster.create_topic("t", 3, 3, &[]);
@@ -51,6 +52,7 @@ fn health_reports_writes_that_wait_for_a_replica_in_sync() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn requests_that_wait_at_an_isolated_leader_end_with_its_lease() {
     // Node 1 is the only voter. A longer session keeps a busy machine from fencing node 2 early.
     let (mut cluster, links) =
@@ -70,6 +72,7 @@ fn requests_that_wait_at_an_isolated_leader_end_with_its_lease() {
 
 /// Prints the gaps; run it alone with a release binary to measure them.
 #[test]
+#[ignore = "tests/tier long"]
 fn writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 3, 3, &[]);

@@ -70,6 +70,7 @@ fn client(node: &Node) -> Direct {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
     let mut cluster = Cluster::start(3);
     assert!(cluster.node(3).terminate().success());
@@ -99,6 +100,7 @@ fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_voter_recovers_a_corrupt_or_deleted_raft_log_from_its_peers() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 3, 3, &[]);
@@ -125,6 +127,7 @@ fn a_voter_recovers_a_corrupt_or_deleted_raft_log_from_its_peers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_single_node_with_a_corrupt_raft_log_refuses_every_start() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("orders", 1, 1, &[]);
@@ -139,6 +142,7 @@ fn a_single_node_with_a_corrupt_raft_log_refuses_every_start() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn damage_to_a_node_level_file_is_harmless_or_refused_without_changes() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("orders", 1, 1, &[]);
@@ -173,6 +177,7 @@ fn damage_to_a_node_level_file_is_harmless_or_refused_without_changes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_cluster_works_and_fails_over_at_a_round_trip_of_200_ms() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]);
     links.set_round_trip(Duration::from_millis(200));
@@ -192,6 +197,7 @@ fn the_cluster_works_and_fails_over_at_a_round_trip_of_200_ms() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_longer_election_timeout_delays_failover() {
     let mut cluster =
         Cluster::start_with(3, &["--set", "purlin.metadata.election.timeout.ms=3000"]);
@@ -202,6 +208,7 @@ fn a_longer_election_timeout_delays_failover() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn stalled_large_requests_do_not_hold_up_other_clients() {
     let cluster = Cluster::start(1);
     cluster.create_topic("orders", 1, 1, &[]);
@@ -220,6 +227,7 @@ fn stalled_large_requests_do_not_hold_up_other_clients() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn idle_connections_on_every_port_leave_descriptors_for_segment_rolls() {
     purlin_base::env::descriptors::raise_limit();
     let dir = scratch("descriptors-");

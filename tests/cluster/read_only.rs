@@ -74,6 +74,7 @@ fn terminate(process: &mut Guard) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
     let mut cluster = Cluster::start(3);
     let topics =
@@ -156,6 +157,7 @@ fn a_survivor_of_three_serves_what_it_holds_and_says_so() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_client_is_not_sent_to_a_frozen_leader() {
     // The long session leaves seconds between the first doubt and read-only mode.
     let mut cluster = Cluster::start_with(2, &["--set", "broker.session.timeout.ms=2000"]);
@@ -174,6 +176,7 @@ fn a_new_client_is_not_sent_to_a_frozen_leader() {
 
 /// The majority may have a new leader after one session, and read-only mode starts after two.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_leader_whose_session_may_have_ended_withholds_its_latest_offset() {
     let mut cluster = Cluster::start_with(3, &["--set", "broker.session.timeout.ms=2000"]);
     cluster.fill("t", &[1, 2, 3]);
@@ -186,6 +189,7 @@ fn a_leader_whose_session_may_have_ended_withholds_its_latest_offset() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stopping_node_ends_its_handover_when_the_quorum_is_lost() {
     let mut cluster = Cluster::start(3);
     cluster.fill("t", &[1, 2, 3]);
@@ -246,6 +250,7 @@ fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn either_node_of_two_serves_reads_before_and_after_a_restart() {
     let both = |survivor: i32, lost: i32| {
         let mut cluster = Cluster::start(2);
@@ -268,6 +273,7 @@ fn either_node_of_two_serves_reads_before_and_after_a_restart() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn clients_leave_an_isolated_node_for_the_majority() {
     // Node 1 is the only voter of two nodes, so cutting the link leaves the majority with it.
     // A longer session keeps a busy machine from fencing it.
@@ -304,6 +310,7 @@ fn clients_leave_an_isolated_node_for_the_majority() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_restarts_alone_does_not_vouch_for_its_metadata() {
     let mut cluster = Cluster::start(2);
     cluster.fill("t", &[2, 1]);
@@ -322,6 +329,7 @@ fn a_node_that_restarts_alone_does_not_vouch_for_its_metadata() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_with_outdated_metadata_gives_no_backup() {
     let mut cluster = Cluster::start(3);
     cluster.node(3).terminate();

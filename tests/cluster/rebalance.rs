@@ -179,6 +179,7 @@ fn raising_the_replication_factor_spreads_leaders_without_a_rebalance() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_throttled_rebalance_is_cancelled_and_the_next_outlives_its_controller() {
     let mut grown = Growing::start(3, &MANUAL);
     grown.cluster.create_topic("t", 4, 3, &[]);
@@ -220,6 +221,7 @@ fn a_throttled_rebalance_is_cancelled_and_the_next_outlives_its_controller() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_is_removed_while_a_rebalance_moves_replicas_off_it() {
     let mut grown = Growing::start(2, &MANUAL);
     grown.cluster.create_topic("t", 2, 1, &[]);
@@ -235,6 +237,7 @@ fn a_node_is_removed_while_a_rebalance_moves_replicas_off_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn assigned_replicas_stay_put_a_drained_node_gets_nothing_and_bytes_are_evened() {
     let grown = Growing::start(3, &[]);
     grown.cluster.create_topic("t", 4, 1, &[]);

@@ -117,6 +117,7 @@ fn assert_nothing_lost(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
     let mut cluster = cluster(3);
     write(&cluster.bootstrap(), 100..1_000);
@@ -198,6 +199,7 @@ fn the_intact_replica_leads_when_the_last_leader_lost_its_directory() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_operator_ends_the_wait_with_an_unclean_election() {
     let mut cluster = cluster(2);
     let (intact, wiped) = wipe_last_leader(&mut cluster);
@@ -222,6 +224,7 @@ fn an_operator_ends_the_wait_with_an_unclean_election() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn corrupt_text_files_neither_delete_records_nor_hide_a_partition() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("t", PARTITIONS, 1, &[]);
@@ -245,6 +248,7 @@ fn corrupt_text_files_neither_delete_records_nor_hide_a_partition() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_directory_that_was_set_aside_returns_once_the_metadata_knows_it() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("t", PARTITIONS, 1, &[]);
@@ -259,6 +263,7 @@ fn a_directory_that_was_set_aside_returns_once_the_metadata_knows_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_corrupt_uncommitted_tail_does_not_win_the_election() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 3, &[]);

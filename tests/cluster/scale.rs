@@ -61,6 +61,7 @@ fn truncating_many_logs_does_not_rewrite_the_checkpoints_for_each() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn creating_a_topic_does_not_wait_for_a_log_that_cannot_open() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes()[0];
@@ -76,6 +77,7 @@ fn creating_a_topic_does_not_wait_for_a_log_that_cannot_open() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_topic_beyond_a_partition_limit_is_refused_on_first_use() {
     let cluster = Cluster::start_with(1, &["--set", "num.partitions=60000"]);
     let mut client = connect(&cluster.nodes()[0]);

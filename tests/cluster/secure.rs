@@ -217,6 +217,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
     let dirs = scratch("secret-");
     let dir = |name: &str| dirs.path().join(name);
@@ -281,6 +282,7 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_documented_steps_lock_out_a_lost_disk() {
     let dirs = scratch("secure-");
     let dir = |name: &str| dirs.path().join(name);
@@ -322,6 +324,7 @@ fn the_documented_steps_lock_out_a_lost_disk() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stored_password_that_does_not_work_gives_way_to_that_of_another_node() {
     let dirs = scratch("borrow-");
     let path = |name: &str| dirs.path().join(name);
@@ -343,6 +346,7 @@ fn a_stored_password_that_does_not_work_gives_way_to_that_of_another_node() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backlog_arrives_whole_through_tls() {
     let dirs = scratch("backlog-");
     let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);
@@ -358,6 +362,7 @@ fn a_backlog_arrives_whole_through_tls() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_administrator_cannot_be_locked_out() {
     let dirs = scratch("lockout-");
     let mut node = start(&dirs.path().join("1"), &["init", "--secure"]);
@@ -377,6 +382,7 @@ fn the_administrator_cannot_be_locked_out() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn every_port_outlives_the_first_certificate_without_a_restart() {
     let dirs = scratch("renewal-");
     let first = start(&dirs.path().join("1"), &["init", "--secure", "--cert-lifetime", "12s"]);
@@ -391,6 +397,7 @@ fn every_port_outlives_the_first_certificate_without_a_restart() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_operators_certificates_replace_the_built_in_ca() {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
     let dirs = scratch("own-ca-");

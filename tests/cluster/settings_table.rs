@@ -31,6 +31,7 @@ fn configs(cluster: &Cluster, topic: &str) -> BTreeMap<String, Value> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restore_keeps_each_default_that_protects_records() {
     let flags: Vec<String> = deleting().iter().map(|it| format!("--set={it}")).collect();
     let source = Cluster::start_with(1, &Vec::from_iter(flags.iter().map(String::as_str)));
@@ -52,6 +53,7 @@ fn a_restore_keeps_each_default_that_protects_records() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_lacks_the_others_settings_applies_the_same_configs() {
     let (given, dir) = (deleting(), scratch("settings-"));
     let given = Vec::from_iter(given.iter().map(String::as_str));
@@ -77,6 +79,7 @@ fn every_topic_config_for_users_is_described_and_can_be_unset() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
     let cluster = Cluster::start(1);
     let set = |name: &str, value: &str, scope: &[&str]| {
@@ -102,6 +105,7 @@ fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_cordoned_node_gets_no_new_replica_until_the_advice_is_followed() {
     let cluster = Cluster::start(2);
     cluster.output("cluster config set cordoned.log.dirs=* --node 2");

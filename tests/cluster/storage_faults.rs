@@ -66,6 +66,7 @@ fn log_command(dir: &Path, words: &[&str], code: i32) -> Output {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_replica_that_is_removed_and_assigned_again_reports_no_loss() {
     let cluster = Cluster::start(2);
     cluster.create_topic("t", 1, 2, &[]);
@@ -113,6 +114,7 @@ fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 3, &[]);
@@ -131,6 +133,7 @@ fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_repair_follows_a_throttle_that_is_set_for_the_cluster() {
     let mut cluster = Cluster::start(2);
     // Node 2 follows; a leader reports its corrupt ranges with another code.
@@ -153,6 +156,7 @@ fn a_repair_follows_a_throttle_that_is_set_for_the_cluster() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_deleted_directory_is_found_offline_and_its_loss_is_recorded() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("t", 1, 1, &[]);
@@ -182,6 +186,7 @@ fn a_deleted_directory_is_found_offline_and_its_loss_is_recorded() {
 
 /// Does what `records_unreadable` and `records_lost` advise.
 #[test]
+#[ignore = "tests/tier long"]
 fn the_advice_for_a_range_that_no_replica_has_works() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 2, &[]);

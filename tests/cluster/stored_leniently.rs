@@ -17,6 +17,7 @@ fn without_end_mark(batch: &Bytes) -> Bytes {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stored_lz4_batch_without_its_end_mark_is_read_compacted_and_restored() {
     let site = Site::start(&["--set=log.cleaner.backoff.ms=100"]);
     let shell = site.shell();
@@ -53,6 +54,7 @@ fn a_stored_lz4_batch_without_its_end_mark_is_read_compacted_and_restored() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stored_json_schema_with_a_mistake_that_had_no_effect_still_validates_and_is_restored() {
     let (source, target) = (Site::start(&[]), Site::start(&[]));
     let schema = json!({

@@ -172,6 +172,7 @@ fn only_committed_transactions_become_visible() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_rejected_record_fails_the_commit_and_the_producer_recovers() {
     with_each_version(async |topic, version| {
         let mut producer = topic.producer(version).await;
@@ -193,6 +194,7 @@ fn a_rejected_record_fails_the_commit_and_the_producer_recovers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_producer_fences_the_old_one() {
     with_each_version(async |topic, version| {
         for writes_on in [false, true] {
@@ -213,6 +215,7 @@ fn a_new_producer_fences_the_old_one() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_producer_continues_after_its_transaction_timed_out() {
     with_each_version(async |topic, version| {
         let mut producer = topic.producer_with_timeout(version, 2_000).await;
@@ -244,6 +247,7 @@ async fn next_offsets(member: &mut GroupConsumer) -> Vec<i64> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn offsets_share_the_fate_of_their_transaction() {
     with_each_version(async |topic, version| {
         let mut producer = topic.producer(version).await;
@@ -319,6 +323,7 @@ fn the_example_processes_each_record_once() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn produce_commits_its_input_or_aborts_it() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -351,6 +356,7 @@ fn produce_commits_its_input_or_aborts_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_operator_lists_describes_and_aborts_a_transaction() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -389,6 +395,7 @@ fn an_operator_lists_describes_and_aborts_a_transaction() {
 
 /// A node with the planted bug accepts a write that no coordinator knows of.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_hanging_transaction_is_found_and_aborted() {
     use crate::common::direct::{self, Direct};
     use crate::common::{Node, Place};
@@ -426,6 +433,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_open_transaction_commits_after_its_coordinator_is_killed() {
     let mut cluster = Cluster::start(3);
     block_on(async {

@@ -64,6 +64,7 @@ fn records_come_back_from_the_write_ahead_log_and_a_clean_stop_empties_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_corrupt_write_ahead_log_is_reported_and_a_peer_repairs_the_records() {
     let mut cluster = Cluster::start_with(3, &NO_CHECKPOINTS);
     cluster.create_topic("t", 1, 3, &[]);
@@ -90,6 +91,7 @@ fn a_corrupt_write_ahead_log_is_reported_and_a_peer_repairs_the_records() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_checkpointed_log_is_not_read_again_after_a_kill() {
     const RECORDS: usize = 400;
     const RECORD_BYTES: usize = 100_000;

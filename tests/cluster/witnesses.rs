@@ -157,6 +157,7 @@ fn an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn two_nodes_that_crashed_with_a_third_confirm_each_other() {
     let mut cluster = Cluster::start(3);
     cluster.fill_with("t", &[1, 2, 3], "common\n");
@@ -228,6 +229,7 @@ fn voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_learner_with_uncommitted_entries_delays_no_election() {
     let mut cluster = Cluster::start(4);
     let controller = cluster.controller().expect("a controller");
@@ -260,6 +262,7 @@ fn roll_back(mut cluster: Cluster, copy: &Path) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_default_of_a_removed_node_stays_until_it_is_unset() {
     let mut cluster = Cluster::start_with(3, &["--set", "log.retention.check.interval.ms=100"]);
     cluster.fill_with("t", &[2, 3], "common\n");

@@ -114,6 +114,7 @@ fn await_retention(cluster: &mut Cluster, node: i32, configs: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_joins_with_a_shorter_default_retention_deletes_nothing() {
     let dir = scratch("defaults-");
     let mut cluster = start(dir.path(), &[&[KEEP], &[KEEP], &[KEEP], &[]], None);
@@ -134,6 +135,7 @@ fn a_node_that_joins_with_a_shorter_default_retention_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_default_that_keeps_more_applies_while_its_node_is_down_and_after_a_start() {
     let dir = scratch("defaults-");
     let small = "log.retention.bytes=1";
@@ -311,6 +313,7 @@ fn a_clock_jump_that_no_node_can_confirm_is_reported() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn retention_goes_on_under_a_leader_whose_clock_is_off() {
     for nodes in [3, 2] {
         let dir = scratch("clock-");
@@ -324,6 +327,7 @@ fn retention_goes_on_under_a_leader_whose_clock_is_off() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stamp_from_a_fast_peers_clock_does_not_hold_retention_up() {
     let dir = scratch("clock-");
     let clock = ShiftedClock::new(dir.path());

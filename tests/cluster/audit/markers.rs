@@ -80,6 +80,7 @@ fn forward(
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_delayed_marker_does_not_end_the_next_transaction_of_a_version_1_producer() {
     let dir = scratch("marker-");
     let settings = [
@@ -120,6 +121,7 @@ fn a_delayed_marker_does_not_end_the_next_transaction_of_a_version_1_producer() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn with_write_caching_all_replicas_sync_a_marker_at_once() {
     // A periodic flush must not come to the rescue.
     let rare = "--set=log.flush.offset.checkpoint.interval.ms=3600000";

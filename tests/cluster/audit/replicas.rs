@@ -243,6 +243,7 @@ fn compaction_retention_and_transactions_raise_no_false_alarm() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_open_transaction_below_the_log_start_raises_no_false_alarm() {
     let mut cluster = Cluster::start_with(3, &[FEW_PARTITIONS, LONG_SESSION]);
     let mut producer = Transactional::start(&cluster, "id");
@@ -261,6 +262,7 @@ fn an_open_transaction_below_the_log_start_raises_no_false_alarm() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn verify_needs_alter_on_the_cluster_and_reports_misuse() {
     let node = Node::init(&[
         "--set=authorizer.class.name=standard",

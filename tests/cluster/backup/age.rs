@@ -41,6 +41,7 @@ impl Sites {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn restored_records_expire_later_by_the_age_of_their_backup() {
     let dir = scratch("age-");
     let mut sites = Sites::start(dir.path(), &[]);
@@ -78,6 +79,7 @@ fn restored_records_expire_later_by_the_age_of_their_backup() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restored_topic_keeps_its_records_where_the_targets_defaults_would_not() {
     let dir = scratch("age-");
     Sites::start(dir.path(), &[]).on_day(
@@ -91,6 +93,7 @@ fn a_restored_topic_keeps_its_records_where_the_targets_defaults_would_not() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_tier_returns_after_eight_days_and_fails_for_the_topics_that_it_lacks() {
     let dir = scratch("age-");
     let url = format!("purlin.remote.url=file://{}/bucket", dir.path().display());
@@ -117,6 +120,7 @@ fn a_tier_returns_after_eight_days_and_fails_for_the_topics_that_it_lacks() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_failover_keeps_the_records_of_a_source_that_was_lost_eight_days_ago() {
     let dir = scratch("age-");
     let mut sites = Sites::start(dir.path(), &[]);
@@ -138,6 +142,7 @@ fn a_failover_keeps_the_records_of_a_source_that_was_lost_eight_days_ago() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_protected_copy_follows_its_sources_retention_and_no_other_deletion() {
     let dir = scratch("age-");
     let sites = Sites::start(dir.path(), &[]);

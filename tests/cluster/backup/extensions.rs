@@ -26,6 +26,7 @@ pub(super) fn register(cluster: &Cluster, subject: &str, fields: &[&str]) -> i64
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_16_every_id_in_a_restored_record_resolves_to_the_same_schema() {
     let (source, dir) = (Cluster::start_with(1, &REGISTRY), scratch("backup-"));
     source.create_topic("t", 1, 1, &[("confluent.value.schema.validation", "true")]);
@@ -77,6 +78,7 @@ pub(super) fn work(cluster: &Cluster, last: i64, is_done: fn(i64) -> bool) -> BT
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restored_share_group_gets_exactly_the_records_that_it_had_not_accepted() {
     let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     source.create_topic("t", 1, 1, &[]);
@@ -95,6 +97,7 @@ fn a_restored_share_group_gets_exactly_the_records_that_it_had_not_accepted() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_in_the_source_cluster_gets_its_own_subjects_and_changes_no_other() {
     let (source, dir) = (Cluster::start_with(1, &REGISTRY), scratch("backup-"));
     source.create_topic("orders", 1, 1, &[("confluent.value.schema.validation", "true")]);

@@ -52,6 +52,7 @@ fn one_topic_returns_to_a_running_cluster_and_nothing_else_changes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_of_some_topics_says_so_when_it_is_restored() {
     let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     for topic in ["a-1", "a-2", "b", "c"] {
@@ -71,6 +72,7 @@ fn a_backup_of_some_topics_says_so_when_it_is_restored() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_interrupted_rename_resumes_only_with_the_same_topic() {
     let (cluster, dir) = (Cluster::start(1), scratch("backup-"));
     for (topic, count) in [("large", 3_000), ("small", 3)] {

@@ -100,6 +100,7 @@ fn committed(cluster: &Cluster, group: &str) -> Vec<i64> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_22_a_restore_beside_a_live_source_takes_a_prefix_and_leaves_its_objects_alone() {
     let dir = scratch("tier-");
     let (root, (source, old)) = (dir.path(), start(1, dir.path()));
@@ -261,6 +262,7 @@ fn heads_outrank_an_old_catalog_and_those_of_deleted_topics_are_ignored() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_killed_restore_resumes_although_the_source_has_uploaded_more() {
     let dir = scratch("tier-");
     let ((source, old), (target, new)) = (start(1, dir.path()), start(1, dir.path()));
@@ -309,6 +311,7 @@ fn a_killed_restore_resumes_although_the_source_has_uploaded_more() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_catalog_has_each_offset_once_when_a_shard_takes_several_pages() {
     let dir = scratch("tier-");
     let (source, old) = start(1, dir.path());
@@ -333,6 +336,7 @@ fn the_catalog_has_each_offset_once_when_a_shard_takes_several_pages() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_controller_keeps_the_offsets_of_a_lost_coordinator_and_saves_the_rest() {
     let dir = scratch("tier-");
     let (mut source, old) = start(3, dir.path());
@@ -398,6 +402,7 @@ fn a_secure_cluster_returns_with_its_users_and_only_an_administrator_may_attach(
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_url_with_a_backup_and_a_tier_restores_the_chosen_one_despite_later_defaults() {
     let (dir, later) = (scratch("tier-"), scratch("backup-"));
     report(&Cluster::start(1), "backup", dir.path());

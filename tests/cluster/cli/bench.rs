@@ -52,6 +52,7 @@ fn everything_that_was_acknowledged_is_read_by_every_group() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_cluster_that_dies_leaves_results_that_say_so() {
     let mut broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
@@ -71,6 +72,7 @@ fn a_cluster_that_dies_leaves_results_that_say_so() {
 
 /// Without the moments at which records were due, only those that were under way would have waited.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_broker_that_stands_still_is_charged_with_all_that_waited() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
@@ -91,6 +93,7 @@ fn a_broker_that_stands_still_is_charged_with_all_that_waited() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backlog_is_written_first_and_read_to_its_end() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
@@ -119,6 +122,7 @@ fn a_backlog_is_written_first_and_read_to_its_end() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_refusal_is_no_fast_answer() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
@@ -131,6 +135,7 @@ fn a_refusal_is_no_fast_answer() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn wrong_uses_are_refused() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");

@@ -102,6 +102,7 @@ fn contexts_choose_the_cluster_unless_a_flag_or_variable_does() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_context_keeps_its_settings_whole_or_is_refused() {
     let home = scratch("contexts-");
     let user = User(home.path());
@@ -126,6 +127,7 @@ fn a_context_keeps_its_settings_whole_or_is_refused() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn exported_variables_never_redirect_a_named_context() {
     let (prod, local) = (Node::init(&["--secure"]), Node::init(&[]));
     let shell = crate::common::script::Shell::new(local.bootstrap())
@@ -164,6 +166,7 @@ fn exported_variables_never_redirect_a_named_context() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_context_whose_nodes_are_down_does_not_advise_a_new_cluster() {
     let home = scratch("contexts-");
     let (user, mut node) = (User(home.path()), Node::init(&[]));

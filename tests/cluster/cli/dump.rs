@@ -76,6 +76,7 @@ fn dump_the_metadata_group(broker: &Broker) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn damage_is_shown_and_is_a_failure() {
     let mut broker = Broker::start();
     create(&broker, "damaged", 1);

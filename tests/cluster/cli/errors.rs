@@ -18,6 +18,7 @@ fn fails(command: &mut Command, code: i32, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_broker_that_is_not_there_is_named_with_its_address_and_the_time() {
     // A port that was free a moment ago.
     let free = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr()).expect("a port");
@@ -31,6 +32,7 @@ fn a_broker_that_is_not_there_is_named_with_its_address_and_the_time() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn another_program_on_the_port_is_called_that() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -45,6 +47,7 @@ fn another_program_on_the_port_is_called_that() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_nodes_other_ports_are_not_taken_for_a_missing_node() {
     let cluster = Cluster::start(1);
     let ready = cluster.nodes()[0].ready();
@@ -55,6 +58,7 @@ fn a_nodes_other_ports_are_not_taken_for_a_missing_node() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_flags_of_kafkas_tools_get_a_tip_that_works() {
     let said = |line: &str| {
         finish(&mut purlin_at("127.0.0.1:1", &line.split(' ').collect::<Vec<_>>())).all()
@@ -71,6 +75,7 @@ fn the_flags_of_kafkas_tools_get_a_tip_that_works() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_list_that_lacks_a_coordinator_says_so_and_fails() {
     let single = [
         "--set=offsets.topic.replication.factor=1",
@@ -129,6 +134,7 @@ fn wrong_names_get_a_suggestion() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn input_that_is_wrong_is_named_by_file_and_record() {
     let broker = Broker::start();
     create(&broker, "input", 1);
@@ -147,6 +153,7 @@ fn input_that_is_wrong_is_named_by_file_and_record() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_record_that_is_too_large_for_its_topic_says_which_setting_to_raise() {
     let broker = Broker::start();
     let words = ["topic", "create", "small", "-p", "1", "-c", "max.message.bytes=1000"];
@@ -163,6 +170,7 @@ fn a_record_that_is_too_large_for_its_topic_says_which_setting_to_raise() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_remote_location_never_becomes_a_backup_directory() {
     let folder = scratch("errors-");
     let verify = |place: &str| {

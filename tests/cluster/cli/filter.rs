@@ -71,6 +71,7 @@ fn a_filter_sees_every_field_and_failures_are_counted() {
 
 /// A record is rejected without jq where possible, but never by a filter with a definition.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_shortcut_has_the_same_outcome_as_jq() {
     let values = [
         r#"{"a":7}"#,
@@ -153,6 +154,7 @@ fn a_shortcut_has_the_same_outcome_as_jq() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_record_that_ends_the_jq_process_is_skipped() {
     let broker = Broker::start();
     fill(
@@ -168,6 +170,7 @@ fn a_record_that_ends_the_jq_process_is_skipped() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_group_commits_only_what_the_filter_has_judged() {
     let broker = Broker::start();
     fill(&broker, (0..10).map(|number| json!({ "value": number.to_string() })));

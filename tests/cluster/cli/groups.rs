@@ -69,6 +69,7 @@ fn a_group_goes_on_where_it_was() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_interrupt_and_a_closed_pipe_commit_what_was_printed() {
     let broker = Broker::start();
     create(&broker, "live", 1);
@@ -99,6 +100,7 @@ fn an_interrupt_and_a_closed_pipe_commit_what_was_printed() {
 
 /// Without new records no write tells that `head` has gone, and its partitions would go to nobody.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_member_whose_reader_went_leaves_a_quiet_topic() {
     let broker = Broker::start();
     create(&broker, "quiet", 1);
@@ -115,6 +117,7 @@ fn a_member_whose_reader_went_leaves_a_quiet_topic() {
 
 /// A commit that cannot be made must not hold up whoever wants to leave.
 #[test]
+#[ignore = "tests/tier long"]
 fn an_interrupt_ends_a_member_whose_broker_is_gone() {
     let mut broker = Broker::start();
     create(&broker, "gone", 1);
@@ -134,6 +137,7 @@ fn an_interrupt_ends_a_member_whose_broker_is_gone() {
 
 /// Whoever reads from the latest record on wants all that comes, also where it comes first.
 #[test]
+#[ignore = "tests/tier long"]
 fn partitions_that_come_later_are_read_from_their_beginning() {
     let broker = Broker::start();
     create(&broker, "grows", 1);
@@ -153,6 +157,7 @@ fn partitions_that_come_later_are_read_from_their_beginning() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn members_share_and_take_over_from_one_that_was_killed() {
     // With the usual 45 s nothing else would happen for most of this test.
     let session = ["--set", "group.consumer.session.timeout.ms=8000"];
@@ -274,6 +279,7 @@ fn an_operator_lists_moves_and_deletes_groups() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_pattern_finds_topics() {
     let broker = Broker::start();
     for topic in ["logs-a", "logs-b", "other"] {

@@ -48,6 +48,7 @@ fn utf16(text: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn keyed_lines_are_read_as_text_and_unkeyed_lines_as_bytes() {
     let broker = Broker::start();
     let crlf = b"anna,first\r\nbert,second\r\nbert,\r\n";
@@ -88,6 +89,7 @@ fn keyed_lines_are_read_as_text_and_unkeyed_lines_as_bytes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn json_lines_take_a_bom_objects_and_dates_and_warn_of_seconds() {
     let broker = Broker::start();
     let seconds = b"{\"key\":\"a\",\"value\":\"b\",\"timestamp\":1798198391}\n".repeat(2);
@@ -107,6 +109,7 @@ fn json_lines_take_a_bom_objects_and_dates_and_warn_of_seconds() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn oversized_input_is_refused_within_a_memory_limit() {
     let broker = Broker::start();
     create(&broker, "wide", 1);
@@ -131,6 +134,7 @@ fn oversized_input_is_refused_within_a_memory_limit() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn typed_times_and_offsets_mean_what_they_say_or_are_refused() {
     let broker = Broker::start();
     create(&broker, "t", 1);
@@ -155,6 +159,7 @@ fn typed_times_and_offsets_mean_what_they_say_or_are_refused() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn names_from_other_clients_are_escaped() {
     let broker = Broker::start();
     create(&broker, "t", 1);

@@ -4,6 +4,7 @@ use crate::common::Node;
 use crate::common::script::Shell;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_that_are_already_expired_are_refused_unless_they_are_allowed() {
     let node = Node::init(&["--set", "transaction.state.log.num.partitions=1"]);
     let shell = Shell::new(node.bootstrap());
@@ -49,6 +50,7 @@ fn records_that_are_already_expired_are_refused_unless_they_are_allowed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_goes_to_the_home_directory_or_is_refused() {
     let node = Node::init(&[]);
     let shell = Shell::new(node.bootstrap());

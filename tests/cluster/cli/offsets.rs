@@ -44,6 +44,7 @@ fn reading_begins_where_it_is_told() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn reading_waits_for_what_comes_and_shows_it_at_once() {
     let broker = Broker::start();
     create(&broker, "live", 2);
@@ -88,6 +89,7 @@ fn with_transactions() -> Cluster {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_last_n_are_records_and_not_markers_or_aborted_ones() {
     let cluster = with_transactions();
     let read = |flags: &str| cluster.output(&format!("consume t -q {flags}")).replace('\n', "");
@@ -103,6 +105,7 @@ fn the_last_n_are_records_and_not_markers_or_aborted_ones() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn reading_until_a_place_behind_an_open_transaction_says_so() {
     let cluster = with_transactions();
     let warns = |until| {

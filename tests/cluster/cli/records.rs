@@ -53,6 +53,7 @@ fn every_field_goes_in_and_comes_out() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn json_lines_can_be_fed_back() {
     let broker = Broker::start();
     create(&broker, "first", 3);
@@ -83,6 +84,7 @@ fn json_lines_can_be_fed_back() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn keys_go_where_javas_client_puts_them() {
     let broker = Broker::start();
     create(&broker, "keyed", 12);
@@ -104,6 +106,7 @@ fn keys_go_where_javas_client_puts_them() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn acknowledgements_can_be_had_in_every_way() {
     let broker = Broker::start();
     create(&broker, "acks", 1);

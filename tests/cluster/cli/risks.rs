@@ -26,6 +26,7 @@ fn risk_in_console(cluster: &Cluster, query: &str) -> Value {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_terminal_is_told_how_many_records_a_change_destroys_and_is_asked() {
     let cluster = Cluster::start_with(1, &SMALL);
     cluster.output("topic create t -p 1");
@@ -126,6 +127,7 @@ fn a_protected_topic_refuses_every_client_until_its_advice_is_followed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn bash_completes_topics_and_groups_as_text() {
     let cluster = Cluster::start_with(1, &SMALL);
     cluster.output("topic create orders other");

@@ -56,6 +56,7 @@ fn reload(node: &Node, text: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_key_removed_from_the_config_file_is_gone() {
     let folder = scratch("settings-");
     let data = folder.path().join("data");
@@ -79,6 +80,7 @@ fn a_key_removed_from_the_config_file_is_gone() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_key_of_unknown_origin_in_an_old_node_toml_stays_and_is_named() {
     let folder = scratch("settings-");
     let old = b"admin = \"127.0.0.1:9644\"\n\"log.retention.ms\" = \"60000\"\n";
@@ -96,6 +98,7 @@ fn a_key_of_unknown_origin_in_an_old_node_toml_stays_and_is_named() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn node_toml_has_only_keys_that_the_first_release_accepts() {
     let rack = "a \"b\"\n\\ # from file";
     let mut node = Node::init(&["--set", "purlin.scrub.bytes.per.second=7", "--rack", rack]);
@@ -110,6 +113,7 @@ fn node_toml_has_only_keys_that_the_first_release_accepts() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_key_that_a_later_release_hid_in_node_toml_does_not_block_a_rollback() {
     let folder = scratch("settings-");
     written(folder.path(), "node.toml", b"rack = \"a\"\n#+ \"purlin.later\" = \"1\" # from file\n");
@@ -119,6 +123,7 @@ fn a_key_that_a_later_release_hid_in_node_toml_does_not_block_a_rollback() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_config_file_in_a_pipe_is_read_once_and_never_reloaded() {
     let folder = scratch("settings-");
     let script = r#"exec "$@" --config <(echo 'log.retention.hours = -1')"#;
@@ -140,6 +145,7 @@ fn a_config_file_in_a_pipe_is_read_once_and_never_reloaded() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_oversized_config_file_is_refused() {
     let folder = scratch("settings-");
     let text = "# comment\n".repeat(110_000) + "log.retention.hours = -1\n";
@@ -149,6 +155,7 @@ fn an_oversized_config_file_is_refused() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn ordinary_variations_of_a_config_file_give_the_same_settings() {
     let folder = scratch("settings-");
     let plain = "max.connections = 500\nmax.connections.per.ip = 50\n";
@@ -215,6 +222,7 @@ fn a_kafka_server_properties_file_is_translated() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn check_reports_every_error_and_show_names_each_source() {
     let folder = scratch("settings-");
     let bad = written(folder.path(), "bad.toml", b"num.partitons = 3\nkafka = 9092\n");
@@ -238,6 +246,7 @@ fn check_reports_every_error_and_show_names_each_source() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_unrelated_variable_is_a_warning_and_a_misspelled_one_an_error() {
     let folder = scratch("settings-");
     let script = r#"PURLIN_VERSION=0.1.0 LATIN=$'\xfc' exec "$@""#;
@@ -288,6 +297,7 @@ fn sighup_applies_what_it_can_names_the_rest_and_survives_a_bad_file() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_home_directory_is_expanded_and_a_placeholder_warned_of() {
     let folder = scratch("settings-");
     let home = folder.path().join("home");

@@ -28,6 +28,7 @@ fn a_log_comes_back_byte_for_byte_in_every_codec() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn framings_carry_any_bytes() {
     let broker = Broker::start();
     let log = web_log(3_000);
@@ -64,6 +65,7 @@ fn framings_carry_any_bytes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_pipe_that_is_closed_early_is_no_failure() {
     let broker = Broker::start();
     create(&broker, "early", 1);
@@ -83,6 +85,7 @@ fn a_pipe_that_is_closed_early_is_no_failure() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn produce_goes_on_through_a_kill_of_the_broker_once_and_in_order() {
     let mut broker = Broker::start();
     create(&broker, "steady", 1);
@@ -110,6 +113,7 @@ fn produce_goes_on_through_a_kill_of_the_broker_once_and_in_order() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_interrupt_delivers_what_was_read() {
     let broker = Broker::start();
     create(&broker, "typed", 1);

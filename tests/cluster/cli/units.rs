@@ -23,6 +23,7 @@ fn value(key: &str, toml: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn settings_take_units_and_lists() {
     for (key, toml, expected) in [
         ("log.retention.ms", "'7d'", "604800000"),
@@ -50,6 +51,7 @@ fn settings_take_units_and_lists() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn commands_take_units_and_listener_names() {
     let node = Node::init(&[]);
     let address = format!("PLAINTEXT://{}", node.bootstrap());
@@ -78,6 +80,7 @@ fn commands_take_units_and_listener_names() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn kafkas_variables_are_named_with_their_own_form() {
     let variables = [
         ("KAFKA_LOG_RETENTION_HOURS", "720"),
@@ -98,6 +101,7 @@ fn kafkas_variables_are_named_with_their_own_form() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_setting_that_cannot_take_effect_is_reported() {
     const SECURE: &[&str] = &["--secure"];
     const KEYS: &str = "sasl.oauthbearer.jwks.endpoint.url = 'file:/keys.json'\n";

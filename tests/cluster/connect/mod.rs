@@ -57,6 +57,7 @@ fn records_are_transformed_or_rejected() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn topics_are_read_and_pipelines_are_managed() {
     let all = [topics::SCENARIOS, commands::SCENARIOS, examples::SCENARIOS].concat();
     scenarios(node().bootstrap(), &all);

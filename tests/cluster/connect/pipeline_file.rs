@@ -62,6 +62,7 @@ fn mistakes_are_named_with_their_line() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn errors_do_not_quote_values() {
     let site = Site::new("127.0.0.1:1");
     for line in ["password = \"hunter2", "password = hunter2", "pasword = \"hunter2\""] {
@@ -71,6 +72,7 @@ fn errors_do_not_quote_values() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn files_from_windows_are_read() {
     let site = Site::new("127.0.0.1:1");
     let text = format!("\u{feff}{}", VALID.replace('\n', "\r\n"));

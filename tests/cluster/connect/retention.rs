@@ -26,6 +26,7 @@ fn configs(site: &Site, topic: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn copies_last_as_long_as_their_sources() {
     let node = super::node();
     let site = Site::new(node.bootstrap());
@@ -81,6 +82,7 @@ fn copies_last_as_long_as_their_sources() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_position_lasts_until_the_pipeline_is_deleted() {
     let dir = scratch("pause-");
     let clock = ShiftedClock::new(dir.path());
@@ -104,6 +106,7 @@ fn a_position_lasts_until_the_pipeline_is_deleted() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_that_expire_before_the_first_one_is_read_stop_the_pipeline() {
     let node = super::node();
     let site = Site::new(node.bootstrap());

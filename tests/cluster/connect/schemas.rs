@@ -17,6 +17,7 @@ const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","t
     {"name":"note","type":["null","string"],"default":null}]}"#;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_are_decoded_and_encoded() {
     let mut node = Node::init(&["--schema-registry", "127.0.0.1:0"]);
     scenarios(node.bootstrap(), SCENARIOS);
@@ -100,6 +101,7 @@ fn wrong_settings_are_named(site: &Site) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_outage_of_another_registry_is_retried_and_rejects_nothing() {
     let ports = Ports::reserve();
     let [address, ..] = ports.addresses("127.0.0.1");

@@ -5,6 +5,7 @@ use crate::common::Node;
 use crate::common::ports::Ports;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn pipelines_log_in_over_tls_with_the_documented_permissions() {
     let mut admin = Site::new("");
     let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();

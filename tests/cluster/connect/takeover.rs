@@ -11,6 +11,7 @@ use std::time::Duration;
 const STATE_PARTITIONS: i32 = 8;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_retrying_source_does_not_fence_a_successor_that_has_yet_to_commit() {
     let mut node = super::node();
     let site = Site::new(node.bootstrap());

@@ -166,6 +166,7 @@ fn a_search_finds_each_committed_match_once_and_stays_within_its_bounds() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
     let folder = scratch("console-");
     let few = ["--set", "offsets.topic.num.partitions=1"].map(String::from).to_vec();
@@ -385,6 +386,7 @@ fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_setting_turns_actions_on_without_a_login() {
     let node = Node::init(&["--set", "purlin.console.actions.enable=true"]);
     let topic = json!({ "topic": "t" });

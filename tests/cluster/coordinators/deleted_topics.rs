@@ -21,6 +21,7 @@ fn with_old_topic() -> (Cluster, Direct) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn saved_offsets_hold_in_a_restored_topic_up_to_its_end() {
     let (cluster, mut node) = with_old_topic();
     let backup = scratch("backup-");
@@ -36,6 +37,7 @@ fn saved_offsets_hold_in_a_restored_topic_up_to_its_end() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_position_in_a_deleted_topic_is_refused_and_its_group_skips_nothing() {
     let (mut cluster, mut node) = with_old_topic();
     cluster.output("topic delete t --yes");

@@ -34,6 +34,7 @@ fn connect(cluster: &mut Cluster, moves: bool) -> Direct {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn two_commits_after_an_abort_survive_a_move_or_a_reconnect_and_a_late_one_does_not() {
     let mut cluster = start(2);
     cluster.create_topic("t", 2, 2, &[]);
@@ -64,6 +65,7 @@ fn two_commits_after_an_abort_survive_a_move_or_a_reconnect_and_a_late_one_does_
 
 /// KafkaJS passes a request for a retry to the application.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_client_that_repeats_nothing_cannot_commit_a_late_offset() {
     let mut cluster = start(1);
     cluster.create_topic("t", 2, 1, &[]);

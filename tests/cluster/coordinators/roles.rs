@@ -110,6 +110,7 @@ fn name_coordinator(cluster: &mut Cluster, key_type: i8, topic: &str) -> Direct 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_named_node_serves_the_requests_that_come_before_it_has_taken_the_role() {
     let mut cluster = start(1);
     let stall = Stall::begin(&mut cluster);
@@ -147,6 +148,7 @@ fn a_hold_ends_and_a_coordinator_then_says_that_it_is_loading() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_is_behind_holds_nothing_for_the_roles_of_others_or_those_that_it_has() {
     // A hold would last until `HOLD` in every attempt, which a starved machine does not.
     let is_prompt = |_| {
@@ -164,6 +166,7 @@ fn a_node_that_is_behind_holds_nothing_for_the_roles_of_others_or_those_that_it_
 
 /// The controller applies a change half a round trip before the other node.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_coordinator_that_another_node_names_knows_of_its_role() {
     const FIND_WAIT: Duration = Duration::from_millis(250);
     let (mut cluster, links) = Cluster::start_linked(2, &["--set=offsets.topic.num.partitions=2"]);

@@ -38,6 +38,7 @@ fn open_to_others(path: &Path) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_backups_and_the_tier_are_closed_to_others_and_a_file_sink_is_not() {
     let shared = crate::common::scratch("shared-");
     let [tier, backup, sink, pipeline] =
@@ -76,6 +77,7 @@ fn records_backups_and_the_tier_are_closed_to_others_and_a_file_sink_is_not() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_deleted_user_loses_her_connections_and_searches_and_a_new_password_ends_none() {
     use purlin_base::protocol::messages::alter_user_scram_credentials::ScramCredentialDeletion;
     let site = Site::start(&[]);

@@ -82,6 +82,7 @@ fn read_all(node: &Node, topic: &Topic) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn frozen_consumers_do_not_hold_up_another() {
     let node = Node::init(&[]);
     let topic = backlog(&mut connect(node.bootstrap()), 1);
@@ -90,6 +91,7 @@ fn frozen_consumers_do_not_hold_up_another() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn pools_follow_the_budget_and_stalled_holders_yield() {
     let node = Node::init(&[
         "--set",
@@ -114,6 +116,7 @@ fn pools_follow_the_budget_and_stalled_holders_yield() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn readers_of_a_huge_batch_pay_for_it_before_it_is_loaded() {
     let node = Node::init(&["--set", "purlin.memory.bytes=536870912"]);
     let mut client = connect(node.bootstrap());
@@ -139,6 +142,7 @@ fn readers_of_a_huge_batch_pay_for_it_before_it_is_loaded() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_small_fetch_that_waits_holds_none_of_the_pool() {
     let node = Node::init(&[]);
     let mut client = connect(node.bootstrap());
@@ -149,6 +153,7 @@ fn a_small_fetch_that_waits_holds_none_of_the_pool() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_queue_of_oversized_requests_evicts_no_other_client() {
     let node = Node::init(&["--set", "purlin.memory.bytes=536870912"]);
     let mut client = connect(node.bootstrap());

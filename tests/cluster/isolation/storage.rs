@@ -45,6 +45,7 @@ fn compaction_and_a_slow_audit_both_keep_up_with_a_busy_topic() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_idle_topic_loses_a_deleted_value_after_its_compaction_lag() {
     let cluster = start(1, "log.cleaner.backoff.ms=500");
     let mut client = connect(&cluster.bootstrap());

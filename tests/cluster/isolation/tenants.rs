@@ -18,6 +18,7 @@ const TAKES_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "tru
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn others_register_after_the_highest_schema_id_was_imported() {
     let mut site = Site::start(&[]);
     let register = |site: &Site, name: &str| {
@@ -97,6 +98,7 @@ fn dead_letters_need_their_authors_rights() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn stored_memberships_hold_for_open_connections_the_console_and_dead_letters() {
     let ports = crate::common::ports::Ports::reserve();
     let [http, ..] = ports.addresses("127.0.0.1");
@@ -141,6 +143,7 @@ fn stored_memberships_hold_for_open_connections_the_console_and_dead_letters() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn dead_letters_without_an_author_have_the_rights_of_anonymous_clients() {
     let mut node = crate::common::Node::init(&[
         "--set",
@@ -200,6 +203,7 @@ fn dead_letters_without_an_author_have_the_rights_of_anonymous_clients() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn her_mistakes_are_warnings_and_stop_no_backup() {
     let site = Site::start(&[]);
     let mut eve = site.login("eve");
@@ -216,6 +220,7 @@ fn her_mistakes_are_warnings_and_stop_no_backup() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn her_slow_searches_leave_the_administrator_a_turn() {
     let site = Site::start(&[]);
     site.feed("produce eve-t --create", &"1\n".repeat(200));
@@ -230,6 +235,7 @@ fn her_slow_searches_leave_the_administrator_a_turn() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn her_names_put_no_control_character_into_metrics() {
     let site = Site::start(&[]);
     let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-\x1b[2J\r\u{9b}\n\"\\-end");

@@ -108,6 +108,7 @@ fn sees_topic(raw: &mut Raw) -> bool {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_tokens_groups_hold_on_every_port_once_the_setting_is_on() {
     let site = Site::start();
     eventually("both nodes", || {

@@ -322,6 +322,7 @@ pub fn a_new_signing_key_is_fetched(site: &Site) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_has_not_replayed_a_password_change_checks_no_password() {
     let mut cluster = Cluster::start(3);
     cluster.output("user create alice");

@@ -7,6 +7,7 @@ use crate::common::wait::eventually;
 use crate::common::{Node, Place, purlin, scratch};
 
 #[test]
+#[ignore = "tests/tier long"]
 fn listener_mistakes_are_explained() {
     let folder = scratch("listeners-");
     let file = |name: &str, text: &str| replace(&folder.path().join(name), text);
@@ -67,6 +68,7 @@ fn listener_mistakes_are_explained() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn client_mistakes_are_explained_without_secrets() {
     let folder = scratch("listeners-");
     for (text, cause) in [
@@ -88,6 +90,7 @@ fn client_mistakes_are_explained_without_secrets() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_listener_that_another_node_lacks_is_reported() {
     let listeners = "listeners=PLAINTEXT://:0,SASL_PLAINTEXT://127.0.0.1:0";
     let first = Node::init(&["--set", listeners]);

@@ -31,6 +31,7 @@ fn refusal(node: &Node, token: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn keys_and_claims_are_read_as_by_kafka() {
     let random = SystemRandom::new();
     let ec = EcdsaKeyPair::generate(&lc::ECDSA_P521_SHA512_FIXED_SIGNING).expect("a key");

@@ -14,6 +14,7 @@ pub(super) const AUTHORIZER: [&str; 2] =
     ["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"];
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s25_a_topic_in_the_way_is_replaced_or_waived() {
     let (pair, [_source, target]) = single_nodes();
     pair.run(r#"
@@ -53,6 +54,7 @@ fn s25_a_failover_records_the_gaps_that_an_earlier_controller_saw() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s26_a_replaced_subject_stops_no_other_and_no_id_is_reused() {
     let nodes = [node(&[&AUTHORIZER[..], &[REGISTRY]].concat()), node(&[REGISTRY])];
     let pair = Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t");
@@ -66,6 +68,7 @@ fn s26_a_replaced_subject_stops_no_other_and_no_id_is_reused() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s26_a_subject_of_the_target_is_named_and_not_replaced() {
     let nodes = [(); 2].map(|()| node(&[REGISTRY]));
     Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
@@ -79,6 +82,7 @@ fn s26_a_subject_of_the_target_is_named_and_not_replaced() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s27_revocations_are_named_after_a_mirror_was_made_again() {
     let nodes = [(); 2].map(|()| node(&AUTHORIZER));
     Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
@@ -90,6 +94,7 @@ fn s27_revocations_are_named_after_a_mirror_was_made_again() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn memberships_follow_the_source_and_come_back_with_a_failback() {
     let nodes = [(); 2].map(|()| node(&AUTHORIZER));
     Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
@@ -106,6 +111,7 @@ fn memberships_follow_the_source_and_come_back_with_a_failback() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_dry_run_names_a_laxer_setting_and_counts_what_only_the_bucket_has() {
     let bucket = scratch("mirror-");
     let url = format!("--set=purlin.remote.url=file://{}", bucket.path().display());
@@ -126,6 +132,7 @@ fn a_dry_run_names_a_laxer_setting_and_counts_what_only_the_bucket_has() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s28_closed_groups_are_named_and_the_others_follow() {
     let nodes = [node(&[AUTHORIZER[0], "--set=allow.everyone.if.no.acl.found=true"]), node(&[])];
     Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
@@ -139,6 +146,7 @@ fn s28_closed_groups_are_named_and_the_others_follow() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s29_a_promotion_notices_a_producer_that_writes_rarely() {
     let (pair, _nodes) = single_nodes();
     pair.run(
@@ -155,6 +163,7 @@ fn s29_a_promotion_notices_a_producer_that_writes_rarely() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s30_stricter_broker_settings_are_named_with_their_commands() {
     let lax =
         ["--set=transaction.max.timeout.ms=3600000", "--set=allow.everyone.if.no.acl.found=true"];
@@ -168,6 +177,7 @@ fn s30_stricter_broker_settings_are_named_with_their_commands() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s31_a_team_that_has_moved_may_delete_its_old_topic() {
     let (pair, _nodes) = single_nodes();
     pair.run(r#"
@@ -223,6 +233,7 @@ fn s32_unrelated_groups_are_read_in_batches() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s33_a_copied_group_keeps_its_type() {
     let (pair, [_source, mut target]) = single_nodes();
     pair.run("a topic create t -p 1; put a 0 1; a group seek app -t t --to 1; a consume t -g plain --from-beginning -n 1 -q");

@@ -45,6 +45,7 @@ impl Switch {
 
 /// Writes at the source would move arriving groups back to the fork, so that they repeat records.
 #[test]
+#[ignore = "tests/tier long"]
 fn the_target_does_not_take_its_own_writes_for_the_sources() {
     let (ports, folder, target) = (Ports::reserve(), scratch("mirror-"), node(&[]));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

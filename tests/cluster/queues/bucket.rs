@@ -41,6 +41,7 @@ fn rename_objects(dir: &Path, from: &str, to: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn fresh_jobs_pass_due_ones_that_the_bucket_does_not_serve() {
     let bucket = scratch("queue-bucket-");
     let mut jobs = start(bucket.path());
@@ -72,6 +73,7 @@ fn fresh_jobs_pass_due_ones_that_the_bucket_does_not_serve() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_new_leader_knows_the_times_and_keys_of_waiting_jobs_without_the_bucket() {
     let bucket = scratch("queue-bucket-");
     let mut jobs = start(bucket.path());

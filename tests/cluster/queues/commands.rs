@@ -145,6 +145,7 @@ fn dead_letters_go_back_once_with_or_without_a_copy() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_redrive_into_a_recreated_topic_sends_copies_and_no_other_records() {
     let cluster = Cluster::start(1);
     for (name, copies, partition, rows, records) in [
@@ -165,6 +166,7 @@ fn a_redrive_into_a_recreated_topic_sends_copies_and_no_other_records() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_redrive_stops_at_a_letter_that_it_may_not_or_cannot_send() {
     let acls =
         ["--set=authorizer.class.name=standard", "--set=allow.everyone.if.no.acl.found=true"];
@@ -185,6 +187,7 @@ fn a_redrive_stops_at_a_letter_that_it_may_not_or_cannot_send() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_share_consumer_exits_at_the_end_while_producers_go_on() {
     let cluster = Cluster::start(1);
     cluster.create_topic("jobs", 1, 1, &[]);

@@ -13,6 +13,7 @@ fn queue(cluster: &Cluster, name: &str, replicas: i32) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_share_consumer_reports_its_acknowledgements_and_follows_a_failover() {
     let mut cluster = Cluster::start_with(
         3,

@@ -8,6 +8,7 @@ use crate::common::{commands, scratch};
 use purlin_base::protocol::records::Compression;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn delayed_jobs_count_as_delayed_without_workers() {
     let mut jobs = Jobs::start(1, &[], &[DELAYS]);
     jobs.add_delayed(0..1_000, 1_000 * HOUR_MS);
@@ -52,6 +53,7 @@ fn a_group_without_configs_waits_for_a_delayed_job() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_first_delayed_job_is_found_within_a_batch_and_without_workers() {
     let mut jobs = Jobs::start(1, &[], &[]);
     let due = Some((now().0 + HOUR_MS).to_string());
@@ -62,6 +64,7 @@ fn a_first_delayed_job_is_found_within_a_batch_and_without_workers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_waiting_job_that_compaction_or_retention_removes_gets_a_letter_and_is_counted() {
     let mut jobs = Jobs::start(1, &[], &[DELAYS, LONG_BACKOFF, LETTERS[0], LETTERS[1]]);
     jobs.add("done", b"job");

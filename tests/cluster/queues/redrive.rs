@@ -48,6 +48,7 @@ fn transact(jobs: &Jobs, aborts: bool) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_open_transaction_hides_neither_a_tombstone_nor_a_valid_job() {
     let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
     jobs.add("deleted", b"old");
@@ -61,6 +62,7 @@ fn an_open_transaction_hides_neither_a_tombstone_nor_a_valid_job() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_broker_names_invalid_records_and_a_recreated_compacted_topic_needs_force() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     jobs.queue.produce(crate::common::share::keyed(Compression::None, &["a", "", "b", "", "c"]));
@@ -74,6 +76,7 @@ fn the_broker_names_invalid_records_and_a_recreated_compacted_topic_needs_force(
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn letters_around_a_refused_one_go_back_once_at_either_isolation_level() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     for at in 0..52 {
@@ -125,6 +128,7 @@ fn announce(jobs: &Jobs, end: i64, letters: &str) -> impl Fn(usize) -> Bytes + u
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
@@ -141,6 +145,7 @@ fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_late_batch_that_beats_its_shorter_version_counts_whole() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
@@ -152,6 +157,7 @@ fn a_late_batch_that_beats_its_shorter_version_counts_whole() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_late_batch_that_was_skipped_whole_is_fenced() {
     let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
     jobs.add("k", b"old");
@@ -180,6 +186,7 @@ fn standby(jobs: &Jobs) -> (Pair, Node) {
 const RESTORE: &str = "a cluster backup saved; b cluster restore saved";
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_of_the_cluster_sends_an_interrupted_batch_only_if_it_lacks_it() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     jobs.add("k", b"job");
@@ -196,6 +203,7 @@ fn a_copy_of_the_cluster_sends_an_interrupted_batch_only_if_it_lacks_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_old_source_does_not_rewind_a_promoted_redrive() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
@@ -228,6 +236,7 @@ fn a_run_at_the_source_does_not_count_once_one_topic_has_failed_over() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_redrive_follows_backwards_too_and_is_promoted_with_its_queue() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
@@ -256,6 +265,7 @@ fn a_backup_during_a_run_repeats_no_letter() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn runs_without_time_get_past_the_letters_that_they_skip() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.queue.fill(4, 100);
@@ -279,6 +289,7 @@ fn runs_without_time_get_past_the_letters_that_they_skip() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_record_goes_back_once_its_transaction_has_committed() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -290,6 +301,7 @@ fn a_record_goes_back_once_its_transaction_has_committed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_after() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     jobs.add("k", b"job");
@@ -306,6 +318,7 @@ fn an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_af
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_letter_that_was_skipped_for_a_recreated_topic_goes_back_later() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     jobs.add("k", b"old");
@@ -319,6 +332,7 @@ fn a_letter_that_was_skipped_for_a_recreated_topic_goes_back_later() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_letter_names_a_job_of_a_restored_topic_but_not_of_a_recreated_one() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.add("k", b"job");
@@ -334,6 +348,7 @@ fn a_letter_names_a_job_of_a_restored_topic_but_not_of_a_recreated_one() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_letter_from_before_a_restore_names_its_job_on_a_mirror_too() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.add("k", b"job");
@@ -345,6 +360,7 @@ fn a_letter_from_before_a_restore_names_its_job_on_a_mirror_too() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_aborted_record_goes_back_only_by_force_even_after_retention() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
@@ -359,6 +375,7 @@ fn an_aborted_record_goes_back_only_by_force_even_after_retention() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_key_that_was_deleted_or_replaced_does_not_return() {
     let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
     for key in ["deleted", "replaced", "kept"] {
@@ -374,6 +391,7 @@ fn a_key_that_was_deleted_or_replaced_does_not_return() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_job_that_is_too_large_for_a_letter_gets_one_and_goes_back_whole() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     let values = [vec![b'x'; 1_500_000], noise(1_048_450)];

@@ -129,6 +129,7 @@ fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_job_that_no_replica_has_is_skipped_only_after_an_offline_repair() {
     let mut cluster = start(1);
     block_on(write_jobs(&cluster, "a b c"));

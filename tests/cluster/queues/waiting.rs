@@ -20,6 +20,7 @@ pub(super) fn next(member: &mut Member) -> Got {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn key_order_outlasts_the_removal_of_a_follower_a_planned_move_and_a_restart() {
     let mut jobs = Jobs::start(3, &[], &[ORDERED]);
     let add = |jobs: &Jobs, node, keys: &[&str]| {
@@ -81,6 +82,7 @@ fn a_job_costs_its_own_bytes_and_not_those_of_its_batch() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_retry_costs_its_own_bytes_too() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED]);
     let values = noise(900_000);
@@ -96,6 +98,7 @@ fn a_retry_costs_its_own_bytes_too() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn jobs_go_on_behind_a_failing_key() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED, LONG_BACKOFF]);
     jobs.queue.produce(keyed(Compression::None, &vec!["hot"; 40_000]));
@@ -107,6 +110,7 @@ fn jobs_go_on_behind_a_failing_key() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn jobs_go_on_behind_letters_that_cannot_be_written() {
     let mut jobs = Jobs::start(1, &[], &[("errors.deadletterqueue.topic.name", "dlq.later")]);
     jobs.queue.fill(20, 1_000);
@@ -123,6 +127,7 @@ fn jobs_go_on_behind_letters_that_cannot_be_written() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn jobs_go_on_behind_many_in_back_off_which_survive_a_crash_and_a_restore() {
     let mut jobs = Jobs::start(1, &[], &[LONG_BACKOFF]);
     jobs.queue.fill(70, 1_000);
@@ -148,6 +153,7 @@ fn jobs_go_on_behind_many_in_back_off_which_survive_a_crash_and_a_restore() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn health_says_when_no_more_jobs_can_wait() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED]);
     for _ in 0..3 {
@@ -160,6 +166,7 @@ fn health_says_when_no_more_jobs_can_wait() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn retention_is_announced_and_its_victims_are_counted() {
     let mut jobs = Jobs::start(1, &[("retention.ms", "36000000")], &[]);
     let mut old = BatchBuilder::new(Compression::None);
@@ -227,6 +234,7 @@ fn idle_worker_helps(nodes: usize) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED, DELAYS]);
     let times = [("a", "2100-01-01T00:00:00+02:00"), ("a", "0"), ("b", "soon"), ("c", "0")];
@@ -265,6 +273,7 @@ fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_delayed_job_that_compaction_removes_frees_its_key() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED, DELAYS]);
     jobs.queue.produce(batch(
@@ -278,6 +287,7 @@ fn a_delayed_job_that_compaction_removes_frees_its_key() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn jobs_that_compaction_removes_from_a_batch_are_not_delivered() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED]);
     jobs.queue.produce(keyed(Compression::Lz4, &["k", "other", "k", "k", "k"]));
@@ -290,6 +300,7 @@ fn jobs_that_compaction_removes_from_a_batch_are_not_delivered() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_silent_worker_keeps_its_connection_for_as_long_as_it_has_a_job() {
     let mut jobs = Jobs::start(1, &[], &[]);
     jobs.add("long", b"job");

@@ -4,6 +4,7 @@ use super::Growing;
 use crate::common::script::Shell;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn topics_that_were_written_before_the_other_nodes_joined_get_their_replicas() {
     let mut grown = Growing::start(1, &["--set=offsets.topic.num.partitions=1"]);
     let shell = Shell::new(&grown.cluster.bootstrap());

@@ -86,6 +86,7 @@ fn a_dead_voter_of_five_is_replaced_so_a_second_may_crash_and_it_is_used_again_o
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn health_says_why_a_node_cannot_be_replaced_until_another_joins() {
     let mut three = Growing::start(3, &MANUAL);
     assert_eq!(three.status()["healing"]["node_timeout_ms"], 900_000);
@@ -118,6 +119,7 @@ fn health_says_why_a_node_cannot_be_replaced_until_another_joins() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn two_dead_nodes_of_three_pause_the_replacement_until_one_returns() {
     // With a single voter, the controller outlasts the others.
     let (folder, extra) = (scratch("outage-"), ["--set=purlin.metadata.voters=1".to_owned()]);
@@ -169,6 +171,7 @@ fn a_small_disk_gets_fewer_replicas_and_sheds_them_before_it_is_full() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_removal_and_a_higher_replication_factor_favour_the_larger_disk() {
     let three = Growing::start(3, &["--set", "purlin.rebalance.disk.capacity.bytes=300000000"]);
     three
@@ -190,6 +193,7 @@ fn a_removal_and_a_higher_replication_factor_favour_the_larger_disk() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
     let mut grown = Growing::start(1, &[]);
     let rpc = &grown.cluster.nodes()[0].ready().rpc;
@@ -225,6 +229,7 @@ fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_reassigned_replica_is_rebuilt_and_one_that_was_pinned_by_hand_is_not() {
     let mut four = Growing::start(3, &MANUAL);
     for topic in ["raised", "pinned"] {

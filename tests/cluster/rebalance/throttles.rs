@@ -25,6 +25,7 @@ impl Growing {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_rate_slows_only_listed_replicas_while_there_are_any_and_health_names_it() {
     let mut three = Growing::start(3, &MANUAL);
     three.cluster.create_topic("listed", 1, 3, &[]);
@@ -54,6 +55,7 @@ fn a_rate_slows_only_listed_replicas_while_there_are_any_and_health_names_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_throttled_move_of_a_whole_partition_is_no_finding() {
     let two = Growing::start(2, &MANUAL);
     two.cluster.create_topic("t", 1, 1, &[]);

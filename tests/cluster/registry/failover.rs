@@ -144,6 +144,7 @@ fn scenario_03_concurrent_registrations_stay_consistent_through_a_kill(cluster: 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn without_the_registry_known_ids_pass_and_others_are_retried_in_order() {
     let mut cluster = Cluster::start_with(3, &["--schema-registry", "127.0.0.1:0"]);
     cluster.create_topic("orders", 3, 1, &VALIDATED);

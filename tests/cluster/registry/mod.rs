@@ -15,6 +15,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const WAIT: Wait = Wait::up_to(LIMIT).every_ms(50);
 
 #[test]
+#[ignore = "tests/tier long"]
 fn each_dev_cluster_serves_a_registry_of_its_own() {
     let folder = scratch("registry-dev-");
     let start = |()| {

@@ -64,6 +64,7 @@ impl Https {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_secure_node_requires_tls_and_a_login_and_applies_acls_to_subjects() {
     let folder = scratch("registry-secure-");
     let file = |name: &str, text: &str| replace(&folder.path().join(name), text);

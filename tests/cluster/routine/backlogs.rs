@@ -57,6 +57,7 @@ fn wait_for_log(cluster: &mut Cluster, id: i32, text: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_election_gives_up_while_the_successor_is_behind_and_succeeds_later() {
     let (mut cluster, links) = cluster(2, &[LONG_LAG, "leader.imbalance.check.interval.seconds=1"]);
     links.set_rate(Some(CRAWL));
@@ -77,6 +78,7 @@ fn an_election_gives_up_while_the_successor_is_behind_and_succeeds_later() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_busy_partition_gets_its_election() {
     let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_round_trip(std::time::Duration::from_millis(30));
@@ -102,6 +104,7 @@ fn a_busy_partition_gets_its_election() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stop_waits_for_the_furthest_follower_which_then_leads() {
     // The lag limit runs out during the stop.
     let (mut cluster, links) = cluster(1, &["replica.lag.time.max.ms=8000"]);
@@ -137,6 +140,7 @@ fn assert_saved(cluster: &mut Cluster, links: &Links) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn what_a_kill_during_the_stop_leaves_behind_is_saved_and_reported() {
     let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_rate(Some(CRAWL));

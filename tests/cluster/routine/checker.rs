@@ -13,7 +13,6 @@ fn torture(flags: &str) -> (Option<i32>, String) {
 }
 
 #[test]
-#[ignore = "tests/tier long"]
 fn chores_cost_the_applications_nothing() {
     // An overloaded machine must cause neither a stall nor a failover.
     let (code, text) = torture(
@@ -26,6 +25,7 @@ fn chores_cost_the_applications_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn routine_does_not_mix_with_faults() {
     for (flags, cause) in [
         ("--faults routine,kill", "stands alone"),

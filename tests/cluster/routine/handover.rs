@@ -96,6 +96,7 @@ fn no_command_that_moves_a_leader_loses_a_record() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_rolling_restart_and_automatic_elections_lose_no_record() {
     let settings = [LONG_SESSIONS, &["--set", "leader.imbalance.check.interval.seconds=1"]];
     let (mut cluster, links) = Cluster::start_linked(3, &settings.concat());

@@ -53,6 +53,7 @@ fn stalled_reader(node: &Node, topic: &Topic) -> io::Take<TcpStream> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_slow_reader_yields_only_to_one_who_needs_its_memory() {
     let node = Node::init(&BUDGET);
     let mut client = connect(node.bootstrap());
@@ -75,6 +76,7 @@ fn a_slow_reader_yields_only_to_one_who_needs_its_memory() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_slow_producer_and_a_slow_worker_keep_their_connections() {
     let node = Node::init(&BUDGET);
     let mut client = connect(node.bootstrap());
@@ -99,6 +101,7 @@ fn with_huge_window(bytes: usize) -> Bytes {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn batches_that_do_not_fit_are_refused_without_being_held() {
     use ErrorCode::{MessageTooLarge, RequestTimedOut};
     const OK: ErrorCode = ErrorCode::None;
@@ -203,6 +206,7 @@ fn audits_of_many_partitions_load_one_large_batch_at_a_time() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stored_batch_is_readable_with_a_budget_that_refuses_it() {
     let (mut node, batch) = (Node::init(&[]), record(50 * MB));
     let mut client = connect(node.bootstrap());

@@ -89,6 +89,7 @@ fn three_nodes_shrink_to_one_by_losing_their_controllers_and_grow_again() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stopped_node_is_removed_once_the_users_topics_are_lowered() {
     let mut cluster = Cluster::start_with(3, &FLAGS);
     cluster.create_topic("orders", 1, 3, &[]);
@@ -101,6 +102,7 @@ fn a_stopped_node_is_removed_once_the_users_topics_are_lowered() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_only_voter_of_two_nodes_can_be_removed() {
     let mut cluster = Cluster::start(2);
     cluster.output("node remove 1");
@@ -110,6 +112,7 @@ fn the_only_voter_of_two_nodes_can_be_removed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_removed_learner_ends_although_the_removal_commits_without_it() {
     let mut cluster = Cluster::start(2);
     cluster.wait_for_output(
@@ -126,6 +129,7 @@ fn a_removed_learner_ends_although_the_removal_commits_without_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_advice_of_a_refused_drain_or_removal_resolves_it() {
     let cluster = Cluster::start(2);
     cluster.create_topic("orders", 2, 1, &[]);
@@ -137,6 +141,7 @@ fn the_advice_of_a_refused_drain_or_removal_resolves_it() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_never_finished_joining_can_be_removed() {
     let cluster = Cluster::start(1);
     let ports = Ports::reserve();
@@ -151,6 +156,7 @@ fn a_node_that_never_finished_joining_can_be_removed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn machines_that_each_created_a_cluster_are_told_so_and_come_together() {
     let (folder, ports) = (scratch("apart-"), Ports::reserve());
     let [_, seed, _] = ports.addresses("127.0.0.1");
@@ -197,6 +203,7 @@ fn machines_that_each_created_a_cluster_are_told_so_and_come_together() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn separate_secure_clusters_are_named_although_they_share_no_ca() {
     let [first, mut second] = [(); 2].map(|()| Node::init(&["--secure"]));
     let line = format!(

@@ -18,6 +18,7 @@ fn assert_never_logged(cluster: &Cluster, alarms: &[&str]) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_first_records_after_a_sleep_get_the_right_time() {
     let dir = scratch("sleep-");
     let clock = ShiftedClock::new(dir.path());
@@ -40,6 +41,7 @@ fn the_first_records_after_a_sleep_get_the_right_time() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_first_record_after_one_clock_jumps_gets_the_time_of_the_others() {
     let dir = scratch("jump-");
     let clock = ShiftedClock::new(dir.path());
@@ -52,6 +54,7 @@ fn the_first_record_after_one_clock_jumps_gets_the_time_of_the_others() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_refused_timestamp_names_the_limit_that_it_exceeds() {
     let node = Node::init(&[]);
     let mut client = Client::connect(node.bootstrap().parse().expect("an address"));

@@ -127,6 +127,7 @@ fn unready(node: &Node, text: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_first_and_the_last_node_to_stop_resume_without_the_third() {
     let mut cluster = cluster(3, 3, &[]);
     stop(&mut cluster, &[&[3], &[2], &[1]]);

@@ -20,6 +20,7 @@ fn expect_directories(logs: &Path, expected: &[&str]) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_returning_node_removes_deleted_topics_and_reports_an_unknown_one() {
     let mut cluster = Cluster::start(3);
     for topic in ["t-deleted", "t-recreated", "t-moved", "t-both", "t-unknown"] {

@@ -121,6 +121,7 @@ fn files_are_read_as_people_save_them(shell: &Shell) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_cluster_without_a_registry_says_how_to_get_one() {
     let node = Node::init(&[]);
     let shell = Shell::new(node.bootstrap());

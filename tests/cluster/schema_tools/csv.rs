@@ -10,6 +10,7 @@ fn delimited(by: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_file_gives_the_same_records_however_it_was_saved() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -96,6 +97,7 @@ fn cells_get_the_types_of_a_schema() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_file_source_resumes_within_a_file_and_reports_what_it_cannot_read() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -112,6 +114,7 @@ fn the_file_source_resumes_within_a_file_and_reports_what_it_cannot_read() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn cells_are_not_mistaken_for_other_values() {
     let site = Site::start(&[]);
     let shell = site.shell();

@@ -154,6 +154,7 @@ fn read(shell: &Shell, topic: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_refused_file_sends_nothing_and_loads_as_advised() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -191,6 +192,7 @@ fn the_file_source_gives_the_same_advice_and_records() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn default_exports_load_and_doubtful_ones_get_a_warning() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -297,6 +299,7 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn files_are_checked_first_and_a_pipe_can_be_continued() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -341,6 +344,7 @@ fn files_are_checked_first_and_a_pipe_can_be_continued() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_value_that_its_readers_would_misread_is_named() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -369,6 +373,7 @@ fn a_value_that_its_readers_would_misread_is_named() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -409,6 +414,7 @@ fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_check_finds_the_rows_that_a_run_would_refuse() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -425,6 +431,7 @@ fn a_check_finds_the_rows_that_a_run_would_refuse() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_last_row_waits_while_its_writer_has_the_file_open() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -437,6 +444,7 @@ fn a_last_row_waits_while_its_writer_has_the_file_open() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_last_row_waits_for_its_writer_also_after_the_file_has_moved_away() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -453,6 +461,7 @@ fn a_last_row_waits_for_its_writer_also_after_the_file_has_moved_away() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_export_that_is_written_again_is_sent_again() {
     let site = Site::start(&[]);
     let shell = site.shell();

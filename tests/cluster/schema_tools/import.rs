@@ -33,6 +33,7 @@ fn fill(old: &Shell) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_registry_is_copied_with_its_ids_and_can_be_copied_again() {
     let (source, target) = (Site::start(&[]), Site::start(&[]));
     let (old, new) = (source.shell(), target.shell().with("OLD", source.url()));
@@ -64,6 +65,7 @@ fn a_registry_is_copied_with_its_ids_and_can_be_copied_again() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_import_keeps_guids_and_the_configs_of_contexts() {
     let (source, target) = (Site::start(&[]), Site::start(&[]));
     let (old, new) = (source.shell(), target.shell().with("OLD", source.url()));
@@ -82,6 +84,7 @@ fn an_import_keeps_guids_and_the_configs_of_contexts() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn schemas_that_only_other_registries_accept_keep_their_ids_and_producers() {
     let (source, target) = (Site::start(&[]), Site::start(&[]));
     let (old, new) = (Rest(source.address.clone()), Rest(target.address.clone()));
@@ -128,6 +131,7 @@ fn schemas_that_only_other_registries_accept_keep_their_ids_and_producers() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_dry_run_finds_what_would_stop_the_import() {
     let (source, target) = (Site::start(&[]), Site::start(&[]));
     let new = target.shell().with("OLD", source.url());

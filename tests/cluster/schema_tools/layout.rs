@@ -37,6 +37,7 @@ fn decode(site: &Site, served: &Value, index: u8, field: u8) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn java_and_purlin_mean_the_same_nested_message() {
     let site = Site::start(&[]);
     let rest = Rest(site.address.clone());

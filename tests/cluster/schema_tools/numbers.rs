@@ -16,6 +16,7 @@ fn consume(shell: &Shell, topic: &str, filter: &str) -> (Vec<usize>, String) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn text_is_converted_or_reported_in_every_tool() {
     let site = Site::start(&[]);
     let shell = site.shell();

@@ -36,6 +36,7 @@ fn mock() -> (String, mpsc::Receiver<String>) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_login_goes_only_to_the_registry_that_it_is_for() {
     let site = Site::start(&["--secure"]);
     let (url, heads) = mock();
@@ -92,6 +93,7 @@ fn registry_url(node: &Node) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_consumer_fetches_new_schemas_after_its_node_is_killed() {
     let flags = [&["--schema-registry", "127.0.0.1:0"], &SMALL[..]].concat();
     let mut cluster = Cluster::start_with(3, &flags);

@@ -28,6 +28,7 @@ fn follow(text: &str, shell: &Shell) -> usize {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_schemas_page_runs_as_written() {
     let (first, second) = (Site::start(&[]), Site::start(&[]));
     let (before, import) = PAGE.split_once("## Import a registry").unwrap();
@@ -36,6 +37,7 @@ fn the_schemas_page_runs_as_written() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_pages_on_csv_and_numbers_run_as_written() {
     let site = Site::start(&[]);
     assert_eq!(follow(include_str!("../../../docs/reference/CSV.md"), &site.shell()), 4);

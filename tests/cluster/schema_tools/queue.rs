@@ -5,6 +5,7 @@ use crate::common::shell::Guard;
 use crate::common::wire::eventually;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_queue_record_is_accepted_only_once_it_is_written_out() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -27,6 +28,7 @@ fn a_queue_record_is_accepted_only_once_it_is_written_out() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_filter_finishes_no_job_unless_that_is_asked_for() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -44,6 +46,7 @@ fn a_filter_finishes_no_job_unless_that_is_asked_for() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_start_that_cannot_be_set_skips_no_backlog() {
     let site = Site::start(&[]);
     let shell = site.shell();

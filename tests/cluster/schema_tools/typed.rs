@@ -22,6 +22,7 @@ fn with_proto_field(kind: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn declared_numbers_are_numbers_and_print_as_strings() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -83,6 +84,7 @@ fn declared_numbers_are_numbers_and_print_as_strings() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_value_survives_exactly_or_is_refused() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -137,6 +139,7 @@ fn a_value_survives_exactly_or_is_refused() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_schema_or_value_that_misleads_gets_a_warning() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -188,6 +191,7 @@ fn a_schema_or_value_that_misleads_gets_a_warning() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn input_that_would_be_misread_names_its_cause() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -219,6 +223,7 @@ fn input_that_would_be_misread_names_its_cause() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_search_sees_through_escapes_and_counts_what_it_cannot_decode() {
     let site = Site::start(&[]);
     let shell = site.shell();
@@ -255,6 +260,7 @@ fn a_search_sees_through_escapes_and_counts_what_it_cannot_decode() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_console_writes_the_bytes_that_produce_writes() {
     let site = Site::start(&ACTIONS);
     let shell = site.shell();
@@ -279,6 +285,7 @@ fn the_console_writes_the_bytes_that_produce_writes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn binary_numbers_are_written_shown_and_searched() {
     let site = Site::start(&ACTIONS);
     let shell = site.shell().with("AS", "--key-format long --value-format double");

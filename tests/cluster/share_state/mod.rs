@@ -119,6 +119,7 @@ fn progress(cluster: &Cluster) -> (i64, i64) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn members_and_accepts_survive_the_loss_of_each_coordinator() {
     let settings = [
         "--set=offsets.topic.num.partitions=1",

@@ -58,6 +58,7 @@ fn add_later_topic(site: &mut Site) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
     let site = Site::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
@@ -110,6 +111,7 @@ fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_separated_copy_reads_its_originals_objects_and_changes_none() {
     let site = Site::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
@@ -174,6 +176,7 @@ fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_that_lacks_only_a_topic_is_fenced_by_the_claim() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..3);
@@ -219,6 +222,7 @@ fn a_forced_recovery_takes_the_uploads_that_the_survivor_missed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
     let mut site = Site::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
@@ -233,6 +237,7 @@ fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms=16000");
     site.create(&[1], TIERED_TOPIC);
@@ -271,6 +276,7 @@ fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_original_that_was_stopped_during_the_takeover_objects() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
     site.create(&[1], TIERED_TOPIC);
@@ -306,6 +312,7 @@ fn an_original_that_was_stopped_during_the_takeover_objects() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restart_causes_no_dispute_and_adopting_ends_that_of_a_stopped_copy() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
     site.create(&[1], TIERED_TOPIC);

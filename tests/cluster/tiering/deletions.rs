@@ -59,6 +59,7 @@ fn records_that_are_deleted_right_after_their_write_all_return() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_records_behind_an_open_transaction_return_with_their_topic() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], TIERED);
@@ -70,6 +71,7 @@ fn the_records_behind_an_open_transaction_return_with_their_topic() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_command_that_a_deletion_shows_undoes_it_with_the_topics_protection() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], TIERED);
@@ -89,6 +91,7 @@ fn the_command_that_a_deletion_shows_undoes_it_with_the_topics_protection() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn retention_of_a_saved_topic_waits_for_a_restore_point() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], SAVED);
@@ -109,6 +112,7 @@ fn retention_of_a_saved_topic_waits_for_a_restore_point() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_deletion_that_the_bucket_misses_goes_on_and_is_reported() {
     let mut site = Site::start(1, DEFAULTS);
     let paused = format!("{TIERED} remote.log.copy.disable=true");

@@ -112,6 +112,7 @@ fn scenario_6_an_unclean_leader_continues_after_the_last_upload() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_unclean_leader_hides_its_own_records_at_uploaded_offsets() {
     let mut site = Site::start(3, "broker.session.timeout.ms=20000");
     site.create(&[2, 3], "remote.storage.enable=true min.insync.replicas=1");
@@ -137,6 +138,7 @@ fn an_unclean_leader_hides_its_own_records_at_uploaded_offsets() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_10_a_new_replica_copies_the_local_part_and_knows_duplicates_epochs_and_aborts() {
     let mut site = Site::start(2, "transaction.state.log.replication.factor=1");
     site.create(&[1], TIERED_TOPIC);
@@ -224,6 +226,7 @@ fn a_survivor_serves_the_tier_without_a_quorum_and_after_a_forced_recovery() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn corrupt_local_records_are_repaired_before_they_are_uploaded() {
     let mut site = Site::start(2, "");
     site.create(&[2, 1], "segment.bytes=4096");

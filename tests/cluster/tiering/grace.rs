@@ -6,6 +6,7 @@ use crate::common::now_ms;
 use crate::common::wait::eventually;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn each_kind_of_deletion_can_be_undone_until_its_grace_period_ends() {
     for (deletion, reason) in [
         ("topic alter t -c retention.ms=1", "retention"),

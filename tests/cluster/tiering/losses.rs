@@ -21,6 +21,7 @@ fn in_both_tiers(settings: &str) -> Site {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_lost_or_truncated_object_is_uploaded_again_by_a_sweep_or_before_its_eviction() {
     let site = in_both_tiers("");
     let (name, bytes) = site.objects(".data").remove(1);
@@ -38,6 +39,7 @@ fn a_lost_or_truncated_object_is_uploaded_again_by_a_sweep_or_before_its_evictio
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_sole_replica_is_repaired_from_the_bucket() {
     let mut site = in_both_tiers("");
     assert!(site.cluster.node(1).terminate().success());
@@ -86,6 +88,7 @@ fn a_lost_manifest_is_rebuilt_by_its_leader_and_by_a_restore() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restore_and_health_report_missing_objects() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
@@ -101,6 +104,7 @@ fn a_restore_and_health_report_missing_objects() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restored_topic_that_owns_its_objects_deletes_them() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
@@ -113,6 +117,7 @@ fn a_restored_topic_that_owns_its_objects_deletes_them() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restored_topic_deletes_its_objects_although_it_never_wrote_a_head() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
@@ -134,6 +139,7 @@ fn a_restored_topic_deletes_its_objects_although_it_never_wrote_a_head() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restored_topic_that_owns_its_objects_deletes_them_once_tiering_is_off() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
@@ -172,6 +178,7 @@ fn a_restored_topic_that_owns_its_objects_deletes_them_once_tiering_is_off() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn nothing_is_evicted_while_an_empty_bucket_stands_in() {
     let mut site = in_both_tiers("");
     site.alter(TIERED_TOPIC);
@@ -192,6 +199,7 @@ fn nothing_is_evicted_while_an_empty_bucket_stands_in() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn verify_finds_a_corrupt_object_and_has_it_uploaded_again_while_the_disk_has_it() {
     let site = in_both_tiers("");
     let corrupt = || {
@@ -214,6 +222,7 @@ fn verify_finds_a_corrupt_object_and_has_it_uploaded_again_while_the_disk_has_it
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn commands_say_when_they_wait_for_the_bucket() {
     let site = Site::with_topic(1, &[1]);
     site.write(0..9);

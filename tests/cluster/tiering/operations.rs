@@ -15,6 +15,7 @@ fn wait_for_metric(cluster: &Cluster, name: &str, is_wanted: impl Fn(i64) -> boo
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn findings_and_metrics_appear_and_clear() {
     let folder = scratch("tiering-");
     let (bucket, away) = (folder.path().join("bucket"), folder.path().join("away"));
@@ -63,6 +64,7 @@ fn findings_and_metrics_appear_and_clear() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_console_waits_for_records_that_come_later_than_a_fetch_response() {
     let site = Site::with_topic(1, &[1]);
     site.write(0..6);

@@ -225,6 +225,7 @@ pub(super) fn table(site: &Site, topic: &str) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() {
     let mut site = Site::start(1, "log.cleaner.backoff.ms=20");
     site.create(&[1], TABLE);
@@ -296,6 +297,7 @@ fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_an
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], TIERED_TOPIC);
@@ -319,6 +321,7 @@ fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay(
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the_point() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], &format!("{TIERED_TOPIC} retention.bytes=4000"));
@@ -338,6 +341,7 @@ fn a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the_poin
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_snapshot_repairs_its_sole_replica_and_outlasts_the_loss_of_that() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(
@@ -368,6 +372,7 @@ fn a_snapshot_repairs_its_sole_replica_and_outlasts_the_loss_of_that() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restore_needs_no_head_and_no_manifest_of_a_snapshot_and_a_lost_catalog_is_written_again() {
     for (configs, lost) in [
         ("purlin.remote.snapshot.enable=true", ".index"),
@@ -423,6 +428,7 @@ fn a_catalog_and_a_point_that_fail_for_a_minute_are_reported() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_bucket_that_is_copied_long_after_it_was_listed_restores() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], TIERED_TOPIC);
@@ -443,6 +449,7 @@ fn a_bucket_that_is_copied_long_after_it_was_listed_restores() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_group_that_was_behind_the_log_start_at_the_point_gets_what_it_read_afterwards() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], TIERED_TOPIC);
@@ -461,6 +468,7 @@ fn a_group_that_was_behind_the_log_start_at_the_point_gets_what_it_read_afterwar
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restore_does_not_resume_across_transactions_of_its_source() {
     let mut source = Site::start(1, "");
     source.create(&[1], TIERED_TOPIC);
@@ -622,6 +630,7 @@ fn points_go_on_while_large_topics_upload_over_a_slow_link() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_group_that_is_newer_than_the_point_is_named() {
     let mut site = Site::start(1, "offsets.topic.num.partitions=1");
     site.create(&[1], TIERED_TOPIC);
@@ -696,6 +705,7 @@ fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_sche
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restore_from_the_bucket_brings_memberships_back() {
     let site = Site::start(1, "");
     site.cluster.output("topic create t -p 1 -c remote.storage.enable=true");

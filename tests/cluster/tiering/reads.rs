@@ -43,6 +43,7 @@ fn scenario_1_an_existing_topic_reads_the_same_from_the_bucket_on_every_codec() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_15_an_offset_that_was_compacted_away_leads_to_the_next_record() {
     let mut site = Site::start(1, "log.cleaner.backoff.ms=50");
     site.create(&[1], "cleanup.policy=compact segment.bytes=4096 min.cleanable.dirty.ratio=0.01");
@@ -64,6 +65,7 @@ fn scenario_15_an_offset_that_was_compacted_away_leads_to_the_next_record() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_16_a_download_outlasts_the_fetches_that_wait_for_it() {
     let mut site = Site::start(1, "");
     site.create(&[1], TIERED_TOPIC);
@@ -205,6 +207,7 @@ fn scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted(
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_sweep_reports_a_missing_object_that_nobody_reads() {
     let site = Site::with_topic(1, &[1]);
     site.write(0..3);
@@ -220,6 +223,7 @@ fn a_sweep_reports_a_missing_object_that_nobody_reads() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_20_every_look_up_spans_both_tiers_and_local_data_needs_no_request() {
     let mut site = Site::start(1, "");
     site.create(&[1], "segment.bytes=4096 retention.ms=-1");

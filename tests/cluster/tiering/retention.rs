@@ -7,6 +7,7 @@ use crate::common::wait::eventually;
 use purlin_base::protocol::ErrorCode;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing() {
     let site = Site::with_topic(1, &[1]);
     site.alter(&format!("retention.bytes=20000 retention.ms={}", i64::MAX));
@@ -26,6 +27,7 @@ fn scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_12_delete_records_holds_within_a_block_and_past_the_last_upload() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..12);
@@ -52,6 +54,7 @@ fn scenario_12_delete_records_holds_within_a_block_and_past_the_last_upload() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_14_pausing_copies_or_turning_tiering_off_and_on_leaves_no_hole() {
     let site = Site::with_topic(1, &[1]);
     site.write(0..9);
@@ -118,6 +121,7 @@ fn records_expire_by_age_through_index_pages() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn timestamps_in_the_future_keep_no_uploaded_record_on_the_disk() {
     let mut site = Site::start(1, "");
     site.create(

@@ -22,6 +22,7 @@ fn produce_keyless(cluster: &Cluster, topic: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_wrong_url_or_missing_credentials_stop_a_start_before_it_creates_anything() {
     let folder = scratch("tiering-");
     let data = folder.path().join("data");
@@ -52,6 +53,7 @@ fn a_wrong_url_or_missing_credentials_stop_a_start_before_it_creates_anything() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_url_is_no_data_directory() {
     let output = finish(purlin().args(["config", "check"]).env("PURLIN_DATA_DIR", "s3://bucket"));
     assert!(!output.success && output.all().contains("must be a local path"), "{}", output.all());
@@ -59,6 +61,7 @@ fn a_url_is_no_data_directory() {
 
 /// Scenario 14.
 #[test]
+#[ignore = "tests/tier long"]
 fn topic_configs_follow_kafkas_rules() {
     let site = Site::with_topic(1, &[1]);
     let cluster = &site.cluster;

@@ -7,6 +7,7 @@ use crate::common::wait::eventually;
 use crate::common::{Node, Place, scratch};
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_store_like_googles_needs_no_batches() {
     let store = Server::start().expect("a port");
     let dir = scratch("stores-");
@@ -27,6 +28,7 @@ fn a_store_like_googles_needs_no_batches() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_store_like_s3_gets_bulk_deletes_until_it_refuses_one() {
     let site = Site::with_topic(1, &[1]);
     site.write(0..9);

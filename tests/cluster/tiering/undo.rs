@@ -57,6 +57,7 @@ fn compact_away(site: &Site, value: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], TABLE);
@@ -96,6 +97,7 @@ fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_undo_downloads_a_saved_log_once() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], SAVED);
@@ -121,6 +123,7 @@ fn write_past_the_bucket(site: &mut Site, configs: &str, flags: &str) -> String 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_earlier_tier_or_snapshot_is_not_passed_off_as_all_of_a_deleted_topic() {
     for (configs, off) in [(TIERED_TOPIC, TIER_OFF), (SAVED, SNAPSHOTS_UNSET)] {
         let mut site = Site::start(1, GRACE);
@@ -134,6 +137,7 @@ fn an_earlier_tier_or_snapshot_is_not_passed_off_as_all_of_a_deleted_topic() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], &format!("{SAVED} cleanup.policy=compact,delete"));
@@ -151,6 +155,7 @@ fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_snapshot_that_outlasts_the_record_of_an_unsaved_deletion_is_not_passed_off_as_whole() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], SAVED);
@@ -170,6 +175,7 @@ fn a_snapshot_that_outlasts_the_record_of_an_unsaved_deletion_is_not_passed_off_
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_undo_during_an_outage_does_not_trust_the_outdated_catalog() {
     let mut site = Site::start(1, GRACE);
     let flags = write_past_the_bucket(&mut site, TIERED_TOPIC, "-c remote.copy.lag.ms=3600000");
@@ -184,6 +190,7 @@ fn an_undo_during_an_outage_does_not_trust_the_outdated_catalog() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_topic_that_a_client_recreated_hides_the_deleted_one_only_in_its_own_time() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], TABLE);
@@ -198,6 +205,7 @@ fn a_topic_that_a_client_recreated_hides_the_deleted_one_only_in_its_own_time() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_earlier_topic_is_not_passed_off_as_one_that_was_never_uploaded() {
     let mut site = Site::start(1, DEFAULTS);
     site.create(&[1], TABLE);
@@ -271,6 +279,7 @@ fn a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_period_was_raised() {
     let mut site = Site::start(1, &format!("{GRACE}=500"));
     site.create(&[1], TIERED_TOPIC);
@@ -300,6 +309,7 @@ fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_perio
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_lost_object_is_named_and_the_rest_shows_no_aborted_record() {
     let mut site = Site::start(1, GRACE);
     site.create(&[1], SAVED);
@@ -324,6 +334,7 @@ fn a_lost_object_is_named_and_the_rest_shows_no_aborted_record() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_interrupted_undo_resumes_although_producers_went_on() {
     let mut site = Site::start(1, GRACE);
     site.create(&[1], "remote.storage.enable=true");
@@ -340,6 +351,7 @@ fn an_interrupted_undo_resumes_although_producers_went_on() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_listed_times_restore_each_point_and_each_deleted_topic_of_one_name() {
     let mut site = Site::start(1, GRACE);
     site.create(&[1], TIERED_TOPIC);
@@ -368,6 +380,7 @@ fn the_listed_times_restore_each_point_and_each_deleted_topic_of_one_name() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_crash_before_a_point_is_written_hides_nothing_and_later_all_adds_what_was_removed_since() {
     let mut site = Site::start(1, GRACE);
     site.create(&[1], &TABLE.replace("=compact", "=compact,delete"));

@@ -35,6 +35,7 @@ fn scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_more_w
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_3_a_put_whose_response_is_lost_is_stored_once_and_stays() {
     let mut site = Site::with_topic(1, &[1]);
     let seen = Mutex::new(BTreeSet::new());
@@ -80,6 +81,7 @@ fn scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_stop_moves_its_leaders_before_it_waits_for_the_bucket() {
     let mut site = Site::with_topic(3, &[1, 2, 3]);
     site.write(0..3);
@@ -96,6 +98,7 @@ fn a_stop_moves_its_leaders_before_it_waits_for_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_11_uploads_stop_at_an_open_transaction_whose_abort_holds_in_the_bucket() {
     let mut site = Site::start(1, "");
     site.create(&[1], TIERED_TOPIC);
@@ -121,6 +124,7 @@ fn scenario_11_uploads_stop_at_an_open_transaction_whose_abort_holds_in_the_buck
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_13_a_topic_that_is_deleted_during_an_upload_leaves_nothing_to_its_successor() {
     let mut site = Site::with_topic(3, &[1, 2, 3]);
     site.write(0..9);
@@ -141,6 +145,7 @@ fn scenario_13_a_topic_that_is_deleted_during_an_upload_leaves_nothing_to_its_su
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_reaches_another_bucket_uploads_nothing() {
     let s3 = Server::start().unwrap();
     s3.set_rule(|it| match it.access_key == "node-key-2" && is_get(it, "/owner") {
@@ -157,6 +162,7 @@ fn a_node_that_reaches_another_bucket_uploads_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
     let site = Site::with_topic(1, &[1]);
     site.write(0..3);
@@ -172,6 +178,7 @@ fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_lag_keeps_the_newest_segments_local() {
     let mut site = Site::start(1, "");
     let lag = "remote.copy.lag.ms=-1 remote.copy.lag.bytes=6000";
@@ -184,6 +191,7 @@ fn a_copy_lag_keeps_the_newest_segments_local() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn uploads_follow_a_rotated_key_file_and_a_demand_for_checksums() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..3);
@@ -200,6 +208,7 @@ fn uploads_follow_a_rotated_key_file_and_a_demand_for_checksums() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
     let mut site = Site::start(1, "purlin.remote.upload.interval.ms");
     site.create(&[1], "remote.storage.enable=true");
@@ -215,6 +224,7 @@ fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
     let (s3, once) = (Server::start().unwrap(), Mutex::new(Some(Duration::from_secs(2))));
     s3.set_rule(move |_| once.lock().unwrap().take().map_or(Action::Serve, Action::Delay));
@@ -228,6 +238,7 @@ fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_trickle_is_uploaded_once_per_interval() {
     const INTERVAL_MS: u128 = 3_000;
     let settings =
