@@ -8,54 +8,31 @@
 # Time is the best of five starts: the bound is on the program, not on what else the machine does.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source tests/common/lib.sh
 
 idle_bytes_max=$((16 * 1000 * 1000))
 ready_us_max=300000
 starts=5
 idle_s=3
 
-binary=${1:-}
-if [[ -z $binary ]]; then
-    cargo build --release --quiet -p purlin
-    binary=${CARGO_TARGET_DIR:-target}/release/purlin
-fi
-
-work=$(mktemp -d)
-node=0
-clean() {
-    if ((node)); then
-        kill -9 "$node" 2>/dev/null || true
-        wait "$node" 2>/dev/null || true
-        node=0
-    fi
-}
-trap 'clean; rm -rf "$work"' EXIT
+# One start is enough for the memory.
+[[ ${2:-} != debug ]] || starts=1
+PURLIN_TEST_BINARY=${1:-}
+optimised_binary
+binary=$PURLIN_TEST_BINARY
+drop_test_variables
+enter_scratch
 
 now_us() { echo "${EPOCHREALTIME/[^0-9]/}"; }
 
-# Starts a node on a fresh directory; sets `node` and `ready_us`.
-start() {
-    local directory=$work/data.$1 pipe=$work/ready.$1 line="" before after
-    mkfifo "$pipe"
-    before=$(now_us)
-    "$binary" node init --data-dir "$directory" --kafka 127.0.0.1:0 --rpc 127.0.0.1:0 \
-        --admin 127.0.0.1:0 >"$pipe" 2>"$work/log.$1" &
-    node=$!
-    read -r -t 20 line <"$pipe" || true
-    after=$(now_us)
-    if [[ $line != ready\ * ]]; then
-        echo "no ready line but \`$line\`; the node's log:" >&2
-        cat "$work/log.$1" >&2
-        exit 1
-    fi
-    ready_us=$((after - before))
-}
-
 best_us=
 for ((turn = 1; turn <= starts; turn++)); do
-    start "$turn"
+    began_us=$(now_us)
+    start_node "$turn" "$binary" node init --data-dir "data-$turn" --kafka 127.0.0.1:0 --rpc 127.0.0.1:0 --admin 127.0.0.1:0
+    node=$!
+    ready_us=$(($(now_us) - began_us))
     if [[ -z $best_us ]] || ((ready_us < best_us)); then best_us=$ready_us; fi
-    if ((turn < starts)); then clean; fi
+    if ((turn < starts)); then { kill -9 "$node" && wait "$node"; } 2>/dev/null || true; fi
 done
 
 sleep "$idle_s"
@@ -63,7 +40,6 @@ idle_kib=$(awk '/^(RssAnon|VmSwap):/ { sum += $2 } END { print sum }' "/proc/$no
 resident_kib=$(awk '/^VmRSS:/ { print $2 }' "/proc/$node/status")
 threads=$(awk '/^Threads:/ { print $2 }' "/proc/$node/status")
 descriptors=$(find "/proc/$node/fd" -mindepth 1 | wc -l)
-clean
 
 # CI links the binary at a fixed address. The pages that any other build relocates count all the same.
 unrelocated_bytes=$(LC_ALL=C readelf -lW "$binary" | awk '/type is EXEC/ { fixed = 1 } fixed && /GNU_RELRO/ { print $6 }')

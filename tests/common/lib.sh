@@ -215,23 +215,48 @@ enter_scratch() {
     export XDG_CONFIG_HOME=$scratch/config
 }
 
-# start_node NAME COMMAND... runs a node in the background until it is ready. $! is its process id.
+# launch_node NAME COMMAND... runs a node in the background, with its output in NAME.out and NAME.err. $! is its process id.
+launch_node() {
+    : >"$1.out"
+    "${@:2}" >"$1.out" 2>>"$1.err" &
+}
+
+# start_node NAME COMMAND... launches a node, and returns as soon as it is ready.
 start_node() {
-    local name=$1 deadline=$((SECONDS + 60))
-    shift
-    : >"$name.out"
-    "$@" >"$name.out" 2>>"$name.err" &
-    until grep -q '^ready ' "$name.out"; do
-        if ! kill -0 $! 2>/dev/null || ((SECONDS > deadline)); then fail "no ready line from $*"$'\n'"$(<"$name.err")"; fi
-        sleep 0.1
+    launch_node "$@"
+    { timeout 60 tail --lines +1 --follow --pid $! "$1.out" || true; } | grep -q '^ready ' ||
+        fail "no ready line from ${*:2}"$'\n'"$(<"$1.err")"
+}
+
+# side_by_side COMMAND ARGUMENT... runs the command once for each argument, all at the same time, and then prints each
+# output in one piece. Do not call it in a condition, where bash would ignore failures inside the command.
+side_by_side() {
+    local outputs argument failed=()
+    local -A runs
+    outputs=$(mktemp -d)
+    for argument in "${@:2}"; do
+        # A background job would ignore Ctrl-C.
+        (
+            trap - INT
+            "$1" "$argument"
+        ) &>"$outputs/$argument" &
+        runs[$argument]=$!
     done
+    for argument in "${@:2}"; do
+        wait "${runs[$argument]}" || failed+=("$argument")
+        cat "$outputs/$argument"
+    done
+    rm -r "$outputs"
+    ((${#failed[@]} == 0)) || fail "these parts failed: ${failed[*]}"
 }
 
 # pytest_suite DIRECTORY ARGUMENT... installs the suite's requirements, and runs it unless the argument is `install`.
+# Most tests wait for processes, so a run without arguments has four workers.
 pytest_suite() {
     python_packages "$1/requirements.txt"
     [[ ${2:-} != install ]] || return 0
     PURLIN_TEST_BINARY=$(realpath -e "${PURLIN_TEST_BINARY:-$target/debug/purlin}") || fail "run \`cargo build\` first"
     export PURLIN_TEST_BINARY PYTHONPATH=$PWD/tests/common PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
+    (($# > 1)) || set -- "$1" -n 4
     PATH=$prefix/bin:$PATH exec python -m pytest -c tests/common/pytest.ini --rootdir . "$@"
 }

@@ -1,4 +1,4 @@
-"""Nodes, commands and pipelines on loopback. The pytest suites and tests/peers start their nodes through this file."""
+"""Nodes, commands and pipelines on loopback. Every test and benchmark in Python starts its nodes through this file."""
 
 import itertools
 import json
@@ -15,8 +15,6 @@ from typing import Any, TypeVar
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("PURLIN_TEST_BINARY", str(ROOT / "target/debug/purlin"))
 ADMIN_PASSWORD = "the-password-of-the-tests"
-# A node prints this once it serves.
-READY = "ready kafka="
 
 # Few internal partitions start quickly, and long timeouts keep a busy machine from fencing nodes.
 SETTINGS = {
@@ -84,15 +82,31 @@ class Process(subprocess.Popen[bytes]):
     def output(self) -> str:
         return self.log.read_text(errors="replace")
 
-    def wait_for(self, text: str) -> None:
-        def is_there() -> bool:
-            has_ended = self.poll() is not None
-            if has_ended and text not in self.output:
-                raise RuntimeError(f"exit {self.returncode} before {text!r}:\n{self.output[-4000:]}")
-            assert text in self.output, self.output[-4000:]
-            return True
+    @property
+    def ready(self) -> dict[str, str]:
+        """The fields of the line that a node or a pipeline prints once it serves. Until then there are none."""
+        line = re.search(r"^ready (.*)\n", self.output, re.MULTILINE)
+        return dict(re.findall(r"(\w+)=(\S*)", line[1])) if line else {}
 
-        eventually(is_there)
+    def wait_until_ready(self) -> dict[str, str]:
+        return self._wait_until(lambda: self.ready, "its ready line")
+
+    def wait_for(self, text: str) -> None:
+        self._wait_until(lambda: text in self.output, repr(text))
+
+    def _wait_until(self, find: Callable[[], T], what: str) -> T:
+        def is_there() -> T:
+            has_ended = self.poll() is not None
+            found = find()
+            if has_ended and not found:
+                raise RuntimeError(f"exit {self.returncode} before {what}:\n{self.output[-4000:]}")
+            assert found, self.output[-4000:]
+            return found
+
+        return eventually(is_there)
+
+    def stop(self) -> None:
+        assert self.end() == 0, self.output[-4000:]
 
     def end(self, how: int = signal.SIGTERM) -> int:
         """Returns the exit code."""
@@ -111,6 +125,7 @@ class Node:
     def __init__(self, cluster: "Cluster", number: int, flags: list[str], has_http: bool, has_registry: bool) -> None:
         self.cluster, self.id = cluster, number
         self.process: Process | None = None
+        self.wrapper = cluster.wrapper
         self.data = cluster.folder / f"node-{number}"
         self.kafka, self.rpc, self.admin, self.registry, self.http = (f"127.0.0.1:{free_port()}" for _ in range(5))
         self.url, self.admin_url, self.registry_url = (
@@ -126,15 +141,17 @@ class Node:
 
     def launch(self, *flags: object) -> Process:
         """Creates the node, or starts it again on its ports, without waiting for it."""
-        how = ["start"] if self.process else ["init"] if self.id == 1 else ["join", "--seed", self.cluster.node(1).rpc]
+        exists = self.process or self.data.exists()
+        how = ["start"] if exists else ["init"] if self.id == 1 else ["join", "--seed", self.cluster.node(1).rpc]
         self.process = Process(
-            [*self.cluster.wrapper, self.cluster.binary, "node", *how, "--data-dir", self.data, *self.flags, *flags],
-            self.cluster.folder / f"node-{self.id}-{next(_SERIAL)}.log", env=self.cluster.node_environment,
+            [*self.wrapper, self.cluster.binary, "node", *how, "--data-dir", self.data, *self.flags, *flags],
+            self.cluster.folder / f"node-{self.id}-{next(_SERIAL)}.log",
+            env=self.cluster.node_environment, cwd=self.cluster.folder,
         )
         return self.process
 
     def start(self, *flags: object) -> None:
-        self.launch(*flags).wait_for(READY)
+        self.launch(*flags).wait_until_ready()
 
     def kill(self) -> None:
         if self.process:
@@ -142,11 +159,11 @@ class Node:
 
     def stop(self) -> None:
         assert self.process, "the node has never started"
-        assert self.process.end() == 0, self.process.output[-4000:]
+        self.process.stop()
 
 
 class Cluster:
-    """Runs within a `with` block. Before it, a test may change each node's `flags`.
+    """Runs within a `with` block. Before it, a test may change each node's `flags`, `wrapper` and `data`.
 
     `settings` are added to `defaults`. `wrapper` is a command that runs each node, such as `taskset`.
     """
@@ -156,8 +173,11 @@ class Cluster:
         http: bool = True, *, registry: bool = True, binary: str = BINARY, wrapper: Sequence[str] = (),
         defaults: Mapping[str, object] = SETTINGS,
     ) -> None:
-        self.binary, self.wrapper = binary, wrapper
-        self.folder, self.scheme = Path(folder), "https" if secure else "http"
+        # Nodes and commands run in the folder.
+        self.binary = os.path.abspath(binary) if os.sep in binary else binary
+        self.folder = Path(folder).absolute()
+        self.wrapper = wrapper
+        self.scheme = "https" if secure else "http"
         self.folder.mkdir(parents=True, exist_ok=True)
         flags = [word for key, value in {**defaults, **(settings or {})}.items() for word in ("--set", f"{key}={value}")]
         self.nodes = [Node(self, number, flags, http, registry) for number in range(1, nodes + 1)]
@@ -173,6 +193,14 @@ class Cluster:
                 "PURLIN_CLUSTER_SECRET": "the-secret-of-the-tests", "PURLIN_ADMIN_PASSWORD": ADMIN_PASSWORD,
             }
             self.environment["PURLIN_COMMAND_CONFIG"] = str(self.nodes[0].data / "admin.properties")
+
+    @classmethod
+    def of_release(cls, folder: Path, release: str, node: str, *files: str, settings: Mapping[str, object] | None = None) -> "Cluster":
+        """A node that a release has left in tests/upgrade, and that is a cluster of its own. `files` are unpacked too."""
+        subprocess.run(["tar", "-xzf", ROOT / f"tests/upgrade/{release}.tar.gz", "-C", folder, node, *files], check=True)
+        cluster = cls(folder, settings=settings)
+        cluster.node(1).data = folder / node
+        return cluster
 
     def __enter__(self) -> "Cluster":
         self.heal()

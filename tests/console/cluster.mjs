@@ -59,24 +59,25 @@ export class Cluster {
     const known = this.nodes[id - 1]
     const how = known ? ['start'] : id === 1 ? ['init'] : ['join', '--seed', this.nodes[0].rpc]
     const ports = ['kafka', 'rpc', 'admin', 'http'].flatMap((port) => [`--${port}`, known?.[port] ?? '127.0.0.1:0'])
-    const child = this.#spawn(['node', ...how, '--data-dir', `node-${id}`, '--rack', `zone-${'abc'[id - 1]}`, ...ports, ...extra], ['ignore', 'pipe', 'pipe'])
-    let log = ''
-    child.stderr.on('data', (text) => (log = (log + text).slice(-4000)))
-    for await (const line of createInterface(child.stdout)) {
-      const fields = fieldsOf(line)
-      if ('ready' in fields) return (this.nodes[id - 1] = { ...fields, child })
-    }
-    throw new Error(`node ${id} did not start:\n${log}`)
+    const words = ['node', ...how, '--data-dir', `node-${id}`, '--rack', `zone-${'abc'[id - 1]}`, ...ports, ...extra]
+    await this.#launch(id, words, 'ready ')
   }
 
   /** Starts `purlin dev` instead, and returns the console's address as printed. */
-  async startDev() {
-    const child = this.#spawn(['dev', '-n', '1'], ['ignore', 'pipe', 'inherit'])
+  startDev() {
+    return this.#launch(1, ['dev', '-n', '1'], 'console: ')
+  }
+
+  /** Runs `purlin WORDS` as node `id` until a line starts with `last`, and returns the rest of that line. */
+  async #launch(id, words, last) {
+    const child = this.#spawn(words, ['ignore', 'pipe', 'pipe'])
+    let log = ''
+    child.stderr.on('data', (text) => (log = (log + text).slice(-4000)))
     for await (const line of createInterface(child.stdout)) {
-      if (line.startsWith('ready ')) this.nodes.push({ ...fieldsOf(line), child })
-      if (line.startsWith('console: ')) return line.slice('console: '.length)
+      if (line.startsWith('ready ')) this.nodes[id - 1] = { ...fieldsOf(line), child }
+      if (line.startsWith(last)) return line.slice(last.length)
     }
-    throw new Error('purlin dev printed no console address')
+    throw new Error(`node ${id} did not start:\n${log}`)
   }
 
   async kill(id) {

@@ -1,52 +1,22 @@
-"""Shared by the deployment checks. Each takes the purlin binary as its first argument."""
+"""Shared by the deployment checks. PURLIN_TEST_BINARY names the binary."""
 
-import atexit
 import contextlib
 import http.client
-import os
 import pathlib
 import shlex
-import signal
 import subprocess
 import sys
 import tempfile
-import time
 
-PURLIN = sys.argv[1]
-DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
-READY_SECONDS = 60
-STOP_SECONDS = 60
+from purlin_cluster import BINARY, ROOT
 
-
-class Node:
-    """A node process, started with words of a deployment file."""
-
-    def __init__(self, name, words, log, environment=None, within=()):
-        self.name = name
-        self.log = open(log, "ab")
-        self.process = subprocess.Popen(
-            [*within, PURLIN, *words], stdout=subprocess.PIPE, stderr=self.log, text=True,
-            env={**os.environ, **(environment or {})},
-        )
-        atexit.register(self.process.kill)
-        line = self.process.stdout.readline()
-        if not line.startswith("ready "):
-            self.process.wait(READY_SECONDS)
-            sys.exit(f"{name} said {line!r} and not that it is ready:\n{pathlib.Path(log).read_text()}")
-        self.ready = dict(word.split("=", 1) for word in line.split()[1:])
-        print(f"{name}: {line.strip()}")
-
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        status = self.process.wait(STOP_SECONDS)
-        if status != 0:
-            sys.exit(f"{self.name} ended with {status} after SIGTERM")
+DEPLOY = ROOT / "deploy"
 
 
 def purlin(*words, given=None, fails=False):
     if "--connect-timeout" not in words:
         words += ("--connect-timeout", "30")
-    done = subprocess.run([PURLIN, *words], input=given, capture_output=True, text=True, timeout=120)
+    done = subprocess.run([BINARY, *words], input=given, capture_output=True, text=True, timeout=120)
     if done.returncode != 0 and not fails:
         sys.exit(f"purlin {shlex.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout
@@ -54,16 +24,6 @@ def purlin(*words, given=None, fails=False):
 
 def until_healthy(bootstrap, *login):
     return purlin("cluster", "health", "--until-healthy", "--interval", "0.2", "-b", bootstrap, *login)
-
-
-def eventually(what, probe):
-    """Polls until the result is true, and returns it."""
-    deadline = time.monotonic() + READY_SECONDS
-    while not (result := probe()):
-        if time.monotonic() > deadline:
-            sys.exit(f"timed out: {what}")
-        time.sleep(0.2)
-    return result
 
 
 def get(address, path, tls=None, headers=None):

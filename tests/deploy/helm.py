@@ -5,7 +5,6 @@ Commands, variables, volumes and probes come from `helm template`. Only places a
 local mock that serves node labels.
 """
 
-import atexit
 import base64
 import http.server
 import json
@@ -17,7 +16,8 @@ import subprocess
 import threading
 import uuid
 
-from common import DEPLOY, PURLIN, STOP_SECONDS, eventually, get, purlin, scratch, until_healthy
+from common import DEPLOY, get, purlin, scratch, until_healthy
+from purlin_cluster import BINARY, Process, eventually
 from ruamel.yaml import YAML
 
 CHART = DEPLOY / "helm/purlin"
@@ -99,7 +99,7 @@ class Pod:
             for name, content in release.files(volume).items():
                 (self.root / volume["name"] / name).write_bytes(content.replace(b"0.0.0.0", address(ordinal).encode()))
         for container in spec.get("initContainers", []):
-            assert self.run(container).wait(STOP_SECONDS) == 0, f"the init container of {self.name} failed"
+            assert self.run(container).wait(60) == 0, f"the init container of {self.name} failed"
         (self.container,) = spec["containers"]
         self.process = self.run(self.container)
 
@@ -121,21 +121,19 @@ class Pod:
 
     def run(self, container):
         words = [self.localize(container, word) for word in container.get("command", []) + container.get("args", [])]
-        with open(self.release.work / f"{self.name}.log", "ab") as log:
-            process = subprocess.Popen(words if "command" in container else [PURLIN, *words],
-                                       env=self.environment(container), stdout=subprocess.DEVNULL, stderr=log)
-        atexit.register(process.kill)
-        return process
+        log = self.release.work / f"{self.name}-{container['name']}.log"
+        return Process(words if "command" in container else [BINARY, *words], log, env=self.environment(container))
 
     def passes(self, probe):
-        assert self.process.poll() is None, f"{self.name} ended with {self.process.returncode}"
+        if self.process.poll() is not None:
+            raise RuntimeError(f"{self.name} ended with {self.process.returncode}")
         request = self.container[probe]["httpGet"]
         (port,) = [one["containerPort"] for one in self.container["ports"] if one["name"] == request["port"]]
         return get(f"{address(self.ordinal)}:{port}", request["path"], UNVERIFIED if request["scheme"] == "HTTPS" else None)[0] == 200
 
     def wait_for(self, *probes):
         for probe in probes:
-            eventually(f"{probe} of {self.name}", lambda: self.passes(probe))
+            eventually(lambda: self.passes(probe), f"{probe} of {self.name}")
 
 
 class Release:
@@ -168,7 +166,7 @@ class Release:
         pods = [self.pods.pop(ordinal) for ordinal in ordinals or list(self.pods)]
         for pod in pods:
             pod.process.terminate()
-        assert [pod.process.wait(STOP_SECONDS) for pod in pods] == [0] * len(pods)
+        assert [pod.process.wait(60) for pod in pods] == [0] * len(pods)
 
     def login(self):
         """The flags that stand for `kubectl exec` in the last pod."""
@@ -259,7 +257,7 @@ def lifecycle(work):
     release.upgrade({**values, "replicas": 4})
     assert release.stateful_set["spec"]["template"] == template, "scaling would restart every pod"
     release.start()
-    eventually("replicas on the new pod", lambda: [row for row in release.json("node list") if row["node"] == 4 and row["replicas"]])
+    eventually(lambda: [row for row in release.json("node list") if row["node"] == 4 and row["replicas"]], "replicas on the new pod")
     until_healthy(*release.login())
     print("helm: scale-up; the new pod received replicas")
 
@@ -284,7 +282,7 @@ def single(work):
     release.secrets["keys"] = {"AWS_ACCESS_KEY_ID": base64.b64encode(b"key-id"), "AWS_SECRET_ACCESS_KEY": base64.b64encode(b"test-secret")}
     release.start()
     assert [row["rack"] for row in release.json("node list")] == ["a"]
-    eventually("a request to the object store", lambda: Store.reads)
+    eventually(lambda: Store.reads, "a request to the object store")
     path, signature = Store.reads[0]
     assert path.startswith("/logs/prod/") and re.search(r"=key-id/\d+/eu-north-1/", signature), Store.reads
     # As after `kubectl scale`, pod 1 has the arguments of a release of one pod.
@@ -293,7 +291,7 @@ def single(work):
     release.stop(0)
     shutil.rmtree(work / "purlin-0")
     release.pods[0] = Pod(release, 0)
-    eventually("pod 0 to find the cluster", lambda: "a cluster exists already" in (work / "purlin-0.log").read_text())
+    release.pods[0].process.wait_for("a cluster exists already")
     release.pods.pop(0).process.kill()
     release.stop()
     print("helm: one pod without security, with its rack from a pod label and its bucket's keys from a Secret")

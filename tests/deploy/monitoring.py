@@ -5,19 +5,17 @@ quorum and a total outage. Only addresses, intervals and the rules' waiting time
 needs root or unprivileged user namespaces.
 """
 
-import atexit
 import http.server
 import json
 import os
 import pathlib
 import re
-import socket
-import subprocess
 import threading
 import time
 import urllib.parse
 
-from common import DEPLOY, Node, eventually, get, purlin, scratch, until_healthy
+from common import DEPLOY, get, purlin, scratch
+from purlin_cluster import Cluster, Process, eventually, free_port
 from ruamel.yaml import YAML
 
 FILES = DEPLOY / "monitoring"
@@ -39,13 +37,10 @@ class Prometheus:
                 rule["for"] = "1s"
         yaml.dump(config, work / "prometheus.yaml")
         yaml.dump(rules, work / "alerts.yaml")
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.address = f"127.0.0.1:{free.getsockname()[1]}"
-        with open(work / "prometheus.log", "wb") as log:
-            self.process = subprocess.Popen(["prometheus", f"--config.file={work}/prometheus.yaml", f"--storage.tsdb.path={work}/tsdb",
-                                             f"--web.listen-address={self.address}", "--log.level=warn"], stderr=log)
-        atexit.register(self.process.kill)
-        eventually("Prometheus starts", lambda: get(self.address, "/-/ready")[0] == 200)
+        self.address = f"127.0.0.1:{free_port()}"
+        self.process = Process(["prometheus", f"--config.file={work}/prometheus.yaml", f"--storage.tsdb.path={work}/tsdb",
+                                f"--web.listen-address={self.address}", "--log.level=warn"], work / "prometheus.log")
+        eventually(lambda: get(self.address, "/-/ready")[0] == 200, "Prometheus starts")
 
     def api(self, path):
         status, body = get(self.address, f"/api/v1/{path}")
@@ -62,26 +57,22 @@ class Prometheus:
         return {(one["labels"]["alertname"], one["labels"].get("instance")) for one in self.api("alerts")["alerts"] if one["state"] == "firing"}
 
     def expect(self, alert, instance=None):
-        eventually(f"{alert} fires", lambda: (alert, instance) in self.firing())
+        eventually(lambda: (alert, instance) in self.firing(), f"{alert} fires")
         print(f"monitoring: {alert} fires")
 
     def expect_silence(self):
-        eventually("no alert fires", lambda: len(self.query("up == 1")) == 4 and not self.firing())
+        eventually(lambda: len(self.query("up == 1")) == 4 and not self.firing(), "no alert fires")
 
 
-def start_cluster(work):
-    """Three nodes; the third has a small disk."""
-    environment = {"PURLIN_CLUSTER_SECRET": "a secret for this test only", "PURLIN_ADMIN_PASSWORD": "a password for admin"}
+def three_nodes(work):
+    """The third has a small disk."""
+    cluster = Cluster(work, 3, secure=True, http=False, registry=False, defaults={})
+    cluster.node(1).flags.append(f"--set=purlin.remote.url=file://{work}/bucket")
     (work / "disk").mkdir()
-    small = ["unshare", "--mount", *([] if os.geteuid() == 0 else ["--map-root-user"]), "sh", "-ec",
-             f'mount -t tmpfs -o size={DISK_MIB}m tmpfs "$0"; exec "$@"', work / "disk"]
-    nodes = []
-    for number, folder in enumerate([work / "1", work / "2", work / "disk/3"], start=1):
-        how = ["join", "--seed", nodes[0].ready["rpc"]] if nodes else ["init", f"--set=purlin.remote.url=file://{work}/bucket"]
-        ports = [f"--{port}=127.0.0.1:0" for port in ("kafka", "rpc", "admin")]
-        nodes.append(Node(f"node {number}", ["node", *how, "--data-dir", folder, *ports], work / f"{number}.log", environment,
-                          small if number == 3 else ()))
-    return nodes
+    cluster.node(3).data = work / "disk/3"
+    cluster.node(3).wrapper = ["unshare", "--mount", *([] if os.geteuid() == 0 else ["--map-root-user"]), "sh", "-ec",
+                               f'mount -t tmpfs -o size={DISK_MIB}m tmpfs "$0"; exec "$@"', work / "disk"]
+    return cluster
 
 
 class Receiver(http.server.BaseHTTPRequestHandler):
@@ -98,15 +89,15 @@ class Receiver(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def start_webhook(work, *connection):
+def start_webhook(cluster):
     server = http.server.HTTPServer(("127.0.0.1", 0), Receiver)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    (work / "hook.toml").write_text(
+    (cluster.folder / "hook.toml").write_text(
         f"name = 'hook'\n[source]\ntype = 'topic'\ntopic = 'events'\n[sink]\ntype = 'http'\nconcurrency = 4\n"
         f"url = 'http://127.0.0.1:{server.server_port}'\nsecret = 'whsec_{'A' * 32}'\n"
         "[dead_letter]\ntopic = 'refused'\nmax_consecutive = 10\n"
     )
-    return Node("a webhook", ["connect", "run", work / "hook.toml", "--metrics", "127.0.0.1:0", *connection], work / "hook.log")
+    return cluster.spawn("connect", "run", "hook.toml", "--metrics", "127.0.0.1:0")
 
 
 def use(run, bootstrap):
@@ -140,38 +131,35 @@ def check_names(prometheus):
         assert not name.startswith(("purlin_", "process_")) or f"`{name}`" in metrics, f"{name} is not in docs/reference/METRICS.md"
 
 
-def main(work):
-    nodes = start_cluster(work)
-    bootstrap, login = nodes[0].ready["kafka"], ["--command-config", str(work / "1/admin.properties")]
-    targets = [node.ready["admin"] for node in nodes]
+def main(work, cluster, source):
+    nodes = cluster.nodes
+    targets = [node.admin for node in nodes]
 
-    def run(line, **options):
-        return purlin(*line.split(), "-b", bootstrap, *login, **options)
+    def run(line, given="", fails=False):
+        return cluster.run(*line.split(), input=given, status=None if fails else 0).stdout
 
-    until_healthy(bootstrap, *login)
     (work / "purlin-password").write_text("scrape-password")
     run(f"user create prometheus --password-file {work}/purlin-password")
     run("acl add --user prometheus --operation describe --cluster")
     (work / "purlin-ca.pem").write_text(run("node ca show --pem"))
     run("topic create orders -p 1 -r 3 -c remote.storage.enable=true")
     run("quota set --user admin producer_byte_rate=10000")
-    ports = [f"--{port}=127.0.0.1:0" for port in ("kafka", "rpc", "admin")]
-    source = Node("a mirror's source", ["node", "init", "--data-dir", work / "source", *ports], work / "source.log")
-    purlin("topic", "create", "mirrored", "-b", source.ready["kafka"])
-    run(f"mirror create standby --from {source.ready['kafka']}")
+    source.create_topic("mirrored")
+    run(f"mirror create standby --from {source.bootstrap}")
     run("topic create events -p 1 -r 3")
-    webhook = start_webhook(work, "-b", bootstrap, *login)
-    prometheus = Prometheus(work, targets, webhook.ready["metrics"])
-    use(run, bootstrap)
+    webhook = start_webhook(cluster)
+    pipeline = webhook.wait_until_ready()["metrics"]
+    prometheus = Prometheus(work, targets, pipeline)
+    use(run, nodes[0].kafka)
     prometheus.expect_silence()
     # A quantile needs an increase between two scrapes.
-    eventually("a scraped request", lambda: prometheus.query('purlin_request_duration_seconds_count{api="Produce"}'))
+    eventually(lambda: prometheus.query('purlin_request_duration_seconds_count{api="Produce"}'), "a scraped request")
     run("produce orders", given="later\n")
     print("monitoring: all targets are up, and no alert fires")
 
     run("produce events", given="refused\n" * 12)
-    prometheus.expect("PurlinPipelineBadRecords", webhook.ready["metrics"])
-    prometheus.expect("PurlinPipelinePaused", webhook.ready["metrics"])
+    prometheus.expect("PurlinPipelineBadRecords", pipeline)
+    prometheus.expect("PurlinPipelinePaused", pipeline)
     Receiver.status = 200
 
     filler = pathlib.Path(f"/proc/{nodes[2].process.pid}/root{work}/disk/filler")
@@ -184,32 +172,31 @@ def main(work):
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
     queries += [re.fullmatch(r"label_values\((.*), \w+\)", one["query"])[1] for one in dashboard["templating"]["list"] if one["type"] == "query"]
     for query in queries:
-        eventually(f"data for {query}", lambda: prometheus.query(query))
+        eventually(lambda: prometheus.query(query), f"data for {query}")
     print(f"monitoring: all {len(queries)} dashboard queries return data")
     filler.unlink()
     run("topic create late -p 1 -r 3 -c retention.ms=1h")
     run(f"produce late --timestamp {int(time.time() - 50 * 60) * 1000}", given="unread\n")
     run("group seek billing -t late --to earliest")
-    eventually("the group's alert", lambda: any(name == "PurlinGroupNearRetention" for name, _ in prometheus.firing()))
+    eventually(lambda: any(name == "PurlinGroupNearRetention" for name, _ in prometheus.firing()), "the group's alert")
     check_names(prometheus)
     run("topic delete late")
     prometheus.expect_silence()
 
-    webhook.process.kill()
-    nodes[2].process.kill()
-    prometheus.expect("PurlinPipelineDown", webhook.ready["metrics"])
+    webhook.kill()
+    nodes[2].kill()
+    prometheus.expect("PurlinPipelineDown", pipeline)
     prometheus.expect("PurlinNodeDown", targets[2])
     prometheus.expect("PurlinBrokerMissing")
-    eventually("the quorum holds", lambda: ("PurlinQuorumLost", None) not in prometheus.firing())
-    nodes[1].process.kill()
+    eventually(lambda: ("PurlinQuorumLost", None) not in prometheus.firing(), "the quorum holds")
+    nodes[1].kill()
     prometheus.expect("PurlinQuorumLost")
     assert ("PurlinClusterDown", None) not in prometheus.firing()
-    nodes[0].process.kill()
+    nodes[0].kill()
     prometheus.expect("PurlinClusterDown")
-    for process in (prometheus.process, source.process, webhook.process, *(node.process for node in nodes)):
-        process.kill()
-        process.wait()
+    prometheus.process.end()
 
 
-with scratch() as directory:
-    main(directory)
+with scratch() as directory, three_nodes(directory) as monitored:
+    with Cluster(directory / "source", http=False, registry=False) as mirrored:
+        main(directory, monitored, mirrored)

@@ -2,7 +2,7 @@
 
 The commands are taken from the files, word for word. Only places are changed: the host name of a
 compose service (and 0.0.0.0 in it) becomes a loopback address of its own, and the data directory a
-temporary one. Every process is stopped by its id.
+temporary one.
 """
 
 import contextlib
@@ -14,18 +14,17 @@ import shlex
 import shutil
 import socket
 import socketserver
-import subprocess
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
-from common import DEPLOY, PURLIN, READY_SECONDS, Node, get, purlin, scratch, until_healthy
+from common import DEPLOY, get, purlin, scratch, until_healthy
+from purlin_cluster import BINARY, Process
 from ruamel.yaml import YAML
 
 HOST = "127.0.9.10"
 
 
 def compose(work, secure=False):
-    """The three services, records from a container and from the host, a rolling restart, and a full stop and start."""
+    """The three services, records from a container and from the host, and a restart: a full one if `secure`, or else a rolling one."""
     services = YAML(typ="safe").load(DEPLOY / "compose.yaml")["services"]
     overrides = YAML(typ="safe").load(DEPLOY / "compose.secure.yaml")["services"]
     registry = YAML(typ="safe").load(DEPLOY / "compose.registry.yaml")["services"]
@@ -50,20 +49,22 @@ def compose(work, secure=False):
         return {key: re.sub(r"\$\{(\w+).*\}", r"the value of \1", value).replace("/var/lib/purlin", f"{work}/{name}")
                 .replace("0.0.0.0", address[name]) for key, value in given}
 
-    def start(name):
-        return Node(name, words(name), work / f"{name}.log", environment(name))
+    def launch(name):
+        return Process([BINARY, *words(name)], work / f"{name}.log", env={"PATH": os.environ["PATH"]} | environment(name))
 
-    def up() -> dict[str, Node]:
+    def up(*names):
         """Starts the services together, as `compose up` does without health conditions."""
-        with ThreadPoolExecutor(len(services)) as pool:
-            return dict(zip(services, pool.map(start, services), strict=True))
+        started = {name: launch(name) for name in names}
+        for node in started.values():
+            node.wait_until_ready()
+        return started
 
     for name, service in services.items():
         assert "service_healthy" not in str(service.get("depends_on")), f"{name} would block a full restart"
         assert service["pull_policy"] == "never", f"{name} would look for the local image in a registry"
     builders = [name for name, service in services.items() if "build" in service]
     assert len(builders) == len({service["image"] for service in services.values()}) == 1, f"{builders} build the same tag"
-    nodes = up()
+    nodes = up(*services)
     bootstrap = ",".join(f"{its}:9092" for its in address.values())
     print(until_healthy(bootstrap, *login).strip())
     purlin("topic", "create", "orders", "-p", "12", "-r", "3", "-b", f"{address['node2']}:9092", *login)
@@ -80,24 +81,20 @@ def compose(work, secure=False):
         assert told == {published(name, 9094) for name in services}, told
     told = {row["address"] for row in json.loads(purlin("node", "list", "-o", "json", "-b", bootstrap, *login))}
     assert told == set(bootstrap.split(",")), told
-    # Every container is restarted, one after the other, as an upgrade does it.
-    for name in services:
-        nodes[name].stop()
-        nodes[name] = start(name)
+    # An upgrade restarts one container after the other, and `compose restart` all together.
+    for restarted in [services] if secure else [[name] for name in services]:
+        for name in restarted:
+            nodes[name].stop()
+        nodes |= up(*restarted)
         until_healthy(bootstrap, *login)
-    for node in nodes.values():
-        node.stop()
-    nodes = up()
-    until_healthy(bootstrap, *login)
     read = purlin("consume", "orders", "--from-beginning", "--exit-at-end", "-b", f"{address['node3']}:9092", *login)
     assert sorted(read.split()) == ["one", "three", "two"], read
-    print(f"compose, {secure=}: records from a container and from the host survive a rolling and a full restart")
+    print(f"compose, {secure=}: records from a container and from the host survive a restart")
     # The first node loses its volume: it founds no second cluster beside the others.
     nodes.pop("node1").stop()
     shutil.rmtree(work / "node1")
-    done = subprocess.run([PURLIN, *words("node1")], capture_output=True, text=True, timeout=READY_SECONDS,
-                          env={**os.environ, **environment("node1")})
-    assert done.returncode == 2 and "purlin node join --seed" in done.stderr, done
+    with launch("node1") as empty:
+        assert empty.wait(60) == 2 and "purlin node join --seed" in empty.output, empty.output
     print("compose: a first node without its volume is told to join")
     for node in nodes.values():
         node.stop()

@@ -5,14 +5,13 @@ for the calls in its source, with the doubles of Java 19 and later. The other co
 """
 
 import json
-import subprocess
 from collections.abc import Iterator
 from typing import NamedTuple
 
 import httpx
 import pytest
 from proxies import Proxy
-from purlin_cluster import ROOT, Cluster, eventually
+from purlin_cluster import Cluster, eventually
 from test_confluent_reading import Instance
 from test_confluent_writing import v2, v3_path
 from writing import CLIENT, places, post, stored
@@ -114,10 +113,7 @@ def test_a_new_cluster_has_confluents_bytes(single: Cluster, name: str) -> None:
 @pytest.fixture
 def upgraded(tmp_path) -> Iterator[Cluster]:
     """The node that release 0.1.3 has left."""
-    subprocess.run(["tar", "-xzf", ROOT / "tests/upgrade/c8bc0fc.tar.gz", "-C", tmp_path, "node-9"], check=True)
-    cluster = Cluster(tmp_path)
-    with cluster.spawn("node", "start", "--data-dir", "node-9", *cluster.node(1).flags) as node:
-        node.wait_for("ready kafka=")
+    with Cluster.of_release(tmp_path, "c8bc0fc", "node-9") as cluster:
         yield cluster
 
 

@@ -80,7 +80,7 @@ def test_the_page_of_the_port_opens_it(cluster: Cluster) -> None:
     saved = node.data.rename(cluster.folder / "d1") / "node.toml"
     saved.write_text("".join(line for line in saved.read_text().splitlines(keepends=True) if node.http not in line))
     node.process = cluster.spawn(*start.split()[1:])
-    node.process.wait_for("ready kafka=")
+    node.process.wait_until_ready()
     eventually(lambda: cluster.run("cluster", "health"))
     follow(cluster, steps)
 

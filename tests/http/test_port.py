@@ -5,14 +5,13 @@ import json
 import re
 import signal
 import socket
-import subprocess
 from collections.abc import Iterator
 from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
 
 import httpx
 import pytest
-from purlin_cluster import ROOT, Cluster, Node, eventually
+from purlin_cluster import Cluster, Node, eventually
 
 MIB = 1024 * 1024
 EVENTS = {"Accept": "text/event-stream"}
@@ -139,17 +138,14 @@ def test_a_full_port_keeps_its_streams_and_says_so(small: Cluster, name: str) ->
 
 
 def test_an_unfinished_upgrade_keeps_the_port_shut_and_says_so(tmp_path: Path) -> None:
-    # This node of the last release is a cluster of its own.
-    subprocess.run(["tar", "-xzf", ROOT / "tests/upgrade/497593f.tar.gz", "-C", tmp_path, "node-6"], check=True)
-    cluster = Cluster(tmp_path)
-    node, url = cluster.node(1), f"{cluster.url}/v1/topics/new/records"
+    cluster = Cluster.of_release(tmp_path, "497593f", "node-6")
+    url = f"{cluster.url}/v1/topics/new/records"
 
     def health() -> str:
         """Expects exit code 0, which a rolling upgrade waits for."""
         return cluster.run("cluster", "health", "-o", "json").stdout
 
-    with cluster.spawn("node", "start", "--data-dir", "node-6", *node.flags) as process:
-        process.wait_for("ready kafka=")
+    with cluster:
         cluster.create_topic("new")
         eventually(lambda: all(words in health() for words in ("http_refusing", "purlin cluster upgrade finalize")))
         refused, later = web.post(url), web.get(url, headers=[("Accept", "text/plain"), *EVENTS.items()])

@@ -24,8 +24,7 @@ METRICS = ("--metrics", "127.0.0.1:0")
 
 
 def metrics(pipeline: Process) -> dict[str, int]:
-    pipeline.wait_for("metrics=")
-    address = re.search(r"metrics=(\S+)", pipeline.output)[1]
+    address = pipeline.wait_until_ready()["metrics"]
     with urllib.request.urlopen(f"http://{address}/metrics") as response:
         return {name: int(value) for name, value in re.findall(r"purlin_connect_(\w+)\{.*\} (\d+)", response.read().decode())}
 

@@ -3,7 +3,6 @@
 import base64
 import json
 import re
-import subprocess
 import sys
 import urllib.request
 from pathlib import Path
@@ -38,13 +37,10 @@ def assert_webhook_resumes(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("release", ["c8bc0fc", "25835bc8"])
 def test_what_a_release_stored_goes_on(release: str, tmp_path: Path, readers: Readers, monkeypatch: pytest.MonkeyPatch) -> None:
-    names = ["node-9", "expected", "lake", "./hook.toml", "./prices.toml"]
-    subprocess.run(["tar", "-xzf", ROOT / f"tests/upgrade/{release}.tar.gz", "-C", tmp_path, *names], check=True)
+    settings = {"purlin.http.idempotency.ms": KEY_LIFETIME_MS, "log.retention.ms": -1, "offsets.retention.minutes": 2**31 - 1}
+    cluster = Cluster.of_release(tmp_path, release, "node-9", "expected", "lake", "./hook.toml", "./prices.toml", settings=settings)
     # The table's files name their place relative to the working directory.
     monkeypatch.chdir(tmp_path)
-    cluster = Cluster(tmp_path, settings={"purlin.http.idempotency.ms": KEY_LIFETIME_MS, "log.retention.ms": -1})
-    kept = ("--set", "offsets.retention.minutes=2147483647")
-    start = ("node", "start", "--data-dir", "node-9", *cluster.node(1).flags, *kept)
 
     def prices() -> dict[int, int]:
         rows = readers.sql("select id, price from iceberg_scan('lake/prices')")
@@ -61,16 +57,14 @@ def test_what_a_release_stored_goes_on(release: str, tmp_path: Path, readers: Re
         assert prices() == dict.fromkeys(range(1, 21), price)
 
     assert prices() == {1: 10, 2: 21, 4: 41, 5: 50}
-    with cluster.spawn(*start) as node:
-        node.wait_for("ready kafka=")
+    with cluster:
         assert_retries_store_nothing(cluster)
         cluster.run("connect", "run", "prices.toml", "--exit-at-end")
         assert prices() == {1: 10, 2: 22, 5: 51, 6: 60}
         # Metadata version 10 records no ends, and the sink has caught up.
         grow(3, 70)
         cluster.run("cluster", "upgrade", "finalize")
-    with cluster.spawn(*start) as node:
-        node.wait_for("ready kafka=")
+    with cluster:
         assert_retries_store_nothing(cluster)
         assert_webhook_resumes(cluster)
         cluster.produce("prices", changes(75))

@@ -58,7 +58,7 @@ class Purlin(Cluster):
         self.processes[node] = self.nodes[node - 1].launch()
 
     def is_up(self, node: int) -> bool:
-        return purlin_cluster.READY in self.processes[node].output
+        return bool(self.processes[node].ready)
 
     def metric(self, name: str, node: int = 1) -> float:
         """Sums the samples of a metric. `name` may go on with the first of its labels."""

@@ -176,7 +176,7 @@ class Trickle:
         cluster.create(name, 1)
         self._process = session.stack.enter_context(pipelines.run(cluster, name, sink_toml(name, "100ms", sink), "--metrics", self._address))
         self._producer = cluster.spawn("produce", name, stdin=subprocess.PIPE, bufsize=0)
-        self._process.wait_for("ready ")
+        self._process.wait_until_ready()
         self._seen = self._totals()
 
     def _totals(self) -> dict[str, int]:
