@@ -9,7 +9,7 @@ import { dirname, join } from 'node:path'
 import { Cluster } from './cluster.mjs'
 
 const { chromium } = createRequire(import.meta.url)('playwright-core')
-const [binary, executablePath, screenshots] = process.argv.slice(3)
+const [binary, executablePath, screenshots, pictured] = process.argv.slice(3)
 const TIMEOUT_MS = 90000
 const VIEWPORT = { width: 1360, height: 860 }
 
@@ -71,7 +71,7 @@ export async function look(name) {
   assert.equal(await page.evaluate(() => globalThis.injected), undefined)
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= globalThis.innerWidth), 'the page fits its window')
   assert.doesNotMatch(await page.locator('body').innerText(), /\bundefined\b|\bNaN\b|\[object /)
-  await page.screenshot({ path: join(screenshots, `${name}.png`) })
+  if (pictured === 'all') await page.screenshot({ path: join(screenshots, `${name}.png`) })
 }
 
 /** Looks at the page on a phone, where each of `selectors` must be on screen without scrolling sideways. */
