@@ -5,6 +5,7 @@ import subprocess
 
 import httpx
 import pytest
+from marks import full, soak
 
 CHECKS = (
     "not_a_server_error,status_code_conformance,content_type_conformance,"
@@ -12,9 +13,7 @@ CHECKS = (
 )
 
 
-@pytest.mark.parametrize("has_topic, examples", [
-    (True, 25), pytest.param(True, 1000, marks=pytest.mark.full), pytest.param(False, 300, marks=pytest.mark.full),
-])
+@pytest.mark.parametrize("has_topic, examples", [(True, 5), soak(True, 25), full(True, 1000), full(False, 300)])
 def test_schemathesis_finds_no_fault(single, name, tmp_path, has_topic, examples):
     single.create_topic(name, 2)
     single.run("consume", name, "--share", name, "--from-beginning", "--exit-at-end")

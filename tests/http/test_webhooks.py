@@ -17,6 +17,7 @@ from types import SimpleNamespace
 
 import httpx
 import pytest
+from marks import soak
 from pages import section
 from purlin_cluster import BINARY, Cluster, Process, eventually, free_port
 from standardwebhooks import Webhook, WebhookVerificationError
@@ -207,7 +208,7 @@ def test_stuck_records_hold_back_only_their_keys(hook: Hook, cause: str) -> None
         assert pipeline.end() == 0
 
 
-@pytest.mark.parametrize("status", [401, 503, 429])
+@pytest.mark.parametrize("status", [soak(401), 503, 429])
 def test_an_outage_gets_few_requests_and_makes_few_dead_letters(hook: Hook, status: int) -> None:
     hook.respond, hook.headers = lambda _: 200 if hook.released.is_set() else status, {429: {"Retry-After": "1"}}
     hook.configure("concurrency = 4\nattempts = 3", dead_letters=True)

@@ -104,7 +104,3 @@ def lake(request: pytest.FixtureRequest) -> Lake:
 
 def places(*names: Any) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("lake", names, indirect=True)
-
-
-def full(*values: Any) -> Any:
-    return pytest.param(*values, marks=pytest.mark.full)

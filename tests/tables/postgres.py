@@ -24,7 +24,7 @@ class Postgres:
 
     def database(self, name: str) -> "Postgres":
         """Creates another database in this server."""
-        self.sql(f'CREATE DATABASE "{name}"')
+        self.sql(f'CREATE DATABASE "{name}" STRATEGY file_copy')
         other = copy.copy(self)
         other.url = f"{self.url.rpartition('/')[0]}/{name}"
         return other
@@ -62,6 +62,8 @@ def postgres() -> Iterator[Postgres]:
         Path(folder, "data/postgresql.conf").write_text(
             f"port = {server.port}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\n"
             "wal_level = logical\nfsync = off\nshared_buffers = 16MB\ndynamic_shared_memory_type = mmap\n"
+            # Both only cost time here: one would visit the databases of finished tests, and the other compile catalog queries.
+            "autovacuum = off\njit = off\n"
         )
         with Process([server.programs / "postgres", "-D", "data"], f"{folder}/log", cwd=folder, **user) as process:
             process.wait_for("ready to accept connections")

@@ -51,7 +51,8 @@ class Seaweed:
             [self.weed, "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-s3",
              "-master.volumeSizeLimitMB=256", "-volume.max=100", "-filer.localSocket=filer.sock",
              "-s3.localSocket=s3.sock", *(f"-{name}={port}" for name, port in self.ports.items())],
-            folder / "log", cwd=folder, env=KEYS | {"PATH": os.environ["PATH"]},
+            # A new server waits for ten seconds before it adds a second volume.
+            folder / "log", cwd=folder, env=KEYS | {"PATH": os.environ["PATH"], "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"},
         )
         self.files = fs.S3FileSystem(
             access_key="test", secret_key="test-secret", region="us-east-1", endpoint_override=self.url

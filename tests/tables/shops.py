@@ -24,9 +24,8 @@ class Shop:
 
     def create(self, tables, settings: str = "", script: str = STOCK) -> None:
         self.tables = list(tables)
-        for table in self.tables:
-            self.source.sql(script.format(t=table))
-            self.copy.sql(script.format(t=table) + f"DELETE FROM {table};")
+        self.source.sql("".join(f"{script.format(t=table)};" for table in self.tables))
+        self.copy.sql("".join(f"{script.format(t=table)}; DELETE FROM {table};" for table in self.tables))
         self.configure(settings)
         self.run("capture")
 
@@ -92,9 +91,14 @@ class Shop:
         return json.loads(database.sql(f"SELECT coalesce(json_agg({table}), '[]') FROM {table}"), parse_float=str)
 
     def assert_mirrored(self) -> None:
+        found, expected = (self._contents(side) for side in (self.copy, self.source))
         for table in self.tables:
-            found, expected = (sorted(json.dumps(row, sort_keys=True) for row in self.rows(side, table)) for side in (self.copy, self.source))
-            assert found == expected, table
+            assert found[table] == expected[table], table
+
+    def _contents(self, database: Postgres) -> dict[str, list[str]]:
+        """Reads all tables in one session, since a session costs more than its queries."""
+        lines = database.sql("".join(f"SELECT coalesce(jsonb_agg({table}), '[]') FROM {table};" for table in self.tables)).splitlines()
+        return {table: sorted(map(json.dumps, json.loads(line, parse_float=str))) for table, line in zip(self.tables, lines, strict=True)}
 
     def assert_in_lake(self, *tables: str, reader: str = "duckdb", only=None) -> None:
         """With `only`, just these columns are declared."""
@@ -117,11 +121,11 @@ def shop(single, readers, postgres, name, tmp_path):
         single.run("connect", "delete", tmp_path / "capture", "--force")
 
 
-def add_logs(shop: Shop, source: str = "") -> None:
+def add_logs(shop: Shop, source: str = "", tables=("stock",), row: str = ".after | {id, note}") -> None:
     """Two sinks that only add rows."""
     shop.copy.sql("SET client_min_messages = warning; CREATE TABLE IF NOT EXISTS stock_log (id int, note text)")
-    source = f'type = "topic"\ntopic = "{shop.topic("stock")}"\n{source}'
-    transform = '[transform]\njq = "select(.after) | .after | {id, note}"'
+    source = f'type = "topic"\ntopics = {[shop.topic(table) for table in tables]}\n{source}'
+    transform = f'[transform]\njq = "select(.after) | {row}"'
     shop.write("log", source, f'type = "postgres"\nurl = "{shop.copy.url}"\ntable = "stock_log"\nmode = "insert"\n{transform}')
     shop.write("appended", source, f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/tables/log"\ncolumns = {{ id = "int", note = "string" }}\n{transform}')
 

@@ -7,7 +7,8 @@ import re
 import shutil
 
 import pytest
-from lakes import full, places
+from lakes import places
+from marks import full, soak
 from purlin_cluster import eventually
 from shops import DECODE, STOCK, Shop, add_logs, assert_logged, interrupt_copy
 from sinks import follow_page
@@ -58,19 +59,26 @@ ALTERATIONS = {
 }
 
 
+# A sink that stops with advice needs a run for each alteration, so CI divides them between the two such sinks.
+FOR_POSTGRES = ["renamed", "widened", "key_retyped", "dropped", "swapped", "defaulted", "rescaled", "replaced"]
+FOR_DECLARED = [table for table in ALTERATIONS if table not in FOR_POSTGRES]
+
+
 def alter_each(shop: Shop) -> None:
-    shop.source.sql("".join(f"{script.format(t=table)};" for table, (script, _) in ALTERATIONS.items()))
+    shop.source.sql("".join(f"{ALTERATIONS[table][0].format(t=table)};" for table in shop.tables))
     shop.run("capture")
 
 
-def test_a_postgresql_copy_follows_every_alteration_with_its_own_advice(shop):
-    shop.create(ALTERATIONS)
+@pytest.mark.parametrize("tables", [FOR_POSTGRES, soak(FOR_DECLARED)])
+def test_a_postgresql_copy_follows_every_alteration_with_its_own_advice(shop, tables):
+    shop.create(tables)
     shop.add_mirror()
     shop.run("mirror")
     alter_each(shop)
     errors = shop.mirror_with_advice()
     shop.assert_mirrored()
-    for table, (_, cause) in ALTERATIONS.items():
+    for table in tables:
+        _, cause = ALTERATIONS[table]
         assert not cause or re.search(rf"table public\.{table} was altered: .*{re.escape(cause)}", errors), table
 
     # A new copy has only the present columns, although the topics begin with the old ones.
@@ -104,12 +112,14 @@ def test_described_tables_follow_every_alteration_unaided(shop):
     shop.assert_in_lake()
 
 
-def test_declared_columns_follow_every_alteration_with_their_own_advice(shop):
-    shop.create(ALTERATIONS)
+@pytest.mark.parametrize("tables", [FOR_DECLARED, soak(FOR_POSTGRES)])
+def test_declared_columns_follow_every_alteration_with_their_own_advice(shop, tables):
+    shop.create(tables)
     shop.add_lake(f"{KEY}\n{COLUMNS}")
     shop.run("lake")
     alter_each(shop)
-    for table, (_, cause) in ALTERATIONS.items():
+    for table in tables:
+        _, cause = ALTERATIONS[table]
         columns = dict(re.findall(r'(\w+) = "(.*?)"', COLUMNS))
         errors = shop.lake_with_advice(table, columns, ["id"])
         # An undeclared column goes to `_rest`.
@@ -123,8 +133,7 @@ def test_a_pipeline_under_a_new_name_follows_alterations(shop):
     for role in ("former", "lake"):
         shop.add_lake(f'{DECODE}\n[dead_letter]\ntopic = "{shop.name}-bad"', role=role)
         shop.run(role)
-    shop.source.sql("".join(f"{ALTERATIONS[table][0].format(t=table)};" for table in shop.tables))
-    shop.run("capture")
+    alter_each(shop)
     shop.run("lake")
     shop.assert_in_lake()
 
@@ -318,7 +327,7 @@ def test_a_subject_that_refuses_the_columns_stops_the_source(shop):
     shop.assert_in_lake()
 
 
-@pytest.mark.parametrize("kind", ["iceberg", "parquet"])
+@pytest.mark.parametrize("kind", ["iceberg", soak("parquet")])
 def test_a_bad_record_for_one_table_repeats_no_row_in_another(shop, kind):
     def rows(table: str):
         path = shop.folder / f"{shop.name}_public_{table}"
@@ -344,8 +353,7 @@ def test_a_catalog_takes_the_tables_and_their_new_keys(shop, lake):
     shop.add_sink("lake", f'type = "iceberg"\ncatalog = "{lake.catalog.uri}"\nprefix = "lake"\ntable = "altered.{{table}}"\nmode = "upsert"\n{DECODE}')
     run = ("connect", "run", shop.folder / "lake", "--exit-at-end")
     shop.cluster.run(*run, env=lake.environment)
-    shop.source.sql("".join(f"{ALTERATIONS[table][0].format(t=table)};" for table in shop.tables))
-    shop.run("capture")
+    alter_each(shop)
     shop.cluster.run(*run, env=lake.environment)
     for table in shop.tables:
         rows = shop.rows(shop.source, table)

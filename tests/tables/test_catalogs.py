@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl
 
 import pytest
 from lakes import Lake, places
+from marks import soak
 from pages import section
 from purlin_cluster import eventually
 from servers import Proxy, Request, Response
@@ -128,7 +129,7 @@ def test_s3_tables(lake: Lake, creator: str) -> None:
         assert "S3 Tables expires no snapshots" in lake.run() and AGE in lake.table().properties
 
 
-@pytest.mark.parametrize("sts", ["present", "absent", "absent and known"])
+@pytest.mark.parametrize("sts", ["present", "absent", soak("absent and known")])
 def test_polaris(lake: Lake, sts: str) -> None:
     def polaris(request: Request) -> Response | None:
         if request.headers.get("polaris-realm") != "POLARIS":
@@ -229,7 +230,7 @@ def test_a_refused_commit_stops_the_run_and_leaves_no_files(lake: Lake, refused:
     assert lake.ids() == list(range(5 if settings else 6))
 
 
-@pytest.mark.parametrize("status", [403, 429])
+@pytest.mark.parametrize("status", [403, soak(429)])
 def test_a_denied_commit_is_retried_and_leaves_no_files(lake: Lake, status: int) -> None:
     is_denied = True
 

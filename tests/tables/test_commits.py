@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pyarrow as pa
 import pytest
-from lakes import SHORT_HISTORY, Lake, full, places
+from lakes import SHORT_HISTORY, Lake, places
+from marks import full
 from purlin_cluster import eventually
 from pyarrow import parquet
 from pyiceberg.types import StringType

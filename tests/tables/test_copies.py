@@ -16,6 +16,7 @@ import signal
 import time
 
 import pytest
+from marks import soak
 from purlin_cluster import Cluster, eventually
 from shops import DECODE, Shop
 
@@ -298,8 +299,9 @@ def live(tmp_path, readers, postgres):
     return live
 
 
-def test_copies_equal_their_source(live):
-    counts = live((1, 2), steps=60)
+@pytest.mark.parametrize("seed", [1, soak(2)])
+def test_copies_equal_their_source(live, seed):
+    counts = live([seed], steps=60)
     assert all(counts[kind] for kind in ("alterations", "growths", "compactions", "kills", "rebuilds", "stops")), counts
 
 

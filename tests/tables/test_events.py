@@ -8,6 +8,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from marks import soak
 from postgres import Postgres
 from pyiceberg.manifest import DataFile
 from pyiceberg.typedef import Record
@@ -15,6 +16,7 @@ from sinks import ID, Sink
 
 SQL_TYPES = {"long": "bigint", "string": "text"}
 FLATTEN = """jq = 'if .op == "d" or .op == "t" then . else .after end'"""
+REKEY = "key = '.id'"
 
 
 class Keyed:
@@ -76,7 +78,7 @@ def proposed(output: str, name: str) -> str:
     return re.search(rf"add to \[sink\]: ({name} = true)", output)[1]
 
 
-@pytest.mark.parametrize("transform", ["", "key = '.id'"], ids=["plain", "rekeyed"])
+@pytest.mark.parametrize(("keyed", "transform"), [("iceberg", ""), ("postgres", REKEY), soak("iceberg", REKEY), soak("postgres", "")], indirect=["keyed"])
 def test_a_tombstone_under_another_key_is_bad_until_that_is_mapped(keyed: Keyed, transform: str) -> None:
     keyed.create(id="string", v="long")
     keyed.configure(transform and f"[transform]\n{transform}")
@@ -213,7 +215,7 @@ def test_rows_that_resemble_those_forms_stay_as_they_are(sink: Sink) -> None:
     assert sink.select("payload") == [("__deleted",), ("b",), ("c",)]
 
 
-@pytest.mark.parametrize("lagging", [0, 1])
+@pytest.mark.parametrize(("keyed", "lagging"), [("iceberg", 1), ("postgres", 0), soak("iceberg", 0), soak("postgres", 1)], indirect=["keyed"])
 def test_a_truncation_that_debezium_repeats_is_followed(keyed: Keyed, lagging: int) -> None:
     def sent(time: int, op: str, position: int, **row: Any) -> tuple[Any, Any]:
         source = {"file": "mysql-bin.000003", "pos": position, "ts_ms": 1000}

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
-from lakes import SHORT_HISTORY, Lake, full, places
+from lakes import SHORT_HISTORY, Lake, places
+from marks import full
 from purlin_cluster import eventually
 from sinks import DAY_MS, METRICS, metrics
 

@@ -12,7 +12,8 @@ from pathlib import Path
 from urllib.parse import parse_qsl, quote
 
 import pytest
-from lakes import Lake, full, places
+from lakes import Lake, places
+from marks import full
 from purlin_cluster import eventually
 from servers import Proxy, Request, Response
 

@@ -1,10 +1,12 @@
 """Copies of a partitioned PostgreSQL table follow the changes that its WAL omits, or stop."""
 
 import contextlib
+import itertools
 import random
 import re
 
 import pytest
+from marks import full, soak
 from purlin_cluster import eventually
 from shops import Shop, add_logs, assert_logged, interrupt_copy
 
@@ -96,19 +98,45 @@ ATTACHMENTS = {
     "apart": f"{CREATE} {LOAD} {ATTACH} {LATER}",
     "together": f"BEGIN; {CREATE} {LOAD} {ATTACH} {LATER} COMMIT;",
     "renamed": f"{CREATE} {LOAD} ALTER TABLE loaded RENAME TO staged; BEGIN; ALTER TABLE staged RENAME TO loaded; {ATTACH} COMMIT; {LATER}",
-    "savepoint": f"BEGIN; {CREATE} {saved(LOAD + 'INSERT INTO loaded VALUES (23)')} {ATTACH} COMMIT;",
-    "unlogged": f"BEGIN; {PARTITION.replace('CREATE', 'CREATE UNLOGGED')} {LOAD} ALTER TABLE loaded SET LOGGED; COMMIT; {LATER}",
+    "in_savepoint": f"BEGIN; {CREATE} {saved(LOAD + 'INSERT INTO loaded VALUES (23)')} {ATTACH} COMMIT;",
+    "logged_later": f"BEGIN; {PARTITION.replace('CREATE', 'CREATE UNLOGGED')} {LOAD} ALTER TABLE loaded SET LOGGED; COMMIT; {LATER}",
     "savepoint_and_write": f"BEGIN; {CREATE} {saved(LOAD)} {ATTACH} COMMIT; {LATER}",
 }
 
 
-@pytest.mark.parametrize("way", ATTACHMENTS)
-def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop, way):
-    create_partitioned(shop)
-    assert "copied again" in shop.alter(ATTACHMENTS[way] + TEENS)
-    shop.run("mirror")
+def for_table(table: str, script: str) -> str:
+    """Gives the script's partitions names of their own, so that one database holds a table for each case."""
+    return re.sub(r"\b(?=(units|loaded|staged|teens|other)(_pkey)?\b)", f"{table}_", script).format(t=table) + ";"
+
+
+def create_each(shop: Shop, tables) -> None:
+    shop.tables = list(tables)
+    shop.source.sql("".join(for_table(table, PARTITIONED) for table in tables))
+    shop.copy.sql("".join(f"CREATE TABLE {table} (id int PRIMARY KEY, note text);" for table in tables))
+    shop.configure(KEEP)
+    shop.run("capture")
+    shop.add_mirror()
+
+
+def add_shared_logs(shop: Shop, source: str = "") -> None:
+    """They get the rows of all tables, with the table's name as the note."""
+    add_logs(shop, source, shop.tables, "{id: .after.id, note: .source.table}")
+
+
+def ids_by_table(rows) -> dict[str, list[int]]:
+    return {table: sorted(row["id"] for row in rows if row["note"] == table) for table in {row["note"] for row in rows}}
+
+
+def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop):
+    create_each(shop, ATTACHMENTS)
+    shop.source.sql("".join(for_table(table, script + TEENS) for table, script in ATTACHMENTS.items()))
+    assert shop.run("capture").stderr.count("copied again") == len(ATTACHMENTS)
+    add_shared_logs(shop)
+    for role in ("mirror", "log", "appended"):
+        shop.run(role)
     shop.assert_mirrored()
-    assert_logged(shop, [1, 11, 21, 22, 23])
+    for rows in (shop.rows(shop.copy, "stock_log"), appended(shop)):
+        assert ids_by_table(rows) == dict.fromkeys(ATTACHMENTS, [1, 11, 21, 22, 23])
 
 
 def test_the_rows_of_a_loader_that_began_after_the_attachment_reach_every_sink_once(shop):
@@ -120,21 +148,25 @@ def test_the_rows_of_a_loader_that_began_after_the_attachment_reach_every_sink_o
     assert_logged(shop, [1, 21, 22, 23])
 
 
-def assert_doubted(shop: Shop, sent: list[int], doubtful: list[int]) -> None:
-    """The keyed copy is right, and the other sinks stop until they are told what to do with the `doubtful` rows."""
+def choose_for_doubts(shop: Shop, configure=add_logs) -> None:
+    """The keyed copy is right. The other sinks stop, until one is told to skip the doubtful rows and one to write them."""
     shop.run("mirror")
     shop.assert_mirrored()
     for role, choice in (("log", "skip"), ("appended", "write")):
+        configure(shop)
         assert f'doubtful_rows = "{choice}"' in shop.run(role, 1).stderr
-        add_logs(shop, f'doubtful_rows = "{choice}"')
+        configure(shop, f'doubtful_rows = "{choice}"')
         shop.run(role)
-        add_logs(shop)
+
+
+def assert_doubted(shop: Shop, sent: list[int], doubtful: list[int]) -> None:
+    choose_for_doubts(shop)
     assert sorted(row["id"] for row in shop.rows(shop.copy, "stock_log")) == sorted(sent)
-    assert sorted(appended(shop, "id")) == sorted(sent + doubtful)
+    assert sorted(row["id"] for row in appended(shop)) == sorted(sent + doubtful)
 
 
-def appended(shop: Shop, column: str) -> list:
-    return shop.readers.load(shop.folder / "tables/log").scan().to_arrow()[column].to_pylist()
+def appended(shop: Shop) -> list:
+    return shop.readers.load(shop.folder / "tables/log").scan().to_arrow().to_pylist()
 
 
 @pytest.mark.parametrize(("way", "doubtful"), [(CREATE + LOAD + ATTACH, [21, 22, 23]), (f"BEGIN; {CREATE} {saved(LOAD)} {ATTACH} COMMIT;", [21, 22])], ids=["apart", "savepoint"])
@@ -153,9 +185,9 @@ RELOG = f"ALTER TABLE loaded SET UNLOGGED; {LOAD} ALTER TABLE loaded SET LOGGED;
 ABSENCES = {
     "unseen": ([PARTITION + LATER, DETACH + LOAD + ATTACH], [21, 22]),
     "seen": ([PARTITION + LATER, DETACH, LOAD + ATTACH], [21, 22]),
-    "new": ([PARTITION + LATER + DETACH + LOAD + ATTACH], [21, 22, 23]),
+    "fresh": ([PARTITION + LATER + DETACH + LOAD + ATTACH], [21, 22, 23]),
     "gone_when_new": ([PARTITION + LATER + DETACH, "CREATE TABLE other PARTITION OF {t} DEFAULT", LOAD + ATTACH], [21, 22, 23]),
-    "unlogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
+    "relogged": ([PARTITION + LATER, RELOG], [21, 22, 23]),
     "unlogged_and_altered": ([PARTITION + LATER, RELOG + "ALTER TABLE loaded SET (fillfactor = 90)"], [21, 22, 23]),
     "unlogged_and_new_default": ([PARTITION + LATER, RELOG + "VACUUM FULL units; ALTER TABLE {t} ALTER note SET DEFAULT 'a'"], [21, 22, 23]),
     "unlogged_during_a_rewrite": ([PARTITION + LATER, RELOG.replace(LOAD, LOAD + "ALTER TABLE {t} ALTER note TYPE text USING 'a';")], [21, 22, 23]),
@@ -165,13 +197,14 @@ ABSENCES = {
 }
 
 
-@pytest.mark.parametrize("way", ABSENCES)
-def test_rows_that_a_partition_got_while_it_was_not_published_stop_sinks_that_only_add_rows(shop, way):
-    create_partitioned(shop)
-    scripts, doubtful = ABSENCES[way]
-    for script in scripts:
-        shop.alter(script)
-    assert_doubted(shop, [1, 23], doubtful)
+def test_rows_that_a_partition_got_while_it_was_not_published_stop_sinks_that_only_add_rows(shop):
+    create_each(shop, ABSENCES)
+    for step in itertools.zip_longest(*(scripts for scripts, _ in ABSENCES.values()), fillvalue=""):
+        shop.source.sql("".join(map(for_table, ABSENCES, step)))
+        shop.run("capture")
+    choose_for_doubts(shop, add_shared_logs)
+    assert ids_by_table(shop.rows(shop.copy, "stock_log")) == dict.fromkeys(ABSENCES, [1, 23])
+    assert ids_by_table(appended(shop)) == {table: sorted([1, 23, *doubtful]) for table, (_, doubtful) in ABSENCES.items()}
 
 
 def test_any_index_tells_that_a_partition_was_unlogged(shop):
@@ -400,7 +433,7 @@ def test_a_running_source_follows_truncated_partitions(shop):
     assert shop.truncations("stock") == 2
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.full) for seed in range(2, 13))])
+@pytest.mark.parametrize("seed", [soak(1), *map(full, range(2, 13))])
 def test_copies_follow_random_changes_of_partitions(shop, seed):
     """Each write has its own note. A sink that skips doubtful rows gets none twice, and one that writes them misses none."""
     rng, history = random.Random(seed), []
@@ -450,4 +483,4 @@ def test_copies_follow_random_changes_of_partitions(shop, seed):
         assert sorted(map(str, shop.rows(shop.copy, "stock"))) == sorted(map(str, rows)), story
         notes = [row["note"] for row in shop.rows(shop.copy, "stock_log")]
         assert len(notes) == len(set(notes)), story
-        assert {row["note"] for row in rows} <= set(appended(shop, "note")), story
+        assert {row["note"] for row in rows} <= {row["note"] for row in appended(shop)}, story

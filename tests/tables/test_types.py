@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from marks import soak
 from sinks import Sink
 
 # Each list has values as they are sent. A pair also has the value that is read, with bytes in hexadecimal.
@@ -234,7 +235,7 @@ def versions(source: str) -> list[tuple[dict[str, Any], str]]:
     ]
 
 
-@pytest.mark.parametrize("source", COLUMNS)
+@pytest.mark.parametrize("source", ["declared", "protobuf", soak("avro"), soak("json")])
 def test_versions_share_a_table_until_one_is_incompatible(sink: Sink, source: str) -> None:
     sink.create_topic()
     settings = dead_letters(sink)
@@ -267,7 +268,7 @@ def test_versions_share_a_table_until_one_is_incompatible(sink: Sink, source: st
 
 
 @pytest.mark.parametrize("count", [1000, pytest.param(100_000, marks=pytest.mark.full)])
-@pytest.mark.parametrize("source", COLUMNS)
+@pytest.mark.parametrize("source", ["avro", "json", soak("declared"), soak("protobuf")])
 def test_one_bad_value_makes_one_dead_letter(sink: Sink, source: str, count: int) -> None:
     kinds, bad, settings = {
         "declared": (("long", "list<long>"), 9.5, ""),

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from lakes import SHORT_HISTORY, Lake, full, places
+from lakes import SHORT_HISTORY, Lake, places
+from marks import full, soak
 from postgres import Postgres
 from purlin_cluster import eventually
 from sinks import Sink, avro_record, follow_page
@@ -151,7 +152,7 @@ def test_a_row_that_a_rollback_brings_back_is_replaced(sink: Sink) -> None:
     assert sink.select("id, note") == [(0, "new"), *((it, None) for it in range(1, 9))]
 
 
-@pytest.mark.parametrize("rounds", [16, pytest.param(300, marks=pytest.mark.full)])
+@pytest.mark.parametrize("rounds", [16, full(300)])
 def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> None:
     rng, model, sent = random.Random(rounds), {}, []
 
@@ -192,8 +193,7 @@ def test_a_truncation_applies_once_and_drops_earlier_events(sink: Sink) -> None:
     assert sink.ids() == [3, 4]
 
 
-@pytest.mark.parametrize("database", ["postgresql", "mysql"])
-@pytest.mark.parametrize("kind", ["iceberg", "postgres"])
+@pytest.mark.parametrize(("kind", "database"), [("iceberg", "postgresql"), ("postgres", "mysql"), soak("iceberg", "mysql"), soak("postgres", "postgresql")])
 def test_truncated_rows_stay_out_whichever_partition_lags(sink: Sink, postgres: Postgres, kind: str, database: str) -> None:
     def deliver(partition: int, *events: tuple[int, dict[str, Any]], status: int = 0) -> str:
         records = [{"partition": partition, "timestamp": time, "value": json.dumps(value)} for time, value in events]
