@@ -13,7 +13,7 @@ use crate::env::clock::{Clock as _, SystemClock};
 use crate::settings;
 use crate::settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
 use crate::types::losses::{self, Values};
-use crate::types::pauses::{PAUSES_CONFIG, PartitionPauses, Pauses};
+use crate::types::pauses::{PAUSES_CONFIG, Pauses};
 use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TimestampMs};
 use purlin_base::ordered::CollectTree as _;
@@ -50,12 +50,12 @@ fn needed_defaults(own: &Configs, source: &Configs, target: &Configs) -> Configs
 }
 
 impl Job<'_> {
-    /// The topic's [`PAUSES_CONFIG`] if its restore ends `now`.
-    fn pauses(&self, topic: &Topic, now: TimestampMs) -> String {
-        let mut pauses = Pauses::parse(topic.configs.get(PAUSES_CONFIG).map_or("", String::as_str));
+    /// The topic's pauses if its restore ends `now`.
+    fn pauses(&self, topic: &Topic, now: TimestampMs) -> Pauses {
+        let mut pauses = Pauses::of(&topic.configs);
         let ends = topic.partitions.iter().map(|partition| partition.end).collect();
         pauses.push(self.snapshot.taken_ms..now, ends);
-        pauses.value()
+        pauses
     }
 
     async fn keeps_pauses(&self) -> Result<bool, Error> {
@@ -73,7 +73,7 @@ impl Job<'_> {
         let configs = topics.iter().map(|topic| {
             let own = self.final_configs(topic);
             let mut configs = needed_defaults(&own, &self.source_defaults, &target);
-            let pauses = self.pauses(topic, now);
+            let pauses = self.pauses(topic, now).value();
             if keeps_pauses && !pauses.is_empty() {
                 configs.insert(PAUSES_CONFIG.to_owned(), pauses);
             }
@@ -91,10 +91,10 @@ impl Job<'_> {
         let now = SystemClock.now();
         let (mut overdue, mut shortened) = (Vec::new(), Vec::new());
         for topic in self.snapshot.topics.iter().filter(|topic| topic.retention_ms >= 0) {
-            let value = self.pauses(topic, now);
+            let all = self.pauses(topic, now);
             let left_ms = |time| topic.retention_ms.saturating_sub(now.since(time).0);
             for index in (0..).take(topic.partitions.len()).map(PartitionIndex) {
-                let pauses = PartitionPauses::parse(&value, index);
+                let pauses = all.partition(index);
                 let pieces = pieces(origin, topic, index);
                 let due_ms = |&(first, newest): &_| left_ms(pauses.aged_from(first, newest));
                 if pieces.iter().map(due_ms).max().is_some_and(|ms| ms < 0) {

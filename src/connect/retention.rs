@@ -10,7 +10,7 @@ use super::record::{Origin, Record};
 use super::topics::{self, Topic};
 use crate::client::Cluster;
 use crate::client::admin::{ConfigEntry, NewTopic};
-use crate::types::pauses::{PAUSES_CONFIG, PartitionPauses};
+use crate::types::pauses::{PAUSES_CONFIG, Pauses};
 use crate::types::{Offset, PartitionIndex, TimestampMs};
 use std::sync::Arc;
 
@@ -86,15 +86,14 @@ pub(super) struct Sources {
 /// A topic, with all that decides when a record in it expires.
 pub(super) struct Keeper {
     topic: Topic,
-    /// The value of [`PAUSES_CONFIG`], by which a restored topic keeps its records for longer.
-    pauses: String,
+    /// A restored topic keeps its records for longer by these.
+    pauses: Pauses,
 }
 
 impl Keeper {
     pub(super) async fn load(cluster: &Cluster, topic: Topic) -> Result<Self, Error> {
         let configs = topics::configs(cluster, &topic.name, &[PAUSES_CONFIG]).await?;
-        let pauses = configs.and_then(|mut configs| configs.remove(PAUSES_CONFIG));
-        Ok(Self { topic, pauses: pauses.unwrap_or_default() })
+        Ok(Self { topic, pauses: Pauses::of(&configs.unwrap_or_default()) })
     }
 
     /// Its `retention.ms`. An unknown one may be unlimited.
@@ -104,7 +103,7 @@ impl Keeper {
 
     /// The age up to which it keeps the record with this place and timestamp.
     fn keeps_ms(&self, partition: i32, offset: Offset, timestamp_ms: i64) -> i64 {
-        let pauses = PartitionPauses::parse(&self.pauses, PartitionIndex(partition));
+        let pauses = self.pauses.partition(PartitionIndex(partition));
         let aged_from = pauses.aged_from(offset, TimestampMs(timestamp_ms));
         self.retention_ms().saturating_add(aged_from.0 - timestamp_ms)
     }
@@ -153,13 +152,9 @@ impl Sources {
 
     /// The pauses of the source that has most, for all offsets: a copy numbers its records anew.
     fn pauses(&self) -> Option<String> {
-        let all = self.topics.iter().map(|source| {
-            let times = source.pauses.split(';').filter_map(|entry| entry.split_once(':'));
-            Vec::from_iter(times.map(|(time, _)| format!("{time}:")))
-        });
-        all.max_by_key(Vec::len)
-            .filter(|entries| !entries.is_empty())
-            .map(|entries| entries.join(";"))
+        let all = self.topics.iter().map(|source| &source.pauses);
+        let most = all.max_by_key(|pauses| pauses.count())?;
+        (most.count() > 0).then(|| most.for_all_offsets().value())
     }
 
     /// The limit at which so many partitions hold as much as all sources, and one as much as any of theirs.
@@ -189,7 +184,7 @@ impl Sources {
     pub(super) fn outlast(&self, target: &Keeper) -> bool {
         let target_ms = target.retention_ms();
         let outlasts =
-            |source: &Keeper| source.retention_ms() > target_ms || !source.pauses.is_empty();
+            |source: &Keeper| source.retention_ms() > target_ms || source.pauses.count() > 0;
         target_ms != UNLIMITED && !target.topic.sets_timestamps && self.topics.iter().any(outlasts)
     }
 

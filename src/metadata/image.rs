@@ -7,7 +7,7 @@ use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, features, r
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use crate::types::mutant::Planted;
-use crate::types::pauses::{PAUSES_CONFIG, PartitionPauses};
+use crate::types::pauses::{PartitionPauses, Pauses};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{TierConfig, TierSettings};
 use crate::types::version::Feature;
@@ -234,8 +234,7 @@ impl Image {
     /// The times that do not count towards the retention of a partition's records.
     pub fn retention_pauses(&self, topic: &Topic, index: PartitionIndex) -> PartitionPauses {
         let own = self.state.configs(&ConfigResource::Topic(topic.name.clone()));
-        let value = own.and_then(|configs| configs.get(PAUSES_CONFIG));
-        PartitionPauses::parse(value.map_or("", String::as_str), index)
+        own.map(Pauses::of).unwrap_or_default().partition(index)
     }
 
     /// Whether the topic has `remote.storage.enable`.

@@ -7,6 +7,7 @@
 //! Invariant: a pause only keeps records longer, and never beyond one retention period after its end.
 
 use super::{Offset, PartitionIndex, TimestampMs};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The topic config that holds [`Pauses`] as `FROM-TO:END,END;FROM-TO:END,END`, oldest first. As a
@@ -27,28 +28,47 @@ struct Pause {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pauses(Vec<Pause>);
 
-/// The time and the unparsed ends of each well-formed entry.
-fn entries(value: &str) -> impl Iterator<Item = (Range<TimestampMs>, &str)> {
-    value.split(';').filter_map(|entry| {
+impl Pause {
+    fn parse(entry: &str) -> Option<Self> {
         let (time, ends) = entry.split_once(':')?;
         let (from, to) = time.split_once('-')?;
         let time = TimestampMs(from.parse().ok()?)..TimestampMs(to.parse().ok()?);
-        (!time.is_empty()).then_some((time, ends))
-    })
-}
-
-fn parse_end(text: &str) -> Offset {
-    Offset(text.parse().unwrap_or(0))
+        let ends = ends.split_terminator(',').map(|end| Offset(end.parse().unwrap_or(0)));
+        (!time.is_empty()).then(|| Self { time, ends: ends.collect() })
+    }
 }
 
 impl Pauses {
-    /// Reads the config, and skips malformed entries.
-    pub fn parse(value: &str) -> Self {
-        let pause = |(time, ends): (_, &str)| Pause {
-            time,
-            ends: ends.split_terminator(',').map(parse_end).collect(),
-        };
-        Self(entries(value).map(pause).collect())
+    /// Reads them from a topic's own configs, and skips malformed entries.
+    pub fn of(configs: &BTreeMap<String, String>) -> Self {
+        configs.get(PAUSES_CONFIG).map(|value| Self::parse(value)).unwrap_or_default()
+    }
+
+    fn parse(value: &str) -> Self {
+        Self(value.split(';').filter_map(Pause::parse).collect())
+    }
+
+    /// The number of pauses.
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The same times for every offset, as a copy needs them that numbers its records anew.
+    #[must_use]
+    pub fn for_all_offsets(&self) -> Self {
+        let widen = |pause: &Pause| Pause { time: pause.time.clone(), ends: Vec::new() };
+        Self(self.0.iter().map(widen).collect())
+    }
+
+    /// One partition's part. A partition that was added after a pause is not covered by it.
+    pub fn partition(&self, index: PartitionIndex) -> PartitionPauses {
+        let own = self.0.iter().filter_map(|Pause { time, ends }| {
+            if ends.is_empty() {
+                return Some((time.clone(), Offset(i64::MAX)));
+            }
+            Some((time.clone(), *ends.get(usize::try_from(index.0).ok()?)?))
+        });
+        PartitionPauses(own.collect())
     }
 
     /// Adds a pause for partitions that end at `ends`. Time that is covered already is left out, so
@@ -97,17 +117,6 @@ impl Pauses {
 pub struct PartitionPauses(Vec<(Range<TimestampMs>, Offset)>);
 
 impl PartitionPauses {
-    /// Reads one partition's part of the config. A partition that was added later has no pause.
-    pub fn parse(value: &str, index: PartitionIndex) -> Self {
-        let own = entries(value).filter_map(|(time, ends)| {
-            if ends.is_empty() {
-                return Some((time, Offset(i64::MAX)));
-            }
-            Some((time, parse_end(ends.split(',').nth(usize::try_from(index.0).ok()?)?)))
-        });
-        Self(own.collect())
-    }
-
     /// The time from which retention counts for the records from `first` on, whose latest timestamp
     /// is `newest`. A segment that also has records from after a pause gains nothing by it.
     pub fn aged_from(&self, first: Offset, newest: TimestampMs) -> TimestampMs {
@@ -123,7 +132,7 @@ mod tests {
     use super::*;
 
     fn aged_from(value: &str, partition: i32, first: i64, newest: i64) -> i64 {
-        let pauses = PartitionPauses::parse(value, PartitionIndex(partition));
+        let pauses = Pauses::parse(value).partition(PartitionIndex(partition));
         pauses.aged_from(Offset(first), TimestampMs(newest)).0
     }
 
@@ -153,6 +162,13 @@ mod tests {
         assert_eq!(pushed(&value, 1_000..3_000, &[20, 5]), value);
         assert_eq!(pushed("100-900:10", 100..950, &[7]), "100-900:7;900-950:7");
         assert_eq!(pushed("", 100..950, &[0, 0]), "");
+    }
+
+    #[test]
+    fn a_copy_gets_the_pauses_for_all_its_offsets() {
+        let configs = BTreeMap::from([(PAUSES_CONFIG.to_owned(), "1-9:5,6;x;20-30:".to_owned())]);
+        assert_eq!(Pauses::of(&configs).for_all_offsets().value(), "1-9:;20-30:");
+        assert_eq!(Pauses::of(&BTreeMap::new()).count(), 0);
     }
 
     #[test]

@@ -40,8 +40,7 @@ fn outage(state: &State, topic: &Topic, now: TimestampMs) -> Option<ConfigAltera
     let since = topic.partitions().map(|(index, _)| link.synced_at(index)).min()?;
     let ends = topic.partitions().map(|(index, _)| link.fork(index).unwrap_or_default()).collect();
     let resource = ConfigResource::Topic(topic.name.clone());
-    let stored = state.configs(&resource).and_then(|configs| configs.get(PAUSES_CONFIG));
-    let mut pauses = Pauses::parse(stored.map_or("", String::as_str));
+    let mut pauses = state.configs(&resource).map(Pauses::of).unwrap_or_default();
     pauses.push(since..now, ends);
     let value = Some(pauses.value()).filter(|value| !value.is_empty())?;
     let set =

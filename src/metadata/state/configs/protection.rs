@@ -9,7 +9,7 @@ use crate::settings::topic::DELETION_PROTECTION;
 use crate::settings::{self, Only};
 use crate::types::TopicName;
 use crate::types::losses::{self, Loss, Values};
-use crate::types::pauses::{PAUSES_CONFIG, Pauses};
+use crate::types::pauses::Pauses;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::risks::protection_refusal;
 use crate::types::version::Feature;
@@ -49,7 +49,7 @@ pub(super) fn check(
             let follows = is_copy && !state.metadata_version().supports(Feature::ProtectedCopies);
             let mut losses = destructive_losses((state, current), (state, next)).into_iter();
             let is_harmed = losses.any(|loss| !follows || loss == Loss::RemoteTier)
-                || !pauses(next).includes(&pauses(current));
+                || !Pauses::of(next).includes(&Pauses::of(current));
             is_harmed.then_some(name)
         }
         ConfigResource::Topic(_) => None,
@@ -66,10 +66,6 @@ pub(super) fn check(
         _ => None,
     };
     harmed.map_or(Ok(()), |topic| Err(refusal(topic)))
-}
-
-fn pauses(configs: &ConfigMap) -> Pauses {
-    Pauses::parse(configs.get(PAUSES_CONFIG).map_or("", String::as_str))
 }
 
 /// What a node publishes of its own settings is not among these: it must be able to start.
@@ -96,6 +92,7 @@ mod tests {
     use super::super::StaticConfigs;
     use super::*;
     use crate::types::NodeId;
+    use crate::types::pauses::PAUSES_CONFIG;
 
     const ON: (&str, &str) = (DELETION_PROTECTION.name, "true");
 
