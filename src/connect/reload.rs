@@ -21,7 +21,8 @@ const KEY_PREFIX: &str = "reload/";
 #[derive(Serialize, Deserialize)]
 pub(super) struct Reload {
     pub(super) topic_id: String,
-    /// By `schema.table`.
+    /// By `schema.table`. It is empty if the topic had no records left. The sink then stops at the
+    /// first event of a captured table.
     pub(super) tables: BTreeMap<String, Beginning>,
 }
 
@@ -58,6 +59,8 @@ pub(super) struct Reloads {
     cluster: Arc<Cluster>,
     pipeline: String,
     skips_repeats: bool,
+    /// Whether the user has accepted that earlier records are missing.
+    accepts_loss: bool,
     /// By topic. They are loaded at the first record of a captured table.
     loaded: Option<BTreeMap<String, Reload>>,
 }
@@ -65,10 +68,11 @@ pub(super) struct Reloads {
 impl Reloads {
     /// Returns `None` unless the pipeline reads topics.
     pub(super) fn of(pipeline: &Pipeline, cluster: &Arc<Cluster>) -> Option<Self> {
-        pipeline.route.topic_source().map(|_| Self {
+        pipeline.route.topic_source().map(|source| Self {
             cluster: cluster.clone(),
             pipeline: pipeline.name.clone(),
             skips_repeats: pipeline.route.skips_repeats(),
+            accepts_loss: source.skips_deleted || source.start.is_some(),
             loaded: None,
         })
     }
@@ -86,6 +90,9 @@ impl Reloads {
         let Some(reloads) = self.loaded.as_ref().filter(|all| !all.is_empty()) else {
             return Ok(());
         };
+        if !self.accepts_loss {
+            input.iter().try_for_each(|record| require_beginning(reloads, record))?;
+        }
         let mut restart = None;
         input.retain_mut(|record| match role(reloads, record) {
             Role::Needless => false,
@@ -107,6 +114,21 @@ impl Reloads {
             None => Ok(()),
         }
     }
+}
+
+/// Fails at an event of a captured table, if its topic was empty when the pipeline began.
+fn require_beginning(reloads: &BTreeMap<String, Reload>, record: &Record) -> Result<(), Error> {
+    let topic = record.origin.name();
+    let was_empty = reloads.get(topic).is_some_and(|reload| reload.tables.is_empty());
+    let Some(table) = table_of(record).filter(|_| was_empty) else { return Ok(()) };
+    Err(Error::Fatal(format!(
+        "topic {topic} had lost the first records of table {} when this pipeline began, so the sink \
+         would lack rows; to get a new copy, run `purlin connect recopy NAME` for the pipeline that \
+         captures it, and let that send the rows; then run `purlin connect delete FILE` for this \
+         pipeline, and run it again; to take only the records that remain, set deleted_records = \
+         \"skip\" in [source]",
+        String::from_utf8_lossy(table)
+    )))
 }
 
 /// What a record is to a sink that begins at a later copy.

@@ -4,9 +4,8 @@
 //! each partition that has lost records. Every later copy of a table begins with a truncation.
 
 use super::ahead::ReadAhead;
-use super::reader;
+use super::reader::{self, LogStarts};
 use crate::client::Cluster;
-use crate::client::consumer::{Isolation, Lookup, StartAt};
 use crate::connect::captures::{self, Capture};
 use crate::connect::columns::{Repetition, copy_of};
 use crate::connect::error::Error;
@@ -52,7 +51,7 @@ impl Survey {
     }
 
     /// Returns the table's last truncation, if each partition that has lost records still has that.
-    fn beginning(&self, table: &str, starts: &BTreeMap<i32, Offset>) -> Option<Beginning> {
+    fn beginning(&self, table: &str, starts: &LogStarts) -> Option<Beginning> {
         let truncations = self.tables.get(table)?;
         let (_, copy) = truncations.values().next()?;
         let is_whole = starts.iter().all(|(partition, start)| match truncations.get(partition) {
@@ -65,21 +64,14 @@ impl Survey {
     }
 }
 
-/// Returns the log start offset of each partition.
-pub(super) async fn starts(cluster: &Cluster, topic: &str) -> Result<BTreeMap<i32, Offset>, Error> {
-    let count = cluster.require_topic(topic).await?.partitions.len();
-    let lookup =
-        Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: true };
-    Ok(lookup.resolve(&Vec::from_iter(0..count as i32), StartAt::Earliest).await?)
-}
-
 /// Finds where a new pipeline begins in a topic whose partitions begin at `starts`. Returns `None` if
-/// the topic holds no captured tables, and fails if it no longer has all their rows.
+/// the topic holds no captured tables, and fails if it no longer has all their rows. If nothing tells
+/// what it has held, the result has no tables.
 pub(super) async fn find_reload(
     cluster: &Arc<Cluster>,
     pipeline: &Pipeline,
     topic: &str,
-    starts: &BTreeMap<i32, Offset>,
+    starts: &LogStarts,
 ) -> Result<Option<Reload>, Error> {
     // Another instance may have begun there already.
     let stored = reload::load(cluster, &pipeline.name).await?.remove(topic);
@@ -94,6 +86,15 @@ pub(super) async fn find_reload(
         if captures.is_empty() && survey.tables.is_empty() && !batch.is_empty() {
             return refuse_foreign_events(pipeline, topic, &batch).map(|()| None);
         }
+    }
+    // The capture may run in another cluster, or behind another pipeline.
+    if captures.is_empty() && survey.tables.is_empty() && is_keyed(pipeline) {
+        return Err(Error::Fatal(format!(
+            "all records of topic {topic} were deleted, so the table would lack their rows; if they \
+             came from a PostgreSQL source, {}, and then run this pipeline again; to take only new \
+             records, set deleted_records = \"skip\" in [source]",
+            request(&[])
+        )));
     }
     // The events of a table that is no longer captured must not stop the sink, as no copy would follow.
     let wanted = match captures.is_empty() {
@@ -117,7 +118,11 @@ pub(super) async fn find_reload(
         )));
     }
     let topic_id = cluster.require_topic(topic).await?.id.to_string();
-    Ok((!tables.is_empty()).then_some(Reload { topic_id, tables }))
+    Ok(Some(Reload { topic_id, tables }))
+}
+
+fn is_keyed(pipeline: &Pipeline) -> bool {
+    matches!(&pipeline.route, Route::Export(_, sink) if sink.is_keyed())
 }
 
 /// Fails if the first run of a pipeline would stop at `topic`.
@@ -132,7 +137,7 @@ pub(in crate::connect) async fn check(
     {
         return Ok(());
     }
-    let starts = starts(cluster, topic).await?;
+    let starts = reader::find_starts(cluster, topic).await?;
     if starts.values().any(|start| *start > Offset::ZERO) {
         find_reload(cluster, pipeline, topic, &starts).await?;
     }
@@ -145,8 +150,7 @@ fn refuse_foreign_events(
     topic: &str,
     first: &VecDeque<Record>,
 ) -> Result<(), Error> {
-    let is_keyed = matches!(&pipeline.route, Route::Export(_, sink) if sink.is_keyed());
-    if is_keyed && first.iter().any(|record| sequence_of(record).1.is_some()) {
+    if is_keyed(pipeline) && first.iter().any(|record| sequence_of(record).1.is_some()) {
         return Err(Error::Fatal(format!(
             "topic {topic} has change events, but no longer its first records, so the table would \
              lack rows; have the connector that writes it send a new snapshot, and then set \
@@ -160,7 +164,8 @@ fn refuse_foreign_events(
 pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option<String>, Error> {
     let captures = captures::in_topic(cluster, topic).await?;
     if captures.is_empty() {
-        let first = open(cluster, topic, &starts(cluster, topic).await?).await?.next(None).await?;
+        let starts = reader::find_starts(cluster, topic).await?;
+        let first = open(cluster, topic, &starts).await?.next(None).await?;
         if !first.iter().flatten().any(|record| table_of(record).is_some()) {
             return Ok(None);
         }
@@ -172,12 +177,8 @@ pub(super) async fn remedy(cluster: &Arc<Cluster>, topic: &str) -> Result<Option
     )))
 }
 
-async fn open(
-    cluster: &Arc<Cluster>,
-    topic: &str,
-    starts: &BTreeMap<i32, Offset>,
-) -> Result<ReadAhead, Error> {
-    let ends = reader::find_ends(cluster, topic, starts.len()).await?;
+async fn open(cluster: &Arc<Cluster>, topic: &str, starts: &LogStarts) -> Result<ReadAhead, Error> {
+    let ends = reader::ends_after(cluster, topic, starts).await?;
     let range = |(partition, start): (&i32, &Offset)| {
         *start..ends.get(&(topic.to_owned(), *partition)).copied().unwrap_or(*start)
     };

@@ -350,14 +350,14 @@ impl Export<'_> {
             let is_new = !self.sink.topics().await?.contains_key(&partition.topic_id);
             let offsets =
                 Box::pin(start::offsets(&self.attempt, self.source, topic, is_new)).await?;
-            if offsets.is_some() {
+            if is_new {
                 self.attempt.steps.forget_reloads();
             }
             self.starts.insert(topic.to_owned(), offsets);
         }
         match self.starts.get(topic).and_then(Option::as_ref) {
             Some(offsets) => Ok(offsets.get(partition.index as usize).copied().unwrap_or_default()),
-            None => reader::find_start(self.attempt.cluster, partition).await,
+            None => self.attempt.log_start(partition).await,
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) mod superseded;
 mod tombstones;
 pub(super) mod writer;
 
-use super::connector::Context;
+use super::connector::{Context, Partition};
 use super::error::Error;
 use super::jq::Program;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
@@ -41,12 +41,13 @@ use crate::client::{self, Cluster};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::connect as limits;
+use crate::types::Offset;
 use futures::future::BoxFuture;
 use futures::future::LocalBoxFuture;
 use instance::Instance;
 use status::{Reporter, Rivals};
-use std::cell::Cell;
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -227,7 +228,7 @@ impl Runner {
             self.context.report.rewind_runs();
         }
         let steps = Steps::open(&self.pipeline, cluster).await?;
-        let attempt = Attempt { runner: self, cluster, steps };
+        let attempt = Attempt { runner: self, cluster, steps, log_starts: RefCell::default() };
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
@@ -249,6 +250,8 @@ struct Attempt<'a> {
     runner: &'a Runner,
     cluster: &'a Arc<Cluster>,
     steps: Steps<'a>,
+    /// By topic. Each is listed once, so that all decisions about the start agree.
+    log_starts: RefCell<BTreeMap<String, reader::LogStarts>>,
 }
 
 impl Attempt<'_> {
@@ -264,6 +267,26 @@ impl Attempt<'_> {
                 Err(Error::Outage(error.to_string()))
             }
             result => Ok(result?),
+        }
+    }
+
+    /// Where the topic's partitions began when this attempt first asked.
+    async fn log_starts(&self, topic: &str) -> Result<reader::LogStarts, Error> {
+        if let Some(starts) = self.log_starts.borrow().get(topic) {
+            return Ok(starts.clone());
+        }
+        let starts = reader::find_starts(self.cluster, topic).await?;
+        self.log_starts.borrow_mut().insert(topic.to_owned(), starts.clone());
+        Ok(starts)
+    }
+
+    /// The same for one partition. It needs no other partition's leader.
+    async fn log_start(&self, partition: &Partition) -> Result<Offset, Error> {
+        let Partition { topic, index, .. } = partition;
+        let known = self.log_starts.borrow().get(&**topic).and_then(|all| all.get(index).copied());
+        match known {
+            Some(start) => Ok(start),
+            None => reader::find_start(self.cluster, partition).await,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Reads committed records from topics: a share of the partitions in a group, or all of them alone.
 
 use super::{Attempt, best_effort, expired};
-use crate::client::consumer::{Batch, Isolation, OffsetQuery, list_offsets};
+use crate::client::consumer::{Batch, Isolation, Lookup, OffsetQuery, list_offsets};
 use crate::client::group::Next;
 use crate::client::{
     self, Admin, Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt,
@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 /// An offset for each topic and partition.
 pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
+
+/// The log start offset of each partition of one topic.
+pub(super) type LogStarts = BTreeMap<i32, Offset>;
 
 /// How the partitions are divided, and who commits the group's offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,8 +74,8 @@ impl Reader {
             let info = attempt.require_topic(name).await?;
             topics.insert(name.clone(), (info.id, info.partitions.len()));
             if exit_at_end {
-                ends.extend(find_ends(&cluster, name, info.partitions.len()).await?);
-                let found = expired::starts(&cluster, name).await?;
+                let found = attempt.log_starts(name).await?;
+                ends.extend(ends_after(&cluster, name, &found).await?);
                 starts.extend(found.into_iter().map(|(index, at)| ((name.clone(), index), at)));
             }
         }
@@ -432,16 +435,36 @@ pub(super) async fn find_start(cluster: &Cluster, partition: &Partition) -> Resu
     Ok(starts.get(index).copied().unwrap_or(Offset::ZERO))
 }
 
-/// The high watermarks: a transaction that has just committed may not have its markers yet.
+pub(super) async fn find_starts(cluster: &Cluster, topic: &str) -> Result<LogStarts, Error> {
+    let count = cluster.require_topic(topic).await?.partitions.len();
+    let lookup =
+        Lookup { cluster, topic, isolation: Isolation::ReadCommitted, accepts_read_only: true };
+    Ok(lookup.resolve(&Vec::from_iter(0..count as i32), StartAt::Earliest).await?)
+}
+
+/// See [`ends_after`]. It covers the first `count` partitions.
 pub(super) async fn find_ends(
     cluster: &Cluster,
     topic: &str,
     count: usize,
 ) -> Result<Offsets, Error> {
     let all = Vec::from_iter(0..count as i32);
-    let find = |query| list_offsets(cluster, topic, &all, query, Isolation::ReadUncommitted);
-    let starts = find(OffsetQuery::Earliest).await?;
-    let ends = find(OffsetQuery::Latest).await?.into_iter();
+    let starts =
+        list_offsets(cluster, topic, &all, OffsetQuery::Earliest, Isolation::ReadUncommitted)
+            .await?;
+    ends_after(cluster, topic, &starts).await
+}
+
+/// The high watermarks of the partitions that are not empty. A transaction that has just committed may
+/// not have its markers yet.
+pub(super) async fn ends_after(
+    cluster: &Cluster,
+    topic: &str,
+    starts: &LogStarts,
+) -> Result<Offsets, Error> {
+    let all = Vec::from_iter(starts.keys().copied());
+    let ends = list_offsets(cluster, topic, &all, OffsetQuery::Latest, Isolation::ReadUncommitted);
+    let ends = ends.await?.into_iter();
     let filled = ends.filter(|(partition, end)| starts.get(partition) != Some(end));
     Ok(filled.map(|(partition, end)| ((topic.to_owned(), partition), end)).collect())
 }

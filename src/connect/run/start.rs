@@ -5,13 +5,14 @@
 
 use super::offset_copy::OffsetCopy;
 use super::{Attempt, expired};
-use crate::client::Admin;
 use crate::client::consumer::{Isolation, Lookup};
+use crate::client::{self, Admin};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::reload::Reload;
 use crate::connect::repeats::Backlog;
 use crate::connect::store::{self, Entry, View};
+use crate::protocol::ErrorCode;
 use crate::types::Offset;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,7 +64,7 @@ async fn after_loss(
     topic: &str,
 ) -> Result<Option<Vec<Offset>>, Error> {
     let (cluster, pipeline) = (attempt.cluster, &attempt.runner.pipeline);
-    let starts = expired::starts(cluster, topic).await?;
+    let starts = attempt.log_starts(topic).await?;
     if starts.values().all(|start| *start == Offset::ZERO) {
         return Ok(None);
     }
@@ -120,7 +121,7 @@ pub(super) async fn seed_group(
     let is_required = !starts.is_empty();
     // A partition without an offset is read from its log start, which would hide what has expired.
     for topic in source.topics.iter().filter(|_| !source.skips_deleted) {
-        for (index, log_start) in expired::starts(attempt.cluster, topic).await? {
+        for (index, log_start) in attempt.log_starts(topic).await? {
             let place = (topic.clone(), index);
             if !committed.contains_key(&place) {
                 starts.entry(place).or_insert(log_start);
@@ -130,12 +131,35 @@ pub(super) async fn seed_group(
     if starts.is_empty() {
         return Ok(());
     }
-    match admin.commit(&group, &starts).await.map_err(Error::from) {
+    admin.commit(&group, &starts).await.or_else(|error| judge_refusal(error, is_required))
+}
+
+/// Decides whether a pipeline may run although its starts were not committed.
+fn judge_refusal(error: client::Error, is_required: bool) -> Result<(), Error> {
+    // A group with members takes no offsets from outside.
+    let has_members = error.code() == Some(ErrorCode::UnknownMemberId);
+    match (has_members, is_required) {
+        (false, _) => Err(error.into()),
         // Other instances are running, and they read those partitions.
-        Err(Error::Outage(_)) if !is_required => Ok(()),
-        Err(Error::Outage(cause)) => Err(Error::Outage(format!(
-            "cannot store where the pipeline starts while other instances of it run: {cause}"
+        (true, false) => Ok(()),
+        (true, true) => Err(Error::Outage(format!(
+            "cannot store where the pipeline starts while other instances of it run: {error}"
         ))),
-        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_other_members_excuse_starts_that_were_not_committed() {
+        let judge =
+            |code, is_required| judge_refusal(client::Error::refused("x", code, None), is_required);
+        assert_eq!(judge(ErrorCode::UnknownMemberId, false), Ok(()));
+        assert!(matches!(judge(ErrorCode::UnknownMemberId, true), Err(Error::Outage(_))));
+        for code in [ErrorCode::CoordinatorNotAvailable, ErrorCode::UnknownServerError] {
+            assert!(matches!(judge(code, false), Err(Error::Outage(_))), "{code:?}");
+        }
     }
 }
