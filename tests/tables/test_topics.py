@@ -145,11 +145,15 @@ def test_the_offsets_of_an_earlier_postgres_sink_continue(sink: Sink, postgres: 
     target.run()
     postgres.sql("ALTER TABLE purlin_offsets DROP basis; CREATE ROLE guest LOGIN; GRANT ALL ON ALL TABLES IN SCHEMA public TO guest")
     as_owner = target.file.read_text()
-    for number, text in enumerate([as_owner.replace("postgres@", "guest@"), as_owner], 1):
+    as_guest = as_owner.replace("postgres@", "guest@")
+    sink.send_ids([1])
+    target.file.write_text(as_guest)
+    assert "ALTER TABLE purlin_offsets ADD basis text" in target.run(status=1) and ids() == [0]
+    for number, text in enumerate([as_owner, as_guest], 2):
         target.file.write_text(text)
         sink.send_ids([number])
-        assert ("ADD basis" in target.run()) == (text != as_owner)
-    assert ids() == [0, 1, 2] and "leader_epoch" in postgres.sql("TABLE purlin_offsets")
+        target.run()
+    assert ids() == [0, 1, 2, 3] and "leader_epoch" in postgres.sql("TABLE purlin_offsets")
 
 
 @pytest.mark.parametrize("kind", ["parquet", "iceberg"])

@@ -40,12 +40,33 @@ pub(super) struct Column {
     pub(super) is_identity: bool,
     /// `NOT NULL` without a default.
     pub(super) is_required: bool,
+    /// Whether its collation is nondeterministic, as one that ignores case is.
+    pub(super) is_loosely_collated: bool,
 }
 
 impl Column {
     /// SQL that converts the text expression `text` to this column's type.
     pub(super) fn cast(&self, text: &str) -> String {
         format!("{text}::{}", self.type_sql)
+    }
+
+    /// Whether it may store equal values with different texts, as the `numeric` 1.0 and 1.00.
+    pub(super) fn has_spellings(&self) -> bool {
+        const CANONICAL: [&str; 10] = [
+            "smallint",
+            "integer",
+            "bigint",
+            "uuid",
+            "text",
+            "character varying",
+            "bytea",
+            "date",
+            "timestamp without time zone",
+            "timestamp with time zone",
+        ];
+        // A declared scale or length gives all values one form.
+        self.is_loosely_collated
+            || (self.modifier.is_none() && !CANONICAL.contains(&self.type_sql.as_str()))
     }
 }
 
@@ -108,7 +129,8 @@ impl Table {
             SELECT attnum, attname::text, atttypid, nullif(attcollation, 0)::regcollation::text,
                 attgenerated <> '', attidentity = 'a',
                 attnotnull AND NOT atthasdef AND attidentity = '',
-                   nullif(greatest(atttypmod, (SELECT typtypmod FROM pg_type WHERE oid = atttypid)), -1)
+                nullif(greatest(atttypmod, (SELECT typtypmod FROM pg_type WHERE oid = atttypid)), -1),
+                EXISTS (SELECT FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic)
             FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
             ORDER BY attnum";
         let action = "read the catalog";
@@ -129,6 +151,7 @@ impl Table {
                 is_identity: row.get(5),
                 is_required: row.get(6),
                 modifier: row.get(7),
+                is_loosely_collated: row.get(8),
             })
             .collect();
         let numbers: Option<Vec<i16>> = table.get(3);
@@ -162,6 +185,12 @@ impl Table {
         self.key.iter().map(|&index| &self.columns[index])
     }
 
+    /// The indexes of the columns outside the key that no `UPDATE` can set to a given value.
+    pub(super) fn fixed_columns(&self) -> impl Iterator<Item = usize> {
+        (0..self.columns.len())
+            .filter(|index| self.columns[*index].is_identity && !self.key.contains(index))
+    }
+
     /// The key's quoted column names.
     pub(super) fn key_sql(&self) -> String {
         list(self.key_columns().map(|column| quote(&column.name)))
@@ -177,24 +206,6 @@ impl Table {
             }
         });
         format!("({})", list(parts))
-    }
-
-    /// Fails if row-level security hides every row from DELETE, which then succeeds without effect.
-    pub(super) async fn require_delete_policy(&self, client: &Client) -> Result<(), Error> {
-        const QUERY: &str = "
-            SELECT row_security_active($1::oid) AND NOT EXISTS (
-                SELECT FROM pg_policy, unnest(polroles) role
-                WHERE polrelid = $1::oid AND polpermissive AND polcmd IN ('*', 'd')
-                    AND CASE role WHEN 0 THEN true ELSE pg_has_role(role, 'USAGE') END)";
-        let row = client.query_one(QUERY, &[&self.oid]).await.or_cannot("read the policies")?;
-        if row.get(0) {
-            return Err(Error::Fatal(format!(
-                "row-level security on table {} lets the role delete no row; add a DELETE policy, \
-                 give the role BYPASSRLS, or set deletes = false",
-                self.label()
-            )));
-        }
-        Ok(())
     }
 
     /// Fails unless the role has each of the table privileges.

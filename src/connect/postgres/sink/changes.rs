@@ -79,6 +79,9 @@ pub(super) struct Change<'a> {
     pub(super) is_followed_by_rows: bool,
     /// Whether a tombstone under its record's key would not delete its row.
     pub(super) has_other_key: bool,
+    /// Whether a row whose key is equal, but spelled differently, may belong to a change that has
+    /// overtaken this one in another partition.
+    pub(super) needs_spelling: bool,
 }
 
 /// Turns the deletion and the insertion that make up a change of key into an update, where a
@@ -197,6 +200,7 @@ impl Decoder {
             needs_row: false,
             is_followed_by_rows: event.as_ref().is_some_and(Event::is_followed_by_rows),
             has_other_key: false,
+            needs_spelling: false,
         };
         let has_key = matches!(action, Action::Upsert | Action::Delete);
         let keyless_event = event.as_ref().filter(|event| {

@@ -2,14 +2,16 @@
 
 mod alterations;
 mod changes;
+mod conflicts;
 mod debezium;
 mod keys;
 mod plan;
+mod policies;
 mod rehearsal;
 mod rules;
 mod state;
 
-use super::catalog::{self, Table};
+use super::catalog::{self, Column, Table};
 use super::database::{Connection, Database, OrCannot};
 use crate::connect::connector::{
     Advance, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
@@ -22,6 +24,7 @@ use crate::connect::settings::Settings;
 use crate::limits::postgres as limits;
 use changes::{Action, Change, Decoder, Mode};
 use futures::future::{BoxFuture, join_all, try_join_all};
+use plan::Conflict;
 use rules::{Bypass, Rules};
 use state::State;
 use std::collections::HashMap;
@@ -42,6 +45,10 @@ pub(super) struct Connector {
     dialect: Dialect,
     /// SQL that selects the rows which a truncation deletes.
     truncate_where: Option<String>,
+    /// Whether the user accepts that rows which row-level security hides stay as they are.
+    skips_hidden_rows: bool,
+    /// Whether the user accepts that the spellings of one key may overtake each other.
+    accepts_respelled_keys: bool,
 }
 
 impl Connector {
@@ -56,6 +63,12 @@ impl Connector {
             deletes: settings.boolean("deletes")?.unwrap_or(true),
             has_debezium_types: settings.boolean("debezium_types")?,
             triggers: settings.boolean("triggers")?.unwrap_or(false),
+            skips_hidden_rows: settings
+                .choice("hidden_rows", &[("stop", false), ("skip", true)])?
+                .unwrap_or(false),
+            accepts_respelled_keys: settings
+                .choice("respelled_keys", &[("stop", false), ("continue", true)])?
+                .unwrap_or(false),
             tables: catalog::table_names(settings)?,
             database: Database::parse(settings)?,
         })
@@ -71,14 +84,12 @@ impl Connector {
         };
         for table in &tables {
             table.require(client, privileges).await?;
-            if privileges.contains(&"DELETE") {
-                table.require_delete_policy(client).await?;
-            }
             if let Some(condition) = &self.truncate_where {
                 let prepared = client.prepare(&plan::truncate_sql(table, condition)).await;
                 prepared.or_cannot(&format!("apply truncate_where to table {}", table.label()))?;
             }
         }
+        self.check_policies(client, &tables).await?;
         Ok(Decoder {
             tables,
             mode: self.mode,
@@ -86,6 +97,13 @@ impl Connector {
             has_debezium_types: self.has_debezium_types,
             dialect: self.dialect,
         })
+    }
+
+    async fn check_policies(&self, client: &Client, tables: &[Table]) -> Result<(), Error> {
+        if self.mode == Mode::Insert || self.skips_hidden_rows {
+            return Ok(());
+        }
+        policies::require_all_rows(client, tables, self.deletes).await
     }
 }
 
@@ -201,8 +219,7 @@ struct Writer {
 /// Why changes were not applied.
 enum Failure {
     Server(tokio_postgres::Error),
-    /// A row that must exist does not.
-    MissingRow,
+    Conflict(Conflict),
 }
 
 impl From<tokio_postgres::Error> for Failure {
@@ -307,9 +324,11 @@ impl Writer {
             }
         }
         if rejected.is_empty() {
-            rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
+            rejected = self.apply_or_isolate(&changes, records).await?;
         }
         if rejected.is_empty() {
+            // The transaction's locks keep the policies as the changes have met them.
+            self.settings.check_policies(&self.connection, &self.decoder.tables).await?;
             return Ok(());
         }
         self.connection.batch_execute("ROLLBACK").await.or_cannot(action)?;
@@ -337,6 +356,12 @@ impl Writer {
             // Debezium's tombstones have no sign of their origin.
             change.is_replicated |= follows_event && records[change.record].value.is_none();
             follows_event = change.is_replicated;
+            // Each spelling has its own partition. Only a deletion lets one replace another.
+            change.needs_spelling = change.is_replicated
+                && records[change.record].has_siblings
+                && self.settings.deletes
+                && !self.settings.accepts_respelled_keys
+                && table.key_columns().any(Column::has_spellings);
         }
         let is_at_risk = |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
         if changes.iter().any(is_at_risk) {
@@ -360,30 +385,50 @@ impl Writer {
 
     /// Applies the changes together. If the server rejects some data, applies each half in turn,
     /// down to single changes, and returns the records of those that fail. That also resolves
-    /// constraints that hold only in the original order.
+    /// constraints that hold only in the original order. A stop rolls the transaction back.
     async fn apply_or_isolate(
         &mut self,
         changes: &[Change<'_>],
-    ) -> Result<Vec<(usize, String)>, tokio_postgres::Error> {
+        records: &[Record],
+    ) -> Result<Vec<(usize, String)>, WriteError> {
+        let action = "write to the database";
         let (mut parts, mut rejected) = (vec![changes], Vec::new());
         while let Some(part) = parts.pop().filter(|_| rejected.len() < limits::REJECTED_MAX) {
-            self.connection.batch_execute("SAVEPOINT part; SET CONSTRAINTS ALL DEFERRED").await?;
-            let error = match self.apply(part).await {
+            let begin = "SAVEPOINT part; SET CONSTRAINTS ALL DEFERRED";
+            self.connection.batch_execute(begin).await.or_cannot(action)?;
+            let failure = match self.apply(part).await {
                 Ok(()) => continue,
                 Err(Failure::Server(error)) if !error.code().is_some_and(blames_data) => {
-                    return Err(error);
+                    return Ok(Err(error).or_cannot(action)?);
                 }
-                Err(Failure::Server(error)) => Some(error),
-                Err(Failure::MissingRow) => None,
+                Err(failure) => failure,
             };
-            self.connection.batch_execute("ROLLBACK TO part; RELEASE part").await?;
-            if let [change] = part {
-                let refusal = error.as_ref().and_then(tokio_postgres::Error::as_db_error);
-                rejected.push((change.record, self.explain(change, refusal)));
-            } else {
+            let undo = "ROLLBACK TO part; RELEASE part";
+            self.connection.batch_execute(undo).await.or_cannot(action)?;
+            let [change] = part else {
                 let (first, second) = part.split_at(part.len() / 2);
                 parts.extend([second, first]);
+                continue;
+            };
+            let stop = match failure {
+                Failure::Conflict(Conflict::Identity) => conflicts::identity,
+                Failure::Conflict(Conflict::Spelling) => conflicts::spelling,
+                Failure::Conflict(Conflict::MissingRow) => {
+                    rejected.push((change.record, self.explain(change, None)));
+                    continue;
+                }
+                Failure::Server(error) => {
+                    rejected.push((change.record, self.explain(change, error.as_db_error())));
+                    continue;
+                }
+            };
+            // The conflict may not arise once the bad records are left out.
+            if !rejected.is_empty() {
+                break;
             }
+            self.connection.batch_execute("ROLLBACK").await.or_cannot(action)?;
+            let error = stop(&self.decoder.tables[change.table], &records[change.record].origin);
+            return Err(WriteError::Stopped(change.record, error));
         }
         Ok(rejected)
     }
@@ -452,8 +497,8 @@ impl Writer {
                 .push(self.connection.execute_raw(&self.statements[&step.sql], &step.parameters));
         }
         for (step, affected) in steps.iter().zip(join_all(running).await) {
-            if step.has_missed(affected?) {
-                return Err(Failure::MissingRow);
+            if let Some(conflict) = step.conflict(affected?) {
+                return Err(Failure::Conflict(conflict));
             }
         }
         Ok(())

@@ -5,6 +5,8 @@
 //!
 //! Where foreign keys change rows, that order would give another outcome. Only neighbouring changes
 //! of one kind to one table are then merged.
+//!
+//! An update sets neither the key nor an identity column. Queries afterwards find where that has mattered.
 
 use super::changes::{Action, Cell, Change};
 use crate::connect::postgres::catalog::{Table, list, quote};
@@ -16,14 +18,30 @@ use std::collections::HashMap;
 pub(super) struct Step<'a> {
     pub(super) sql: String,
     pub(super) parameters: Vec<Vec<Option<&'a str>>>,
-    /// Whether each of its rows must exist in the table.
-    needs_rows: bool,
+    verb: Verb,
+}
+
+/// How a table's rows contradict a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Conflict {
+    /// A row that must exist does not.
+    MissingRow,
+    /// The row has another value in a `GENERATED ALWAYS AS IDENTITY` column outside the key.
+    Identity,
+    /// The row's key is equal, but spelled differently.
+    Spelling,
 }
 
 impl Step<'_> {
-    /// Whether a row was missing, given how many the statement affected.
-    pub(super) fn has_missed(&self, affected: u64) -> bool {
-        self.needs_rows && self.parameters.first().is_some_and(|rows| affected < rows.len() as u64)
+    /// What the number of rows that the statement has affected reveals.
+    pub(super) fn conflict(&self, affected: u64) -> Option<Conflict> {
+        let given = self.parameters.first().map_or(0, Vec::len) as u64;
+        match self.verb {
+            Verb::Update | Verb::Remove if affected < given => Some(Conflict::MissingRow),
+            Verb::FindIdentity if affected > 0 => Some(Conflict::Identity),
+            Verb::FindSpelling if affected > 0 => Some(Conflict::Spelling),
+            _ => None,
+        }
     }
 }
 
@@ -37,6 +55,12 @@ enum Verb {
     Delete,
     /// Deletes one equal row for each given one, which must exist.
     Remove,
+    /// Like `Delete`, for rows whose keys have the same spelling.
+    DeleteSpelled,
+    /// Selects the rows that have other values in the given identity columns.
+    FindIdentity,
+    /// Selects the rows whose keys have another spelling.
+    FindSpelling,
 }
 
 /// The net effect on one row.
@@ -45,6 +69,8 @@ struct Effect<'a> {
     /// Deletes the existing row first.
     deleted: Option<(Verb, &'a [Cell<'a>])>,
     written: Option<(Verb, Vec<&'a Cell<'a>>)>,
+    /// See [`Change::needs_spelling`].
+    needs_spelling: bool,
 }
 
 /// A table's index, and the texts of a key or a row.
@@ -76,7 +102,7 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
     let has_removals = changes.iter().any(|change| change.action == Action::Replace);
     for change in changes {
         let (table, cells) = (change.table, &change.cells);
-        let untouched = || Effect { table, deleted: None, written: None };
+        let untouched = || Effect { table, deleted: None, written: None, needs_spelling: false };
         let row = |cells: &'a [Cell<'a>]| (table, Vec::from_iter(cells.iter().map(Cell::text)));
         match change.action {
             Action::Move => groups.steps.push(move_step(&tables[table], change)),
@@ -112,8 +138,11 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
                     effects.len() - 1
                 });
                 let effect = &mut effects[index];
+                effect.needs_spelling |= change.needs_spelling;
                 if change.action == Action::Delete {
-                    (effect.deleted, effect.written) = (Some((Verb::Delete, &cells[..])), None);
+                    let verb =
+                        if effect.needs_spelling { Verb::DeleteSpelled } else { Verb::Delete };
+                    (effect.deleted, effect.written) = (Some((verb, &cells[..])), None);
                 } else if let Some((_, row)) = &mut effect.written {
                     let given = row.iter_mut().zip(cells).filter(|(_, new)| **new != Cell::Absent);
                     given.for_each(|(old, new)| *old = new);
@@ -136,12 +165,22 @@ fn merged_steps<'a>(tables: &[Table], changes: &'a [Change<'a>], condition: &str
             groups.add(effect.table, verb, columns, |column| row[column].text());
         }
     }
+    // A write may bring such a key back under another spelling, so this comes first.
+    for effect in &effects {
+        if let Some((Verb::DeleteSpelled, row)) = effect.deleted {
+            let key = tables[effect.table].key.clone();
+            groups.add(effect.table, Verb::FindSpelling, key, |column| row[column].text());
+        }
+    }
+    // The searches after the writes must not share that statement.
+    groups.indexes.clear();
     for effect in &effects {
         if let Some((verb, row)) = &effect.written {
             let given = (0..row.len()).filter(|&column| *row[column] != Cell::Absent).collect();
             groups.add(effect.table, *verb, given, |column| row[column].text());
         }
     }
+    effects.iter().for_each(|effect| groups.verify_write(effect));
     groups.steps
 }
 
@@ -151,7 +190,7 @@ fn truncate_step<'a>(tables: &[Table], truncated: &[usize], condition: &str) -> 
     let delete =
         |table: &usize| format!("t{table} AS ({})", truncate_sql(&tables[*table], condition));
     let sql = format!("WITH {} SELECT", list(truncated.iter().map(delete)));
-    (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), needs_rows: false })
+    (!truncated.is_empty()).then_some(Step { sql, parameters: Vec::new(), verb: Verb::Delete })
 }
 
 pub(super) fn truncate_sql(table: &Table, condition: &str) -> String {
@@ -165,7 +204,8 @@ fn move_step<'a>(table: &Table, change: &'a Change<'a>) -> Step<'a> {
     let (only, columns) = (table.only_sql(), table.key_sql());
     let sql =
         format!("UPDATE {only} SET ({columns}) = ROW{} WHERE ({columns}) = {}", given(1), given(2));
-    Step { sql, parameters: vec![key(&change.cells), key(&change.before)], needs_rows: false }
+    // Like an upsert, it needs no row.
+    Step { sql, parameters: vec![key(&change.cells), key(&change.before)], verb: Verb::Upsert }
 }
 
 /// Collects rows by statement, in the order of their first row.
@@ -176,6 +216,22 @@ struct Groups<'a, 't> {
 }
 
 impl<'a> Groups<'a, '_> {
+    /// Adds the searches for the columns that a write could not set, if its row existed.
+    fn verify_write(&mut self, effect: &Effect<'a>) {
+        let Some((Verb::Upsert | Verb::Update, row)) = &effect.written else { return };
+        let table = &self.tables[effect.table];
+        let value = |column: usize| row[column].text();
+        if effect.needs_spelling {
+            self.add(effect.table, Verb::FindSpelling, table.key.clone(), value);
+        }
+        let mut columns =
+            Vec::from_iter(table.fixed_columns().filter(|&column| *row[column] != Cell::Absent));
+        if !columns.is_empty() {
+            columns.extend(&table.key);
+            self.add(effect.table, Verb::FindIdentity, columns, value);
+        }
+    }
+
     fn add(
         &mut self,
         table: usize,
@@ -190,7 +246,7 @@ impl<'a> Groups<'a, '_> {
             self.steps.push(Step {
                 sql: statement(&self.tables[table], verb, &group.2),
                 parameters: vec![Vec::new(); group.2.len()],
-                needs_rows: matches!(verb, Verb::Update | Verb::Remove),
+                verb,
             });
             self.indexes.insert(group.clone(), self.steps.len() - 1);
             self.steps.len() - 1
@@ -223,9 +279,24 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
     let is_complete = (table.columns.iter().enumerate())
         .all(|(index, column)| !column.is_required || columns.contains(&index));
     let set = list(updated.iter().map(|column| format!("{} = given.c{column}", name(column))));
+    let same_spelling = || {
+        let spelled = table.key.iter().filter(|column| table.columns[**column].has_spellings());
+        let is_same = |column: &usize| {
+            format!("target.{}::text COLLATE \"C\" = given.c{column}::text", name(column))
+        };
+        Vec::from_iter(spelled.map(is_same)).join(" AND ")
+    };
+    let delete =
+        || format!("DELETE FROM {only} AS target USING (SELECT {given}) given WHERE {matches}");
+    let find = || format!("SELECT FROM {only} AS target, (SELECT {given}) given WHERE {matches}");
     match verb {
-        Verb::Delete => {
-            format!("DELETE FROM {only} AS target USING (SELECT {given}) given WHERE {matches}")
+        Verb::Delete => delete(),
+        Verb::DeleteSpelled => format!("{} AND {}", delete(), same_spelling()),
+        Verb::FindSpelling => format!("{} AND NOT ({})", find(), same_spelling()),
+        Verb::FindIdentity => {
+            let differences = (table.fixed_columns().filter(|column| columns.contains(column)))
+                .map(|column| format!("target.{} IS DISTINCT FROM given.c{column}", name(&column)));
+            format!("{} AND ({})", find(), Vec::from_iter(differences).join(" OR "))
         }
         // Rows compare as text: not every type has `=`, and equal values may be spelled differently.
         Verb::Remove => format!(
@@ -241,9 +312,7 @@ fn statement(table: &Table, verb: Verb, columns: &[usize]) -> String {
         ),
         Verb::Insert if columns.is_empty() => format!("INSERT INTO {target} DEFAULT VALUES"),
         Verb::Insert => format!("{insert} SELECT {given}"),
-        Verb::Update if set.is_empty() => {
-            format!("SELECT FROM {only} AS target, (SELECT {given}) given WHERE {matches}")
-        }
+        Verb::Update if set.is_empty() => find(),
         Verb::Update => {
             format!("UPDATE {only} AS target SET {set} FROM (SELECT {given}) given WHERE {matches}")
         }

@@ -16,8 +16,6 @@ use tokio_postgres::{Client, Statement};
 /// Prepared statements on the state of one pipeline.
 pub(super) struct State {
     pipeline: String,
-    /// Whether `purlin_offsets` has the column `basis`.
-    has_basis: bool,
     insert_offset: Statement,
     update_offset: Statement,
     share_truncations: Statement,
@@ -32,25 +30,20 @@ struct Noted {
     basis: Basis,
 }
 
-/// Adds the column to the table of an earlier release. Returns false if this role cannot do so now.
-async fn add_basis(client: &Client) -> Result<bool, Error> {
-    const FIND: &str = "
-        SELECT FROM pg_attribute WHERE attrelid = 'purlin_offsets'::regclass AND attname = 'basis'";
-    // One transaction. While it waits for its lock, all other sinks wait too.
-    const ADD: &str = "
-        SELECT set_config('lock_timeout', '2s', true);
-        ALTER TABLE purlin_offsets ADD COLUMN IF NOT EXISTS basis text";
-    if client.query_opt(FIND, &[]).await.or_cannot("look up table purlin_offsets")?.is_some() {
-        return Ok(true);
+/// Whether the table is from a release without the column `basis`. Fails if the role cannot add that.
+async fn lacks_basis(client: &Client) -> Result<bool, Error> {
+    const QUERY: &str = "
+        SELECT pg_has_role(relowner, 'USAGE'), relowner::regrole::text FROM pg_class
+        WHERE oid = 'purlin_offsets'::regclass
+            AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = oid AND attname = 'basis')";
+    match client.query_opt(QUERY, &[]).await.or_cannot("look up table purlin_offsets")? {
+        Some(row) if !row.get::<_, bool>(0) => Err(Error::Fatal(format!(
+            "table purlin_offsets lacks the column basis, without which the sink could miss records \
+             after a failover; as its owner {}, run: ALTER TABLE purlin_offsets ADD basis text",
+            row.get::<_, &str>(1)
+        ))),
+        row => Ok(row.is_some()),
     }
-    let added = client.batch_execute(ADD).await.or_cannot("alter table purlin_offsets");
-    if let Err(error) = &added {
-        purlin_base::warn!(
-            "{error}; the sink may miss records after a mirror's failover until the table's owner \
-             runs ALTER TABLE purlin_offsets ADD basis text"
-        );
-    }
-    Ok(added.is_ok())
 }
 
 /// Whether the tables exist.
@@ -68,6 +61,7 @@ pub(super) async fn check(client: &Client) -> Result<String, Error> {
         for table in Table::named(client, &names).await? {
             table.require(client, &["SELECT", "INSERT", "UPDATE"]).await?;
         }
+        lacks_basis(client).await?;
         return Ok("offsets are stored in table purlin_offsets".to_owned());
     }
     let query = "SELECT has_schema_privilege(current_schema(), 'CREATE') IS TRUE";
@@ -110,23 +104,25 @@ impl State {
                 pipeline text, target text, generation text,
                 commit_lsn pg_lsn NOT NULL, change bigint NOT NULL,
                 PRIMARY KEY (pipeline, target, generation))";
+        // One transaction. While it waits for its lock, all other sinks wait too.
+        const ADD_BASIS: &str = "
+            SELECT set_config('lock_timeout', '2s', true);
+            ALTER TABLE purlin_offsets ADD COLUMN IF NOT EXISTS basis text";
+        const INSERT: &str = "
+            INSERT INTO purlin_offsets (pipeline, topic_id, partition, next_offset, topic, basis)
+            VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT DO NOTHING";
+        const UPDATE: &str = "
+            UPDATE purlin_offsets SET next_offset = $4, basis = $6
+            WHERE pipeline = $1 AND topic_id = $2 AND partition = $3 AND next_offset = $5";
         if !exists(client).await? {
             client.batch_execute(CREATE).await.or_cannot("create table purlin_offsets")?;
         }
-        let has_basis = add_basis(client).await?;
-        let [column, value, set] =
-            if has_basis { [", basis", ", $6", ", basis = $6"] } else { [""; 3] };
-        let insert = format!(
-            "INSERT INTO purlin_offsets (pipeline, topic_id, partition, next_offset, topic{column}) \
-             VALUES ($1, $2, $3, $4, $5{value}) ON CONFLICT DO NOTHING"
-        );
-        let update = format!(
-            "UPDATE purlin_offsets SET next_offset = $4{set} \
-             WHERE pipeline = $1 AND topic_id = $2 AND partition = $3 AND next_offset = $5"
-        );
+        if lacks_basis(client).await? {
+            client.batch_execute(ADD_BASIS).await.or_cannot("alter table purlin_offsets")?;
+        }
         let statements = futures::try_join!(
-            client.prepare(&insert),
-            client.prepare(&update),
+            client.prepare(INSERT),
+            client.prepare(UPDATE),
             client.prepare(
                 "SELECT pg_advisory_xact_lock_shared(hashtext('purlin_truncations'), hashtext($1))"
             ),
@@ -138,14 +134,7 @@ impl State {
         let (insert_offset, update_offset, share_truncations, read_truncations) =
             statements.or_cannot("use table purlin_offsets")?;
         let pipeline = pipeline.to_owned();
-        Ok(Self {
-            pipeline,
-            has_basis,
-            insert_offset,
-            update_offset,
-            share_truncations,
-            read_truncations,
-        })
+        Ok(Self { pipeline, insert_offset, update_offset, share_truncations, read_truncations })
     }
 
     /// The topics that have stored offsets.
@@ -161,13 +150,11 @@ impl State {
         client: &Client,
         partition: &Partition,
     ) -> Result<Option<Bookmark>, Error> {
-        let query = format!(
-            "SELECT next_offset, {} FROM purlin_offsets \
-             WHERE pipeline = $1 AND topic_id = $2 AND partition = $3",
-            if self.has_basis { "basis" } else { "NULL::text" }
-        );
+        const QUERY: &str = "
+            SELECT next_offset, basis FROM purlin_offsets
+            WHERE pipeline = $1 AND topic_id = $2 AND partition = $3";
         let topic_id = topic_key(partition);
-        let row = client.query_opt(&query, &[&self.pipeline, &topic_id, &partition.index]).await;
+        let row = client.query_opt(QUERY, &[&self.pipeline, &topic_id, &partition.index]).await;
         Ok(row.or_cannot("read the stored offset")?.map(|row| {
             let offset = Offset(row.get(0));
             let noted =
@@ -189,7 +176,7 @@ impl State {
             basis.and_then(|basis| serde_json::to_string(&Noted { offset: to.0, basis }).ok());
         let all: [&(dyn ToSql + Sync); 6] =
             [&self.pipeline, &topic_id, &partition.index, &to.0, last, &noted];
-        let changed = client.execute(statement, &all[..statement.params().len()]).await;
+        let changed = client.execute(statement, &all).await;
         if changed.or_cannot("store the offset")? == 0 {
             return Err(Error::Outage(format!(
                 "another instance has moved the stored offset of {topic}-{}",
