@@ -2,6 +2,7 @@
 //!
 //! Filters run in a child process, and the record that ends it is a bad record like any other.
 
+mod columns;
 mod filter;
 mod worker;
 
@@ -13,7 +14,9 @@ use super::record::{FaultStage, KeyHistory, Record};
 use super::settings::Settings;
 use crate::jq::frame;
 use crate::jq::process::{Ended, Process};
+use crate::jq::program::member_names;
 use crate::limits::connect as limits;
+use columns::NamedColumns;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -34,6 +37,8 @@ pub(super) struct Program {
     is_json_key: bool,
     /// Whether the values are rows of a CSV file.
     has_cells: bool,
+    #[serde(skip)]
+    columns: NamedColumns,
 }
 
 impl Program {
@@ -43,7 +48,7 @@ impl Program {
         has_cells: bool,
     ) -> Result<Self, Error> {
         let formats = [("json", false), ("text", true)];
-        let program = Self {
+        let mut program = Self {
             value: settings.string("jq")?,
             key: settings.string("key")?,
             tombstone_key: settings.string("tombstone_key")?,
@@ -51,6 +56,10 @@ impl Program {
             has_cells,
             is_text_input: settings.choice("input", &formats)?.unwrap_or(false),
             is_text_output: settings.choice("output", &formats)?.unwrap_or(false),
+            columns: NamedColumns {
+                may_be_absent: settings.strings("absent_columns")?.unwrap_or_default(),
+                ..NamedColumns::default()
+            },
         };
         settings.finish()?;
         let filters = [
@@ -65,6 +74,7 @@ impl Program {
             if let Some(Err(cause)) = code.as_deref().map(filter::compile) {
                 return Err(settings.invalid(key, format!("does not compile: {cause}")));
             }
+            program.columns.named.extend(code.iter().flat_map(|code| member_names(code)));
         }
         Ok(program)
     }
@@ -121,6 +131,7 @@ impl Transform {
         let is_alone = self.suspects > 0;
         let (request, sent) =
             encode(input, if is_alone { 1 } else { limits::BATCH_RECORDS_MAX }, &self.program);
+        self.program.columns.check(input.range(..sent))?;
         let response = match process.exchange(&request).await {
             Ok((process, response)) => {
                 self.process = Some(process);

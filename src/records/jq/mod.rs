@@ -7,6 +7,7 @@ mod ambiguity;
 mod filter;
 pub mod frame;
 mod json;
+mod members;
 pub mod numbers;
 pub mod process;
 pub mod program;

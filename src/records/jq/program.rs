@@ -1,12 +1,13 @@
 //! Compiles and evaluates jq programs with jaq, without any limits.
 
-use super::ambiguity;
 use super::numbers::{self, FieldNames, Rules, Subject};
+use super::{ambiguity, members};
 use jaq_core::data::{DataT, HasLut};
 use jaq_core::load::parse::Def;
 use jaq_core::load::{self, Arena, File, Loader};
 use jaq_core::{Compiler, Ctx, Filter, Lut, Vars};
 use jaq_json::Val;
+use std::collections::BTreeSet;
 
 pub struct Compiled {
     filter: Filter<Data>,
@@ -43,12 +44,25 @@ pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, Strin
     } else {
         format!("_main({})", variables.join(";"))
     };
-    // A module header changes nothing, and ends at a semicolon.
-    let mut bodies =
-        [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]));
-    let (definitions, names) =
-        bodies.find_map(|body| numbers::definitions(body, variables)).ok_or("expected a term")?;
+    let (definitions, names) = bodies(code)
+        .find_map(|body| numbers::definitions(body, variables))
+        .ok_or("expected a term")?;
     Ok(Compiled { filter: compile_after(definitions, &call, variables)?, names })
+}
+
+/// The parts of a program that may be its body. A module header changes nothing, and ends at a semicolon.
+fn bodies(code: &str) -> impl Iterator<Item = &str> {
+    [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]))
+}
+
+/// The constants by which a valid program may look up the columns of a row or of a change event.
+pub fn member_names(code: &str) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    if let Some(mut body) = bodies(code).find_map(|body| load::parse(body, |parser| parser.term()))
+    {
+        members::collect(&mut body, &mut names);
+    }
+    names
 }
 
 fn compile_after(

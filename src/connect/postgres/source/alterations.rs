@@ -284,7 +284,10 @@ impl Entry {
     }
 
     fn adopt(&mut self, now: &Definition, horizon: Option<u32>) {
-        self.doubts.note(&self.definition.tree, &now.tree, horizon);
+        // An earlier release, or another publication, has not shown the table as its own partition.
+        if self.definition.is_leaf() == now.is_leaf() {
+            self.doubts.note(&self.definition.tree, &now.tree, horizon);
+        }
         let is_same_table = now.table == self.definition.table;
         self.history.extend(&self.definition.description(), &now.description(), is_same_table);
         self.definition.clone_from(now);

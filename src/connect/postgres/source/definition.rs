@@ -6,7 +6,7 @@
 use super::tree::Tree;
 use crate::connect::columns::{ColumnType, Description, SourceColumn};
 use crate::connect::error::Error;
-use crate::connect::postgres::catalog;
+use crate::connect::postgres::catalog::{self, Table};
 use crate::connect::postgres::database::OrCannot;
 use pg_walstream::ColumnInfo;
 use purlin_base::ordered::SortDyn as _;
@@ -68,14 +68,15 @@ const QUERY: &str = "
             coalesce((SELECT k.oid FROM pg_constraint k
                 WHERE k.conrelid = c.oid AND k.contype = 'p' AND c.relreplident = 'f'), 0::oid) AS pk,
             (SELECT json_strip_nulls(json_build_object(
-                    'links', json_agg(ARRAY[p.oid::int8, h.xmin::text::int8] ORDER BY p.oid),
+                    'links', json_agg(ARRAY[p.oid::int8, coalesce(h.xmin::text::int8, 0)] ORDER BY p.oid),
                     'files', json_agg(ARRAY[p.oid::int8, p.relfilenode::int8, p.xmin::text::int8] ORDER BY p.oid)
                         FILTER (WHERE p.relfilenode NOT IN (0, p.oid)),
                     'branches', json_agg(p.oid::int8 ORDER BY p.oid) FILTER (WHERE p.relfilenode = 0),
                     'toasts', json_agg(ARRAY[p.oid::int8, p.reltoastrelid::int8] ORDER BY p.oid)
                         FILTER (WHERE p.reltoastrelid <> 0)))::text
-                FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhrelid
-                WHERE h.inhrelid = ANY(files.parts) AND h.inhrelid <> c.oid AND NOT h.inhdetachpending
+                FROM pg_class p LEFT JOIN pg_inherits h ON h.inhrelid = p.oid AND p.oid <> c.oid
+                WHERE p.oid = ANY(files.parts)
+                    AND CASE p.oid WHEN c.oid THEN c.oid = ANY($2) ELSE NOT h.inhdetachpending END
             ) AS partitions
         FROM (SELECT root, array_agg(part ORDER BY part) AS parts,
                     hashtext(string_agg(p.relfilenode::text, ',' ORDER BY part)) AS storage
@@ -102,9 +103,13 @@ const QUERY: &str = "
     ORDER BY c.oid, a.attnum";
 
 impl Definition {
-    /// The definitions of those tables that exist, by OID.
-    pub(super) async fn load(client: &Client, oids: &[u32]) -> Result<BTreeMap<u32, Self>, Error> {
-        let rows = client.query(QUERY, &[&oids]).await.or_cannot("read the catalog")?;
+    /// The definitions of those tables that exist, by OID. Each of the `leaves` is its own only partition.
+    pub(super) async fn load(
+        client: &Client,
+        oids: &[u32],
+        leaves: &[u32],
+    ) -> Result<BTreeMap<u32, Self>, Error> {
+        let rows = client.query(QUERY, &[&oids, &leaves]).await.or_cannot("read the catalog")?;
         let mut type_oids: Vec<u32> = rows.iter().map(|row| row.get(7)).collect();
         type_oids.sort_dyn();
         type_oids.dedup();
@@ -171,6 +176,30 @@ impl Definition {
     pub(super) fn key_names(&self) -> Vec<String> {
         let name = |number: &i16| Some(self.numbered(*number)?.column.name.clone());
         self.key.iter().filter_map(name).collect()
+    }
+
+    /// Whether the table stands in its tree as its own only partition.
+    pub(super) fn is_leaf(&self) -> bool {
+        self.tree.link(self.table).is_some()
+    }
+
+    /// The names that the columns which the stream has `sent` no longer have, each with its successor.
+    /// `now` tells those from the columns that were added later than these changes.
+    pub(super) fn gone_from(
+        &self,
+        sent: &[ColumnInfo],
+        now: &Table,
+    ) -> BTreeMap<String, Option<String>> {
+        let is_sent = |name: &str| sent.iter().any(|column| *column.name == *name);
+        let mut gone = BTreeMap::new();
+        for SourceColumn { number, name, .. } in self.columns.iter().map(|own| &own.column) {
+            let heir = now.columns.iter().find(|column| column.number == *number);
+            let heir = heir.map(|column| &column.name);
+            if !is_sent(name) && heir != Some(name) {
+                gone.insert(name.clone(), heir.filter(|heir| is_sent(heir)).cloned());
+            }
+        }
+        gone
     }
 
     /// Whether no column was added, dropped or altered since `old`.

@@ -10,6 +10,7 @@ use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use bytes::Bytes;
 use pg_walstream::ColumnData;
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::ops::Range;
 use std::sync::Arc;
@@ -93,6 +94,13 @@ impl Layout {
     pub(super) fn supersede(&mut self) {
         self.row_note = Some(flag(SUPERSEDED_HEADER));
         self.truncation_note.clone_from(&self.row_note);
+    }
+
+    /// Has superseded rows tell which names they lack, because sinks that only add rows get them.
+    pub(super) fn announce_gone(&mut self, gone: BTreeMap<String, Option<String>>) {
+        if !gone.is_empty() {
+            self.row_note = Some(Alteration::superseding_header(gone));
+        }
     }
 
     /// Says whether the next events belong to a copy, and hold no new change.

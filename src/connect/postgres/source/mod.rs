@@ -45,7 +45,6 @@ use crate::connect::settings::Settings;
 use crate::env::clock::{Clock, SystemClock};
 use crate::limits::postgres as limits;
 use alterations::{Alterations, OnAlter};
-use definition::Definition;
 use digest::Salt;
 use events::{Events, Identity};
 use omissions::Omissions;
@@ -264,22 +263,28 @@ impl Connector {
                 continue;
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
-            let has_rejoined = !is_renamed && known != Some(*member);
+            let has_rejoined =
+                !is_renamed && known.is_some_and(|known| member.has_gap_since(known));
             if !published.iter().flatten().any(|oid| *oid == table.oid)
                 || (has_rejoined && !self.snapshot)
             {
                 return Err(Error::Fatal(format!(
-                    "table {label} was removed from the publication, so changes may be missing; \
-                     to copy it again, add it back if it is missing there, and run with \
-                     `snapshot = true`"
+                    "table {label} was removed from the publication, or the publication's options \
+                     were set, so changes may be missing; to copy it again, add it back if it is \
+                     missing there, and run with `snapshot = true`"
                 )));
             }
             if is_renamed || has_rejoined {
-                let cause = if is_renamed { "was renamed" } else { "had left the publication" };
+                let cause =
+                    if is_renamed { "was renamed" } else { "may have left the publication" };
                 purlin_base::warn!(table = ?label, "a table {cause}, and starts anew");
                 position.reset(table.oid);
             }
         }
+        let unnamed = match &self.publication {
+            Some(name) => Publication::unnamed(&connection, name, &tables).await?,
+            None => Vec::new(),
+        };
         let connection = Arc::new(connection);
         let identity = Identity {
             pipeline: context.pipeline.clone(),
@@ -292,6 +297,7 @@ impl Connector {
             salt: Salt::new(&system_identifier),
             subjects: Subjects::new(context, tables.len()).filter(|_| self.schemas),
             tables,
+            unnamed,
             tombstones: self.tombstones,
             on_alter: self.on_alter(),
             keeps_detached_rows: self.keeps_detached_rows,
@@ -606,7 +612,7 @@ impl Reader {
             let skipped = tables.iter().filter(|table| !is_owed(table));
             let mut oids: Vec<u32> = skipped.map(|table| table.oid).collect();
             oids.retain(|oid| !position.copied.contains(oid));
-            for (oid, definition) in Definition::load(connection, &oids).await? {
+            for (oid, definition) in self.scope.definitions(&oids).await? {
                 let table = self.scope.table(oid);
                 let (label, empty) =
                     (table.label(), probe::empty_partitions(connection, table).await);
@@ -734,7 +740,7 @@ fn check_topic_names(tables: &[Table]) -> Result<(), Error> {
 
 fn table_lost(table: &Table) -> Error {
     let label = table.label();
-    Error::Outage(format!("table {label} was dropped, renamed or removed from the publication"))
+    Error::Outage(format!("table {label} was dropped or renamed, or its publication was altered"))
 }
 
 fn foreign_slot(name: &str) -> Error {

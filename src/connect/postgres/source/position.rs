@@ -71,12 +71,37 @@ pub(super) struct Position {
 }
 
 /// What a table's name stood for when its rows were published.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Known {
     /// The table's OID.
     pub(super) table: u32,
     /// The OID of its entry in the publication. Leaving and joining again gives a new one.
     pub(super) membership: u32,
+    /// Releases before 0.2.0 have not stored it.
+    #[serde(default)]
+    pub(super) terms: Option<Terms>,
+}
+
+/// What else decides whether a publication sends a table's changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Terms {
+    /// The transaction that last wrote the publication's options or its owner.
+    pub(super) options: u32,
+    pub(super) owner: u32,
+    /// For a table that is published with its schema, a hash of the schema's entry in the publication,
+    /// and of the transaction that put the table there.
+    pub(super) schema: Option<i32>,
+}
+
+impl Known {
+    /// Whether the publication may have omitted changes of the table since `earlier`.
+    pub(super) fn has_gap_since(self, earlier: Self) -> bool {
+        let has_new_terms = self.terms.zip(earlier.terms).is_some_and(|(now, before)| {
+            now.schema != before.schema
+                || (now.options != before.options && now.owner == before.owner)
+        });
+        self.membership != earlier.membership || has_new_terms
+    }
 }
 
 /// A change's place in the stream. Its own LSN would not do: the rows of one `COPY` share theirs.

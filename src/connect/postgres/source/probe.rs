@@ -148,8 +148,10 @@ pub(super) fn open_doubts<'a>(
     scope: &'a Scope,
     position: &'a Position,
 ) -> impl Iterator<Item = (u32, &'a Doubts)> {
-    let tables =
-        scope.tables.iter().filter(|it| it.is_partitioned && position.copied.contains(&it.oid));
+    let tables = scope
+        .tables
+        .iter()
+        .filter(|table| scope.examines_files(table) && position.copied.contains(&table.oid));
     tables.filter_map(|table| {
         let doubts = position.alterations.doubts(&table.label())?;
         doubts.open().is_open().then_some((table.oid, doubts))
@@ -260,7 +262,11 @@ impl Rows<'_> {
         };
         let reloggings = Relogging::load(self.client, changes).await?;
         let empty = empty_partitions(self.client, self.table).await?;
-        for &Rewrite { oid, horizon, is_published, .. } in &changes.rewritten {
+        for &Rewrite { oid, horizon, is_published, is_plain, .. } in &changes.rewritten {
+            // The truncation of an ordinary table is published, so only `ALTER TABLE` can hide changes.
+            if is_plain && !self.table.is_partitioned {
+                continue;
+            }
             let is_unwritten = self.doubts.open().unwritten.contains(&oid);
             let is_cleared = match (is_unwritten, is_published) {
                 (true, _) => empty.contains(&oid),
@@ -282,10 +288,10 @@ impl Rows<'_> {
             };
             let is_old = format!("tableoid = {oid} AND {is_old}");
             if self.has_row(&partition, &is_old).await? == is_unwritten {
-                return Ok(Some(format!(
-                    "partition {} was truncated or rewritten",
-                    partition.name
-                )));
+                return Ok(Some(match self.table.is_partitioned {
+                    true => format!("partition {} was truncated or rewritten", partition.name),
+                    false => "it was rewritten, and may have been unlogged".to_owned(),
+                }));
             }
         }
         for (oid, row) in Vec::from_iter(self.doubts.open().witnesses.since(&changes.witnesses)) {
@@ -328,7 +334,7 @@ impl Rows<'_> {
         const QUERY: &str = "
             SELECT oid::regclass::text, relkind = 'r' AND relpersistence = 'u',
                 coalesce(pg_get_partition_constraintdef(oid), 'true')
-            FROM pg_class WHERE oid = $1 AND $2::oid IN (SELECT pg_partition_ancestors(oid))";
+            FROM pg_class WHERE oid = $1 AND $2::oid IN (SELECT pg_partition_ancestors(oid) UNION SELECT oid)";
         // The role may read only the whole table. The bounds let the server skip the other partitions,
         // unless they are hashed.
         Ok(self.client.query_opt(QUERY, &[&oid, &self.table.oid]).await?.map(|row| Partition {

@@ -12,6 +12,7 @@ use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::{Connection, OrCannot};
 use crate::limits::postgres as limits;
 use pg_walstream::ColumnInfo;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_postgres::types::PgLsn;
 
@@ -20,6 +21,9 @@ pub(super) struct Scope {
     pub(super) identity: Identity,
     pub(super) salt: Salt,
     pub(super) tables: Vec<Table>,
+    /// The ordinary tables that are published with their schema or database. `SET UNLOGGED` takes them
+    /// out of the publication, and only their files show that, so each is examined like a partition.
+    pub(super) unnamed: Vec<u32>,
     pub(super) tombstones: bool,
     pub(super) on_alter: OnAlter,
     /// `None` until the user has chosen.
@@ -38,14 +42,27 @@ impl Scope {
         table.expect("invariant: the position names only the source's tables")
     }
 
+    /// Whether the WAL may omit what happens to the table's files.
+    pub(super) fn examines_files(&self, table: &Table) -> bool {
+        table.is_partitioned || self.unnamed.contains(&table.oid)
+    }
+
+    /// The definitions of those tables that exist, by OID.
+    pub(super) async fn definitions(
+        &self,
+        oids: &[u32],
+    ) -> Result<BTreeMap<u32, Definition>, Error> {
+        Definition::load(&self.connection, oids, &self.unnamed).await
+    }
+
     /// Compares the published tables with the catalog. Returns why some have become stale.
     pub(super) async fn review(&self, position: &mut Position) -> Result<Vec<String>, Error> {
         let horizon = self.horizon().await?;
         let mut oids: Vec<u32> = self.tables.iter().map(|table| table.oid).collect();
         oids.retain(|oid| position.has_started(*oid));
-        let definitions = Definition::load(&self.connection, &oids).await?;
+        let definitions = self.definitions(&oids).await?;
         oids.retain(|oid| position.alterations.definition(&self.table(*oid).label()).is_none());
-        let mut altered = std::collections::BTreeMap::new();
+        let mut altered = BTreeMap::new();
         if !oids.is_empty() {
             altered = Definition::recently_altered(&self.connection, &position.slot, &oids).await?;
         }
@@ -72,7 +89,7 @@ impl Scope {
     /// See [`Position::horizon`].
     async fn horizon(&self) -> Result<Option<u32>, Error> {
         const QUERY: &str = "SELECT pg_snapshot_xmin(pg_current_snapshot())::xid::text::oid";
-        if !self.tables.iter().any(|table| table.is_partitioned) {
+        if !self.tables.iter().any(|table| self.examines_files(table)) {
             return Ok(None);
         }
         let row = self.connection.query_one(QUERY, &[]).await;
@@ -96,7 +113,7 @@ impl Scope {
             if attempt > 0 {
                 tokio::time::sleep(limits::CATALOG_PAUSE).await;
             }
-            let Some(now) = Definition::load(&self.connection, &[oid]).await?.remove(&oid) else {
+            let Some(now) = self.definitions(&[oid]).await?.remove(&oid) else {
                 break;
             };
             let cause = alterations.review(&label, &now, position.horizon, self.on_alter)?;

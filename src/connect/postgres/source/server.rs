@@ -1,6 +1,6 @@
 //! What the source needs on the server: settings, usable tables, a publication and a slot.
 
-use super::position::{Known, Lsn};
+use super::position::{Known, Lsn, Terms};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::{Table, list, quote};
 use crate::connect::postgres::database::OrCannot;
@@ -120,8 +120,17 @@ impl Publication {
         name: &str,
         tables: &[Table],
     ) -> Result<Vec<Known>, Error> {
+        // `pg_publication_namespace` came with version 15; its rows' dependencies also work without it.
         const QUERY: &str = "
-            SELECT coalesce(to_regclass(given.name)::oid, 0::oid), coalesce(r.oid, p.oid, 0::oid)
+            SELECT coalesce(to_regclass(given.name)::oid, 0::oid), coalesce(r.oid, p.oid, 0::oid),
+                coalesce(p.xmin::text::oid, 0::oid), coalesce(p.pubowner, 0::oid),
+                (SELECT hashtext(concat(entry.objid, ',', home.xmin))
+                 FROM pg_depend entry JOIN pg_depend listed USING (classid, objid), pg_depend home
+                 WHERE r.oid IS NULL
+                    AND (entry.refclassid, entry.refobjid) = ('pg_publication'::regclass, p.oid)
+                    AND (home.classid, home.objid) = ('pg_class'::regclass, to_regclass(given.name))
+                    AND home.refclassid = 'pg_namespace'::regclass
+                    AND (listed.refclassid, listed.refobjid) = (home.refclassid, home.refobjid))
             FROM unnest($2::text[]) WITH ORDINALITY AS given (name, place)
                 LEFT JOIN pg_publication p ON p.pubname = $1
                 LEFT JOIN pg_publication_rel r
@@ -129,7 +138,28 @@ impl Publication {
             ORDER BY place";
         let names: Vec<String> = tables.iter().map(Table::sql).collect();
         let rows = client.query(QUERY, &[&name, &names]).await.or_cannot("read the publication")?;
-        Ok(rows.iter().map(|row| Known { table: row.get(0), membership: row.get(1) }).collect())
+        let known = rows.iter().map(|row| Known {
+            table: row.get(0),
+            membership: row.get(1),
+            terms: Some(Terms { options: row.get(2), owner: row.get(3), schema: row.get(4) }),
+        });
+        Ok(known.collect())
+    }
+
+    /// The ordinary tables that it publishes without naming them. Only those can become unlogged.
+    pub(super) async fn unnamed(
+        client: &Client,
+        name: &str,
+        tables: &[Table],
+    ) -> Result<Vec<u32>, Error> {
+        const QUERY: &str = "
+            SELECT ARRAY(SELECT unnest($2::oid[]) EXCEPT
+                SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
+                WHERE p.pubname = $1)";
+        let ordinary = tables.iter().filter(|table| !table.is_partitioned);
+        let oids: Vec<u32> = ordinary.map(|table| table.oid).collect();
+        let row = client.query_one(QUERY, &[&name, &oids]).await;
+        Ok(row.or_cannot("read the publication")?.get(0))
     }
 
     /// Fails unless the role may create the publication, and add these tables.

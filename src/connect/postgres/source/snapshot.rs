@@ -61,7 +61,7 @@ impl Snapshot {
             WHERE c.relfilenode <> pg_relation_filenode(c.oid) LIMIT 1";
         let action = "start the snapshot";
         let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-        let definitions = Definition::load(&scope.connection, &oids).await?;
+        let definitions = scope.definitions(&oids).await?;
         let connection = database.connect().await?;
         let export = replication::export_snapshot(database).await?;
         // Without `row_security`, a policy that would hide rows is an error.
@@ -77,7 +77,7 @@ impl Snapshot {
         // A table that was rewritten between snapshot and lock would look empty.
         let changed = || Error::Outage(format!("cannot {action}: a table was altered meanwhile"));
         if connection.query_opt(REWRITTEN, &[&oids]).await.or_cannot(action)?.is_some()
-            || Definition::load(&scope.connection, &oids).await? != definitions
+            || scope.definitions(&oids).await? != definitions
         {
             return Err(changed());
         }

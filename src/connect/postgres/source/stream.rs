@@ -369,6 +369,9 @@ impl Relation {
         description.key.sort_dyn_by_key(|name| order.iter().position(|part| part == name));
         let mut layout = Layout::new(&scope.identity, schema, name, fields);
         scope.describe(&mut layout, &label, description, position, false).await?;
+        if let Some(definition) = definition.filter(|_| is_stale) {
+            layout.announce_gone(definition.gone_from(&columns, &table));
+        }
         Ok(Some(Self {
             layout,
             label,
@@ -493,7 +496,7 @@ impl Output<'_> {
         if row.is_some_and(|row| row.len() != relation.layout.width()) {
             return Err(malformed("a row does not match its table"));
         }
-        if let Some(xid) = stamp.xid.filter(|_| relation.table.is_partitioned) {
+        if let Some(xid) = stamp.xid.filter(|_| self.scope.examines_files(&relation.table)) {
             self.watch(relation, xid, change);
         }
         if self.position.copying(relation.table.oid).is_some_and(Copying::is_keyless) {

@@ -49,7 +49,7 @@ pub(super) fn plan(
         };
         if replaces {
             // The copy of a known table begins with a truncation.
-            position.known.insert(label.clone(), Known { table: 0, membership: 0 });
+            position.known.insert(label.clone(), Known::default());
             erased.extend((past == Past::Predecessor { is_erased: true }).then_some(label));
         }
     }

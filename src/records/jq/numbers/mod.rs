@@ -18,7 +18,7 @@ mod tests;
 pub(super) use fields::FieldNames;
 pub(super) use functions::functions;
 pub(super) use number::{is_spelled, may_order_wrongly};
-pub(super) use rewrite::definitions;
+pub(super) use rewrite::{children, definitions};
 pub(super) use rules::Rules;
 pub use rules::{Reading, Subject};
 

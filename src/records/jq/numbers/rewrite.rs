@@ -300,7 +300,7 @@ fn keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Term<&'s str>>
     }
 }
 
-fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mut Term<&'s str>> {
+pub(in crate::jq) fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mut Term<&'s str>> {
     match term {
         Term::Id
         | Term::Recurse

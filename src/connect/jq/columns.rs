@@ -1,0 +1,105 @@
+//! Stops a transform that names a column which its source table no longer has.
+//!
+//! jq reads a missing member as null, and no sink can tell that from a real null. Events from before and
+//! after a rename may alternate across partitions, so a filter that names both columns is accepted.
+
+use crate::connect::columns::Alteration;
+use crate::connect::error::Error;
+use crate::connect::events::table_of;
+use crate::connect::record::Record;
+use std::collections::BTreeSet;
+
+/// The names in a transform's filters.
+#[derive(Debug, Clone, Default)]
+pub(super) struct NamedColumns {
+    pub(super) named: BTreeSet<String>,
+    /// The setting `absent_columns`.
+    pub(super) may_be_absent: Vec<String>,
+}
+
+impl NamedColumns {
+    /// Fails if one of the records tells of a named column that is gone.
+    pub(super) fn check<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Result<(), Error> {
+        let mut last = None;
+        for record in records {
+            let Some(json) = Alteration::told_by(record) else { continue };
+            // All rows of a copy have the same header.
+            if last.replace(json) == Some(json) {
+                continue;
+            }
+            let Ok(Alteration { gone, .. }) = serde_json::from_slice(json) else { continue };
+            let is_missed = |(old, new): &(String, Option<String>)| {
+                self.named.contains(old)
+                    && !self.may_be_absent.contains(old)
+                    && new.as_ref().is_none_or(|new| !self.named.contains(new))
+            };
+            if let Some((old, new)) = gone.into_iter().find(is_missed) {
+                return Err(stop(record, &old, new.as_deref()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn stop(record: &Record, old: &str, new: Option<&str>) -> Error {
+    let table = String::from_utf8_lossy(table_of(record).unwrap_or_default());
+    let (change, remedy) = match new {
+        Some(new) => (
+            format!("was renamed to {new}"),
+            format!("read both names, as in `if has({new:?}) then .{new:?} else .{old:?} end`"),
+        ),
+        None => ("is gone".to_owned(), "remove it from the filter".to_owned()),
+    };
+    Error::Fatal(format!(
+        "the transform names column {old} of table {table}, which {change}, so it would read null; \
+         {remedy}; if null is right, or the name means something else, set absent_columns = \
+         [{old:?}] in [transform]"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::record::Origin;
+    use crate::jq::program::member_names;
+
+    fn passes(code: &str, may_be_absent: &[&str]) -> bool {
+        let gone = [("price", Some("cost")), ("name", None), ("t", None)];
+        let gone = gone.map(|(old, new)| (old.to_owned(), new.map(str::to_owned)));
+        let mut record = Record::new(None, None, Origin::Table { table: "t".into(), lsn: 1 });
+        record.headers.push(Alteration::superseding_header(gone.into()));
+        let may_be_absent = may_be_absent.iter().map(|name| (*name).to_owned()).collect();
+        NamedColumns { named: member_names(code), may_be_absent }
+            .check([&record].into_iter())
+            .is_ok()
+    }
+
+    #[test]
+    fn a_filter_that_reads_a_former_name_stops() {
+        for code in [
+            ".after.price",
+            ".after | {id, price}",
+            r#".after["price"]"#,
+            ".after as {$price} | $price",
+            "del(.after.name)",
+            r#""\(.after.name)""#,
+            r#".after | with_entries(select(.key != "name"))"#,
+            "module {}; .after.price",
+        ] {
+            assert!(!passes(code, &[]), "{code}");
+            assert!(passes(code, &["price", "name"]), "{code}");
+        }
+    }
+
+    #[test]
+    fn other_uses_of_the_name_pass() {
+        for code in [
+            r#"if .op == "d" or .op == "t" then . else .after end"#,
+            r#"select(.source.table == "t") | .source.name # .price"#,
+            ".after | {name: .item, price: .cost}",
+            r#".after | if has("cost") then ."cost" else ."price" end"#,
+        ] {
+            assert!(passes(code, &[]), "{code}");
+        }
+    }
+}

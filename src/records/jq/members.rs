@@ -1,0 +1,65 @@
+//! Finds the names by which a program may look up a row's members.
+//!
+//! Any constant string may become one, as in `has("a")`. Those that cannot are left out: the keys that
+//! the program writes, and its uses of a change event's envelope.
+
+use super::numbers::children;
+use jaq_core::load::lex::StrPart;
+use jaq_core::load::parse::{BinaryOp, Term};
+use jaq_core::path::{Part, Path};
+use std::collections::BTreeSet;
+
+pub(super) fn collect(term: &mut Term<&str>, names: &mut BTreeSet<String>) {
+    if let Some(name) = constant(term) {
+        names.insert(name);
+        return;
+    }
+    if matches!(steps(term).as_deref(), Some([first, _]) if first == "source") {
+        return;
+    }
+    match term {
+        Term::BinOp(left, BinaryOp::Cmp(_), right)
+            if is_envelope(left) && constant(right).is_some() => {}
+        Term::Obj(members) => {
+            for (key, value) in members {
+                if value.is_none() || constant(key).is_none() {
+                    collect(key, names);
+                }
+                value.iter_mut().for_each(|value| collect(value, names));
+            }
+        }
+        _ => children(term).into_iter().for_each(|child| collect(child, names)),
+    }
+}
+
+/// Whether it is `.op`, or a member of `.source`.
+fn is_envelope(term: &Term<&str>) -> bool {
+    match steps(term).as_deref() {
+        Some([only]) => only == "op",
+        Some([first, _]) => first == "source",
+        _ => false,
+    }
+}
+
+/// The names in a path such as `.a.b`.
+fn steps(term: &Term<&str>) -> Option<Vec<String>> {
+    let Term::Path(start, Path(parts)) = term else { return None };
+    let names = parts.iter().map(|(part, _)| match part {
+        Part::Index(index) if matches!(**start, Term::Id) => constant(index),
+        _ => None,
+    });
+    names.collect()
+}
+
+fn constant(term: &Term<&str>) -> Option<String> {
+    let Term::Str(None, parts) = term else { return None };
+    let mut text = String::new();
+    for part in parts {
+        match part {
+            StrPart::Str(piece) => text.push_str(piece),
+            StrPart::Char(escaped) => text.push(*escaped),
+            StrPart::Term(_) => return None,
+        }
+    }
+    Some(text)
+}
