@@ -5,7 +5,7 @@ use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::mirror::Pair;
 use crate::common::ports::Ports;
 use crate::common::shell::Output;
-use crate::common::{Node, Place, binary, purlin, scratch};
+use crate::common::{Node, Place, binary, node, purlin, scratch};
 use crate::recovery::snapshot;
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
@@ -38,10 +38,8 @@ fn serve(dir: &Path, ports: Ports, seeds: &str) -> Node {
 
 /// As [`serve`], for a start that must be refused for good.
 fn assert_barred(dir: &Path, ports: &Ports, seeds: &str) -> String {
-    let [kafka, rpc, admin] = ports.addresses(IP);
-    let mut command = purlin();
-    command.args(["node", "join", "--or-start", "--seed", seeds, "--data-dir"]).arg(dir);
-    let output = finish(command.args(["--kafka", &kafka, "--rpc", &rpc, "--admin", &admin]));
+    let output =
+        finish(&mut node::command_on(ports, dir, &["join", "--or-start", "--seed", seeds]));
     assert!(output.code == 2 && output.all().contains("barred as a copy"), "{}", output.all());
     output.all()
 }
@@ -208,9 +206,12 @@ fn a_copy_that_advertises_its_originals_addresses_never_sends_clients_there() {
 
     assert!(refusal.contains("purlin node separate"), "{refusal}");
     decide("separate", &copy, &["--yes"]);
-    let [own_kafka, own_rpc, admin] = ports.addresses(IP);
-    let own = ["--kafka", &own_kafka, "--rpc", &own_rpc, "--admin", &admin];
-    let kept = attempt("start", &copy, &[&own[..], &["--advertise-rpc", &advertised_rpc]].concat());
+    let [own_kafka, ..] = ports.addresses(IP);
+    let kept = finish(&mut node::command_on(
+        &ports,
+        &copy,
+        &["start", "--advertise-rpc", &advertised_rpc],
+    ));
     assert!(kept.code == 2 && kept.all().contains("its own --advertise"), "{}", kept.all());
     let staging = Node::start_on(&binary(), ports, Place::loopback(&copy), &["start"], Vec::new());
     let nodes = well_text(&mut purlin_at(staging.bootstrap(), &["node", "list"]));

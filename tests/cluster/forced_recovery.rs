@@ -123,8 +123,7 @@ fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
 
     // A former member learns of the new generation, and stops without having changed it.
     let former = old.node(1).data().to_owned();
-    let mut returning = purlin();
-    returning.args(["node", "join", "--or-start", "--seed", &rpc, "--data-dir"]).arg(&former);
+    let mut returning = old.node(1).command(&["join", "--or-start", "--seed", &rpc]);
     assert_refused(&finish(&mut returning), 2, "previous generation");
     assert_refused(&recover(&former, &["--seed", &rpc, "--yes"]), 1, "was removed");
 
@@ -163,9 +162,7 @@ fn other_survivors_rejoin_with_their_records_and_the_former_majority_stops() {
 
     std::thread::scope(|scope| {
         for node in &old.nodes()[..2] {
-            let mut command = purlin();
-            command.args(["node", "join", "--or-start", "--seed", &rpc, "--data-dir"]);
-            command.arg(node.data());
+            let mut command = node.command(&["join", "--or-start", "--seed", &rpc]);
             scope.spawn(move || assert_refused(&finish(&mut command), 2, "previous generation"));
         }
     });

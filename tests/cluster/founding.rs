@@ -3,8 +3,7 @@
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, run};
 use crate::common::wait::eventually;
-use crate::common::{purlin, scratch, try_http_get};
-use std::fs::File;
+use crate::common::{node, purlin, scratch, try_http_get};
 use std::time::Duration;
 
 /// Machines that share one command line, as in the installation guide.
@@ -25,23 +24,11 @@ impl Site {
     fn start(&self, machine: usize, how: &str) -> Guard {
         let seeds: Vec<String> =
             (0..self.ports.len()).map(|seed| self.addresses(seed)[1].clone()).collect();
-        let [kafka, rpc, admin] = self.addresses(machine);
-        let log = File::create(self.folder.path().join(format!("{machine}.log"))).expect("a log");
-        let mut command = purlin();
-        command.arg("node").args(how.split(' ')).args(["--seed", &seeds.join(",")]);
-        command.args([
-            "--kafka",
-            &kafka,
-            "--rpc",
-            &rpc,
-            "--advertise-rpc",
-            &rpc,
-            "--admin",
-            &admin,
-        ]);
-        command.arg("--data-dir").arg(self.folder.path().join(machine.to_string()));
-        command.stdout(log.try_clone().expect("a copy")).stderr(log);
-        Guard(command.spawn().expect("the binary starts"))
+        let data = self.folder.path().join(machine.to_string());
+        let mut command =
+            node::command_on(&self.ports[machine], &data, &Vec::from_iter(how.split(' ')));
+        command.args(["--seed", &seeds.join(","), "--advertise-rpc", &seeds[machine]]);
+        node::spawn(&mut command, &data.with_extension("log"))
     }
 
     /// Returns the first line of the machine's output that has one of these texts.

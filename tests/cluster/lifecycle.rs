@@ -3,7 +3,7 @@
 
 use crate::common::ports::Ports;
 use crate::common::wait::Wait;
-use crate::common::{Node, scratch};
+use crate::common::{Node, node, scratch};
 use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -17,17 +17,8 @@ fn purlin(arguments: &[&str]) -> Output {
 
 /// Exit code and stderr of a start that is to fail.
 fn refused(verb: &str, dir: &Path, more: &[&str]) -> (i32, String) {
-    let dir = dir.to_string_lossy();
-    let mut arguments = vec!["node", verb, "--data-dir", &dir];
-    let any = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
-    if !more.contains(&"--kafka") {
-        arguments.extend(any);
-    }
-    arguments.extend(more);
-    let output = purlin(&arguments);
-    assert!(output.stdout.is_empty(), "no ready line from a start that fails");
-    let code = output.status.code().expect("an exit code");
-    (code, String::from_utf8_lossy(&output.stderr).into_owned())
+    let output = node::refused(dir, &[&[verb], more].concat());
+    (output.code, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 /// Waits until the node's log has the text: it comes through a pipe of its own, a little later.
@@ -309,12 +300,8 @@ fn a_changed_identity_and_a_missing_vote_are_refused() {
 #[ignore = "tests/tier long"]
 fn a_stderr_that_takes_nothing_does_not_end_the_node() {
     let dir = scratch("full-stderr");
-    let data = dir.path().join("data").to_string_lossy().into_owned();
-    let any = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
-    let mut process = crate::common::purlin()
-        .args(["node", "init", "--data-dir", &data])
-        .args(any)
+    let mut process = node::command_in(&dir.path().join("data"), &["init"])
         .stdout(Stdio::piped())
         .stderr(full)
         .spawn()

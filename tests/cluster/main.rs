@@ -43,7 +43,6 @@ mod share_state;
 mod smoke;
 mod storage_faults;
 mod stored_leniently;
-mod threads;
 mod tiering;
 mod transactions;
 mod wal;
@@ -51,3 +50,20 @@ mod witnesses;
 
 use purlin_test_support as common;
 use purlin_test_support::seed;
+
+/// With the default of 50 partitions, each of these topics costs three nodes half a second of CPU.
+const SMALL_INTERNAL_TOPICS: &[(&str, &str)] = &[
+    ("offsets.topic.num.partitions", "3"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+];
+
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = set_up;
+
+extern "C" fn set_up() {
+    // SAFETY: before `main`, the process has no other thread.
+    unsafe { common::threads::run_at_least(5) };
+    common::node::set_suite_settings(SMALL_INTERNAL_TOPICS);
+}

@@ -3,9 +3,9 @@
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
 use crate::common::findings::wait_for_code;
-use crate::common::shell::run;
+use crate::common::node::refused;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, Place, scratch};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -50,10 +50,7 @@ fn flip(path: &Path, at: usize) {
 /// The message of a start that must fail without changing a file.
 fn refusal(data: &Path) -> String {
     let before = files(data);
-    let mut start = purlin();
-    start.args(["node", "start", "--data-dir"]).arg(data);
-    start.args(["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
-    let output = run(&mut start, Duration::from_secs(20)).expect("the start is refused");
+    let output = refused(data, &["start"]);
     assert!(!output.success && files(data) == before, "files changed: {}", output.all());
     output.all()
 }

@@ -1,6 +1,7 @@
 //! Secure clusters: `--secure`, tokens, the pre-shared secret, renewal, rotation and migration.
 
 use crate::common::commands::{finish, purlin_at, well_text};
+use crate::common::node::refused;
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, Output};
 use crate::common::wait::Wait;
@@ -26,12 +27,6 @@ fn text(path: &Path) -> &str {
 
 fn start(dir: &Path, how: &[&str]) -> Node {
     Node::start_at(Place::loopback(dir), how, Vec::new())
-}
-
-/// `purlin node HOW…`, which is expected to end.
-fn attempt(dir: &Path, how: &[&str]) -> Output {
-    let any = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
-    finish(purlin().arg("node").args(how).arg("--data-dir").arg(dir).args(any))
 }
 
 #[track_caller]
@@ -146,12 +141,12 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     admin.produce("t", "one\n");
 
     let join =
-        |more: &[&str]| attempt(&dir("stranger"), &[&["join", "--seed", &seed], more].concat());
+        |more: &[&str]| refused(&dir("stranger"), &[&["join", "--seed", &seed], more].concat());
     assert_fails(&join(&[]), 2, "requires TLS");
     assert_fails(&join(&["--token", &token[..60]]), 2, "checksum");
     std::thread::sleep(Duration::from_secs(1));
     assert_fails(&join(&["--token", short.trim()]), 2, "the token expired");
-    assert_fails(&attempt(&dir("rival"), &["init", "--secure", "--seed", &seed]), 2, "already");
+    assert_fails(&refused(&dir("rival"), &["init", "--secure", "--seed", &seed]), 2, "already");
     assert_ne!(finish(&mut purlin_at(first.bootstrap(), &["topic", "list"])).code, 0);
 
     let password = admin.password();
@@ -199,7 +194,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     WAIT.until("the removed node ends", || !fourth.runs());
     let is_erased = dir("4/trust/removed").exists();
     assert_eq!(dir("4/trust/ca.json").exists(), !is_erased);
-    assert_fails(&attempt(&dir("4"), &["start"]), 2, "removed");
+    assert_fails(&refused(&dir("4"), &["start"]), 2, "removed");
 
     // One survivor serves reads, and is recovered.
     wait_healthy(admin.command(HEALTH));
@@ -213,7 +208,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     well_text(purlin().args(["node", "recover", "--yes", "--data-dir"]).arg(dir("1")));
     let recovered = start(&dir("1"), &["start"]);
     assert_eq!(admin.consume("t"), "one\ntwo\n");
-    assert_fails(&attempt(&dir("2"), &["start", "--seed", &recovered.ready().rpc]), 2, "recovered");
+    assert_fails(&refused(&dir("2"), &["start", "--seed", &recovered.ready().rpc]), 2, "recovered");
 }
 
 #[test]
@@ -250,7 +245,7 @@ fn a_pre_shared_secret_forms_a_cluster_that_rotates_its_ca() {
 
     std::fs::write(dir("wrong"), "another secret altogether").unwrap();
     let join =
-        |more: &[&str]| attempt(&dir("stranger"), &[&["join", "--seed", seed], more].concat());
+        |more: &[&str]| refused(&dir("stranger"), &[&["join", "--seed", seed], more].concat());
     assert_fails(&join(&["--cluster-secret-file", text(&dir("wrong"))]), 2, "secret is wrong");
     assert_eq!(metric(&first, password, &["\"cluster_secret\"", "\"bad_credentials\""]), 1.0);
 
@@ -320,7 +315,7 @@ fn the_documented_steps_lock_out_a_lost_disk() {
     );
     assert_fails(&finish(&mut lost.command(&ask)), 1, "wrong user name or password");
     let join = ["join", "--seed", &first.ready().rpc, "--token", late_token.trim()];
-    assert_fails(&attempt(&dir("3"), &join), 2, "is not the one that the token pins");
+    assert_fails(&refused(&dir("3"), &join), 2, "is not the one that the token pins");
 }
 
 #[test]
@@ -425,7 +420,7 @@ fn the_operators_certificates_replace_the_built_in_ca() {
     ] {
         let bad = issue("bad.pem", uri, year);
         let how = ["init", "--peer-ca", peer_ca, "--peer-cert", text(&bad)];
-        assert_fails(&attempt(&dir("5"), &how), 2, expected);
+        assert_fails(&refused(&dir("5"), &how), 2, expected);
     }
     let [five, seven] =
         [5, 7].map(|id| issue(&format!("{id}.pem"), &format!("purlin://prod/node/{id}"), 2100));
@@ -528,5 +523,5 @@ fn two_rolling_restarts_secure_a_plaintext_cluster_under_load() {
     assert!(admin.consume("t").lines().eq(&sent), "records were lost, repeated or reordered");
     assert_ne!(finish(&mut anonymous("topic list")).code, 0);
     assert_eq!(https(&nodes[2], "/metrics", None).0, 401);
-    assert_fails(&attempt(&dir(3), &["join", "--seed", &seed]), 2, "requires TLS");
+    assert_fails(&refused(&dir(3), &["join", "--seed", &seed]), 2, "requires TLS");
 }

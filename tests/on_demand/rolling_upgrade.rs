@@ -136,9 +136,10 @@ fn nothing_is_lost_forward_back_forward_and_finalised() {
     if !upgrade.raises_version {
         upgrade.cluster.node(1).set_binary(&released);
     }
-    for node in upgrade.cluster.nodes().iter().filter(|_| upgrade.raises_version) {
-        let mut old = command_of(&released, &[]);
-        old.args(["node", "start", "--data-dir"]).arg(node.data());
+    for node in upgrade.cluster.nodes_mut().iter_mut().filter(|_| upgrade.raises_version) {
+        node.set_binary(&released);
+        let mut old = node.command(&["start"]);
+        node.set_binary(&binary());
         let output = shell::run(&mut old, LIMIT).expect("the old binary refuses the directory");
         assert!(!output.success && output.all().contains("meta.properties"), "{}", output.all());
     }

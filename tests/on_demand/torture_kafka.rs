@@ -6,9 +6,10 @@
 //! lost; `PURLIN_POWER_ROUNDS` and `PURLIN_RATE` change it. The machine should have nothing else to do: a JVM
 //! that starts late is no finding.
 
+use crate::common::node::{self, spawn};
 use crate::common::shell::{Guard, run_well};
 use crate::common::wait::Wait;
-use crate::common::{purlin, scratch, setting, tools};
+use crate::common::{Place, binary, scratch, setting, tools};
 use purlin_base::env::shutdown;
 use purlin_client::internal::Address;
 use purlin_torture::torture::disk::{Cut, FileSystem, PowerDisk};
@@ -17,7 +18,7 @@ use purlin_torture::torture::{Anomaly, Bounds, Options, Target, Workload, report
 use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -86,22 +87,6 @@ fn kafka(file: &Path, properties: &str) -> Command {
     let mut java = Command::new("java");
     java.args(["-Xmx512m", "-Dlog4j2.level=INFO", "-cp", &jars, "kafka.Kafka"]).arg(file);
     java
-}
-
-/// `purlin node HOW…`, on the ports for clients, nodes and operators.
-fn purlin_node(how: &[&str], ports: [u16; 3], data: &Path) -> Command {
-    let mut command = purlin();
-    command.arg("node").args(how).arg("--data-dir").arg(data);
-    for (flag, port) in ["--kafka", "--rpc", "--admin"].into_iter().zip(ports) {
-        command.args([flag, &format!("127.0.0.1:{port}")]);
-    }
-    command
-}
-
-fn spawn(command: &mut Command, log: &Path) -> Guard {
-    let log = std::fs::File::create(log).expect("a log file");
-    command.stdin(Stdio::null()).stderr(log.try_clone().expect("a second handle")).stdout(log);
-    Guard(command.spawn().expect("the node starts"))
 }
 
 impl Node {
@@ -197,11 +182,15 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
                 Node { start, port, log, process: None }
             }
             Broker::Purlin => {
-                let own = [port, controllers[id - 1], admins[id - 1]];
+                let own = [port, controllers[id - 1], admins[id - 1]]
+                    .map(|port| format!("127.0.0.1:{port}"));
+                let own = own.each_ref().map(String::as_str);
+                let command =
+                    |how: &[&str]| node::command(&binary(), &Place::loopback(&data), own, how);
                 let seed = format!("127.0.0.1:{}", controllers[0]);
                 let how = if id == 1 { vec!["init"] } else { vec!["join", "--seed", &seed] };
-                let process = Some(spawn(&mut purlin_node(&how, own, &data), &log));
-                Node { start: purlin_node(&["start"], own, &data), port, log, process }
+                let process = Some(spawn(&mut command(&how), &log));
+                Node { start: command(&["start"]), port, log, process }
             }
         });
         disks.push(disk);

@@ -7,7 +7,7 @@ use crate::wait::{LIMIT, Wait};
 const WAIT: Wait = Wait::up_to(LIMIT).every_ms(200);
 
 /// Some findings appear only after a minute.
-const FINDING_WAIT: Wait = Wait::up_to(LIMIT.saturating_mul(2)).every_ms(50);
+const FINDING_WAIT: Wait = Wait::up_to(LIMIT.saturating_mul(2)).every_ms(100);
 
 /// The codes in `/healthz`, or `None` if the node does not respond.
 fn codes(admin: &str) -> Option<Vec<String>> {

@@ -1,9 +1,8 @@
 //! Helpers for tests of a node that has lost its quorum.
 
+use super::Node;
 use super::cluster::{Cluster, metric};
 use super::direct::{Direct, PRODUCE_VERSION, produce};
-use super::shell::Guard;
-use super::{Node, purlin};
 use crate::wait::{LIMIT, eventually};
 use purlin_base::protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
@@ -13,7 +12,6 @@ use purlin_base::protocol::messages::fetch::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
-use std::process::Stdio;
 
 /// The records that [`Cluster::fill`] writes, as a consumer prints them.
 pub const RECORDS: &str = "one\ntwo\nthree\n";
@@ -53,16 +51,6 @@ impl Node {
     pub fn wait_for_metric(&self, name: &str, value: i64) {
         let is_reached = || (metric(&self.ready().admin, name) == Some(value)).then_some(());
         eventually(&format!("{name} {value}"), is_reached);
-    }
-
-    /// Starts the stopped node's directory on its old ports, without waiting for readiness.
-    pub fn spawn_again(&self, extra: &[&str]) -> Guard {
-        let ready = self.ready();
-        let mut command = purlin();
-        command.args(["node", "start", "--data-dir"]).arg(self.data()).args(extra);
-        command.args(["--kafka", &ready.kafka, "--rpc", &ready.rpc, "--admin", &ready.admin]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        Guard(command.spawn().expect("the binary starts"))
     }
 }
 

@@ -3,10 +3,14 @@
 //! [`eventually`] suits most tests. A [`Wait`] sets another limit or interval, and its [`Deadline`]
 //! paces a loop whose failure should show what the loop last saw.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The limit of [`eventually`].
 pub const LIMIT: Duration = Duration::from_secs(60);
+
+/// A pause grows to ten intervals at most, and not beyond this.
+const GROWN_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Polls until `ask` returns something.
 #[track_caller]
@@ -14,7 +18,7 @@ pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
     Wait::up_to(LIMIT).eventually(what, ask)
 }
 
-/// How long and how often to poll.
+/// How long and how often to poll. Polls that are costly, or have long failed, come less often.
 #[derive(Debug, Clone, Copy)]
 #[must_use]
 pub struct Wait {
@@ -23,7 +27,7 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Polls every 20 ms, for at most `limit`.
+    /// Polls every 20 ms at first, for at most `limit`.
     pub const fn up_to(limit: Duration) -> Self {
         Self { limit, interval: Duration::from_millis(20) }
     }
@@ -35,7 +39,7 @@ impl Wait {
 
     /// Starts the clock.
     pub fn start(self) -> Deadline {
-        Deadline { wait: self, started: Instant::now() }
+        Deadline { wait: self, started: Instant::now(), resumed_ms: AtomicU64::new(0) }
     }
 
     /// Polls until `ask` returns something.
@@ -76,10 +80,12 @@ impl Wait {
 pub struct Deadline {
     wait: Wait,
     started: Instant,
+    /// When the last pause ended, counted from the start.
+    resumed_ms: AtomicU64,
 }
 
 impl Deadline {
-    /// Sleeps for one interval, or fails the test with `report` if the limit has passed.
+    /// Sleeps until the next poll, or fails the test with `report` if the limit has passed.
     #[track_caller]
     pub fn pause<R: AsRef<str>>(&self, report: impl FnOnce() -> R) {
         if !self.try_pause() {
@@ -101,10 +107,15 @@ impl Deadline {
     }
 
     fn try_pause(&self) -> bool {
-        let has_time = self.elapsed() < self.wait.limit;
-        if has_time {
-            std::thread::sleep(self.wait.interval);
+        let Wait { limit, interval } = self.wait;
+        let elapsed = self.elapsed();
+        if elapsed >= limit {
+            return false;
         }
-        has_time
+        let poll = elapsed - Duration::from_millis(self.resumed_ms.load(Ordering::Relaxed));
+        let grown = (2 * poll).max(elapsed / 10).min(10 * interval).min(GROWN_PAUSE_MAX);
+        std::thread::sleep(grown.max(interval));
+        self.resumed_ms.store(self.elapsed().as_millis() as u64, Ordering::Relaxed);
+        true
     }
 }

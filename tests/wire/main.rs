@@ -28,3 +28,12 @@ mod traps_produce;
 
 use purlin_test_support as common;
 use purlin_test_support::{seed, wire as harness};
+
+#[used]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = set_up;
+
+extern "C" fn set_up() {
+    // SAFETY: before `main`, the process has no other thread.
+    unsafe { common::threads::run_at_least(8) };
+}

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::common::cluster::metric;
-use crate::common::commands::finish;
+use crate::common::node::refused;
 
 const HEALTH: [&str; 2] = ["cluster", "health"];
 const TIMEOUT: &str = "purlin.rebalance.node.timeout.ms";
@@ -47,7 +47,7 @@ fn a_dead_voter_of_five_is_replaced_so_a_second_may_crash_and_it_is_used_again_o
     five.cluster.create_topic("read", 1, 3, &[]);
     five.fill("read", 0, 3);
     five.cluster.output("consume read --group g -e -q");
-    let run = Run::start(&five.cluster.clients(), Plan { rate: 50, ..Plan::native("orders", 5) });
+    let run = Run::start(&five.cluster.clients(), Plan { rate: 20, ..Plan::native("orders", 5) });
     run.load.wait_for_each(0, LIMIT);
 
     let nodes = five.cluster.json("node list");
@@ -197,11 +197,8 @@ fn a_removal_and_a_higher_replication_factor_favour_the_larger_disk() {
 fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
     let mut grown = Growing::start(1, &[]);
     let rpc = &grown.cluster.nodes()[0].ready().rpc;
-    let mut join = purlin();
-    join.args(["node", "join", "--seed", rpc, "--advertise-rpc", rpc, "--data-dir"]);
-    join.arg(grown.scratch.path().join("refused"));
-    join.args(["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
-    let refusal = finish(&mut join);
+    let how = ["join", "--seed", rpc, "--advertise-rpc", rpc];
+    let refusal = refused(&grown.scratch.path().join("refused"), &how);
     let is_explained = refusal.all().contains("is the address of node 1");
     assert!(refusal.code == 2 && is_explained, "{}", refusal.all());
 

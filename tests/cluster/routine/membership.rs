@@ -1,6 +1,7 @@
 //! Clusters shrink, grow and come together by doing what their refusals say.
 
 use crate::common::cluster::{Cluster, block_on};
+use crate::common::commands::finish;
 use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
 use crate::common::wait::{LIMIT, eventually};
@@ -181,8 +182,7 @@ fn machines_that_each_created_a_cluster_are_told_so_and_come_together() {
     assert!(apart.node(1).terminate().success());
 
     let data = folder.path().join("2");
-    let refusal =
-        command(&format!("node join --or-start --seed {seed} --data-dir {}", data.display()));
+    let refusal = finish(&mut apart.node(1).command(&["join", "--or-start", "--seed", &seed]));
     assert!(refusal.code == 2 && names_both(&refusal), "{}", refusal.all());
     // Either cure works: keeping the cluster, and joining with an empty directory.
     apart.restart(1);
@@ -215,8 +215,8 @@ fn separate_secure_clusters_are_named_although_they_share_no_ca() {
     let is_named = |output: &Output| output.text().contains("different clusters");
     assert_eq!(eventually("the conflict", || Some(command(&line)).filter(is_named)).code, 1);
     assert!(second.terminate().success());
-    let (seed, data) = (&first.ready().rpc, second.data().display());
-    let refusal = command(&format!("node join --or-start --seed {seed} --data-dir {data}"));
+    let refusal =
+        finish(&mut second.command(&["join", "--or-start", "--seed", &first.ready().rpc]));
     assert!(
         refusal.code == 2 && refusal.all().contains(&first.ready().cluster),
         "{}",

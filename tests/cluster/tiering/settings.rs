@@ -4,7 +4,7 @@ use super::site::Site;
 use crate::common::cluster::Cluster;
 use crate::common::commands::finish;
 use crate::common::wait::eventually;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, Place, node, purlin, scratch};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource};
 
@@ -37,9 +37,7 @@ fn a_wrong_url_or_missing_credentials_stop_a_start_before_it_creates_anything() 
         ("s3://bucket/prod", "purlin.remote.instance.credentials=true"),
         ("file:///b --set=remote.log.storage.system.enable=false", "remove one of the two"),
     ] {
-        let mut command = purlin();
-        command.args(["node", "join", "--seed", &address, "--data-dir"]).arg(&data);
-        command.args(["--kafka=127.0.0.1:0", "--rpc=127.0.0.1:0", "--admin=127.0.0.1:0"]);
+        let mut command = node::command_in(&data, &["join", "--seed", &address]);
         for name in ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"] {
             command.env(name, format!("http://{address}"));
         }

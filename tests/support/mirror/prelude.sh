@@ -15,7 +15,7 @@ soon() {
     local began=$SECONDS
     until "$@" >/dev/null 2>&1; do
         ((SECONDS < began + 90)) || { "$@"; return; }
-        if ((SECONDS < began + 3)); then sleep 0.2; else sleep 0.5; fi
+        if ((SECONDS < began + 2)); then sleep 0.3; elif ((SECONDS < began + 8)); then sleep 0.6; else sleep 1; fi
     done
 }
 
