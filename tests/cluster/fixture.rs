@@ -402,6 +402,7 @@ fn data_of_c8bc0fc_is_whole_and_resumes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn data_of_25835bc8_is_whole_and_resumes() {
     assert_data_resumes(RELEASE_25835BC8);
 }

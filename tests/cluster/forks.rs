@@ -13,10 +13,7 @@ const HEALTH: [&str; 2] = ["cluster", "health"];
 
 /// Starts a node whose history the cluster has lost. It must end, and health must name it.
 pub fn assert_reported(cluster: &mut Cluster, witness: i32) {
-    let node = cluster.node(witness);
-    let (mut start, ports) = (crate::common::purlin(), node.ready());
-    start.args(["node", "start", "--data-dir"]).arg(node.data());
-    start.args(["--kafka", node.bootstrap(), "--rpc", &ports.rpc, "--admin", &ports.admin]);
+    let mut start = cluster.node(witness).command(&["start"]);
     let ended = run(&mut start, LIMIT).expect("the node ends by itself");
     assert!(!ended.success && ended.all().contains("changes were lost"), "{}", ended.all());
     let copy = format!("the only copy of their records is on node {witness};");
@@ -28,7 +25,7 @@ pub fn assert_reported(cluster: &mut Cluster, witness: i32) {
 }
 
 /// Runs the export that health advises, for one topic, and writes its records back.
-pub fn write_back(cluster: &mut Cluster, witness: i32, topic: &str) {
+fn write_back(cluster: &mut Cluster, witness: i32, topic: &str) {
     let data = cluster.node(witness).data().to_owned();
     let mut export = purlin_at(&cluster.bootstrap(), &["log", "export", "--missing", "--data-dir"]);
     let exported = well_text(export.arg(&data));

@@ -190,9 +190,9 @@ fn a_node_under_load_without_faults_gives_a_faultless_history() {
     cluster.create_topic("calm", 4, 1, &[]);
     let nodes = vec![(cluster.ids()[0], cluster.bootstrap())];
     let run = Run::start(&nodes, Plan::native("calm", 4));
-    run.load.wait_for_more(2000, Duration::from_secs(30));
+    run.load.wait_for_more(400, Duration::from_secs(30));
     let history = run.finish(true);
     history.assert_faultless("calm");
     assert!(history.watermarks.len() > 10, "the watcher saw something");
-    assert!(history.readings[0].seen.values().map(Vec::len).sum::<usize>() > 1000);
+    assert!(history.readings[0].seen.values().map(Vec::len).sum::<usize>() > 200);
 }

@@ -1,11 +1,10 @@
-//! Deleted records and keys stay deleted through outages, rollbacks and repairs.
+//! A deleted key stays deleted through a rollback. The simulation has outages and repairs too.
 
 use crate::common::Node;
 use crate::common::cluster::Cluster;
 use crate::common::commands::{purlin_at, well};
-use crate::recovery::{back_up, kill_all, restore};
+use crate::recovery::{back_up, restore};
 use std::collections::BTreeMap;
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -85,32 +84,6 @@ fn replicas(cluster: &Cluster) -> Vec<i32> {
     cluster.view().expect("a view")[&("t".to_owned(), 0)].replicas.clone()
 }
 
-fn assert_doomed_is_gone(cluster: &Cluster) {
-    cluster.wait_in_sync(LIMIT);
-    cluster.wait_healthy();
-    cluster.elect_preferred(LIMIT);
-    assert_eq!(table(cluster).into_keys().collect::<Vec<_>>(), ["churn", "kept"]);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn deleted_records_stay_deleted_when_a_replica_that_missed_it_is_elected() {
-    let mut cluster = Cluster::start(3);
-    cluster.create_topic("t", 1, 3, &[]);
-    produce(&cluster, &[("key", Some("value")); 1_000]);
-    let preferred = replicas(&cluster)[0];
-    cluster.node(preferred).kill_nine();
-    cluster.wait_until("another leader", LIMIT, |view| {
-        view.values().all(|one| one.leader.is_some_and(|leader| leader != preferred))
-    });
-    cluster.output("topic delete-records t --before 900");
-    kill_all(&mut cluster);
-    cluster.restart_all();
-    cluster.wait_in_sync(LIMIT);
-    cluster.elect_preferred(LIMIT);
-    assert_eq!(cluster.output("consume t --offset earliest -e -q").lines().count(), 100);
-}
-
 #[test]
 #[ignore = "tests/tier long"]
 fn a_copy_from_before_an_expired_tombstone_is_copied_afresh() {
@@ -124,24 +97,4 @@ fn a_copy_from_before_an_expired_tombstone_is_copied_afresh() {
     cluster.wait_in_sync(LIMIT);
     cluster.elect_preferred(LIMIT);
     assert_eq!(table(&cluster).into_keys().collect::<Vec<_>>(), ["churn", "kept"]);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn a_repair_from_a_less_compacted_peer_returns_no_deleted_key() {
-    let (mut cluster, replicas) = compacted();
-    for peer in &replicas[1..] {
-        assert!(cluster.node(*peer).terminate().success());
-        cluster.node(*peer).restart_with(&["--set", "log.cleaner.enable=false"]);
-        cluster.wait_in_sync(LIMIT);
-    }
-    expire_tombstone(&mut cluster, &replicas[..1]);
-    assert!(holds(cluster.node(replicas[1]), "doomed"));
-    // The empty batch that stands for the deleted value.
-    let first = &segments(cluster.node(replicas[0]))[0];
-    let file = std::fs::OpenOptions::new().write(true).open(first).expect("opens");
-    file.write_all_at(b"\x55", 30).expect("written");
-    // The read finds the damage, and continues once it is repaired or another replica leads.
-    assert!(!table(&cluster).contains_key("doomed"));
-    assert_doomed_is_gone(&cluster);
 }

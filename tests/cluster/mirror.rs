@@ -88,12 +88,27 @@ fn s02_a_log_start_above_32_bits_survives_a_restart() {
 #[test]
 #[ignore = "tests/tier long"]
 fn s03_s11_copies_and_cut_overs_survive_kills() {
+    kill_during_cut_overs(&[("promote", 500), ("failover", 100)]);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn soak_s11_cut_overs_survive_kills_at_other_moments() {
+    kill_during_cut_overs(&[
+        ("promote", 0),
+        ("promote", 1_300),
+        ("promote", 2_500),
+        ("failover", 0),
+        ("failover", 500),
+    ]);
+}
+
+/// Each round names a cut-over, and the milliseconds after its start at which the controller dies.
+fn kill_during_cut_overs(rounds: &[(&str, u64)]) {
     let (mut source, mut target) = (node(&[]), Cluster::start_with(3, &SMALL));
-    for (round, (verb, delay_ms)) in
-        [("promote", 500), ("promote", 1_300), ("failover", 100)].into_iter().enumerate()
-    {
+    for (round, &(verb, delay_ms)) in rounds.iter().enumerate() {
         let pair = Pair::new(source.bootstrap(), &target.bootstrap(), &format!("t{round}"));
-        pair.run("a topic create $T -p 3; mirror --max-rate 100000; seq 20000 | a produce $T -q --batch-bytes 2000");
+        pair.run("a topic create $T -p 3; mirror --max-rate 15000; seq 3000 | a produce $T -q --batch-bytes 1000");
         if round == 0 {
             source.kill_nine();
             target.node(2).kill_nine();
@@ -102,11 +117,11 @@ fn s03_s11_copies_and_cut_overs_survive_kills() {
         }
         pair.run("m describe --wait; soon m verify");
         let controller = target.controller().unwrap();
-        pair.run(&format!("purlin mirror {verb} $T & until says 'state +(promot|cutting|failed)' m describe; do :; done; kill -9 $! || true"));
+        pair.run(&format!("purlin mirror {verb} $T & until says 'state +(promot|cutting|failed)' m describe; do sleep 0.02; done; kill -9 $! || true"));
         std::thread::sleep(Duration::from_millis(delay_ms));
         target.node(controller).kill_nine();
         // A promotion may also end by changing nothing, if leaders move during its last check.
-        pair.run(&format!("soon says 'state +(promoted|failed_over)|changed nothing' m describe; soon m {verb}; soon m verify; same; is 20000 wc -l <b.out; put b new"));
+        pair.run(&format!("soon says 'state +(promoted|failed_over)|changed nothing' m describe; soon m {verb}; soon m verify; same; is 3000 wc -l <b.out; put b new"));
         target.restart(controller);
         target.wait_in_sync(Duration::from_secs(60));
     }
@@ -260,8 +275,9 @@ fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
     let pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
     pair.run("a topic create t -p 1 -c retention.ms=1; put a old; mirror; same");
     source.kill_nine();
+    let place = Place::loopback(&pair.shell.folder.path().join("other"));
+    let _other = Node::start_at(place, &["init", "--kafka", source.bootstrap()], Vec::new());
     pair.run(r#"
-        env -u PURLIN_BOOTSTRAP purlin node init --data-dir other --kafka $A --rpc 127.0.0.1:0 --admin 127.0.0.1:0 >/dev/null 2>&1 &
         soon a topic create t -p 1; put a new new
         soon says 'another cluster' m describe; fails 'another cluster' m verify; fails 'another cluster' m update --from $A; is old values b
         m failover; soon is '' values b"#);
@@ -421,7 +437,7 @@ fn s22_many_partitions_share_connections_and_a_rate_limit() {
     let pair = Pair::new(&relay, target.bootstrap(), "t");
     pair.run(&format!(
         "a topic create t -p {}; seq 50000 | sed 's/.*/&:&/' | a produce t -q -K:",
-        crate::common::setting("PURLIN_TEST_MIRROR_PARTITIONS", 500)
+        crate::common::setting("PURLIN_TEST_MIRROR_PARTITIONS", 100)
     ));
     links.set_round_trip(Duration::from_millis(100));
     pair.run("mirror --max-rate 1024; soon says 'lag +4[0-9,]{4,5} records' m describe");

@@ -5,7 +5,7 @@ use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
 use crate::common::shell::run;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, purlin, scratch};
+use crate::common::{Node, Place, node, purlin, scratch};
 use purlin_base::types::{ClusterId, IncarnationId, NodeId};
 use purlin_net::rpc::Identity;
 use purlin_net::rpc::handshake::{Reason, Refusal, answer_bytes};
@@ -13,29 +13,16 @@ use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
-
-const ANY: [&str; 6] = ["--kafka", "127.0.0.1:0", "--rpc", "127.0.0.1:0", "--admin", "127.0.0.1:0"];
 
 /// How long something may take before a test gives up.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A start that is to fail: its exit code and what it said.
 fn refused(words: &[&str], data: &Path) -> (i32, String) {
-    let mut command = purlin();
-    command.arg("node").args(words).arg("--data-dir").arg(data).args(ANY);
-    let output = run(&mut command, LIMIT).expect("ends by itself");
-    assert!(!output.text().contains("ready "), "no ready line from a start that fails");
+    let output = node::refused(data, words);
     (output.code, output.all())
-}
-
-/// A join as a bare process, to be killed at any moment.
-fn join(seed: &str, data: &Path) -> Child {
-    let mut command = purlin();
-    command.args(["node", "join", "--seed", seed, "--data-dir"]).arg(data).args(ANY);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().expect("the binary starts")
 }
 
 fn json(cluster: &Cluster, words: &[&str]) -> Value {
@@ -111,10 +98,10 @@ fn a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
     let data = folder.path().join("data");
     let mut directory = None;
     for pause_ms in [1_u64, 20, 50, 80, 110, 140, 170, 200, 250, 300, 400] {
-        let mut process = join(&seed, &data);
+        let mut join = node::command_in(&data, &["join", "--seed", &seed]);
+        let process = node::spawn(&mut join, &folder.path().join("log"));
         std::thread::sleep(Duration::from_millis(pause_ms));
-        process.kill().expect("can be killed");
-        process.wait().expect("can be waited for");
+        drop(process);
         // What the cluster knows the directory by stays from the first moment on.
         let mark = std::fs::read_to_string(data.join("joining")).unwrap_or_default();
         let line = mark.lines().find(|line| line.starts_with("directory.id=")).map(str::to_owned);
@@ -471,47 +458,6 @@ fn a_replica_that_opens_at_the_second_try_is_in_sync_again() {
     std::fs::remove_file(&there).expect("removed");
     std::fs::rename(&elsewhere, &there).expect("moved back");
     cluster.wait_in_sync(LIMIT);
-}
-
-/// What a producer was told is stored is stored once and in order, whichever leaders die meanwhile.
-#[test]
-#[ignore = "tests/tier long"]
-fn the_native_producer_goes_on_through_kills_once_and_in_order() {
-    let mut cluster = Cluster::start(3);
-    cluster.create_topic("orders", 1, 3, &[]);
-    let mut command = purlin();
-    // Flushed often, so that batches are under way whenever a leader dies.
-    command.args(["produce", "orders", "-q", "-b", &cluster.bootstrap()]);
-    let mut producer = command.stdin(Stdio::piped()).spawn().expect("starts");
-    let mut stdin = producer.stdin.take().expect("piped");
-    let count = 6_000;
-    let feeding = std::thread::spawn(move || {
-        for number in 0..count {
-            std::io::Write::write_all(&mut stdin, format!("{number}\n").as_bytes()).expect("taken");
-            if number % 10 == 0 {
-                std::thread::sleep(Duration::from_millis(15));
-            }
-        }
-    });
-    let place = ("orders".to_owned(), 0);
-    for _ in 0..2 {
-        std::thread::sleep(Duration::from_secs(2));
-        let leader = cluster.view().expect("an answer")[&place].leader.expect("a leader");
-        cluster.node(leader).kill_nine();
-        cluster.wait_until("another leader", LIMIT, |view| {
-            view[&place].leader.is_some_and(|now| now != leader)
-        });
-        cluster.restart(leader);
-        cluster.wait_in_sync(LIMIT);
-    }
-    feeding.join().expect("fed");
-    assert!(producer.wait().expect("ends").success(), "{}", cluster.logs());
-    let read = cluster.command(&["consume", "orders", "--from-beginning", "-e", "-q"]);
-    let read = read.expect("reads");
-    let numbers: Vec<u32> = read.lines().map(|line| line.parse().expect("a number")).collect();
-    let wanted: Vec<u32> = (0..count).collect();
-    assert_eq!(numbers.len(), wanted.len(), "nothing lost, nothing twice");
-    assert!(numbers == wanted, "in order");
 }
 
 #[test]

@@ -27,16 +27,15 @@ fn health_reports_writes_that_wait_for_a_replica_in_sync() {
     cluster.node(paused).signal(Signal::STOP);
     writer.send(&produce("t", *index, "waits", 60_000), PRODUCE_VERSION).unwrap();
 
-    let (began, bootstrap) = (Instant::now(), cluster.node(controller).bootstrap().to_owned());
+    let bootstrap = cluster.node(controller).bootstrap().to_owned();
     let health = || {
         let mut command = crate::common::purlin();
         command.args(["cluster", "health", "-o", "json", "-b", &bootstrap]);
         let said = crate::common::shell::run(&mut command, PATIENCE).unwrap().stdout;
         serde_json::from_slice::<serde_json::Value>(&said).unwrap()
     };
-    let report = std::iter::repeat_with(health)
-        .find(|report| report["stalled"][0].is_string() || began.elapsed() > PATIENCE / 3)
-        .unwrap();
+    let wait = Wait::up_to(PATIENCE / 3).every_ms(200);
+    let report = wait.last(health, |report| report["stalled"][0].is_string());
     assert_eq!(report["stalled"], serde_json::json!([format!("t-{index}")]), "{report:#}");
     assert!(
         report["reasons"].to_string().contains(&format!(" s, for node {paused})")),
@@ -73,7 +72,7 @@ fn requests_that_wait_at_an_isolated_leader_end_with_its_lease() {
 /// Prints the gaps; run it alone with a release binary to measure them.
 #[test]
 #[ignore = "tests/tier long"]
-fn writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
+fn soak_writes_resume_after_a_pause_and_a_restarted_node_rejoins() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 3, 3, &[]);
     for is_controller in

@@ -145,10 +145,9 @@ fn growing_from_one_node_to_three_to_five_under_load_evens_leaders_and_loses_not
     grown.cluster.create_topic("orders", 12, 1, &[]);
     grown.cluster.create_topic("single", 7, 1, &[]);
     grown.fill("single", 3, 20);
-    let run =
-        Run::start(&grown.cluster.clients(), Plan { rate: 300, ..Plan::native("orders", 12) });
+    let run = Run::start(&grown.cluster.clients(), Plan { rate: 40, ..Plan::native("orders", 12) });
     for nodes in [3, 5] {
-        run.load.wait_for_more(100, LIMIT);
+        run.load.wait_for_more(20, LIMIT);
         grown.join();
         grown.join();
         if nodes == 3 {

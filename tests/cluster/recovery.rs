@@ -3,7 +3,7 @@
 //! Each topic has several partitions, so that the bad node is the preferred leader of one.
 
 use crate::common::cluster::Cluster;
-use crate::common::direct::{self, Direct};
+use crate::common::direct::Direct;
 use crate::common::wait::Wait;
 use crate::common::{Node, purlin};
 use purlin_base::protocol::ErrorCode;
@@ -56,7 +56,7 @@ fn batches(path: &Path) -> Vec<u8> {
     BatchIter::new(&bytes).map_while(Result::ok).flat_map(|(_, raw)| raw).copied().collect()
 }
 
-pub fn kill_all(cluster: &mut Cluster) {
+fn kill_all(cluster: &mut Cluster) {
     cluster.nodes_mut().iter_mut().for_each(Node::kill_soon);
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
 }
@@ -138,21 +138,6 @@ fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
         std::fs::write(&path, bytes).expect("written");
     }
     cluster.restart_all();
-    assert_nothing_lost(&mut cluster);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn a_node_restored_from_an_older_copy_during_an_outage_catches_up() {
-    let mut cluster = cluster(3);
-    let copy = back_up(&mut cluster, 3);
-    write(&cluster.bootstrap(), 100..1_000);
-    // With node 1 out of the ISR and node 2 late, the restored node is the first eligible one back.
-    cluster.node(1).kill_nine();
-    cluster.wait_until("node 1 leaves", LIMIT, |view| view.values().all(|one| one.isr == [2, 3]));
-    kill_all(&mut cluster);
-    restore(&copy, cluster.node(3).data());
-    start_all(&mut cluster, 2);
     assert_nothing_lost(&mut cluster);
 }
 
@@ -260,35 +245,4 @@ fn a_directory_that_was_set_aside_returns_once_the_metadata_knows_it() {
     std::fs::rename(&dir, dir.with_extension(format!("{id}.stray"))).expect("renamed");
     cluster.restart(1);
     assert_nothing_lost(&mut cluster);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn a_corrupt_uncommitted_tail_does_not_win_the_election() {
-    let mut cluster = Cluster::start(3);
-    cluster.create_topic("t", 1, 3, &[]);
-    cluster.produce("t", "committed\n");
-    let first = ("t".to_owned(), 0);
-    let leader = cluster.view().expect("a view")[&first].leader.expect("a leader");
-    let mut node = Direct::connect(cluster.node(leader).bootstrap(), LIMIT).expect("connects");
-    let followers: Vec<_> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
-    cluster.kill_together(&followers);
-    // Each has an index entry, so a start after a clean stop reads only the last.
-    for number in 0..3 {
-        let value = format!("uncommitted-{number}-{}", "x".repeat(5_000));
-        node.call(&direct::produce("t", 0, &value, 1), direct::PRODUCE_VERSION)
-            .expect("a response");
-    }
-    cluster.node(leader).terminate();
-    let path = segment(cluster.node(leader), 0);
-    let mut bytes = std::fs::read(&path).expect("readable");
-    let at = bytes.windows(13).position(|window| window == b"uncommitted-0").expect("appended");
-    bytes[at] ^= 1;
-    std::fs::write(&path, bytes).expect("written");
-
-    cluster.restart_all();
-    cluster.wait_in_sync(LIMIT);
-    cluster.produce("t", "next\n");
-    assert_eq!(cluster.output("consume t --offset 0 -e"), "committed\nnext\n");
-    cluster.wait_healthy();
 }

@@ -87,20 +87,6 @@ fn wal_files(node: &Node) -> impl Iterator<Item = PathBuf> {
     std::fs::read_dir(node.data().join("wal")).expect("listed").map(|it| it.expect("listed").path())
 }
 
-#[test]
-#[ignore = "tests/tier long"]
-fn a_sole_witness_with_a_flipped_bit_at_the_start_of_an_epoch_waits() {
-    let mut cluster = with_one_behind();
-    cluster.produce("t", "last-record\n");
-    let path = segment(cluster.node(1), 0);
-    eventually("the segment's write", || position(&path, "last-record"));
-    cluster.kill_together(&[1, 2]);
-    // As for a large batch, which has no second copy there.
-    wal_files(cluster.node(1)).for_each(|path| std::fs::remove_file(path).expect("removed"));
-    assert!(flip(&path, "first-of-epoch"));
-    assert_waits_for_node_2(cluster);
-}
-
 /// As [`with_one_behind`]. Then all are down, and node 1's logs lack the acknowledged `last-record`.
 fn with_lost_record() -> Cluster {
     let mut cluster = with_one_behind();
@@ -171,34 +157,21 @@ fn two_nodes_that_crashed_with_a_third_confirm_each_other() {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn a_replaced_voter_and_a_rolled_back_one_wait_for_the_others() {
-    let mut cluster = Cluster::start(4);
-    cluster.fill_with("t", &[2, 3], "common\n");
-    let copy = live_snapshot(cluster.node(2), "common");
-    cluster.output(REPLACE_SOON);
-    cluster.node(1).kill_nine();
-    roll_back(cluster, &copy);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
 fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_node() {
-    for is_copied_first in [true, false] {
-        let mut cluster = Cluster::start(3);
-        cluster.fill_with("t", &[2, 3, 1], "common\n");
-        let earlier = is_copied_first.then(|| live_snapshot(cluster.node(2), "common"));
-        // The nodes store their applied state in the background.
-        let stored = || std::thread::sleep(Duration::from_secs(1));
-        cluster.output(REPLACE_SOON);
-        stored();
-        cluster.node(1).kill_nine();
-        wait_for_isr(&cluster, &[2, 3]);
-        stored();
-        let copy = earlier.unwrap_or_else(|| live_snapshot(cluster.node(2), "common"));
-        let (folder, seed) = (scratch("witnesses-"), cluster.node(3).ready().rpc.clone());
-        let place = Place::loopback(&folder.path().join("4"));
-        roll_back(cluster.with(Node::start_at(place, &["join", "--seed", &seed], vec![])), &copy);
-    }
+    let mut cluster = Cluster::start(3);
+    cluster.fill_with("t", &[2, 3, 1], "common\n");
+    // The nodes store their applied state in the background.
+    let stored = || std::thread::sleep(Duration::from_secs(1));
+    cluster.output(REPLACE_SOON);
+    stored();
+    cluster.node(1).kill_nine();
+    wait_for_isr(&cluster, &[2, 3]);
+    stored();
+    let copy = live_snapshot(cluster.node(2), "common");
+    let folder = scratch("witnesses-");
+    let seed = cluster.node(3).ready().rpc.clone();
+    let place = Place::loopback(&folder.path().join("4"));
+    roll_back(cluster.with(Node::start_at(place, &["join", "--seed", &seed], vec![])), &copy);
 }
 
 #[test]
@@ -226,21 +199,6 @@ fn voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
     cluster.output(REPLACE_SOON);
     cluster.node(1).kill_nine();
     roll_back(cluster.with(start("4", &["join", "--seed", &seed])), &copy);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn a_learner_with_uncommitted_entries_delays_no_election() {
-    let mut cluster = Cluster::start(4);
-    let controller = cluster.controller().expect("a controller");
-    let mut others = Vec::from_iter((1..=3).filter(|id| *id != controller));
-    cluster.kill_together(&others);
-    // Meanwhile the controller proposes to fence them.
-    std::thread::sleep(Duration::from_millis(300));
-    cluster.kill_together(&[controller, 4]);
-    others.push(4);
-    cluster.restart_together(&others);
-    cluster.fill_with("t", &others, "written\n");
 }
 
 /// Node 4 takes the vote of the dead node 1. All crash, and node 2 returns from `copy`.

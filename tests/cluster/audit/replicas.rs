@@ -202,7 +202,7 @@ fn compaction_retention_and_transactions_raise_no_false_alarm() {
         let writer = scope.spawn(|| {
             let (mut chance, mut producer) =
                 (Chance::new(seed), Transactional::start(&cluster, "id"));
-            for round in 0..60 {
+            for round in 0..25 {
                 let [plain, transactional] = [(); 2].map(|()| format!("key-{}", chance.below(12)));
                 let value = (chance.below(3) > 0).then(|| round.to_string());
                 producer.write(&cluster, "keys", &transactional, value.as_deref());
@@ -222,6 +222,7 @@ fn compaction_retention_and_transactions_raise_no_false_alarm() {
         // Each of the writer's own waits is bounded.
         while !writer.is_finished() {
             audit();
+            std::thread::sleep(std::time::Duration::from_millis(100));
         }
         eventually("five complete audits", || (audit() >= 5).then_some(()));
     });

@@ -21,10 +21,20 @@ fn node() -> Node {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn every_line_arrives_once_and_in_order_through_rotation_and_20_kills() {
+fn every_line_arrives_once_and_in_order_through_rotation_and_kills() {
+    rotate_and_kill(6);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn soak_every_line_arrives_once_through_40_kills() {
+    rotate_and_kill(40);
+}
+
+fn rotate_and_kill(kills: usize) {
     let mut node = node();
     let site = Site::new(node.bootstrap());
-    exactly_once::file_to_topic_to_jq_to_file(&site, 20, || {
+    exactly_once::file_to_topic_to_jq_to_file(&site, kills, || {
         node.kill_nine();
         node.restart();
     });

@@ -332,6 +332,16 @@ impl Visitor for Call<'_, '_> {
 #[test]
 #[ignore = "tests/tier long"]
 fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
+    send_random_requests(2);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn soak_many_random_requests_of_a_tenant() {
+    send_random_requests(setting("PURLIN_TEST_TENANT_ROUNDS", 16));
+}
+
+fn send_random_requests(rounds: u64) {
     let ports = Ports::reserve();
     let [http, ..] = ports.addresses("127.0.0.1");
     let site = Site::start(&[&format!("purlin.http.listener={http}")]);
@@ -385,7 +395,7 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
     };
     let (mut responded, mut configured) = (std::collections::BTreeSet::new(), 0);
     let (mut had_group, mut served) = (false, 0);
-    for _ in 0..setting("PURLIN_TEST_TENANT_ROUNDS", 8) {
+    for _ in 0..rounds {
         for name in ["eve-a", "eve-b", "eve-q"] {
             eve.client.call(&create_request(name, 1, &[]), 7);
         }

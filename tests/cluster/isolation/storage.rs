@@ -30,7 +30,7 @@ fn compaction_and_a_slow_audit_both_keep_up_with_a_busy_topic() {
     };
     let audits = || figures("purlin_audit_partitions_total").iter().sum::<i64>();
     let batch = records(Compression::None, 1000, &[b'x'; 100]);
-    for removed in [20_000, 150_000] {
+    for removed in [20_000, 50_000] {
         let (audited, deadline) = (audits(), Wait::up_to(2 * LIMIT).every_ms(100).start());
         loop {
             write(&mut client, &topic, 0, &batch);

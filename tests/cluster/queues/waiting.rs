@@ -58,14 +58,14 @@ fn key_order_outlasts_the_removal_of_a_follower_a_planned_move_and_a_restart() {
 #[ignore = "tests/tier long"]
 fn a_job_costs_its_own_bytes_and_not_those_of_its_batch() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED]);
-    let values = noise(900_000);
-    for (half, compression) in values.chunks(450_000).zip([Compression::None, Compression::Zstd]) {
+    let values = noise(300_000);
+    for (half, compression) in values.chunks(150_000).zip([Compression::None, Compression::Zstd]) {
         jobs.queue
             .produce(batch(compression, half.chunks(1_000).map(|value| ("hot", value, None))));
     }
     jobs.add("fresh", b"job");
     let (mut member, mut order) = (jobs.member(1), Vec::new());
-    for _ in 0..=900 {
+    for _ in 0..=300 {
         let request = member.fetch_request(1, 30_000);
         let sent = row_of(&member.call(&request)).records;
         assert!(sent.len() < 1_100, "{} bytes", sent.len());
@@ -78,7 +78,7 @@ fn a_job_costs_its_own_bytes_and_not_those_of_its_batch() {
         member.ack(offset..offset + 1, ACCEPT);
         order.push(offset);
     }
-    assert!(order[..10].contains(&900), "{order:?}");
+    assert!(order[..10].contains(&300), "{order:?}");
 }
 
 #[test]

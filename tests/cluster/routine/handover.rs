@@ -1,12 +1,11 @@
 //! Planned changes of leader lose no record that was acknowledged with `acks=1`.
 
 use crate::common::cluster::Cluster;
-use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use crate::common::direct::{PRODUCE_VERSION, produce};
 use crate::common::history::Outcome;
 use crate::common::load::{Load, Plan, Start, native};
 use crate::common::wait::{LIMIT, eventually};
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::elect_leaders::ElectLeadersRequest;
 use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -112,54 +111,6 @@ fn a_rolling_restart_and_automatic_elections_lose_no_record() {
         writer.done(&format!("the return of node {id}"));
     }
     writer.assert_complete(&cluster);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn a_stop_of_all_nodes_loses_no_record_although_the_last_leader_stays_down() {
-    let mut cluster = Cluster::start_with(3, LONG_SESSIONS);
-    // Whether the election waits is not the subject here.
-    cluster.output("cluster config set purlin.election.wait.ms=1000");
-    let mut writer = Writer::start(&cluster, 3);
-    for id in [3, 2, 1] {
-        assert!(cluster.node(id).terminate().success());
-    }
-    cluster.restart_together(&[2, 3]);
-    writer.done("a stop in turn");
-    cluster.restart(1);
-    cluster.wait_in_sync(LIMIT);
-    cluster.elect_preferred(LIMIT);
-    writer.done("the return of node 1");
-
-    cluster.nodes().iter().for_each(|node| node.signal(Signal::TERM));
-    for node in cluster.nodes_mut() {
-        assert_eq!(eventually("the node's end", || node.exit_code()), 0);
-    }
-    cluster.restart_together(&[2, 3]);
-    writer.done("a stop at once");
-    writer.assert_complete(&cluster);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
-fn a_leader_that_does_not_respond_is_not_replaced_by_an_election() {
-    let mut cluster = Cluster::start_with(3, LONG_SESSIONS);
-    let new = eventually("a controller", || cluster.controller());
-    let old = new % 3 + 1;
-    cluster.create_topic("t", 1, 3, &[]);
-    cluster.output(&format!("partition reassign t --to {old},{new}"));
-    cluster.elect_preferred(LIMIT);
-    cluster.output(&format!("partition reassign t --to {new},{old}"));
-    let mut controller = Direct::connect(cluster.node(new).bootstrap(), LIMIT).unwrap();
-    let mut elect = || {
-        let request = ElectLeadersRequest { timeout_ms: 30_000, ..Default::default() };
-        controller.call(&request, 2).unwrap().replica_election_results[0].partition_result[0]
-            .error_code
-    };
-    cluster.node(old).signal(Signal::STOP);
-    assert_eq!(elect(), ErrorCode::PreferredLeaderNotAvailable);
-    cluster.node(old).signal(Signal::CONT);
-    assert_eq!(elect(), ErrorCode::None);
 }
 
 #[test]

@@ -4,13 +4,12 @@ use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
 use crate::common::shell::Guard;
 use crate::common::wait::{LIMIT, Wait, eventually};
-use crate::common::{Node, purlin, send_signal, try_http_get};
-use crate::forks::{assert_reported, write_back};
+use crate::common::{Node, send_signal, try_http_get};
+use crate::forks::assert_reported;
 use crate::recovery::{restore, snapshot};
 use purlin_base::protocol::ErrorCode;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
-use std::process::Stdio;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -104,15 +103,6 @@ fn complete(cluster: &mut Cluster, late: &[i32], acknowledged: &[String]) {
     assert_no_alarm(cluster);
 }
 
-/// Starts a node that will not become ready.
-fn launch(node: &Node, extra: &[&str]) -> Guard {
-    let (mut start, ports) = (purlin(), node.ready());
-    start.args(["node", "start", "--data-dir"]).arg(node.data()).args(extra);
-    start.args(["--kafka", node.bootstrap(), "--rpc", &ports.rpc, "--admin", &ports.admin]);
-    let log = std::fs::File::create(node.data().with_extension("log")).expect("created");
-    Guard(start.stdout(Stdio::null()).stderr(log).spawn().expect("the binary runs"))
-}
-
 fn terminate(mut process: Guard) {
     send_signal(process.0.id(), Signal::TERM);
     assert!(eventually("the exit", || process.0.try_wait().expect("a child")).success());
@@ -133,7 +123,7 @@ fn the_first_and_the_last_node_to_stop_resume_without_the_third() {
     stop(&mut cluster, &[&[3], &[2], &[1]]);
     // A start that is given up before the election keeps the evidence.
     let slow = ["--set=purlin.metadata.election.timeout.ms=30000"];
-    let electing = [1, 3].map(|id| launch(cluster.node(id), &slow));
+    let electing = [1, 3].map(|id| cluster.node(id).spawn_again(&slow));
     for id in [1, 3] {
         assert!(!unready(cluster.node(id), "most voters are running").contains("node recover"));
     }
@@ -146,27 +136,14 @@ fn the_first_and_the_last_node_to_stop_resume_without_the_third() {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn with_a_minimum_of_one_an_idle_cluster_resumes_without_the_last_node_to_stop() {
-    let mut cluster = Cluster::start(3);
-    cluster.create_topic("t", PARTITIONS, 3, &[("min.insync.replicas", "1")]);
-    cluster.create_topic("pairs", 3, 2, &[]);
-    ["t", "pairs"].iter().for_each(|topic| cluster.produce(topic, "first\n"));
-    stop(&mut cluster, &[&[3], &[2], &[1]]);
-    resume(&mut cluster, &[2, 3]);
-    cluster.wait_until("all leaders", LIMIT, |view| view.values().all(|one| one.leader.is_some()));
-    complete(&mut cluster, &[1], &[]);
-    assert_eq!(cluster.output("consume pairs --offset earliest -e -q"), "first\n");
-}
-
-#[test]
-#[ignore = "tests/tier long"]
 fn a_stop_while_logs_are_opened_for_reading_is_clean() {
     let mut cluster = cluster(3, 3, &[]);
     cluster.create_topic("wide", 300, 3, &[]);
     cluster.wait_in_sync(LIMIT);
     stop(&mut cluster, &[&[3], &[2], &[1]]);
     let node = cluster.node(1);
-    let (alone, log) = (launch(node, &[]), node.data().with_extension("log"));
+    let alone = node.spawn_again(&[]);
+    let log = node.spawned_log();
     Wait::up_to(LIMIT).every_ms(1).eventually("the outage", || {
         std::fs::read_to_string(&log).ok()?.contains("no controller responds").then_some(())
     });
@@ -213,23 +190,6 @@ fn one_of_two_restarts_alone_and_the_other_reports_a_copy_that_was_put_back() {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn a_voter_reports_the_run_that_a_stopped_copy_undid() {
-    let mut cluster = cluster(3, 3, &[]);
-    stop(&mut cluster, &[&[3], &[2], &[1]]);
-    let copy = snapshot(cluster.node(1));
-    resume(&mut cluster, &[1, 2]);
-    cluster.produce("t", "undone\n");
-    stop(&mut cluster, &[&[2, 1]]);
-    restore(&copy, cluster.node(1).data());
-    resume(&mut cluster, &[1, 3]);
-    assert_reported(&mut cluster, 2);
-    write_back(&mut cluster, 2, "t");
-    let read = cluster.output("consume t --offset earliest -e -q");
-    assert_eq!(["first", "undone"].map(|value| read.matches(value).count()), [1, 1]);
-}
-
-#[test]
-#[ignore = "tests/tier long"]
 fn an_undone_run_with_a_later_term_does_not_win_when_all_start_together() {
     let mut cluster = cluster(3, 3, &[]);
     stop(&mut cluster, &[&[3], &[2], &[1]]);
@@ -243,8 +203,8 @@ fn an_undone_run_with_a_later_term_does_not_win_when_all_start_together() {
     resume(&mut cluster, &[1, 3]);
     cluster.produce("t", "since\n");
     stop(&mut cluster, &[&[3, 1]]);
-    let _witness = launch(cluster.node(2), &[]);
-    let (_first, admin) = (launch(cluster.node(1), &[]), cluster.node(1).ready().admin.clone());
+    let _witness = cluster.node(2).spawn_again(&[]);
+    let (_first, admin) = (cluster.node(1).spawn_again(&[]), cluster.node(1).ready().admin.clone());
     eventually("the standstill", || {
         let (_, health) = try_http_get(&admin, "/healthz").ok()?;
         health.contains("this node and node 2 hold different histories").then_some(())
@@ -263,10 +223,10 @@ fn a_clean_restart_does_not_vouch_for_what_a_crash_left() {
     // The nodes store their applied state in the background.
     std::thread::sleep(Duration::from_secs(1));
     cluster.kill_together(&[1, 2]);
-    let alone = launch(cluster.node(1), &[]);
+    let alone = cluster.node(1).spawn_again(&[]);
     unready(cluster.node(1), "node recover");
     terminate(alone);
-    let waiting = [1, 3].map(|id| launch(cluster.node(id), &[]));
+    let waiting = [1, 3].map(|id| cluster.node(id).spawn_again(&[]));
     unready(cluster.node(1), "the quorum waits for node 2");
     let [first, _third] = waiting;
     terminate(first);

@@ -95,6 +95,16 @@ fn term(random: &mut Seeded, rows: &[[i64; 3]], depth: u32) -> (String, Vec<i64>
 #[test]
 #[ignore = "tests/tier long"]
 fn random_comparisons_and_sums_agree_in_every_format_and_tool() {
+    compare_at_random(5);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn soak_many_random_comparisons_and_sums_agree() {
+    compare_at_random(48);
+}
+
+fn compare_at_random(rounds: usize) {
     let seed = crate::common::setting("PURLIN_TEST_SEED", 1);
     let (mut random, site) = (Seeded::new(seed), Site::start(&[]));
     let shell = site.shell();
@@ -132,7 +142,7 @@ fn random_comparisons_and_sums_agree_in_every_format_and_tool() {
     shell.run("for t in csv json avro proto; do purlin topic create $t -p 1; done; purlin produce csv -i csv csv; purlin produce json json");
     shell.run("for t in avro proto; do purlin schema register $t $t; purlin produce $t -i csv --schema $t csv; done");
     let mut agreed = 0;
-    for round in 0..24 {
+    for round in 0..rounds {
         let ((left, one), (right, other)) =
             (term(&mut random, &rows, 2), term(&mut random, &rows, 1));
         let (operator, holds): (_, fn(&i64, &i64) -> bool) =
@@ -182,7 +192,7 @@ fn random_comparisons_and_sums_agree_in_every_format_and_tool() {
         judge(topic, "a pipeline", found, !run.success || run.all().contains("tonumber"));
     }
     assert!(
-        agreed >= 10,
+        agreed >= rounds * 2 / 5,
         "only {agreed} results on CSV were not reported; PURLIN_TEST_SEED={seed}"
     );
 }
