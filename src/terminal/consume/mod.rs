@@ -75,8 +75,8 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "WHERE", conflicts_with = "group", help_heading = "What to read")]
     until: Option<String>,
     /// Print only the records for which this jq filter gives anything but false or null. It sees
-    /// .key, .value, .headers.NAME, .partition, .offset and .timestamp, with JSON parsed. Records
-    /// that make it fail are counted and skipped
+    /// .key, .value, .headers.NAME, .partition, .offset and .timestamp, with JSON parsed. If it fails
+    /// on a record, so does the command; (JQ)? leaves such records out
     #[arg(long, value_name = "JQ", allow_hyphen_values = true, help_heading = "What to read")]
     filter: Option<String>,
     /// Print keys and values that were written with an Avro, Protobuf or JSON schema as JSON
@@ -292,6 +292,7 @@ async fn consume(
         // The rest of the batch is for the next reader.
         source.seek(&topic, partition, offset);
     }
+    let complete = sink.check_complete();
     // What was read before an error is printed before the error.
     let written = sink.finish();
     last_resort.abort();
@@ -299,9 +300,11 @@ async fn consume(
         source.printed();
     }
     let closed = source.close(result.is_ok() && written.is_ok(), interrupts).await;
-    result?;
-    written?;
-    closed
+    match result.and(written.map_err(Failure::from)).and(closed) {
+        // A reader that has seen enough may have missed a match too.
+        Ok(()) | Err(Failure::ClosedPipe) if complete.is_err() => complete,
+        outcome => outcome,
+    }
 }
 
 /// Prints until an interrupt comes, or the reader goes.

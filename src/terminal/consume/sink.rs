@@ -16,6 +16,17 @@ use std::collections::BTreeMap;
 use std::io::{self, BufWriter, IsTerminal as _, Write as _};
 use std::sync::Arc;
 
+/// What becomes of a record that makes the filter fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnFailure {
+    /// The other records are still searched, as jq does it, and the command fails at its end.
+    GoOn,
+    /// A group's position would move past it for good, so the command fails before it.
+    Stop,
+    /// The job is rejected, which `--drop-unmatched` has asked for.
+    Reject,
+}
+
 pub(super) struct Sink {
     out: BufWriter<io::StdoutLock<'static>>,
     printer: Printer,
@@ -33,6 +44,9 @@ pub(super) struct Sink {
     unselected: usize,
     /// Whether the filter's warning has been printed.
     has_warned: bool,
+    on_failure: OnFailure,
+    /// Whether the first failure is still to be told at once, because the command may never end.
+    tells_failure: bool,
     /// The partition of the batch in progress.
     place: Option<(Arc<str>, i32)>,
     /// Its records before this offset are printed or filtered out.
@@ -49,6 +63,12 @@ impl Sink {
         let is_terminal = io::stdout().is_terminal();
         // Unfiltered records on a terminal are progress enough.
         let shows_progress = !args.quiet && (!is_terminal || filter.is_some());
+        let on_failure = match (&args.share, &args.group) {
+            (Some(_), _) => OnFailure::Reject,
+            (None, Some(_)) => OnFailure::Stop,
+            (None, None) => OnFailure::GoOn,
+        };
+        let has_end = args.exit_at_end || args.until.is_some();
         Self {
             out: BufWriter::with_capacity(limits::CLI_WRITE_BUFFER_BYTES, io::stdout().lock()),
             printer,
@@ -61,6 +81,8 @@ impl Sink {
             left: args.count.unwrap_or(u64::MAX),
             unselected: 0,
             has_warned: false,
+            on_failure,
+            tells_failure: on_failure == OnFailure::GoOn && !has_end,
             place: None,
             done_to: Offset::ZERO,
         }
@@ -136,6 +158,11 @@ impl Sink {
             && let Some(filter) = &mut self.filter
             && let Some((record, is_match)) = filter.next().await?
         {
+            if self.on_failure == OnFailure::Stop && filter.failures().is_some() {
+                self.done_to = record.offset;
+                self.left = 0;
+                break;
+            }
             if is_match {
                 let schemas = self.schemas.remove(&record.offset).unwrap_or_default();
                 self.write(&record, schemas)?;
@@ -147,6 +174,11 @@ impl Sink {
             && !std::mem::replace(&mut self.has_warned, true)
         {
             self.progress.line.suspend(|| warn(warning));
+        }
+        if let Some((_, first)) = self.filter.as_ref().and_then(Filter::failures)
+            && std::mem::take(&mut self.tells_failure)
+        {
+            self.progress.line.suspend(|| warn(&format!("the filter failed on {first}")));
         }
         if self.shares_terminal && !self.out.buffer().is_empty() {
             self.progress.line.suspend(|| self.out.flush())?;
@@ -165,7 +197,23 @@ impl Sink {
         self.out.flush()
     }
 
-    /// Ends the output, and reports the records that were not decoded, or made the filter fail.
+    /// Fails if the filter could not judge a record, since the output may then lack a match.
+    pub(super) fn check_complete(&self) -> Result<(), Failure> {
+        let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) else {
+            return Ok(());
+        };
+        let cause = if self.on_failure == OnFailure::Stop {
+            format!("the filter failed, so the group stays before {first}")
+        } else {
+            format!("the filter failed on {}; the first is {first}", counted(count, "record"))
+        };
+        Err(Failure::new(
+            cause,
+            "correct the filter, or write it as (FILTER)? to leave out such records",
+        ))
+    }
+
+    /// Ends the output, and reports the records that were not decoded, and the jobs that were dropped.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.progress.line.finish();
         let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());
@@ -178,9 +226,11 @@ impl Sink {
                 counted(self.unselected, "job")
             ));
         }
-        if let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) {
-            let records = counted(count, "record");
-            warn(&format!("skipped {records} that made the filter fail; the first is {first}"));
+        if self.on_failure == OnFailure::Reject
+            && let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures)
+        {
+            let jobs = counted(count, "job");
+            warn(&format!("rejected {jobs} that made the filter fail; the first is {first}"));
         }
         written
     }

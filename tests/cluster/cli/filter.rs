@@ -16,7 +16,8 @@ fn fill(broker: &Broker, records: impl IntoIterator<Item = Value>) {
 /// The offsets that are printed, and stderr.
 fn offsets(broker: &Broker, more: &[&str]) -> (Vec<usize>, String) {
     let output = finish(&mut purlin(broker, &[&["consume", "t", "-f", "%o\\n"], more].concat()));
-    assert_eq!(output.code, 0, "{more:?}: {}", output.all());
+    let is_incomplete = output.all().contains("error: the filter failed");
+    assert_eq!(output.code, i32::from(is_incomplete), "{more:?}: {}", output.all());
     let offsets = output.text().lines().map(|line| line.parse().expect("an offset")).collect();
     (offsets, String::from_utf8(output.stderr).expect("UTF-8"))
 }
@@ -44,6 +45,7 @@ fn a_filter_sees_every_field_and_failures_are_counted() {
         (".timestamp == 1700000001000", &[1]),
         (".value | strings | startswith(\"plain\")", &[1]),
         ("false, null, .offset == 4", &[4]),
+        ("(.value.n > 2)?", &[3]),
         ("env.PURLIN_BOOTSTRAP", &[]),
     ] {
         let found = offsets(&broker, &["-e", "--filter", filter]);
@@ -51,7 +53,7 @@ fn a_filter_sees_every_field_and_failures_are_counted() {
     }
     let (found, said) = offsets(&broker, &["-e", "--filter", ".value.n > 2"]);
     assert_eq!(found, [3]);
-    assert!(said.contains("skipped 2 records") && said.contains("t-0 at offset 1"), "{said}");
+    assert!(said.contains("failed on 2 records") && said.contains("t-0 at offset 1"), "{said}");
     assert!(!said.contains('\u{1b}'), "{said:?}");
 
     assert_eq!(offsets(&broker, &["-e", "-n", "1", "--filter", ".offset > 1"]).0, [2]);
@@ -166,7 +168,7 @@ fn a_record_that_ends_the_jq_process_is_skipped() {
         elif .value == "endless" then last(repeat(1)) else true end"#;
     let (found, said) = offsets(&broker, &["-e", "--filter", filter]);
     assert_eq!(found, [0, 3, 5]);
-    assert!(said.contains("skipped 3 records") && said.contains("at offset 1"), "{said}");
+    assert!(said.contains("failed on 3 records") && said.contains("at offset 1"), "{said}");
 }
 
 #[test]
@@ -176,6 +178,10 @@ fn a_group_commits_only_what_the_filter_has_judged() {
     fill(&broker, (0..10).map(|number| json!({ "value": number.to_string() })));
     let some = ["-g", "g", "-n", "2", "--filter", ".value % 2 == 1"];
     assert_eq!(offsets(&broker, &some).0, [1, 3]);
+    let failing = ["-g", "h", "-e", "--filter", ".offset != 2 or error"];
+    let (found, said) = offsets(&broker, &failing);
+    assert!(found == [0, 1] && said.contains("stays before t-0 at offset 2"), "{found:?} {said}");
+    assert_eq!(offsets(&broker, &["-g", "h", "-n", "1"]).0, [2]);
 
     // An interrupt finds the filter stuck on a record from offset 5 on.
     let stuck = ".offset == 4 or last(repeat(1))";

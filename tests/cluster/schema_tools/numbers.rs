@@ -10,7 +10,8 @@ const TOPICS: [&str; 4] = ["csv", "json", "avro", "proto"];
 fn consume(shell: &Shell, topic: &str, filter: &str) -> (Vec<usize>, String) {
     let output = shell
         .output(&format!(r"purlin consume {topic} -q -e --decode -f '%o\n' --filter '{filter}'"));
-    assert!(output.success, "{filter}: {}", output.all());
+    let is_complete = !output.all().contains("error: the filter failed");
+    assert_eq!(output.success, is_complete, "{filter}: {}", output.all());
     let offsets = output.text().lines().map(|line| line.parse().unwrap()).collect();
     (offsets, String::from_utf8(output.stderr).unwrap())
 }
