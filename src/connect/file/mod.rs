@@ -4,6 +4,7 @@ mod archive;
 mod follower;
 mod found;
 mod keeper;
+mod lineage;
 mod multiline;
 mod names;
 mod position;

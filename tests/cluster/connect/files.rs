@@ -11,6 +11,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("identity", files_are_told_apart),
     ("copytruncate", copytruncate_repeats_nothing),
     ("rsync", a_longer_copy_repeats_nothing),
+    ("again", a_file_that_is_created_again_loses_nothing),
     ("lines", lines_keep_their_bytes),
     ("long lines", a_long_line_is_a_bad_record),
     ("history", only_new_rotated_files_are_read),
@@ -150,24 +151,52 @@ fn a_longer_copy_repeats_nothing(site: &Site) {
     replace("logs/app.log", &lines(1_030));
     running.signal(Signal::CONT);
     site.expect("synced", lines(1_030));
-    // A copy is written in place of the deleted file, in two steps.
-    let whole = lines(1_040);
-    let half = lines(500);
-    std::fs::remove_file(site.path("logs/app.log")).unwrap();
-    site.write("logs/app.log", &half);
     original.write_all(b"late\n").unwrap();
-    site.expect("synced", lines(1_030) + "late\n");
-    site.append("logs/app.log", &whole[half.len()..]);
-    let mut expected = lines(1_030) + "late\n" + &whole[lines(1_030).len()..];
+    let mut expected = lines(1_030) + "late\n";
     site.expect("synced", &expected);
     running.stop();
 
     // The log was rotated at its origin. Its successor begins alike, but is another file.
-    replace("logs/app.log.1", &(lines(1_040) + "last\n"));
+    replace("logs/app.log.1", &(lines(1_030) + "last\n"));
     replace("logs/app.log", &lines(2));
     site.drain("synced");
     expected += &format!("last\n{}", lines(2));
     site.expect("synced", &expected);
+}
+
+fn a_file_that_is_created_again_loses_nothing(site: &Site) {
+    site.file_pipeline("again", "", "");
+    let log = site.path("logs/app.log");
+    site.write("logs/app.log", "started\n");
+    site.drain("again");
+    // While nothing runs, a short start is no evidence of a copy.
+    std::fs::remove_file(&log).unwrap();
+    let mut content = "started\n1\n".to_owned();
+    site.write("logs/app.log", &content);
+    site.drain("again");
+    let mut expected = format!("started\n{content}");
+    site.expect("again", &expected);
+
+    // A copy with its source's time, as `rsync -t` makes it, may be short too.
+    let more = "a line that follows\n".repeat(100);
+    content += &more;
+    site.write("logs/.copy", &content);
+    site.open("logs/.copy").set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
+    site.rename("logs/.copy", "logs/app.log");
+    let running = site.start("again");
+    expected += &more;
+    site.expect("again", &expected);
+
+    // A running source knows when the file was deleted, however much the next one repeats.
+    running.signal(Signal::STOP);
+    std::fs::remove_file(&log).unwrap();
+    // The file system's clock has ticks of up to 10 ms.
+    std::thread::sleep(std::time::Duration::from_millis(20));
+    content += "2\n";
+    site.write("logs/app.log", &content);
+    running.signal(Signal::CONT);
+    site.expect("again", expected + &content);
+    running.stop();
 }
 
 fn lines_keep_their_bytes(site: &Site) {

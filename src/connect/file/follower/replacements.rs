@@ -1,12 +1,14 @@
 //! Files that were replaced by a copy of themselves, as `rsync` and editors do it.
 //!
 //! A new file takes over the position of one that has left its name, if it begins with what was read
-//! of that one. The original stays open, because a writer may still append to it.
+//! of that one, and was not merely created again. The original stays open, because a writer may still
+//! append to it.
 
 use super::Follower;
 use crate::connect::error::Error;
 use crate::connect::file::failure;
 use crate::connect::file::found::Found;
+use crate::connect::file::lineage::Times;
 use crate::connect::file::names::{self, Entry};
 use crate::connect::file::position::{self, FileId, Mark, Position};
 use crate::connect::file::tail::Tail;
@@ -14,7 +16,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::time::Instant;
 
 const COMPARED_BYTES: usize = 1024 * 1024;
 
@@ -38,12 +39,14 @@ impl Follower {
             };
             if let Some(position) = position {
                 self.follow(found, position);
-            } else if !self.is_being_copied(&found, listed) {
+            } else {
                 // Several copies can come and go during an outage, and the last has all lines.
                 kept.retain(|earlier| {
                     listed.contains_key(&earlier.id())
                         || earlier.handle.entry != found.handle.entry
                         || !is_start_of(earlier.file(), earlier.metadata.len(), found.file())
+                        || !Times::of(&found.metadata)
+                            .is_copy(times_of(earlier.file()), earlier.metadata.len())
                 });
                 kept.push(found);
             }
@@ -58,6 +61,7 @@ impl Follower {
                 && !position.is_closed
                 && !position.is_below(&self.unreadable)
                 && may_replace(copy, position, listed)
+                && !is_created_again(copy, position, None, position.mark.offset)
                 && position.is_continued_in(copy.file()).unwrap_or(false)
         });
         let (&id, _) = originals.max_by_key(|(_, (position, _))| position.mark.offset)?;
@@ -69,8 +73,11 @@ impl Follower {
     fn take_open(&mut self, copy: &Found, listed: &Listed) -> io::Result<Option<Position>> {
         let originals = self.open_originals(copy, listed).filter(|tail| {
             // Without a line that was read, only the whole content is evidence.
-            (tail.position.mark.offset > 0
-                || (tail.stamp.size > 0 && is_start_of(&tail.file, tail.stamp.size, copy.file())))
+            let read = tail.position.mark.offset;
+            let shared = if read > 0 { read } else { tail.stamp.size };
+            shared > 0
+                && (read > 0 || is_start_of(&tail.file, shared, copy.file()))
+                && !is_created_again(copy, &tail.position, times_of(&tail.file), shared)
                 && tail.position.is_continued_in(copy.file()).unwrap_or(false)
         });
         let id = originals.max_by_key(|tail| tail.position.mark.offset).map(|tail| tail.id);
@@ -90,25 +97,6 @@ impl Follower {
         tail.position.is_replaced = true;
         self.changes.extend([tail.store()]);
         Ok(Some(inherited))
-    }
-
-    /// Whether `found` has only the start of an open original so far, as while `cp` writes it. It
-    /// waits until it has more or differs, or until it has been unchanged for `rotate_wait`.
-    fn is_being_copied(&mut self, found: &Found, listed: &Listed) -> bool {
-        let size = found.metadata.len();
-        let age = found.metadata.modified().ok().and_then(|modified| modified.elapsed().ok());
-        let Some(age) = age.filter(|age| *age < self.options.framing.rotate_wait) else {
-            return false;
-        };
-        let original = self.open_originals(found, listed).find(|tail| {
-            tail.is_deleted && size < tail.stamp.size && is_start_of(found.file(), size, &tail.file)
-        });
-        let id = original.map(|tail| tail.id);
-        let Some(tail) = id.and_then(|id| self.tails.get_mut(&id)) else { return false };
-        // The original is closed once it has been unchanged for `rotate_wait`.
-        tail.changed_at =
-            Instant::now().checked_sub(age).unwrap_or(tail.changed_at).max(tail.changed_at);
-        true
     }
 
     fn open_originals<'a>(
@@ -145,6 +133,23 @@ fn may_replace(copy: &Found, original: &Position, listed: &Listed) -> bool {
         && !original.is_replaced
         && (original.entry().location() == entry.location()
             || names::base_of(&entry.path).is_some_and(|log| is_rotation_of(&log)))
+}
+
+/// Whether `found` is a new log that only begins as its predecessor did. Under a rotated
+/// name of the original, it can only be a copy.
+fn is_created_again(
+    found: &Found,
+    original: &Position,
+    times: Option<Times>,
+    shared_bytes: u64,
+) -> bool {
+    let is_rotated = names::base_of(found.path()).is_some()
+        && original.entry().location() != found.handle.entry.location();
+    !is_rotated && !Times::of(&found.metadata).is_copy(times, shared_bytes)
+}
+
+fn times_of(file: &File) -> Option<Times> {
+    file.metadata().ok().as_ref().map(Times::of)
 }
 
 /// Whether `whole` begins with the first `size` bytes of `part`, by their first and last ones.

@@ -1,0 +1,86 @@
+//! Tells a copy that has replaced a file from a new file that only begins with the same lines.
+//!
+//! A copy is made beside its original, and then moved over it. A new file is created after the old one
+//! has gone, and written in place. Their times show which happened, unless all of it fell within one
+//! tick of the file system's clock, or nobody had the original open.
+
+use super::position;
+use crate::limits::connect::FINGERPRINT_BYTES;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt as _;
+
+/// What the file system says about a file's past.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Times {
+    born_ns: Option<i128>,
+    modified_ns: i128,
+    /// Writing sets it, and so do renaming, deleting and setting the other times.
+    changed_ns: i128,
+    is_deleted: bool,
+}
+
+impl Times {
+    pub(super) fn of(metadata: &Metadata) -> Self {
+        let ns = |seconds, rest| i128::from(seconds) * 1_000_000_000 + i128::from(rest);
+        Self {
+            born_ns: position::born_ns(metadata).map(i128::from),
+            modified_ns: ns(metadata.mtime(), metadata.mtime_nsec()),
+            changed_ns: ns(metadata.ctime(), metadata.ctime_nsec()),
+            is_deleted: metadata.nlink() == 0,
+        }
+    }
+
+    fn was_written_last(self) -> bool {
+        self.changed_ns == self.modified_ns
+    }
+
+    /// Whether this file is a copy of the one whose name it has, and whose first `shared_bytes` it
+    /// begins with. The original's times are known only while it is open.
+    pub(super) fn is_copy(self, original: Option<Self>, shared_bytes: u64) -> bool {
+        // It was moved here, or was given the time of its source.
+        if !self.was_written_last() {
+            return true;
+        }
+        if let Some((born_ns, old)) = self.born_ns.zip(original.filter(|old| old.is_deleted)) {
+            if born_ns >= old.changed_ns && self.modified_ns > old.changed_ns {
+                return false;
+            }
+            // A write to the deleted original would hide when it was deleted.
+            if born_ns < old.changed_ns && !old.was_written_last() {
+                return true;
+            }
+        }
+        // A banner or a header is short. If a short file was copied after all, it is only repeated.
+        shared_bytes >= FINGERPRINT_BYTES as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(born_ns: i128, modified_ns: i128, changed_ns: i128) -> Times {
+        Times { born_ns: Some(born_ns), modified_ns, changed_ns, is_deleted: false }
+    }
+
+    #[test]
+    fn times_decide_and_otherwise_the_length_of_what_is_shared() {
+        let deleted = Some(Times { is_deleted: true, ..file(1, 2, 10) });
+        let written_late = Some(Times { is_deleted: true, ..file(1, 12, 12) });
+        for (story, new, original, verdict) in [
+            ("rsync -t", file(10, 5, 10), deleted, Some(true)),
+            ("renamed while nothing ran", file(8, 9, 10), None, Some(true)),
+            ("renamed, and then appended to", file(8, 11, 11), deleted, Some(true)),
+            ("created later", file(11, 11, 11), deleted, Some(false)),
+            ("created at once, and written later", file(10, 11, 11), deleted, Some(false)),
+            ("all within one tick", file(10, 10, 10), deleted, None),
+            ("the time of deletion is hidden", file(11, 11, 11), written_late, None),
+            ("the original was moved away", file(11, 11, 11), Some(file(1, 2, 10)), None),
+            ("written while nothing ran", file(10, 11, 11), None, None),
+            ("no time of birth", Times { born_ns: None, ..file(0, 11, 11) }, deleted, None),
+        ] {
+            assert_eq!(new.is_copy(original, 20), verdict.unwrap_or(false), "{story}");
+            assert_eq!(new.is_copy(original, 20_000), verdict.unwrap_or(true), "{story}");
+        }
+    }
+}
