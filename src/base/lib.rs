@@ -3,6 +3,7 @@
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
 pub mod development;
+pub mod encoding;
 pub mod env;
 pub mod limits;
 pub mod logging;

@@ -13,6 +13,7 @@ use crate::security::access::{
 };
 use crate::security::tls::Secret;
 use crate::types::risks;
+use purlin_base::encoding;
 use purlin_console::limits::access::PASSWORD_BYTES_MAX;
 use purlin_security::limits::access::SCRAM_ITERATIONS;
 use serde::Serialize;
@@ -111,11 +112,13 @@ fn read_password(path: &Path) -> Result<Secret, Failure> {
         Some("-") => Box::new(io::stdin()),
         _ => Box::new(std::fs::File::open(path).map_err(|error| invalid(&error))?),
     };
-    let mut text = Zeroizing::new(String::new());
-    let mut source = source.take(PASSWORD_BYTES_MAX as u64 + 6);
-    source.read_to_string(&mut text).map_err(|error| invalid(&error))?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    let line = text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(text);
+    let mut bytes = Zeroizing::new(Vec::new());
+    // UTF-16 takes up to twice the bytes, also for its mark, the line ending and one byte too many.
+    let mut source = source.take(2 * (PASSWORD_BYTES_MAX as u64 + 4));
+    source.read_to_end(&mut bytes).map_err(|error| invalid(&error))?;
+    let text = encoding::decode(&bytes).map_err(|error| invalid(&error))?;
+    let text = Zeroizing::new(text.into_owned());
+    let line = text.strip_suffix("\r\n").or(text.strip_suffix('\n')).unwrap_or(&text);
     if line.is_empty() || line.len() > PASSWORD_BYTES_MAX || line.contains(char::is_control) {
         return Err(invalid(&format!("expected one line of 1 to {PASSWORD_BYTES_MAX} bytes")));
     }
@@ -247,7 +250,8 @@ mod tests {
     #[test]
     fn a_password_file_is_read_as_a_client_reads_it() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        for text in ["secret", "secret\r\n", "\u{feff}secret\n"] {
+        let wide = b"\xff\xfes\0e\0c\0r\0e\0t\0\r\0\n\0";
+        for text in [&b"secret"[..], b"secret\r\n", b"\xef\xbb\xbfsecret\n", wide] {
             std::fs::write(&file, text).expect("written");
             assert_eq!(read_password(file.path()).expect("one line").expose(), "secret");
             assert_eq!(Secret::read(file.path()).expect("one line").expose(), "secret");

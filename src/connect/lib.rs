@@ -9,7 +9,7 @@ pub mod limits;
 use purlin_base::{env, metrics, protocol};
 use purlin_client::internal as client;
 use purlin_messages::types;
-use purlin_net::{config, http};
+use purlin_net::http;
 use purlin_records::{jq, schema_client, typed};
 use purlin_schema::schema;
 use purlin_security::security;

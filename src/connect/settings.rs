@@ -346,7 +346,7 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
-    crate::config::decode_text(&bytes).map_err(io::Error::other)
+    Ok(purlin_base::encoding::decode(&bytes).map_err(io::Error::other)?.into_owned())
 }
 
 /// A path whose first part exists is local: an earlier release may have created it.

@@ -34,7 +34,6 @@ pub use broker::BrokerConfig;
 pub use client_file::read_client_file;
 pub use environment::{IMAGE_VARIABLE, LATER_SEEDS_VARIABLE, POD_VARIABLE};
 pub use expansion::expand_home;
-pub use file::decode as decode_text;
 pub use image::Image;
 pub use kafka_variables::KafkaFiles;
 pub use layer::Origin;

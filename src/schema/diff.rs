@@ -2,8 +2,9 @@
 
 use super::document;
 use super::source::{Format, Source};
-use crate::limits::schema::DIFF_EDITS_MAX;
+use crate::limits::schema::DIFF_LINES_MAX;
 use serde::Serialize;
+use similar::{Algorithm, ChangeTag};
 use std::fmt::Write;
 
 /// Which of two schemas has a line.
@@ -40,9 +41,7 @@ pub fn diff(old: &Source, new: &Source) -> Vec<DiffLine> {
     let (a, b) = (&old[prefix..], &new[prefix..]);
     let suffix = a.iter().rev().zip(b.iter().rev()).take_while(|(a, b)| a == b).count();
     let (a, b) = (&a[..a.len() - suffix], &b[..b.len() - suffix]);
-    let middle = shortest_edit(a, b)
-        .unwrap_or_else(|| [vec![Change::Removed; a.len()], vec![Change::Added; b.len()]].concat());
-    let changes = [vec![Change::Same; prefix], middle, vec![Change::Same; suffix]].concat();
+    let changes = [vec![Change::Same; prefix], edits(a, b), vec![Change::Same; suffix]].concat();
     let (mut old, mut new) = (old.into_iter(), new.into_iter());
     let line = |change| {
         let text = match change {
@@ -63,37 +62,21 @@ fn lines(source: &Source) -> Vec<String> {
     pretty(source.format, &source.text).lines().map(str::to_owned).chain(references).collect()
 }
 
-/// Myers' algorithm. `None` if it takes more than [`DIFF_EDITS_MAX`] edits.
-fn shortest_edit(a: &[String], b: &[String]) -> Option<Vec<Change>> {
-    // `rounds[d][i]`: the lines of `a` that are consumed after `d` edits, of which `i` are removals.
-    let mut rounds: Vec<Vec<usize>> = Vec::new();
-    let adds = |last: &[usize], i: usize| i == 0 || (i < last.len() && last[i - 1] < last[i]);
-    let start = |last: &[usize], i: usize| if adds(last, i) { last[i] } else { last[i - 1] + 1 };
-    for d in 0..=DIFF_EDITS_MAX {
-        let mut round = Vec::with_capacity(d + 1);
-        for mut i in 0..=d {
-            let mut x = rounds.last().map_or(0, |last| start(last, i));
-            while a.get(x).is_some_and(|line| b.get(x + d - 2 * i) == Some(line)) {
-                x += 1;
-            }
-            if x < a.len() || x + d - 2 * i < b.len() {
-                round.push(x);
-                continue;
-            }
-            let mut changes = Vec::new();
-            for last in rounds.iter().rev() {
-                changes.extend(std::iter::repeat_n(Change::Same, x - start(last, i)));
-                changes.push(if adds(last, i) { Change::Added } else { Change::Removed });
-                i -= usize::from(!adds(last, i));
-                x = last[i];
-            }
-            changes.extend(std::iter::repeat_n(Change::Same, x));
-            changes.reverse();
-            return Some(changes);
-        }
-        rounds.push(round);
+/// What turns `old` into `new`, line by line.
+fn edits(old: &[String], new: &[String]) -> Vec<Change> {
+    // A deadline would make the result depend on the machine's load.
+    if old.len() + new.len() > DIFF_LINES_MAX {
+        return [vec![Change::Removed; old.len()], vec![Change::Added; new.len()]].concat();
     }
-    None
+    let steps = similar::capture_diff_slices(Algorithm::Myers, old, new);
+    let lines = steps.iter().flat_map(|step| step.iter_changes(old, new));
+    lines
+        .map(|line| match line.tag() {
+            ChangeTag::Equal => Change::Same,
+            ChangeTag::Delete => Change::Removed,
+            ChangeTag::Insert => Change::Added,
+        })
+        .collect()
 }
 
 /// The changed lines as unified hunks, with `context` lines around them.

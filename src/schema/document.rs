@@ -4,6 +4,7 @@
 use super::error::{Error, Mismatch, shortened};
 use super::text::{lookalike, offset_of, position};
 use crate::limits::schema::{DEPTH_MAX, QUOTED_CHARS_MAX};
+use purlin_base::encoding::text_without_bom;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -46,7 +47,7 @@ pub(super) fn payload_text(bytes: &[u8]) -> Result<&str, Error> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
         Error::Payload(format!("the JSON is not valid UTF-8 at byte {}", error.valid_up_to() + 1))
     })?;
-    Ok(text.trim_start_matches('\u{feff}'))
+    Ok(text_without_bom(text))
 }
 
 /// The message for a syntax error in the part of `text` that begins at `start`.

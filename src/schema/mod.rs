@@ -51,6 +51,7 @@ pub use wire::VALUE_HEADER;
 
 use crate::limits::schema::MESSAGES_MAX;
 use compatibility::Findings;
+use purlin_base::encoding::text_without_bom;
 use source::Printed;
 use std::fmt;
 use std::sync::Arc;
@@ -88,7 +89,7 @@ impl Schema {
 
     fn build(source: &Source, lookup: Lookup<'_>, strict: bool) -> Result<Schema, Error> {
         let dependencies = source.dependencies(lookup)?;
-        let text = source.text.trim_start_matches('\u{feff}');
+        let text = text_without_bom(&source.text);
         if text.trim().is_empty() {
             return Err(Error::Invalid("the schema is empty".to_owned()));
         }

@@ -4,6 +4,7 @@ use super::document;
 use super::error::{Error, quoted};
 use crate::limits::schema::{REFERENCE_DEPTH_MAX, REFERENCES_MAX, TEXT_BYTES_MAX, TOTAL_BYTES_MAX};
 use md5::{Digest, Md5};
+use purlin_base::encoding::text_without_bom;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -47,7 +48,7 @@ impl Format {
             Some("proto") => return Format::Protobuf,
             _ => {}
         }
-        let text = document::without_comments(text.trim_start_matches('\u{feff}'));
+        let text = document::without_comments(text_without_bom(text));
         let Ok(root) = document::parse(&text) else {
             // A malformed file should get the message of the parser that it was meant for.
             return match text.trim_start().chars().next() {
@@ -123,7 +124,7 @@ impl Source {
 
     /// The text without comments, spacing and the order of JSON keys. It identifies a schema that does not parse.
     pub fn tokens(&self) -> String {
-        let text = document::without_comments(self.text.trim_start_matches('\u{feff}'));
+        let text = document::without_comments(text_without_bom(&self.text));
         if let Ok(mut root) = document::parse(&text) {
             root.sort_keys();
             return root.compact();

@@ -1,47 +1,11 @@
 //! Text files as people save them, and positions within a text.
 
-use super::error::Error;
+use purlin_base::encoding::{NotText, decode};
 
-/// The text of a file in UTF-8, UTF-16 or UTF-32, without a byte order mark and with LF line ends.
-pub fn text_of_file(bytes: &[u8]) -> Result<String, Error> {
-    // Without a mark, the zero bytes of the first character show the encoding: it is ASCII.
-    let decoded = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [1..=255, 0, 0, 0, ..] => wide(bytes, 4, false),
-        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=255, ..] => wide(bytes, 4, true),
-        [0xff, 0xfe, ..] | [1..=255, 0, ..] => wide(bytes, 2, false),
-        [0xfe, 0xff, ..] | [0, 1..=255, ..] => wide(bytes, 2, true),
-        _ => match bytes.utf8_chunks().next() {
-            Some(chunk) if !chunk.invalid().is_empty() => Err(chunk.valid().to_owned()),
-            chunk => Ok(chunk.map_or("", |chunk| chunk.valid()).to_owned()),
-        },
-    };
-    let plain = |text: String| {
-        // DOS tools end a file with Ctrl-Z.
-        let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\u{1a}', '\0']);
-        text.replace("\r\n", "\n").replace('\r', "\n")
-    };
-    decoded.map(plain).map_err(|valid| {
-        let valid = plain(valid);
-        Error::Invalid(format!(
-            "{}: the text is not valid UTF-8, UTF-16 or UTF-32; save the file as UTF-8",
-            position(&valid, valid.len())
-        ))
-    })
-}
-
-/// Decodes units of `width` bytes. The error holds the text before the first invalid one.
-fn wide(bytes: &[u8], width: usize, big_endian: bool) -> Result<String, String> {
-    let append = |unit: u32, byte: &u8| (unit << 8) | u32::from(*byte);
-    let units = bytes.chunks_exact(width).map(|unit| {
-        if big_endian { unit.iter().fold(0, append) } else { unit.iter().rev().fold(0, append) }
-    });
-    let letters: Vec<Option<char>> = if width == 2 {
-        char::decode_utf16(units.map(|unit| unit as u16)).map(Result::ok).collect()
-    } else {
-        units.map(char::from_u32).collect()
-    };
-    let text = letters.iter().map_while(|letter| *letter).collect();
-    if letters.contains(&None) || !bytes.len().is_multiple_of(width) { Err(text) } else { Ok(text) }
+/// The text of a file, with LF line ends.
+pub fn text_of_file(bytes: &[u8]) -> Result<String, NotText> {
+    // DOS tools end a file with Ctrl-Z.
+    Ok(decode(bytes)?.trim_end_matches('\u{1a}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// "line L, column C" for a byte offset.

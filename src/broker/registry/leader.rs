@@ -11,6 +11,7 @@ use crate::env::spawn;
 use crate::env::turns::Turns;
 use crate::limits::registry::{COMPUTATIONS_MAX, RESPONSE_BYTES_MAX, SUBJECT_LOCKS};
 use crate::schema::{Reference, Schema};
+use purlin_base::encoding::text_without_bom;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
@@ -117,7 +118,7 @@ impl Bundle {
 
 /// Reads a request's body.
 pub(super) fn from_json<T: DeserializeOwned>(body: &str) -> Result<T, Error> {
-    serde_json::from_str(body.strip_prefix('\u{feff}').unwrap_or(body)).map_err(|error| {
+    serde_json::from_str(text_without_bom(body)).map_err(|error| {
         let is_empty = body.trim().is_empty();
         let code =
             if error.is_data() || is_empty { code::UNPROCESSABLE } else { code::BAD_REQUEST };

@@ -3,6 +3,7 @@
 use crate::cli::failure::Failure;
 use crate::client::admin::Move;
 use crate::types::NodeId;
+use purlin_base::encoding;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -48,11 +49,8 @@ fn parse(bytes: &[u8]) -> Result<Vec<Move>, String> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(format!("larger than {} MiB; split the plan", FILE_BYTES_MAX >> 20));
     }
-    if bytes.iter().take(4).any(|byte| *byte == 0) {
-        return Err("it looks like UTF-16; save it as UTF-8".to_owned());
-    }
-    let json = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    let plan: Plan = serde_json::from_slice(json)
+    let json = encoding::decode(bytes).map_err(|error| error.to_string())?;
+    let plan: Plan = serde_json::from_str(&json)
         .map_err(|error| format!("{error}; a plan looks like {EXAMPLE}"))?;
     if let Some(version) = plan.version.filter(|version| *version != 1) {
         return Err(format!("version {version} is not supported; only 1 is"));

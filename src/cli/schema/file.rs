@@ -10,8 +10,8 @@ use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
 
-/// UTF-32 takes up to four times the bytes.
-const FILE_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX + 4;
+/// UTF-16 takes up to twice the bytes, and a carriage return doubles a line end.
+const FILE_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX + 2;
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum FormatName {

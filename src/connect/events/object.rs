@@ -21,7 +21,7 @@ pub struct Object<'a>(pub Vec<(Cow<'a, str>, &'a RawValue)>);
 
 impl<'a> Object<'a> {
     pub fn parse(json: &'a [u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(crate::typed::text::without_bom(json))
+        serde_json::from_slice(purlin_base::encoding::without_bom(json))
     }
 
     pub fn get(&self, name: &str) -> Option<&'a RawValue> {

@@ -57,7 +57,7 @@ impl Multiline {
     /// Whether `line`, without its newline, belongs to the record before it.
     pub(super) fn continues(&self, line: &[u8]) -> bool {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let line = crate::typed::text::without_bom(line);
+        let line = purlin_base::encoding::without_bom(line);
         let start = String::from_utf8_lossy(&line[..line.len().min(limits::MULTILINE_MATCH_BYTES)]);
         self.pattern.is_match(&start) == self.match_continues
     }

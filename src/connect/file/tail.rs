@@ -11,6 +11,7 @@ use crate::env::descriptors::has_writer;
 use crate::limits::connect as limits;
 use crate::typed::csv;
 use bytes::Bytes;
+use purlin_base::encoding::is_wide;
 use purlin_base::ordered::Tree as _;
 use std::fs::{File, Metadata};
 use std::io::{self, BufRead as _};
@@ -246,9 +247,8 @@ impl Tail {
             let (new, has_all) = (buffer.slice(window..), (buffer.len() - window) as u64 == unread);
             let split = match &framing.csv {
                 // Its newlines are not single bytes.
-                None if mark.offset == 0 && is_utf16(&buffer) => {
-                    Err("is UTF-16, and is not read; convert it with iconv -f UTF-16 -t UTF-8"
-                        .to_owned())
+                None if mark.offset == 0 && is_wide(&buffer) => {
+                    Err("is UTF-16 or UTF-32, and is not read; save it as UTF-8".to_owned())
                 }
                 None => Ok(self.split(&new, framing, is_complete && has_all)),
                 Some(options) => {
@@ -347,16 +347,5 @@ impl Tail {
             start += length;
         }
         (records, open.map_or(start, |lines| lines.start))
-    }
-}
-
-/// Whether a file starts with a byte order mark of UTF-16, or with ASCII in that encoding.
-fn is_utf16(start: &[u8]) -> bool {
-    match &start[..start.len().min(limits::FINGERPRINT_BYTES)] {
-        [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] => rest.contains(&0),
-        [a, 0, b, 0, c, 0, d, 0, ..] | [0, a, 0, b, 0, c, 0, d, ..] => {
-            [a, b, c, d].iter().all(|byte| byte.is_ascii_graphic() || **byte == b' ')
-        }
-        _ => false,
     }
 }

@@ -4,9 +4,9 @@ use super::Program;
 use crate::jq::numbers::{self, Reading, Subject};
 use crate::jq::program::{self, Compiled, evaluate};
 use crate::limits::connect as limits;
-use crate::typed::text::without_bom;
 use bytes::Bytes;
 use jaq_json::{Num, Val};
+use purlin_base::encoding::without_bom;
 use std::io::Write as _;
 
 /// The record's key as a string or null, the name of its file, topic or table, and its value.

@@ -6,6 +6,7 @@ use super::{group_of, refusal};
 use crate::{Call, Error, Host, Response, json};
 use axum::http::StatusCode;
 use futures::future::join_all;
+use purlin_base::encoding::without_bom;
 use purlin_base::ordered::CollectTree as _;
 use purlin_client::internal::receipts::{Ack, Source};
 use purlin_messages::types::receipts::{RECEIPTS_MAX, Verb};
@@ -77,7 +78,7 @@ fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
     if body.len() > BODY_BYTES_MAX {
         return Err(too_many());
     }
-    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let body = without_bom(body);
     if !body.trim_ascii_start().starts_with(b"{") {
         return Err(malformed("it is no JSON object"));
     }

@@ -4,6 +4,8 @@ use super::layer::excerpt;
 use super::{Error, properties};
 use crate::limits::SETTINGS_FILE_BYTES_MAX;
 use crate::settings::broker::SUPER_USERS;
+use purlin_base::encoding;
+use std::borrow::Cow;
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -25,13 +27,13 @@ pub(super) enum Dialect {
 pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
     let bytes = read_bytes(path)?;
     let named = |wanted| path.extension().is_some_and(|found| found.eq_ignore_ascii_case(wanted));
-    let text = match decode(&bytes) {
-        Ok(text) => text,
-        // The traditional encoding of properties files is ISO 8859-1.
-        Err(_) if named("properties") && !bytes.contains(&0) => {
-            bytes.iter().map(|byte| char::from(*byte)).collect()
+    let (text, fault) = match encoding::decode(&bytes) {
+        Ok(text) => (text, None),
+        // Java's tools save properties in ISO 8859-1, which does no harm in a comment.
+        Err(fault) if named("properties") && !bytes.contains(&0) => {
+            (String::from_utf8_lossy(encoding::without_bom(&bytes)), Some(fault))
         }
-        Err(reason) => return Err(syntax(path, reason)),
+        Err(fault) => return Err(syntax(path, fault.to_string())),
     };
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let (entries, dialect) = match parse_toml(&text) {
@@ -46,6 +48,12 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
         }
         Err(reason) => return Err(syntax(path, reason)),
     };
+    let is_garbled = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
+    if let Some(fault) = fault
+        && entries.iter().any(|(key, value)| is_garbled(key) || is_garbled(value))
+    {
+        return Err(syntax(path, fault.to_string()));
+    }
     if entries.len() > ENTRIES_MAX {
         return Err(syntax(path, format!("it has more than {ENTRIES_MAX} keys")));
     }
@@ -54,7 +62,8 @@ pub(super) fn read(path: &Path) -> Result<(Entries, Dialect), Error> {
 
 /// The text of a file that must be Unicode.
 pub(super) fn read_text(path: &Path) -> Result<String, Error> {
-    decode(&read_bytes(path)?).map_err(|reason| syntax(path, reason))
+    let bytes = read_bytes(path)?;
+    encoding::decode(&bytes).map(Cow::into_owned).map_err(|fault| syntax(path, fault.to_string()))
 }
 
 pub(super) fn syntax(path: &Path, reason: String) -> Error {
@@ -72,30 +81,6 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, Error> {
         return Err(unreadable(io::Error::new(io::ErrorKind::FileTooLarge, reason)));
     }
     Ok(bytes)
-}
-
-/// UTF-8, or UTF-16 with a byte order mark.
-pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, odd) = rest.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| odd.is_empty());
-        text.ok_or_else(|| "it is not valid UTF-16; save it as UTF-8".to_owned())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        [0x1f, 0x8b, ..] => return Err("it is gzip-compressed; decompress it".to_owned()),
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let valid = &bytes[..error.utf8_error().valid_up_to()];
-            let line = valid.split(|byte| *byte == b'\n').count();
-            format!("line {line} is not UTF-8 text; save the file as UTF-8")
-        })?,
-    };
-    if text.contains('\0') {
-        return Err("it contains NUL bytes, as binary or UTF-16 data does; save it as UTF-8".into());
-    }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
 /// Parses TOML, with nested tables as dotted keys.

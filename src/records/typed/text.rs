@@ -1,10 +1,5 @@
 //! The text that a key or value shows.
 
-/// The bytes after a byte order mark, which Windows programs put before the first line of a file.
-pub fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
-}
-
 /// A user's text for a message: short, and safe for a terminal.
 pub(super) fn quoted(text: &str) -> String {
     format!("{:?}", format!("{text:.40}"))

@@ -66,8 +66,9 @@ pub(crate) const PATTERN_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Backtracking steps of a pattern with look-around or back references. Others take linear time.
 pub(crate) const PATTERN_BACKTRACKS_MAX: usize = 10_000;
 
-/// Changed lines for which a diff is minimal. Beyond that, it replaces the whole changed region.
-pub(crate) const DIFF_EDITS_MAX: usize = 1_000;
+/// Lines of both schemas, from the first change to the last, among which a diff looks for common ones.
+/// A larger region is shown as replaced.
+pub(crate) const DIFF_LINES_MAX: usize = 20_000;
 
 /// Characters of a user's text that a message quotes.
 pub(crate) const QUOTED_CHARS_MAX: usize = 80;

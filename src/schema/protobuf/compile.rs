@@ -15,6 +15,7 @@ use prost_reflect::prost_types::{
 };
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage, Value};
 use protox::file::File;
+use purlin_base::encoding::text_without_bom;
 use std::collections::BTreeSet;
 
 /// The name that Confluent gives the file of a schema.
@@ -99,7 +100,7 @@ struct Unit {
 
 impl Unit {
     fn parse(name: &str, text: &str) -> Result<Unit, Error> {
-        let text = text.trim_start_matches('\u{feff}');
+        let text = text_without_bom(text);
         // Source text that defines anything has a semicolon or a brace, and base64 has neither.
         let packed = || text.split_ascii_whitespace().collect::<String>();
         let binary = (!text.contains([';', '{'])).then(|| STANDARD.decode(packed()).ok()).flatten();

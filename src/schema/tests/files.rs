@@ -1,6 +1,7 @@
 //! Schema files as people save them, and diffs.
 
 use super::{fails, parse_with, protobuf::ORDER, reference, source, stored};
+use crate::limits::schema::DIFF_LINES_MAX;
 use crate::schema::Format::{Avro, Json, Protobuf};
 use crate::schema::{Change, Format, Source, diff, text_of_file, unified};
 
@@ -13,12 +14,11 @@ fn every_encoding_and_line_end_gives_the_same_schema() {
         let expected = stored(format, text, false);
         for (mark, end) in [("", "\n"), ("", "\r"), ("\u{feff}", "\r\n")] {
             let text = format!("{mark}{}", text.replace('\n', end));
-            let files: [Vec<u8>; 5] = [
+            let marked = format!("\u{feff}{text}");
+            let files: [Vec<u8>; 3] = [
                 text.clone().into_bytes(),
-                text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-                text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-                text.chars().map(u32::from).flat_map(u32::to_le_bytes).collect(),
-                text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect(),
+                marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             ];
             for file in files {
                 let read = text_of_file(&file).expect("is text");
@@ -33,8 +33,6 @@ fn every_encoding_and_line_end_gives_the_same_schema() {
 
 #[test]
 fn a_malformed_file_gets_its_line_and_the_cause() {
-    fails(text_of_file(b"{\r\n\"doc\": \"caf\xe9\"}"), "line 2, column 12: the text is not valid");
-    fails(text_of_file(b"\xff\xfe{\0\n\0\x00\xd8"), "line 2, column 1");
     for (text, words) in [
         ("{\n\"type\": \"string\",\n}", "line 3, column 1: invalid JSON: trailing comma"),
         (
@@ -81,8 +79,11 @@ fn a_diff_is_minimal_and_restores_both_texts() {
         let same = found.iter().filter(|line| line.change == Change::Same).count();
         assert_eq!(same, common(old.as_bytes(), new.as_bytes()), "{old} {new}");
     }
-    let (old, new) = (lines(&"0".repeat(20_000)), lines(&"1".repeat(20_000)));
-    assert_eq!(diff(&old, &new).len(), 40_000);
+    // Only the region between the first and the last change counts towards the bound.
+    let long = "0".repeat(DIFF_LINES_MAX);
+    let length = |old: &str, new: &str| diff(&lines(old), &lines(new)).len();
+    assert_eq!(length(&format!("{long}1{long}"), &format!("{long}{long}")), 2 * long.len() + 1);
+    assert_eq!(length(&format!("1{long}1"), &long), 2 * long.len() + 2);
 }
 
 /// The length of the longest common subsequence.

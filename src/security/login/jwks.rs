@@ -6,6 +6,7 @@ use crate::env::spawn;
 use crate::env::sync::RwLock;
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
 use crate::security::tls::Secret;
+use purlin_base::encoding::without_bom;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -106,7 +107,7 @@ impl TokenValidator {
 
 /// The signing keys of a JWKS document. A provider revokes its keys by publishing none.
 pub(super) fn parse_keys(document: &[u8]) -> Result<Vec<Key>, String> {
-    let document = document.strip_prefix("\u{feff}".as_bytes()).unwrap_or(document);
+    let document = without_bom(document);
     let document: Value = serde_json::from_slice(document).map_err(|_| "it is not JSON")?;
     let entries = document["keys"].as_array().ok_or("it has no list `keys`")?;
     Ok(entries.iter().filter_map(Key::parse).collect())

@@ -2,6 +2,7 @@
 
 use super::TrustStore;
 use crate::limits::login::SECURITY_FILE_BYTES_MAX;
+use purlin_base::encoding::without_bom;
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -44,10 +45,6 @@ fn contains(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
-fn without_byte_order_mark(pem: &[u8]) -> &[u8] {
-    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
-}
-
 /// Explains why `bytes` holds no PEM block of a kind.
 fn missing(bytes: &[u8], block: &str) -> String {
     match bytes {
@@ -64,7 +61,7 @@ fn missing(bytes: &[u8], block: &str) -> String {
 
 /// The certificates in `pem`, at least one.
 pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(without_byte_order_mark(pem))
+    let found: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem))
         .collect::<Result<_, _>>()
         .map_err(|_| Error::new(source, "a PEM block is truncated or malformed"))?;
     if found.is_empty() {
@@ -89,7 +86,7 @@ pub fn key_pair(
              it with mode 0600",
         ));
     }
-    let key = PrivateKeyDer::from_pem_slice(without_byte_order_mark(key_pem)).map_err(|_| {
+    let key = PrivateKeyDer::from_pem_slice(without_bom(key_pem)).map_err(|_| {
         let reason = missing(key_pem, "PRIVATE KEY");
         invalid(&format!("{reason}; a key in a separate file goes in ssl.key.location"))
     })?;

@@ -1,6 +1,7 @@
 //! Text that must not be shown.
 
 use super::pem::{Error, read_file};
+use purlin_base::encoding;
 use std::fmt;
 use std::path::Path;
 use zeroize::Zeroizing;
@@ -17,11 +18,10 @@ impl Secret {
     /// The content of a file, without a byte order mark and the final line break.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = read_file(path)?;
-        let text = std::str::from_utf8(&bytes)
-            .map_err(|_| Error::new(path.display(), "it is not UTF-8 text"))?;
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = encoding::decode(&bytes).map_err(|error| Error::new(path.display(), error))?;
+        let text = Zeroizing::new(text.into_owned());
         let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n'));
-        Ok(Self::new(line.unwrap_or(text)))
+        Ok(Self::new(line.unwrap_or(&text)))
     }
 
     pub fn expose(&self) -> &str {

@@ -7,6 +7,7 @@ use super::token::Claim;
 use super::{Error, Keyring, Token, mac, time_text};
 use crate::limits::trust::{CLUSTER_SECRET_CHARS_MIN, CLUSTER_SECRET_ITERATIONS};
 use aws_lc_rs::{constant_time, pbkdf2};
+use purlin_base::encoding::text_without_bom;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::num::NonZeroU32;
@@ -24,7 +25,7 @@ pub struct ClusterSecret(Zeroizing<[u8; 32]>);
 
 impl ClusterSecret {
     pub fn new(text: &str) -> Result<Self, Error> {
-        let text = text.trim_start_matches('\u{feff}').trim();
+        let text = text_without_bom(text).trim();
         if text.chars().count() < CLUSTER_SECRET_CHARS_MIN {
             return Err(Error(format!(
                 "the cluster secret has fewer than {CLUSTER_SECRET_CHARS_MIN} characters; make one \

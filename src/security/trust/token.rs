@@ -13,6 +13,7 @@ use super::{Error, Keyring};
 use crate::security::random;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use purlin_base::encoding::text_without_bom;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeroize::Zeroizing;
@@ -53,7 +54,7 @@ impl Token {
 
     /// Ignores white space, which mail and terminals add when they wrap a line.
     pub fn parse(text: &str) -> Result<Self, Error> {
-        let text = text.trim_start_matches('\u{feff}').split_whitespace();
+        let text = text_without_bom(text).split_whitespace();
         let text = Zeroizing::new(text.collect::<String>());
         let Some(encoded) = text.strip_prefix(PREFIX) else {
             return Err(Error(format!(

@@ -9,6 +9,7 @@ use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::multipart::MultipartStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use purlin_base::encoding;
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::str::FromStr;
@@ -65,14 +66,13 @@ fn key_of<K: FromStr>(name: &str) -> Option<K> {
 }
 
 fn read_secret(path: &str) -> io::Result<String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     // It may be a pipe, which has no length.
-    let count =
-        std::fs::File::open(path)?.take(SECRET_FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if count as u64 > SECRET_FILE_BYTES_MAX {
+    std::fs::File::open(path)?.take(SECRET_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > SECRET_FILE_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    match text.trim_start_matches('\u{feff}').trim() {
+    match encoding::decode(&bytes).map_err(io::Error::other)?.trim() {
         "" => Err(io::Error::other("the file is empty")),
         text => Ok(text.to_owned()),
     }
@@ -242,7 +242,7 @@ impl Settings {
             if is_endpoint(name) && !name.contains("FABRIC") {
                 let url = url::Url::parse(value).ok().filter(|url| {
                     let has_login = !url.username().is_empty() || url.password().is_some();
-                    let uri = value.parse::<ureq::http::Uri>();
+                    let uri = value.parse::<http::Uri>();
                     !has_login && uri.is_ok_and(|uri| uri.host().is_some())
                 });
                 match url.as_ref().map(url::Url::scheme) {

@@ -1,7 +1,9 @@
 //! JSON as a flat list of tokens, which is reused from record to record.
 //!
 //! `serde_json` would pass numbers through floats, or scan nested values once for each level.
+//! `jiter` took 1.2 to 1.3 times as long on records of short fields, and refuses very long integers.
 
+use purlin_base::encoding::text_without_bom;
 use purlin_schema::schema::shortened;
 
 const DEPTH_MAX: usize = 256;
@@ -55,7 +57,7 @@ impl Tokens {
         let text = str::from_utf8(json).map_err(|error| refuse(error.valid_up_to()))?;
         self.list.clear();
         self.unescaped.clear();
-        let at = text.len() - text.trim_start_matches('\u{feff}').len();
+        let at = text.len() - text_without_bom(text).len();
         let mut parser = Parser { text, bytes: json, at, depth: 0, tokens: self };
         match (parser.value(), parser.peek()) {
             (Some(()), None) => Ok(Value { text, tokens: self, index: 0 }),

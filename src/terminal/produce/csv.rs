@@ -21,7 +21,7 @@ pub(super) struct CsvArgs {
     /// A column to leave out of the value; may be repeated
     #[arg(long, value_name = "NAME", help_heading = "CSV")]
     skip_column: Vec<String>,
-    /// The file's encoding, such as windows-1252 or shift_jis [default: UTF-8 or UTF-16]
+    /// The encoding of a file without a byte order mark, such as windows-1252 or utf-16le [default: UTF-8]
     #[arg(long, value_name = "NAME", value_parser = csv::parse_encoding, help_heading = "CSV")]
     encoding: Option<&'static Encoding>,
     /// A cell that stands for null, such as NA or '\N'; may be repeated

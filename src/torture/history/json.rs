@@ -5,6 +5,7 @@
 
 use super::line::Line;
 use super::{Action, Kind, Op, Step};
+use purlin_base::encoding::without_bom;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 
@@ -67,7 +68,7 @@ pub fn parse(mut input: impl BufRead) -> Result<Vec<Op>, Error> {
             }
             _ => {}
         }
-        let line = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes).trim_ascii();
+        let line = without_bom(&bytes).trim_ascii();
         if line.is_empty() {
             continue;
         }

@@ -71,6 +71,8 @@ fn keyed_lines_are_read_as_text_and_unkeyed_lines_as_bytes() {
     );
     produce(&broker, "utf16", KEYED, &utf16("anna,first\r\nbert,second\r\n"))
         .expect(1, "", "UTF-16");
+    produce(&broker, "unmarked", &[], &utf16("anna\n")[2..]).expect(1, "", "save it as UTF-8");
+    produce(&broker, "zeros", &[], b"a\0b\0\0\x01").expect(0, "NULL=a\0b\0\0\x01;", "");
     produce(&broker, "delimiter", KEYED, b"anna,first\nbert;second\n").expect(
         0,
         "anna=first;NULL=bert;second;",

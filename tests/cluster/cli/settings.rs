@@ -182,6 +182,10 @@ fn ordinary_variations_of_a_config_file_give_the_same_settings() {
         assert_eq!(rows["max.connections"], ("500".to_owned(), file), "{name}");
         assert_eq!((rows["max.connections.per.ip"].0.as_str(), warnings.as_str()), ("50", ""));
     }
+    for bytes in [&b"broker.rack=Z\xfcrich\n"[..], b"a\0=\x001\0"] {
+        let file = written(folder.path(), "other.properties", bytes);
+        refused(&mut config(&["check", &file]), &["line 1", "save the file as UTF-8"]);
+    }
 }
 
 #[test]

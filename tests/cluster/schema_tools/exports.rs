@@ -64,11 +64,11 @@ const CASES: [Case; 17] = [
         records: r#"{"id":"1","name":"Ann"} {"id":"2","name":"Müller"}"#,
     },
     Case {
-        file: b"id|name\n1|\x83\x7c\x83\x58\x83\x67\x82\xcc\x82\xc8\x82\xdc\x82\xa6\n",
+        file: b"i\0d\0|\0n\0\n\x001\0|\0\xdd\x30\n\0",
         field: None,
-        flags: "--encoding shift_jis",
-        settings: "encoding = \"shift_jis\"",
-        records: r#"{"id":"1","name":"ポストのなまえ"}"#,
+        flags: "--encoding utf-16le",
+        settings: "encoding = \"utf-16le\"",
+        records: r#"{"id":"1","n":"ポ"}"#,
     },
     Case {
         file: b"id,note,note\n1,a,b\n",
@@ -207,7 +207,7 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
             ",name,age\n0,Ann,31\n1,Bob,40\n",
             "",
             "",
-            r#"{"name":"Ann","age":"31"} {"name":"Bob","age":"40"}"#,
+            r#"{"index":"0","name":"Ann","age":"31"} {"index":"1","name":"Bob","age":"40"}"#,
         ),
         (
             "\"\",\"mpg\",\"cyl\"\n\"Fiat\",32.4,4\n",
@@ -216,12 +216,17 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
             r#"{"index":"Fiat","mpg":"32.4","cyl":"4"}"#,
         ),
         ("\"\",\"x\"\n\"a\",\"b\"\n", "", "", r#"{"index":"a","x":"b"}"#),
-        ("\"name\" \"age\"\n\"1\" \"Ann\" 31\n", "", "", r#"{"name":"Ann","age":"31"}"#),
+        (
+            "\"name\" \"age\"\n\"1\" \"Ann\" 31\n",
+            "",
+            "",
+            r#"{"index":"1","name":"Ann","age":"31"}"#,
+        ),
         (
             "\"name\",\"age\"\n\"1\",\"Ann\",31\n",
             "",
             "if it lacks a name",
-            r#"{"name":"Ann","age":"31"}"#,
+            r#"{"index":"1","name":"Ann","age":"31"}"#,
         ),
         (
             "\"x\",\"y\"\n\"a\",\"b\",\"c\"\n",
@@ -237,7 +242,7 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
         ),
         ("id\tnote\n1\t\"two\nlines\"\n", "", "", r#"{"id":"1","note":"two\nlines"}"#),
         (",name\n1001,Ann\n", "", "", r#"{"index":"1001","name":"Ann"}"#),
-        (",n\n1,5\n7,2\n", "", "--columns column_1,n", r#"{"n":"5"} {"n":"2"}"#),
+        (",id,total\n0,7,2\n", "--schema s --skip-column index", "", r#"{"id":7,"total":"2.00"}"#),
         ("id,name\n--,----\n1,Ann\n\n(1 rows affected)\n", "", "", r#"{"id":"1","name":"Ann"}"#),
         ("cc,n\n\"NA\",NA\n", "--null-marker NA", "", r#"{"cc":"NA","n":null}"#),
         ("id,total\n1e+05,1\n", "--schema s", "", r#"{"id":100000,"total":"1.00"}"#),
@@ -275,7 +280,6 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
             "",
             r#"{"a":"12.30","b":"2026-03-01","c":null,"d":"10.100.200.250"}"#,
         ),
-        ("name\nMüller\n", "--encoding latin-1", "looks like UTF-8", r#"{"name":"MÃ¼ller"}"#),
     ] {
         shell.write("in", file);
         let said = shell.run(&format!("purlin produce t -q -i csv {flags} in 2>&1"));
@@ -284,6 +288,8 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
         expected.push(records);
     }
     assert_eq!(read(&shell, "t"), expected.join(" "));
+    shell.write("in", ",id,total\n0,7,2\n");
+    shell.ends("purlin produce t -i csv --schema s in", 1, &["--skip-column index"]);
     shell.write("in", "id,note\n1,a\n");
     shell.ends("purlin produce t -i csv --columns id,text in", 1, &["--header-line 1"]);
     for file in [no_header, "1,Ann,\n2,Bob,x\n", "1,,\n2,Bob,x\n"] {
@@ -381,7 +387,7 @@ fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
         shell.pipeline("t", &format!("{CSV}\nrotate_wait = '1s'\n[dead_letter]\ntopic = 'bad'"));
     let last_error = || shell.json("purlin connect describe t")["last_error"].to_string();
     let utf16: Vec<u8> =
-        "id,name\r\n1,Ann\r\n2,Bob".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        "\u{feff}id,name\r\n1,Ann\r\n2,Bob".encode_utf16().flat_map(u16::to_le_bytes).collect();
     shell.write("in", utf16);
     shell.ends("purlin connect check t.toml", 0, &["no line end"]);
     shell.run(&run);

@@ -32,7 +32,7 @@ pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
 }
 
 pub(super) fn object(body: &[u8]) -> Result<Object, Error> {
-    let body = purlin_records::typed::text::without_bom(body).trim_ascii();
+    let body = purlin_base::encoding::without_bom(body).trim_ascii();
     if matches!(body, b"" | b"null") {
         return Ok(Object::new());
     }

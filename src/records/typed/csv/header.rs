@@ -5,13 +5,14 @@ use super::sample::{Row, Sample, is_value};
 use super::table::{Column, Fault, Table};
 use super::{DELIMITERS, Options, line_ends};
 use crate::schema::is_same_name;
-use crate::typed::text::{quoted, without_bom};
+use crate::typed::text::quoted;
+use purlin_base::encoding::{is_wide, without_bom};
 use std::collections::BTreeSet;
 
 /// The most columns for which advice lists names.
 const ADVISED_NAMES_MAX: usize = 40;
 
-/// The field for a data frame's index, if that is more than row numbers: the first that no column has.
+/// The field for a data frame's index: the first that no column has.
 const INDEX_FIELDS: [&str; 2] = ["index", "row_name"];
 
 /// What the start of a file says about its rows.
@@ -43,6 +44,9 @@ pub(super) fn open(
     let whole_file = |cause: String| (None, Fault::Other(cause));
     let syntax = options.format.syntax;
     check_kind(text).map_err(|cause| whole_file(cause.to_owned()))?;
+    if is_wide(without_bom(text)) {
+        return Err((None, Fault::NotText));
+    }
     let mut start = text.len() - without_bom(text).len();
     let mut given = options.delimiter;
     // Excel's way to name the delimiter.
@@ -181,7 +185,7 @@ impl Header {
         }
         header.check(first, options)?;
         refuse_data(sample, options)?;
-        let has_row_numbers = header.name_index(sample, options);
+        header.name_index(sample, options);
         let position = |name: &String| {
             header.names.iter().position(|own| own == name).ok_or_else(|| {
                 let known: Vec<_> = header.names.iter().take(20).map(|it| quoted(it)).collect();
@@ -194,14 +198,13 @@ impl Header {
         };
         options.skipped_columns.iter().try_for_each(|name| position(name).map(drop))?;
         let key = options.key_column.as_ref().map(position).transpose()?;
-        let column = |(index, name): (usize, &String)| match name.as_str() {
+        let column = |name: &String| match name.as_str() {
             _ if options.skipped_columns.contains(name) => Column::Skipped,
             "" if !options.columns.is_empty() => Column::Skipped,
-            "" if index == 0 && has_row_numbers => Column::RowNumber,
             "" => Column::Unnamed,
             name => Column::Kept(format!("{}:", serde_json::Value::from(name))),
         };
-        Ok(Self { columns: header.names.iter().enumerate().map(column).collect(), key, ..header })
+        Ok(Self { columns: header.names.iter().map(column).collect(), key, ..header })
     }
 
     fn check(&self, first: &Row, options: &Options) -> Result<(), Fault> {
@@ -254,11 +257,11 @@ impl Header {
         }))
     }
 
-    /// Handles a first column without a name, which is how data frames write their index. Returns
-    /// whether it holds mere row numbers.
-    fn name_index(&mut self, sample: &Sample, options: &Options) -> bool {
+    /// Names a first column without a name, which is how data frames write their index. Row numbers
+    /// are kept too, because ids can look the same.
+    fn name_index(&mut self, sample: &Sample, options: &Options) {
         let ([index, others @ ..], Some(row)) = (&self.names[..], sample.rows.get(1)) else {
-            return false;
+            return;
         };
         let is_index = index.is_empty()
             && options.columns.is_empty()
@@ -266,10 +269,6 @@ impl Header {
             && !others.contains(&String::new())
             && row.cells.len() == self.names.len()
             && !row.cells[0].trim().is_empty();
-        // Data frames count from 0 or 1. Other numbers may be ids.
-        if is_index && matches!(&*row.cells[0], "0" | "1") {
-            return true;
-        }
         // One name above words is more likely a title, unless both rows begin with a quote, as R's do.
         let is_from_r = sample.rows[0].starts_with_quote && row.starts_with_quote;
         let field = INDEX_FIELDS.into_iter().find(|field| !others.iter().any(|name| name == field));
@@ -279,7 +278,6 @@ impl Header {
         {
             self.names[0] = field.to_owned();
         }
-        false
     }
 
     /// The options that give each column a name of its own.

@@ -20,7 +20,7 @@ use bytes::BytesMut;
 use rows::Quoting;
 use std::io;
 use std::ops::Range;
-use table::{Fault, Table};
+use table::Table;
 
 /// Bytes up to the end of the row after the header, and of any row that `produce` reads.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -65,8 +65,8 @@ pub struct Reader {
     /// A row whose JSON is certainly smaller is only checked.
     json_bytes_min: usize,
     warnings: Warnings,
-    /// The cause for rows in another encoding. It is costly to find.
-    not_text: Option<String>,
+    /// The cause for rows in another encoding.
+    not_text: String,
     /// Rows share an allocation, because another thread frees them.
     buffer: BytesMut,
 }
@@ -75,23 +75,20 @@ pub struct Reader {
 struct Warnings {
     pending: Vec<String>,
     /// Whether each [`Doubt`] has been raised.
-    given: [bool; 5],
-    last_row_number: Option<u64>,
+    given: [bool; 3],
 }
 
 enum Doubt {
-    Encoding,
     Number,
-    Index,
     Escapes,
     Quotes,
 }
 
 impl Warnings {
     /// Gives each kind once for a file.
-    fn check(&mut self, doubt: Doubt, find: impl FnOnce(&mut Option<u64>) -> Option<String>) {
+    fn check(&mut self, doubt: Doubt, find: impl FnOnce() -> Option<String>) {
         let is_given = &mut self.given[doubt as usize];
-        if !*is_given && let Some(warning) = find(&mut self.last_row_number) {
+        if !*is_given && let Some(warning) = find() {
             *is_given = true;
             self.pending.push(warning);
         }
@@ -109,7 +106,7 @@ impl Reader {
             is_after_cr: false,
             json_bytes_min: 0,
             warnings: Warnings::default(),
-            not_text: None,
+            not_text: String::new(),
             buffer: BytesMut::new(),
         }
     }
@@ -146,25 +143,21 @@ impl Reader {
     /// Passes the whole rows of `raw` to `each`, and returns where the next piece starts. If it
     /// `is_last`, its last row needs no line end. An error concerns the whole file.
     pub fn read(&mut self, raw: &[u8], is_last: bool, each: Each<'_>) -> Result<usize, String> {
-        let (is_first, syntax) = (self.table.is_none(), self.options.format.syntax);
+        let is_first = self.table.is_none();
         if is_first {
             self.encoding = piece::encoding_of(raw, self.options.encoding);
+            self.not_text = piece::explain(raw, self.encoding, self.options.format.syntax);
         }
         let text = piece::decode(raw, self.encoding, is_last);
         if is_first {
             self.table = header::open(&text, is_last, &self.options).map_err(|(line, fault)| {
-                let cause = fault.or_else(|| piece::explain(raw, self.encoding, syntax));
+                let cause = fault.cause(&self.not_text);
                 line.map_or(cause.clone(), |line| format!("line {line}: {cause}"))
             })?;
         }
         let Some(table) = &self.table else { return Ok(if is_last { raw.len() } else { 0 }) };
         let start = if is_first { table.start() } else { 0 };
         self.warnings.pending.extend(table.warnings().iter().filter(|_| is_first).cloned());
-        self.warnings.check(Doubt::Encoding, |_| {
-            let warning =
-                || format!("it looks like UTF-8, but is read as {}", self.encoding.name());
-            piece::seems_utf8(raw, self.encoding).then(warning)
-        });
         let mut offsets = piece::Offsets::new(raw, &text, self.encoding);
         let mut rows = table.rows(&text[start..], is_last, &self.options);
         let mut counted = usize::from(self.is_after_cr && text.starts_with(b"\n"));
@@ -181,24 +174,18 @@ impl Reader {
             let (options, json) = (&self.options, &mut self.buffer);
             let row = table
                 .row(&text[from..to], &mut rows.cells, quoting, options, self.json_bytes_min, json)
-                .map_err(|fault: Fault| {
-                    let explain = || piece::explain(&raw[bytes.start..], self.encoding, syntax);
-                    fault.or_else(|| self.not_text.get_or_insert_with(explain).clone())
-                });
+                .map_err(|fault| fault.cause(&self.not_text));
             let is_open = quoting == Quoting::Unclosed || to == text.len();
             let offset = self.offset + bytes.start as u64;
             if !each(Place { bytes: bytes.clone(), offset, line: self.line, is_open }, row) {
                 break (from, bytes.start);
             }
             let (cells, options) = (&rows.cells, &self.options);
-            self.warnings.check(Doubt::Number, |_| table.doubt_number(cells, options));
-            self.warnings.check(Doubt::Escapes, |_| table.doubt_escapes(&text[from..to], options));
-            self.warnings.check(Doubt::Quotes, |_| {
+            self.warnings.check(Doubt::Number, || table.doubt_number(cells, options));
+            self.warnings.check(Doubt::Escapes, || table.doubt_escapes(&text[from..to], options));
+            self.warnings.check(Doubt::Quotes, || {
                 Some(format!("line {}: {}", self.line, table.doubt_quotes(cells, options)?))
             });
-            if !is_open {
-                self.warnings.check(Doubt::Index, |last| table.doubt_index(cells, last, options));
-            }
         };
         if end > 0 {
             self.line += line_ends(&text[counted..end]);

@@ -13,7 +13,7 @@ pub struct Options {
     pub columns: Vec<String>,
     pub skipped_columns: Vec<String>,
     pub key_column: Option<String>,
-    /// Of a file that is not UTF-16, and has no byte order mark. By default, UTF-8.
+    /// The encoding of a file without a byte order mark. By default, UTF-8.
     pub encoding: Option<&'static Encoding>,
     /// Whether a row may leave out its last cells.
     pub pads_rows: bool,

@@ -1,25 +1,15 @@
 //! A piece of a file as UTF-8, and the way back to the file's own bytes.
 
 use crate::schema::Syntax;
-use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;
 
 /// Stands for bytes that the encoding does not have. It is no part of any UTF-8.
 const INVALID: u8 = 0xff;
 
-/// Bytes from which an encoding is guessed.
-const GUESS_BYTES_MAX: usize = 64 * 1024;
-
 /// The encoding of a file that starts with these bytes.
 pub(super) fn encoding_of(start: &[u8], given: Option<&'static Encoding>) -> &'static Encoding {
-    match (Encoding::for_bom(start), start) {
-        (Some((marked, _)), _) => marked,
-        _ if given.is_some_and(is_wide) => given.unwrap_or(UTF_8),
-        (None, [1..=255, 0, ..]) => UTF_16LE,
-        (None, [0, 1..=255, ..]) => UTF_16BE,
-        _ => given.unwrap_or(UTF_8),
-    }
+    Encoding::for_bom(start).map(|(marked, _)| marked).or(given).unwrap_or(UTF_8)
 }
 
 fn is_wide(encoding: &'static Encoding) -> bool {
@@ -41,37 +31,15 @@ pub(super) fn is_line_end(unit: &[u8], encoding: &'static Encoding) -> bool {
     }
 }
 
-/// Why `raw` is no text, and the option with which it probably is.
-pub(super) fn explain(raw: &[u8], encoding: &'static Encoding, syntax: Syntax) -> String {
+/// What to say about bytes that are no text, in a file that begins with `start`.
+pub(super) fn explain(start: &[u8], encoding: &'static Encoding, syntax: Syntax) -> String {
     let cause = format!("the text is not {}", encoding.name());
-    if is_wide(encoding) {
-        return format!("{cause}, or is cut short");
+    // The mark outranks the option.
+    if Encoding::for_bom(start).is_some() {
+        return format!("{cause}, which its byte order mark announces; save the file as UTF-8");
     }
-    let first = Encoding::utf8_valid_up_to(raw).min(raw.len().saturating_sub(1));
-    let is_break = |byte: &u8| b"\r\n,;\t\" ".contains(byte);
-    let word = raw[..first].iter().rposition(is_break).map_or(0, |at| at + 1);
-    let sample = &raw[word..raw.len().min(word + GUESS_BYTES_MAX)];
-    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
-    detector.feed(sample, false);
-    let guess = detector.guess(None, Utf8Detection::Allow);
-    let word = sample.split(is_break).next().unwrap_or_default();
-    match guess.decode_without_bom_handling(word) {
-        (word, false) if guess != encoding => format!(
-            "{cause}; if it has the word {}, use {}",
-            crate::typed::text::quoted(&word),
-            syntax.text("encoding", &guess.name().to_ascii_lowercase())
-        ),
-        _ => format!("{cause}; name its encoding with {}", syntax.name("encoding")),
-    }
-}
-
-/// Whether text that is read in an older encoding is valid UTF-8 beyond ASCII, which is hardly chance.
-pub(super) fn seems_utf8(raw: &[u8], encoding: &'static Encoding) -> bool {
-    let is_valid = || str::from_utf8(raw).err().is_none_or(|error| error.error_len().is_none());
-    encoding != UTF_8
-        && !is_wide(encoding)
-        && is_valid()
-        && !raw[..Encoding::utf8_valid_up_to(raw)].is_ascii()
+    let [narrow, wide] = ["windows-1252", "utf-16le"].map(|name| syntax.text("encoding", name));
+    format!("{cause}; name its encoding, as in {narrow} or {wide}")
 }
 
 pub(super) fn decode<'a>(

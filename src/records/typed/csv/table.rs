@@ -4,9 +4,10 @@ use super::header::Header;
 use super::rows::{Quoting, Rows, quoted_cells};
 use super::{DELIMITERS, Options};
 use crate::schema::DecimalMark;
-use crate::typed::text::{quoted, without_bom};
+use crate::typed::text::quoted;
 use bytes::{BufMut, Bytes, BytesMut};
 use csv::ByteRecord;
+use purlin_base::encoding::without_bom;
 
 const BUFFER_BYTES: usize = 8 * 1024;
 
@@ -24,14 +25,14 @@ pub struct Row {
 
 /// Why a row or a header cannot be read.
 pub(super) enum Fault {
-    /// It is in another encoding, which only the file's own bytes can tell.
+    /// It is in another encoding.
     NotText,
     Other(String),
 }
 
 impl Fault {
-    pub(super) fn or_else(self, not_text: impl FnOnce() -> String) -> String {
-        if let Self::Other(cause) = self { cause } else { not_text() }
+    pub(super) fn cause(self, not_text: &str) -> String {
+        if let Self::Other(cause) = self { cause } else { not_text.to_owned() }
     }
 }
 
@@ -40,8 +41,6 @@ pub(super) enum Column {
     /// With its name as it precedes a value in JSON.
     Kept(String),
     Skipped,
-    /// The row numbers that a data frame writes first, without a name.
-    RowNumber,
     /// Its cells must be empty.
     Unnamed,
 }
@@ -211,9 +210,8 @@ impl Table {
                     }
                 }
                 Column::Kept(_) | Column::Skipped => {}
-                Column::RowNumber if is_row_number(cell) => {}
-                Column::RowNumber | Column::Unnamed if cell.trim().is_empty() => {}
-                Column::RowNumber | Column::Unnamed => {
+                Column::Unnamed if cell.trim().is_empty() => {}
+                Column::Unnamed => {
                     return Err(Fault::Other(format!(
                         "column {} holds {}, but has no name in the header; {}",
                         index + 1,
@@ -237,22 +235,6 @@ impl Table {
         cells.len() == 1
             && self.header.columns.len() > 1
             && matches!(count(), Some(b"row" | b"rows"))
-    }
-
-    /// Row numbers that do not count up may be ids. `last` is that of the row before.
-    pub(super) fn doubt_index(
-        &self,
-        cells: &ByteRecord,
-        last: &mut Option<u64>,
-        options: &Options,
-    ) -> Option<String> {
-        matches!(self.header.columns[0], Column::RowNumber).then_some(())?;
-        let number: u64 = str::from_utf8(&cells[0]).ok()?.parse().ok()?;
-        last.replace(number).filter(|last| last.checked_add(1) != Some(number))?;
-        Some(format!(
-            "the first column has no name, and is left out although it does not count the rows; to keep it, {}",
-            self.header.advise_names(options)
-        ))
     }
 
     /// Databases double each backslash in their files with tabs.

@@ -121,23 +121,27 @@ fn records(text: &str, options: &Options) -> Result<Vec<String>, String> {
 #[test]
 fn what_r_writes_by_default_is_read() {
     let people = [r#"{"name":"Ann Lee","age":"31"}"#, r#"{"name":"Bob","age":"NA"}"#];
+    let numbered = [
+        r#"{"index":"1","name":"Ann Lee","age":"31"}"#,
+        r#"{"index":"2","name":"Bob","age":"NA"}"#,
+    ];
     for (text, expected) in [
-        ("\"\",\"name\",\"age\"\n\"1\",\"Ann Lee\",31\n\"2\",\"Bob\",NA\n", &people[..]),
-        ("\"name\" \"age\"\n\"1\" \"Ann Lee\" 31\n\"2\" \"Bob\" NA\n", &people),
+        ("\"\",\"name\",\"age\"\n\"1\",\"Ann Lee\",31\n\"2\",\"Bob\",NA\n", &numbered[..]),
+        ("\"name\" \"age\"\n\"1\" \"Ann Lee\" 31\n\"2\" \"Bob\" NA\n", &numbered),
         ("\"name\" \"age\"\r\n\"Ann Lee\" 31\r\n\"Bob\" NA\r\n", &people),
-        ("\"name\",\"age\"\n\"1\",\"Ann Lee\",31\n\"2\",\"Bob\",NA\n", &people),
-        ("\"name\"\t\"age\"\n\"1\"\t\"Ann Lee\"\t31\n\"2\"\t\"Bob\"\tNA", &people),
+        ("\"name\",\"age\"\n\"1\",\"Ann Lee\",31\n\"2\",\"Bob\",NA\n", &numbered),
+        ("\"name\"\t\"age\"\n\"1\"\t\"Ann Lee\"\t31\n\"2\"\t\"Bob\"\tNA", &numbered),
         ("\"\",\"x\"\n\"a\",\"b\"\n", &[r#"{"index":"a","x":"b"}"#]),
         ("\"\",\"index\"\n\"a\",5\n", &[r#"{"row_name":"a","index":"5"}"#]),
         ("\"x\"\n\"a\" \"b,c\"\n", &[r#"{"index":"a","x":"b,c"}"#]),
-        ("\"x\"\n\"1\",\"b\"\n", &[r#"{"x":"b"}"#]),
+        ("\"x\"\n\"1\",\"b\"\n", &[r#"{"index":"1","x":"b"}"#]),
         (
             "\"mpg\" \"cyl\"\n\"Fiat 128\" 32.4 4\n",
             &[r#"{"index":"Fiat 128","mpg":"32.4","cyl":"4"}"#],
         ),
         (
             "\"a\" \"b\"\n\"1\" \"say \\\"hi\\\" \ntwice\" \"C:\\dir\"\n",
-            &[r#"{"a":"say \"hi\" \ntwice","b":"C:\\dir"}"#],
+            &[r#"{"index":"1","a":"say \"hi\" \ntwice","b":"C:\\dir"}"#],
         ),
         ("\"a\" \"b\"\n", &[]),
     ] {
@@ -169,5 +173,41 @@ fn files_that_resemble_a_table_of_r_are_read_as_before() {
     ] {
         let said = records(text, &Options::default()).expect_err(text);
         assert!(said.contains(cause), "{text:?}: {said}");
+    }
+}
+
+#[test]
+fn an_index_is_kept_unless_it_is_skipped() {
+    let text = ",n\n0,5\n7,2\n";
+    let kept = records(text, &Options::default()).unwrap();
+    assert_eq!(kept, [r#"{"index":"0","n":"5"}"#, r#"{"index":"7","n":"2"}"#]);
+    let options = Options { skipped_columns: vec!["index".to_owned()], ..Options::default() };
+    assert_eq!(records(text, &options).unwrap(), [r#"{"n":"5"}"#, r#"{"n":"2"}"#]);
+    assert_eq!(records(",n\n,5\n", &Options::default()).unwrap(), [r#"{"n":"5"}"#]);
+}
+
+#[test]
+fn half_of_a_character_is_no_delimiter() {
+    let bytes = b"id|name\n1|\x83\x7c\x83\x58\n";
+    let row = |encoding| {
+        read(bytes, usize::MAX, &Options { encoding, ..Options::default() }).unwrap().remove(0).1
+    };
+    assert!(row(None).unwrap_err().contains("--encoding"));
+    assert_eq!(row(Some(encoding_rs::SHIFT_JIS)).unwrap().json, r#"{"id":"1","name":"ポス"}"#);
+}
+
+#[test]
+fn utf16_is_read_by_its_mark_or_its_name_and_otherwise_refused() {
+    let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    for (text, columns) in [("id,n\n1,5\n", vec![]), ("1,5\n", vec!["id".into(), "n".into()])] {
+        let options = Options { columns, ..Options::default() };
+        let rows = |bytes: &[u8], options: &Options| read(bytes, usize::MAX, options);
+        let expected = rows(text.as_bytes(), &options);
+        assert_eq!(expected.as_ref().map(Vec::len), Ok(1));
+        assert_eq!(rows(&wide(&format!("\u{feff}{text}")), &options), expected);
+        let refusal = rows(&wide(text), &options).unwrap_err();
+        assert!(refusal.contains("--encoding utf-16le"), "{refusal}");
+        let named = Options { encoding: Some(encoding_rs::UTF_16LE), ..options };
+        assert_eq!(rows(&wide(text), &named), expected);
     }
 }

@@ -8,9 +8,8 @@ use crate::terminal::failure::warn;
 use crate::terminal::framing::Framing;
 use crate::terminal::text::{counted, unit_mistaken_for_ms};
 use bytes::Bytes;
+use purlin_base::encoding::{is_wide, without_bom};
 use std::sync::Arc;
-
-const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// The state of one input. Each kind of warning is given once.
 pub(super) struct Lines<'a> {
@@ -59,7 +58,14 @@ impl<'a> Lines<'a> {
         let keyed = self.shape.key_delimiter.is_some();
         let is_text = keyed || self.shape.json || self.shape.encoders.has_value();
         if number == 1 {
-            if let Some(problem) = encoding_problem(&line) {
+            if is_wide(&line) {
+                return Err(
+                    "the input is UTF-16 or UTF-32; save it as UTF-8, or pipe it through iconv"
+                        .to_owned(),
+                );
+            }
+            if line.starts_with(&[0x1f, 0x8b, 8]) {
+                let problem = "the input is gzip-compressed; pipe it through gunzip";
                 if is_text {
                     return Err(problem.to_owned());
                 }
@@ -67,8 +73,9 @@ impl<'a> Lines<'a> {
             }
             self.crlf = line.ends_with(b"\r");
         }
+        let mark_bytes = line.len() - without_bom(&line).len();
         if !is_text {
-            if line.starts_with(UTF_8_BOM) && !std::mem::replace(&mut self.warned_of_mark, true) {
+            if mark_bytes > 0 && !std::mem::replace(&mut self.warned_of_mark, true) {
                 self.warn(&format!(
                     "{}, line {number}: it starts with a byte order mark; it is sent as it is",
                     self.name
@@ -77,16 +84,17 @@ impl<'a> Lines<'a> {
             return Ok(line);
         }
         // Concatenated files have a mark on later lines too, and each has its own line ends.
-        if line.starts_with(UTF_8_BOM) {
-            line = line.slice(UTF_8_BOM.len()..);
+        if mark_bytes > 0 {
+            line = line.slice(mark_bytes..);
             self.crlf = line.ends_with(b"\r");
         }
         if !keyed {
             return Ok(line);
         }
+        let mark = "\u{feff}".as_bytes();
         if !self.warned_of_mark
-            && line.contains(&UTF_8_BOM[0])
-            && line.windows(UTF_8_BOM.len()).any(|window| window == UTF_8_BOM)
+            && line.contains(&mark[0])
+            && line.windows(mark.len()).any(|window| window == mark)
         {
             self.warned_of_mark = true;
             self.warn(&format!(
@@ -188,17 +196,3 @@ pub(super) fn timestamp_warning(ms: i64) -> Option<String> {
          {effect}; did you mean {meant}?"
     ))
 }
-
-fn encoding_problem(first_line: &[u8]) -> Option<&'static str> {
-    match first_line {
-        [0x1f, 0x8b, 8, ..] => Some("the input is gzip-compressed; pipe it through gunzip"),
-        [0xff, 0xfe] | [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..] => Some(UTF_16),
-        [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] if rest.contains(&0) => Some(UTF_16),
-        [a, 0, b, 0, c, 0, ..] if [a, b, c].iter().all(|byte| byte.is_ascii_graphic()) => {
-            Some(UTF_16)
-        }
-        _ => None,
-    }
-}
-
-const UTF_16: &str = "the input is UTF-16; convert it with iconv -f UTF-16 -t UTF-8";

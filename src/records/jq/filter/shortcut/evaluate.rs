@@ -10,7 +10,7 @@ use crate::jq::filter::json;
 use crate::jq::numbers::may_order_wrongly;
 use crate::limits::jq::{SHORTCUT_DEPTH_MAX, SHORTCUT_SCANS_MAX, SHORTCUT_STEP_BYTES};
 use crate::typed::Numbers;
-use crate::typed::text::without_bom;
+use purlin_base::encoding::without_bom;
 use std::cell::Cell;
 use std::cmp::Ordering;
 
