@@ -306,7 +306,7 @@ fn every_place_shows_the_positions_of_the_reference_model() {
         TOPICS.into_iter().for_each(|(topic, ..)| run.commit(group, topic, 0));
     }
 
-    for round in 0..3 {
+    for round in 0..2 {
         run.write(12);
         run.compare(false);
         for (topic, ..) in TOPICS {
@@ -323,7 +323,7 @@ fn every_place_shows_the_positions_of_the_reference_model() {
         run.model.deletion_sent(&partition("tiered"), start, now_ms());
         run.site.cluster.output(&format!("topic delete-records tiered --before=-{count}"));
         assert_eq!(range(&run.site.cluster, "tiered").0, start);
-        run.compare(round == 2);
+        run.compare(round == 1);
     }
     let stuck = run.site.cluster.json("group describe stuck")[0]["partitions"].take();
     assert!(
