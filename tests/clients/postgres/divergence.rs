@@ -168,3 +168,114 @@ fn tables_whose_topic_names_collide_are_refused() {
     let topics = well(&mut purlin(broker, &["topic", "list"]));
     assert!(!String::from_utf8(topics).unwrap().contains("x.public"));
 }
+
+#[test]
+fn a_transform_that_names_a_renamed_column_stops_before_it_writes_a_null() {
+    let setup = Setup::new("1");
+    let transform = |row: &str| format!("[transform]\njq = '.after |= if . then {row} end'");
+    let source = |row: &str| setup.source(&format!("table = 'a'\n{}", transform(row)));
+    let sink = |more: &str| {
+        setup.sink(&format!("table = 'a'\nmode = 'insert'\n{}\n{more}", transform("{id, v}")))
+    };
+    source("{id, v}").catch_up();
+    // The new row precedes the table's new copy.
+    setup.server.sql("shop", "ALTER TABLE a RENAME v TO w; INSERT INTO a VALUES (3, 'w')");
+    let cause = "column v of table public.a, which was renamed to w";
+    assert_mentions(&source("{id, v}").failure("run"), cause);
+    assert_eq!(setup.topic.outline(), "r1 r2");
+    source(r#"{id, v: (if has("w") then ."w" else ."v" end)}"#).catch_up();
+
+    // This transform cannot know that the other has brought the name back.
+    assert_mentions(&sink("").failure("run"), cause);
+    sink("absent_columns = ['v']").catch_up();
+    assert_eq!(setup.copy("a"), "1a 2a 3w");
+}
+
+#[test]
+fn a_table_that_has_left_a_wide_publication_is_copied_again() {
+    let setup = Setup::new("1");
+    // Unlike `a`, it has no TOAST table.
+    let narrow = "ALTER TABLE b RENAME TO c; CREATE TABLE b (id int PRIMARY KEY, v \"char\");";
+    let sql = |script: &str| setup.server.sql("shop", script);
+    sql(&format!("{narrow} INSERT INTO b TABLE a; CREATE PUBLICATION wide FOR ALL TABLES"));
+    let source = setup.source("tables = ['a', 'b']\npublication = 'wide'");
+    let sink = setup.sink("tables = ['a', 'b']");
+    let each = |script: &str| sql(&["a", "b"].map(|table| script.replace('#', table)).join(";"));
+    let expect = |rows: &str, truncations: usize| {
+        source.catch_up();
+        sink.catch_up();
+        assert_eq!([setup.copy("a"), setup.copy("b")], [rows; 2]);
+        assert_eq!(setup.topic.outline().matches('t').count(), truncations);
+    };
+    source.catch_up();
+    sql("VACUUM FULL a, b; CREATE ROLE heir SUPERUSER; ALTER PUBLICATION wide OWNER TO heir");
+    source.catch_up();
+    each("BEGIN; TRUNCATE #; INSERT INTO # VALUES (3, 'n'), (4, 'n'); COMMIT");
+    expect("3n 4n", 2);
+
+    each("ALTER TABLE # SET UNLOGGED; DELETE FROM # WHERE id = 3; ALTER TABLE # SET LOGGED");
+    expect("4n", 4);
+    let doubtful = well(&mut purlin(&setup.broker, &["consume", "a", "-e", "-o", "jsonl"]));
+    assert_eq!(String::from_utf8(doubtful).unwrap().matches("maybe").count(), 2);
+
+    sql(
+        "ALTER PUBLICATION wide SET (publish = 'insert'); UPDATE a SET id = 5; UPDATE b SET id = 5;
+         ALTER PUBLICATION wide SET (publish = 'insert, update, delete, truncate')",
+    );
+    expect("5n", 6);
+
+    sql(
+        "DROP PUBLICATION wide; CREATE PUBLICATION wide FOR TABLES IN SCHEMA public; CREATE SCHEMA away",
+    );
+    source.catch_up();
+    each(
+        "ALTER TABLE # SET SCHEMA away; UPDATE away.# SET id = 6; ALTER TABLE away.# SET SCHEMA public",
+    );
+    expect("6n", 10);
+}
+
+#[test]
+fn a_late_sink_behind_another_pipeline_stops_although_no_record_is_left() {
+    let setup = Setup::new("1");
+    let bootstrap = setup.broker.bootstrap();
+    let relay = |from: &str, to: &str| {
+        let text = format!(
+            "name = '{to}'\n[source]\ntype = 'topic'\ntopic = '{from}'\n\
+             [sink]\ntype = 'topic'\ntopic = '{to}'"
+        );
+        Pipeline::new(bootstrap, &text)
+    };
+    let source = setup.source("table = 'a'");
+    let pass_on = || {
+        source.catch_up();
+        relay("a", "relayed").catch_up();
+    };
+    pass_on();
+    well(&mut purlin(
+        &setup.broker,
+        &["topic", "delete-records", "relayed", "--before", "latest", "--yes"],
+    ));
+    let keyed = Pipeline::sink(bootstrap, &["relayed"], &setup.server.url("copy"), "table = 'a'");
+    assert_mentions(&keyed.failure("run"), "all records of topic relayed were deleted");
+
+    // Any other sink takes ordinary records, and stops at the first event.
+    let late = relay("relayed", "late");
+    late.catch_up();
+    setup.topic.produce(&["ordinary"]);
+    relay("a", "relayed").catch_up();
+    late.catch_up();
+    setup.server.sql("shop", "INSERT INTO a VALUES (3, 'a')");
+    pass_on();
+    assert_mentions(&late.failure("run"), "had lost the first records of table public.a");
+
+    well(&mut purlin(
+        &setup.broker,
+        &["topic", "delete-records", "relayed", "--before", "latest", "--yes"],
+    ));
+    well(&mut source.command("recopy"));
+    pass_on();
+    keyed.catch_up();
+    assert_eq!(setup.copy("a"), "1a 2a 3a");
+    well(&mut late.command("delete"));
+    late.catch_up();
+}

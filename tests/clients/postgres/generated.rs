@@ -5,6 +5,7 @@
 
 use super::pipeline::{Pipeline, Topic};
 use super::server::Postgres;
+use super::size;
 use crate::common::broker::Broker;
 use crate::common::commands::{finish, well};
 use crate::common::setting;
@@ -176,7 +177,7 @@ fn mirror(broker: &Broker, server: &Postgres, seed: u64) -> bool {
     let pipelines = [("postgres", "shop"), ("postgres", "copy"), ("writer", "limited")];
     let pipelines = pipelines.map(|(role, database)| pipeline(role, database));
     let mut running = pipelines.each_ref().map(|pipeline| Some(pipeline.start()));
-    for _ in 0..8 {
+    for _ in 0..size(4, 8) {
         server.sql("shop", &generator.transactions(80));
         std::thread::sleep(std::time::Duration::from_millis(generator.rng.below(400)));
         let victim = generator.rng.below(3) as usize;
@@ -212,7 +213,7 @@ fn mirror(broker: &Broker, server: &Postgres, seed: u64) -> bool {
 fn a_copy_of_a_random_schema_ends_equal_or_its_sink_says_why_not() {
     let (broker, server) = (Broker::start(), Postgres::start());
     server.sql("postgres", "CREATE ROLE writer LOGIN; CREATE DATABASE limited OWNER writer");
-    let seeds = crate::seed::range(0..setting("PURLIN_SCHEMAS", 6));
+    let seeds = crate::seed::range(0..setting("PURLIN_SCHEMAS", size(2, 6)));
     let finished = seeds.filter(|seed| mirror(&broker, &server, *seed)).count();
     println!("{finished} sinks without the privilege reached the end");
 }

@@ -3,7 +3,7 @@
 use super::pipeline::{Pipeline, Topic};
 use super::relay::{Kind, Relay};
 use super::server::Postgres;
-use super::{LIMIT, WAIT, assert_mentions};
+use super::{LIMIT, WAIT, assert_mentions, size};
 use crate::common::broker::{Broker, apache_kafka_with};
 use crate::common::cluster::Cluster;
 use crate::common::shell::run_well;
@@ -21,17 +21,18 @@ const SCHEMA: &str = r#"
         PRIMARY KEY (name, id));
     ALTER TABLE labels ALTER body SET STORAGE EXTERNAL;"#;
 
+/// The variables `accounts` and `labels` are the numbers of rows.
 const ROWS: &str = "
-    INSERT INTO accounts SELECT n, 0, md5(n::text) FROM generate_series(1, 8000) n;
+    INSERT INTO accounts SELECT n, 0, md5(n::text) FROM generate_series(1, :accounts) n;
     INSERT INTO labels
     SELECT 0, n, (ARRAY['a', 'B', 'c', 'É'])[n % 4 + 1], repeat(md5(n::text), 1 + 99 * (n % 150 = 0)::int)
-    FROM generate_series(1, 6000) n;";
+    FROM generate_series(1, :labels) n;";
 
 /// Every update adds 1 to `version`.
 const WRITES: &str = r"
-\set a random(1, 8500)
-\set b random(1, 8500)
-\set l random(1, 6000)
+\set a random(1, :accounts * 17 / 16)
+\set b random(1, :accounts * 17 / 16)
+\set l random(1, :labels)
 BEGIN;
 SELECT pg_advisory_xact_lock(1);
 INSERT INTO accounts VALUES (:a) ON CONFLICT (id) DO UPDATE SET version = accounts.version + 1;
@@ -75,7 +76,9 @@ fn tables_end_identical_through_kills_of_pipelines_brokers_and_databases() {
     cluster.wait_for_voters();
     let (bootstrap, brokers) = (cluster.bootstrap(), cluster.ids());
     let (mut origin, mut target) = (Postgres::start(), Postgres::start());
-    origin.sql("shop", &format!("{SCHEMA}{ROWS}"));
+    let (accounts, labels) = size((2_000, 3_000), (8_000, 6_000));
+    let counts = format!("\\set accounts {accounts}\n\\set labels {labels}\n");
+    origin.sql("shop", &format!("{counts}{SCHEMA}{ROWS}"));
     target.sql("copy", SCHEMA);
     let names = ["shop.public.accounts", "shop.public.labels"];
     let topics = names.map(|name| Topic::create(&bootstrap, name, &["-p", "3", "-r", "3"]));
@@ -83,19 +86,20 @@ fn tables_end_identical_through_kills_of_pipelines_brokers_and_databases() {
         || topics.iter().map(|topic| topic.text("%s").matches(r#""op":"r""#).count()).sum();
     let folder = scratch("pgbench-");
     let script = folder.path().join("writes.sql");
-    std::fs::write(&script, WRITES).unwrap();
+    std::fs::write(&script, counts + WRITES).unwrap();
 
-    // Each run of the source gets at most this far into the 900 kB of the snapshot.
-    let relay = Relay::start(&origin, Kind::Sql, 150_000);
+    // Each run of the source gets at most this far into the snapshot, which has about 65 bytes a row.
+    let relay = Relay::start(&origin, Kind::Sql, size(70_000, 150_000));
     let tables = "tables = ['accounts', 'labels']";
     let source = Pipeline::source(&bootstrap, &relay.url(), "shop.{table}", tables);
     let sink = Pipeline::sink(&bootstrap, &names, &target.url("copy"), tables);
     let mut writes = origin.load(&script, seed);
     let (mut reader, mut writer) = (source.start(), sink.start());
     let mut progress: usize = 0;
-    for round in 0..12 {
-        // The first rounds last until 2,500 of the 6,000 labels are copied.
-        let is_copying = progress < 10_500;
+    // The first rounds last until so many rows are copied, some of the labels among them.
+    let interrupted = accounts + size(300, 2_500);
+    for round in 0..size(8, 12) {
+        let is_copying = progress < interrupted;
         if is_copying {
             let before = progress;
             reader.wait_until("the snapshot advances", || {
@@ -130,7 +134,7 @@ fn tables_end_identical_through_kills_of_pipelines_brokers_and_databases() {
         if is_copying {
             progress = copied();
         }
-        if progress >= 10_500 {
+        if progress >= interrupted {
             relay.open();
         }
         if is_copying || round % 4 == 0 {

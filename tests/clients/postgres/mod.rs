@@ -11,12 +11,19 @@ mod server;
 mod sink;
 mod source;
 
+use crate::common::setting;
 use crate::common::wait::Wait;
 use std::time::Duration;
 
 /// More than any step takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
-const WAIT: Wait = Wait::up_to(LIMIT).every_ms(100);
+/// Most polls start a process.
+const WAIT: Wait = Wait::up_to(LIMIT).every_ms(250);
+
+/// The size of a scenario, which is `full` with `PURLIN_POSTGRES_FULL=1`.
+fn size<T>(short: T, full: T) -> T {
+    if setting("PURLIN_POSTGRES_FULL", 0) == 0 { short } else { full }
+}
 
 #[track_caller]
 fn assert_mentions(text: &str, part: &str) {

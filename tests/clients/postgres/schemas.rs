@@ -59,6 +59,12 @@ impl Mirror {
         Pipeline::sink(self.broker.bootstrap(), &["t"], &url, &settings)
     }
 
+    /// Whether the role has a sink that is past its first checks.
+    fn has_session(&self, role: &str) -> bool {
+        let query = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%purlin_offsets%'";
+        self.server.sql("copy", &format!("{query} AND usename = '{role}'")) != "0"
+    }
+
     /// Runs a script in `shop`, and captures it.
     fn change(&self, script: &str) {
         self.server.sql("shop", script);
@@ -115,8 +121,22 @@ fn row_level_security_that_would_swallow_deletes_stops_the_sink() {
     mirror.server.sql("copy", policies);
     mirror.change("DELETE FROM items WHERE id = 100");
     let sink = mirror.sink("writer", "");
-    assert_mentions(&sink.failure("run"), "add a DELETE policy");
+    let cause = "may hide rows from the role's DELETE";
+    assert_mentions(&sink.failure("run"), cause);
     mirror.server.sql("copy", "CREATE POLICY deletes ON items FOR DELETE TO writer USING (true)");
+    mirror.follow(&sink, "");
+
+    // A policy that hides some rows arrives while the sink runs.
+    let mut running = sink.start();
+    running.wait_until("the sink is open", || mirror.has_session("writer"));
+    mirror
+        .server
+        .sql("copy", "CREATE POLICY few ON items AS RESTRICTIVE FOR DELETE USING (id < 0)");
+    mirror.change("DELETE FROM items");
+    assert_eq!(running.exit_code(), Some(1));
+    assert_mentions(&running.log(), cause);
+    well(&mut mirror.sink("writer", "hidden_rows = 'skip'").command("check"));
+    mirror.server.sql("copy", "ALTER ROLE writer BYPASSRLS");
     mirror.follow(&sink, "");
 }
 

@@ -129,11 +129,10 @@ fn certificates_from_plain_openssl_work_wherever_psql_connects() {
         "host all postgres 127.0.0.1/32 trust\nhostssl all app 127.0.0.1/32 scram-sha-256\n";
     server.write_file("pg_hba.conf", rules);
     let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
-    let other = openssl(SELF_SIGNED);
-    let stranger = other.path().join("root.crt");
+    let folders = [SELF_SIGNED, &version_1, &from_company_ca].map(openssl);
     let mut rows = 0;
-    for recipe in [SELF_SIGNED, &version_1, &from_company_ca] {
-        let folder = openssl(recipe);
+    for (folder, other) in folders.iter().zip(folders.iter().cycle().skip(1)) {
+        let stranger = other.path().join("root.crt");
         for name in ["server.crt", "server.key"] {
             server.write_file(name, &std::fs::read_to_string(folder.path().join(name)).unwrap());
         }
@@ -151,10 +150,9 @@ fn certificates_from_plain_openssl_work_wherever_psql_connects() {
             let mut psql = Command::new(Postgres::programs().join("psql"));
             assert_eq!(finish(psql.args(["-Xc", "SELECT", &url])).success, connects, "psql {url}");
             let source = Pipeline::source(broker.bootstrap(), &url, "t", "table = 'items'");
+            // A check opens both kinds of connection too.
             if connects {
-                rows += 1;
-                server.sql("shop", &format!("INSERT INTO items VALUES ({rows})"));
-                source.catch_up();
+                well(&mut source.command("check"));
             } else {
                 assert_mentions(&source.failure("run"), "invalid peer certificate");
             }
@@ -162,6 +160,8 @@ fn certificates_from_plain_openssl_work_wherever_psql_connects() {
         // `SSL_CERT_FILE` stands in for the system's store.
         let url = format!("postgres://app:pw@localhost:{}/shop?sslmode=verify-full", server.port());
         let source = Pipeline::source(broker.bootstrap(), &url, "t", "table = 'items'");
+        rows += 1;
+        server.sql("shop", &format!("INSERT INTO items VALUES ({rows})"));
         well(source.command("run").arg("--exit-at-end").env("SSL_CERT_FILE", &root));
     }
     assert_eq!(topic.count(), rows);

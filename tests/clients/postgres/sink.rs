@@ -5,6 +5,7 @@ use super::pipeline::{Pipeline, Topic};
 use super::server::Postgres;
 use crate::common::broker::Broker;
 use crate::common::commands::well;
+use serde_json::json;
 
 #[test]
 fn plain_rows_are_upserted_and_tombstones_delete() {
@@ -213,4 +214,42 @@ fn debeziums_default_encodings_keep_their_values_or_are_refused() {
     topic.produce(&[&event(r#""day":"1969-12-31","price":"1200""#)]);
     sink("debezium_types = false").catch_up();
     assert_eq!(rows("price").lines().next(), Some("1200.00"));
+}
+
+#[test]
+fn a_key_in_another_spelling_stops_the_sink_unless_its_deletion_has_arrived() {
+    let (broker, server) = (Broker::start(), Postgres::start());
+    server.sql(
+        "copy",
+        "CREATE EXTENSION citext;
+         CREATE COLLATION loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+         CREATE TABLE t (n numeric, c citext, l varchar(5) COLLATE loose, PRIMARY KEY (n, c, l))",
+    );
+    let topic = Topic::create(broker.bootstrap(), "t", &["-p", "3"]);
+    let sink = |more: &str| {
+        let settings = format!("table = 't'\n{more}");
+        Pipeline::sink(broker.bootstrap(), &["t"], &server.url("copy"), &settings)
+    };
+    let send = |op: &str, [n, c, l]: [&str; 3]| {
+        let row = json!({"n": n, "c": c, "l": l});
+        let event = json!({"op": op, "source": {"table": "t"}, "before": row, "after": row});
+        topic.produce(&[&format!("{row}\t{event}")]);
+    };
+    let spellings = [["1.0", "a", "a"], ["1.00", "a", "a"], ["1.00", "A", "a"], ["1.00", "A", "A"]];
+    send("c", spellings[0]);
+    send("u", spellings[0]);
+    sink("").catch_up();
+    for &[old, new] in spellings.array_windows() {
+        send("c", new);
+        assert_mentions(&sink("").failure("run"), "in another spelling");
+        send("d", old);
+        sink("").catch_up();
+        assert_eq!(server.sql("copy", "TABLE t"), new.join("|"));
+    }
+    // This deletion is late, and would remove its successor.
+    send("d", spellings[0]);
+    assert_mentions(&sink("").failure("run"), "respelled_keys");
+    assert_eq!(server.sql("copy", "TABLE t"), "1.00|A|A");
+    sink("respelled_keys = 'continue'").catch_up();
+    assert_eq!(server.sql("copy", "TABLE t"), "");
 }

@@ -1,9 +1,9 @@
 //! The source's events, and the traps of logical replication.
 
-use super::assert_mentions;
 use super::pipeline::{Pipeline, Topic};
 use super::relay::{Kind, Relay};
 use super::server::Postgres;
+use super::{assert_mentions, size};
 use crate::common::broker::Broker;
 use crate::common::commands::{purlin, well, well_text};
 use crate::common::{Node, send_signal};
@@ -154,8 +154,9 @@ fn memory_does_not_grow_with_a_table_or_a_transaction() {
         let rows = format!("SELECT generate_series({first}, {last}), repeat('x', 20000)");
         setup.sql(&format!("INSERT INTO items {rows}"))
     };
-    // 100 MB each.
-    insert(2, 5_000);
+    // The table and the transaction each have at least the 50 MB that the whole process may take.
+    let rows = size(2_500, 5_000);
+    insert(2, rows);
     let mut running = setup.source("table = 'items'").start();
     let status = format!("/proc/{}/status", running.pid());
     let has_row = |id: usize| {
@@ -168,10 +169,10 @@ fn memory_does_not_grow_with_a_table_or_a_transaction() {
         let keys = well_text(last);
         keys.split([':', '}']).any(|part| part.parse::<usize>().is_ok_and(|last| last >= id))
     };
-    for id in (1_000..=10_000).step_by(1_000) {
-        running.wait_until("the next thousand rows", || has_row(id));
-        if id == 5_000 {
-            insert(5_001, 10_000);
+    for id in (1..=10).map(|step| step * rows / 5) {
+        running.wait_until("the next rows", || has_row(id));
+        if id == rows {
+            insert(rows + 1, 2 * rows);
         }
     }
 }
