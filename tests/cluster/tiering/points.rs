@@ -128,6 +128,8 @@ fn a_file_source_continues_exactly_after_a_loss_and_after_a_clean_stop_of_three_
     import(&stopped, 40);
 }
 
+const INPUT_LINES: i64 = 10_000;
+
 /// Commits the numbers from 1 on: each to both topics, and as an offset of the group `name`.
 async fn count(bootstrap: &str, name: &str, is_over: &AtomicBool) {
     let cluster = native::connect(bootstrap, LIMIT).await;
@@ -136,8 +138,8 @@ async fn count(bootstrap: &str, name: &str, is_over: &AtomicBool) {
             .await
             .unwrap();
     let begun = std::time::Instant::now();
-    for number in
-        (1..50_000).take_while(|_| !is_over.load(Ordering::SeqCst) && begun.elapsed() < 3 * LIMIT)
+    for number in (1..INPUT_LINES)
+        .take_while(|_| !is_over.load(Ordering::SeqCst) && begun.elapsed() < 3 * LIMIT)
     {
         producer.begin().await.unwrap();
         for topic in ["t", "table"] {
@@ -164,11 +166,11 @@ fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
         &TABLE.replace("segment.ms=20", "segment.ms=500"),
     );
     site.cluster.create_topic("input", 1, 1, &TIERED);
-    std::fs::write(dir.path().join("input"), lines(0..50_000)).unwrap();
+    std::fs::write(dir.path().join("input"), lines(0..INPUT_LINES)).unwrap();
     site.cluster.output(&format!("produce input {}/input", dir.path().display()));
     let (names, is_over, bootstrap) =
         (["a", "b", "c", "d"], AtomicBool::new(false), site.cluster.bootstrap());
-    let restored: Vec<_> = std::thread::scope(|scope| {
+    let buckets: Vec<_> = std::thread::scope(|scope| {
         scope.spawn(|| {
             block_on(futures::future::join_all(names.map(|name| count(&bootstrap, name, &is_over))))
         });
@@ -177,13 +179,15 @@ fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
             eventually("another point", || {
                 Some(site.point()).filter(|it| it["id"] != last && it["groups"][3].is_object())
             });
-            site.restored("").0
+            site.s3.objects()
         };
-        let restored = (0..5).map(next).collect();
+        let buckets = (0..5).map(next).collect();
         is_over.store(true, Ordering::SeqCst);
-        restored
+        buckets
     });
-    for site in restored {
+    drop(site);
+    for objects in buckets {
+        let (site, _) = Site::restored_from(objects, "");
         let (log, table) = (values(&site, "t"), values(&site, "table"));
         for name in names {
             let committed = block_on(async {

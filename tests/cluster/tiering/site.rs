@@ -14,6 +14,7 @@ use purlin_base::protocol::messages::list_offsets::{
 use purlin_base::protocol::records::{BatchBuilder, BatchIter, decode_records};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::PartitionIndex;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -151,8 +152,16 @@ impl Site {
     /// Restores a copy of the bucket as it is now into a new node, whatever it lacks. Also returns the
     /// report.
     pub fn restored(&self, flags: &str) -> (Self, serde_json::Value) {
+        Self::restored_from(self.s3.objects(), flags)
+    }
+
+    /// As [`Self::restored`], from an earlier listing of a bucket.
+    pub fn restored_from(
+        objects: BTreeMap<String, Bytes>,
+        flags: &str,
+    ) -> (Self, serde_json::Value) {
         let s3 = Server::start().expect("a port");
-        self.s3.objects().into_iter().for_each(|(name, bytes)| s3.put(&name, bytes));
+        objects.into_iter().for_each(|(name, bytes)| s3.put(&name, bytes));
         let owner = s3.objects().into_keys().find(|it| it.ends_with("/owner")).expect("a cluster");
         let url = format!("s3://bucket/{}", owner.trim_end_matches("/owner"));
         let site = Self::start_on(s3, 1, "offsets.topic.num.partitions=1");
