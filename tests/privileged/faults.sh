@@ -10,7 +10,8 @@ source tests/common/lib.sh
 optimised_binary
 export PURLIN_POWER_ROUNDS=${PURLIN_POWER_ROUNDS:-20}
 export PURLIN_PAUSE_ROUNDS=${PURLIN_PAUSE_ROUNDS:-20} PURLIN_PAUSE_MS=${PURLIN_PAUSE_MS:-10000}
-export PURLIN_SPLIT_ROUNDS=${PURLIN_SPLIT_ROUNDS:-3}
+export PURLIN_SPLIT_ROUNDS=${PURLIN_SPLIT_ROUNDS:-3} PURLIN_SPLIT_MS=${PURLIN_SPLIT_MS:-5000}
+export PURLIN_EVERY_COMBINATION=1
 (($#)) || set -- power_loss pause namespaces
 for name in "$@"; do
     if [[ $name == pause ]]; then tier=clients; else tier=privileged; fi

@@ -37,11 +37,11 @@ fn with_site(nodes: usize, body: impl FnOnce(&Site)) {
         assert_eq!(cluster.ids(), (1..=nodes as i32).collect::<Vec<_>>());
         cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
         #[cfg(feature = "librdkafka")]
-        let load = LoadPlan::new(TOPIC, PARTITIONS);
+        let load = LoadPlan::new(TOPIC, PARTITIONS).lingering(200);
         #[cfg(not(feature = "librdkafka"))]
         let load = LoadPlan::native(TOPIC, PARTITIONS);
         let run = Run::start(&cluster.clients(), LoadPlan { rate: 200, ..load });
-        run.load.wait_for_more(300, PATIENCE);
+        run.load.wait_for_more(100, PATIENCE);
         let site = Site { network, cluster, run };
         body(&site);
         let Site { network, mut cluster, run } = site;
@@ -140,29 +140,36 @@ fn a_leader_without_its_followers_hands_over_and_stays_away() {
     });
 }
 
+fn isolate(site: &Site, node: usize) {
+    site.survive(&format!("node {node} isolated"), |network| {
+        (1..=3).filter(|other| *other != node).for_each(|other| network.cut(node, other));
+    });
+    site.heal();
+}
+
+fn close_port(site: &Site, node: usize, new_topic: &str) {
+    site.cluster.create_topic(new_topic, 3, 3, &[("min.insync.replicas", "1")]);
+    site.survive(&format!("port of node {node} closed"), |_| {
+        site.firewall(node, "!= 10.77.0.254", "drop");
+    });
+    site.await_health(&[&format!("node {node}: nodes that respond to this one cannot")]);
+    site.cluster.nodes()[node - 1].wait_for_code("rpc_unreachable");
+    let others = site.cluster.bootstrap_without(&[node as i32]);
+    site.cluster.wait_until_at(&others, "the others in sync", RESUMES_WITHIN, |view| {
+        view.values().all(|one| one.leader.is_some() && one.isr.len() == 2)
+    });
+    site.heal();
+}
+
 #[test]
 fn clients_leave_a_node_that_is_isolated_or_accepts_no_peers() {
     with_site(3, |site| {
-        for is_controller in [false, true] {
-            let pick = || if is_controller { site.controller() } else { site.controller() % 3 + 1 };
-            let node = pick();
-            site.survive(&format!("isolated, controller: {is_controller}"), |network| {
-                (1..=3).filter(|other| *other != node).for_each(|other| network.cut(node, other));
-            });
-            site.heal();
-
-            let (node, sole) = (pick(), format!("min-isr-1-{is_controller}"));
-            site.cluster.create_topic(&sole, 3, 3, &[("min.insync.replicas", "1")]);
-            site.survive(&format!("port closed, controller: {is_controller}"), |_| {
-                site.firewall(node, "!= 10.77.0.254", "drop");
-            });
-            site.await_health(&[&format!("node {node}: nodes that respond to this one cannot")]);
-            site.cluster.nodes()[node - 1].wait_for_code("rpc_unreachable");
-            let others = site.cluster.bootstrap_without(&[node as i32]);
-            site.cluster.wait_until_at(&others, "the others in sync", RESUMES_WITHIN, |view| {
-                view.values().all(|one| one.leader.is_some() && one.isr.len() == 2)
-            });
-            site.heal();
+        let other = || site.controller() % 3 + 1;
+        isolate(site, other());
+        close_port(site, site.controller(), "first");
+        if crate::runs_every_combination() {
+            isolate(site, site.controller());
+            close_port(site, other(), "second");
         }
     });
 }

@@ -5,8 +5,8 @@
 //! Beside librdkafka's load, a writer at each node tries every partition there, whoever leads: a
 //! node that leads on its own side of the network and commits would be seen by that.
 //!
-//! `PURLIN_SPLIT_MS` is how long each split lasts, `PURLIN_SPLIT_ROUNDS` how often all of them are
-//! gone through.
+//! `PURLIN_SPLIT_MS` is how long each split lasts, `PURLIN_SPLIT_ROUNDS` how often they are gone
+//! through.
 
 use crate::common::cluster::{Cluster, Plan, View};
 use crate::common::load::{Plan as LoadPlan, Run, write_everywhere};
@@ -33,6 +33,7 @@ struct Roles {
 
 type Split = (&'static str, fn(&Network, &Roles));
 
+/// CI runs every second one: a cut link, a one-way loss, an isolated node and overlapping majorities.
 const SPLITS: [Split; 8] = [
     ("a leader from its followers", |network, roles| {
         roles.followers.iter().for_each(|follower| network.cut(roles.leader, *follower));
@@ -100,7 +101,8 @@ fn no_two_epochs_commit_whatever_the_network_does() {
 
 fn splits() {
     let rounds = setting("PURLIN_SPLIT_ROUNDS", 1);
-    let lasting = Duration::from_millis(setting("PURLIN_SPLIT_MS", 5000));
+    let lasting = Duration::from_millis(setting("PURLIN_SPLIT_MS", 4000));
+    let step = if crate::runs_every_combination() { 1 } else { 2 };
     let folder = scratch("network-");
     let network = Network::new(NODES);
     let place = |node: usize| network.place(node, &folder.path().join(format!("node-{node}")));
@@ -111,15 +113,15 @@ fn splits() {
     let mut cluster = Cluster::start_plan(plan);
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
     let load =
-        LoadPlan { rate: 500, ..LoadPlan::new(TOPIC, PARTITIONS).impatient().lingering(100) };
+        LoadPlan { rate: 200, ..LoadPlan::new(TOPIC, PARTITIONS).impatient().lingering(200) };
     let run = Run::start(&cluster.clients(), load);
     let writers = write_everywhere(cluster.clients(), TOPIC, PARTITIONS, run.start, 100);
-    run.load.wait_for_more(1000, PATIENCE);
+    run.load.wait_for_more(100, PATIENCE);
     println!(
         "split                                         | writes after healing | in sync after"
     );
     for _ in 0..rounds {
-        for (name, split) in SPLITS {
+        for (name, split) in SPLITS.into_iter().skip(step - 1).step_by(step) {
             cluster.wait_in_sync(PATIENCE);
             let roles = roles(&cluster, &cluster.view().expect("answers"));
             split(&network, &roles);

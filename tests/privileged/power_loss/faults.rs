@@ -16,7 +16,7 @@ const LAG: [&str; 2] = ["--set", "replica.lag.time.max.ms=3000"];
 fn scenario_33_a_leader_whose_disk_fails_hands_over() {
     let mut bench = Bench::start(3, &LAG);
     bench.create_topic(TOPIC, 6, &[("min.insync.replicas", "2")]);
-    let run = Run::start(&bench.cluster.clients(), Plan::new(TOPIC, 6));
+    let run = Run::start(&bench.cluster.clients(), Plan::new(TOPIC, 6).lingering(100));
     run.load.wait_for_more(1000, PATIENCE);
     let view = bench.cluster.view().expect("answers");
     let victim = view.values().find_map(|partition| partition.leader).expect("a leader");
@@ -50,7 +50,7 @@ fn scenario_33_a_leader_whose_disk_fails_hands_over() {
 fn scenario_32_a_follower_without_room_comes_back_by_itself() {
     let mut bench = Bench::start(3, &LAG);
     bench.create_topic(TOPIC, 1, &[("min.insync.replicas", "2")]);
-    let run = Run::start(&bench.cluster.clients(), Plan::new(TOPIC, 1));
+    let run = Run::start(&bench.cluster.clients(), Plan::new(TOPIC, 1).lingering(100));
     run.load.wait_for_more(1000, PATIENCE);
     let view = bench.cluster.view().expect("answers");
     let partition = view.values().next().expect("a partition");

@@ -7,7 +7,10 @@ use purlin_torture::torture::disk::Cut;
 
 #[test]
 fn a_mirror_has_no_gap_or_duplicate_after_a_power_loss() {
-    let (mut bench, source) = (Bench::start(3, &[]), Node::init(&[]));
+    let few =
+        ["--set=offsets.topic.num.partitions=1", "--set=transaction.state.log.num.partitions=1"];
+    let mut bench = Bench::start(3, &few);
+    let source = Node::init(&few);
     let pair = Pair::new(source.bootstrap(), &bench.cluster.bootstrap(), "t");
     pair.run("a topic create t -p 3; seq 30000 | a produce t -q --batch-bytes 2000; mirror --max-rate 50000; soon says . values b");
     bench.power_cycle(|_| Cut::Everything);

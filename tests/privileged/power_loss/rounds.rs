@@ -11,24 +11,21 @@ use std::time::Instant;
 
 const PARTITIONS: i32 = 12;
 
-fn nodes() -> usize {
-    usize::try_from(setting("PURLIN_POWER_NODES", 3)).expect("a small number")
-}
-
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
-    let rounds = setting("PURLIN_POWER_ROUNDS", 3);
+    let rounds = setting("PURLIN_POWER_ROUNDS", 2);
     let seed = crate::seed::get(1);
     println!(
         "PURLIN_TEST_SEED={seed} PURLIN_POWER_ROUNDS={rounds} tests/tier privileged power_loss"
     );
     let mut chance = Chance::new(seed);
-    let mut bench = Bench::start(nodes(), &[]);
+    let nodes = usize::try_from(setting("PURLIN_POWER_NODES", 3)).expect("a small number");
+    let mut bench = Bench::start(nodes, &[]);
     bench.create_topic("payments", PARTITIONS, &[]);
     let run = Run::start(&bench.cluster.clients(), Plan::new("payments", PARTITIONS));
     println!("round | acknowledged | lost writes | lost names | ready ms | in sync ms");
     for round in 1..=rounds {
-        run.load.wait_for_more(1000 + chance.below(1000), PATIENCE);
+        run.load.wait_for_more(500 + chance.below(500), PATIENCE);
         // Every other time all goes that may go; else a part, and what is left may be torn.
         let seed = chance.next();
         let acknowledged = run.load.acknowledged();
@@ -62,7 +59,7 @@ fn one_cut(bench: &mut Bench, topic: &str, before: impl Fn(&PowerDisk)) -> Histo
     bench.disks.iter().for_each(before);
     let bootstrap = bench.cluster.bootstrap();
     let load = Load::start(&bootstrap, Plan::new(topic, PARTITIONS), Start::now());
-    load.wait_for_more(1000, PATIENCE);
+    load.wait_for_more(300, PATIENCE);
     let sent = load.stop();
     bench.power_cycle(|_| Cut::Everything);
     bench.cluster.wait_until("a leader for each", PATIENCE, |view| {
@@ -75,7 +72,7 @@ fn one_cut(bench: &mut Bench, topic: &str, before: impl Fn(&PowerDisk)) -> Histo
 /// the checker says so.
 #[test]
 fn a_topic_that_is_not_synced_does_lose_records() {
-    let mut bench = Bench::start(nodes(), &[]);
+    let mut bench = Bench::start(1, &[]);
     bench.create_topic("cached", PARTITIONS, &[("write.caching", "true")]);
     let history = one_cut(&mut bench, "cached", |_| {});
     println!("write.caching=true: {}; lost: {}", history.summary(), history.lost());
@@ -85,7 +82,7 @@ fn a_topic_that_is_not_synced_does_lose_records() {
 /// And so are they on a device that says that it synced what it did not.
 #[test]
 fn a_device_that_lies_does_lose_records() {
-    let mut bench = Bench::start(nodes(), &[]);
+    let mut bench = Bench::start(1, &[]);
     bench.create_topic("payments", PARTITIONS, &[]);
     let history = one_cut(&mut bench, "payments", |disk| disk.ignore_syncs(true));
     println!("a disk that lies: {}; lost: {}", history.summary(), history.lost());

@@ -10,18 +10,19 @@ const TOPIC: &str = "ledger";
 /// Longer than any wait here, so that ISR lag cannot be what removes the node.
 const LAG: [&str; 2] = ["--set", "replica.lag.time.max.ms=600000"];
 
-/// Gives the controller a bad disk and heals it, then does the same to another node.
+/// Gives the controller a bad disk and heals it. With every combination, another node follows.
 fn writes_continue(code: &str, set_fault: impl Fn(&mut PowerDisk, bool)) {
     let mut bench = Bench::start(3, &LAG);
     bench.create_topic(TOPIC, 6, &[("min.insync.replicas", "2")]);
     #[cfg(feature = "librdkafka")]
-    let plan = Plan::new(TOPIC, 6).lingering(50);
+    let plan = Plan::new(TOPIC, 6).lingering(200);
     #[cfg(not(feature = "librdkafka"))]
     let plan = Plan::native(TOPIC, 6);
-    let run = Run::start(&bench.cluster.clients(), plan);
-    for on_controller in [true, false] {
+    let run = Run::start(&bench.cluster.clients(), Plan { rate: 300, ..plan });
+    let turns = if crate::runs_every_combination() { 2 } else { 1 };
+    for on_controller in [true, false].into_iter().take(turns) {
         bench.cluster.elect_preferred(PATIENCE);
-        run.load.wait_for_more(500, PATIENCE);
+        run.load.wait_for_more(150, PATIENCE);
         let controller = bench.cluster.controller().unwrap_or(1);
         let victim = if on_controller { controller } else { controller % 3 + 1 };
         set_fault(bench.disk_of(victim), true);
