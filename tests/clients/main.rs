@@ -30,3 +30,8 @@ mod transactions;
 
 use purlin_test_support as common;
 use purlin_test_support::seed;
+
+/// Whether a matrix runs in full. Otherwise each of its values appears, but not each combination.
+fn runs_every_combination() -> bool {
+    common::setting("PURLIN_EVERY_COMBINATION", 0) > 0
+}

@@ -1,21 +1,27 @@
 import java.io.BufferedInputStream;
-import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.DataInputStream;
 import java.io.DataOutputStream;
 import java.io.EOFException;
+import java.io.FileInputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.PrintStream;
 import java.lang.reflect.InvocationTargetException;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
 import org.apache.kafka.common.utils.internals.Exit;
+import org.apache.kafka.tools.consumer.ConsoleConsumer;
 
 /**
  * Runs Apache Kafka's command line tools one after the other: most of them take less time than a JVM takes to start.
  *
  * <p>Comes in, for each run: how many words, and each word; the first is the class. Goes out: the exit code, what the
  * tool printed, and what it complained about. Numbers have four bytes, and stand before texts as their length.
+ * As in a shell, the words may end with {@code < FILE}.
  */
 public final class Toolbox {
     /** A tool wants to end. An error, since tools catch exceptions. */
@@ -47,6 +53,9 @@ public final class Toolbox {
     /** What the tool that runs wanted to end with first; what it says while it ends does not count. */
     private static Integer code;
 
+    /** The shutdown hooks of the tool that runs. The console producer sends its last records in one. */
+    private static final List<Runnable> HOOKS = new ArrayList<>();
+
     private Toolbox() {}
 
     private static byte[] text(DataInputStream from) throws IOException {
@@ -63,16 +72,25 @@ public final class Toolbox {
         throw new Ended();
     }
 
-    private static int run(String[] words) throws ReflectiveOperationException {
+    private static int run(String[] words) throws ReflectiveOperationException, IOException {
         code = null;
-        String[] arguments = java.util.Arrays.copyOfRange(words, 1, words.length);
-        try {
+        // The console consumer counts its records in a static variable.
+        var count = ConsoleConsumer.class.getDeclaredField("messageCount");
+        count.setAccessible(true);
+        count.setInt(null, 0);
+        boolean hasInput = words.length > 2 && words[words.length - 2].equals("<");
+        String[] arguments = Arrays.copyOfRange(words, 1, words.length - (hasInput ? 2 : 0));
+        try (InputStream input = hasInput ? new FileInputStream(words[words.length - 1]) : InputStream.nullInputStream()) {
+            System.setIn(input);
             Class.forName(words[0]).getMethod("main", String[].class).invoke(null, (Object) arguments);
         } catch (InvocationTargetException failed) {
             if (code == null) {
                 failed.getCause().printStackTrace();
                 return 1;
             }
+        } finally {
+            HOOKS.forEach(Runnable::run);
+            HOOKS.clear();
         }
         return code == null ? 0 : code;
     }
@@ -82,11 +100,11 @@ public final class Toolbox {
         DataOutputStream answers = new DataOutputStream(System.out);
         Paper said = new Paper();
         Paper complained = new Paper();
-        System.setIn(new ByteArrayInputStream(new byte[0]));
         System.setOut(new PrintStream(said, true, StandardCharsets.UTF_8));
         System.setErr(new PrintStream(complained, true, StandardCharsets.UTF_8));
         Exit.setExitProcedure(Toolbox::end);
         Exit.setHaltProcedure(Toolbox::end);
+        Exit.setShutdownHookAdder((name, hook) -> HOOKS.add(hook));
         while (true) {
             String[] words;
             try {

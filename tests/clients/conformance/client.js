@@ -20,7 +20,7 @@ const xxhash = need('lz4js/xxh32.js')
 const zstd = need('@bokuweb/zstd-wasm')
 
 const NONE = '\\N'
-const ROWS_PER_SEND = 5000
+const ROWS_PER_SEND = 250
 const LZ4_BLOCK_BYTES = 4 * 1024 * 1024
 
 // lz4js writes frames of dependent blocks, which Apache Kafka does not read: each block stands for

@@ -28,7 +28,7 @@ def write(bootstrap, topic, codec, path):
         acks="all",
         enable_idempotence=True,
         linger_ms=20,
-        batch_size=256 * 1024,
+        batch_size=32 * 1024,
     )
     sent = []
     with open(path, encoding="utf-8", newline="\n") as lines:

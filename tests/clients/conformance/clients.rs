@@ -1,6 +1,6 @@
 //! Each client as a writer of records and a reader of lines.
 
-use super::java::{CONSUMER, java};
+use super::java::{CONSUMER, PRODUCER, tool_output};
 use crate::common::data::{NONE, Record, canonical, show_headers};
 use crate::common::shell::run_well;
 use crate::common::tools;
@@ -51,8 +51,7 @@ pub struct Setup<'a> {
 ///
 /// # Errors
 /// When they can't be had.
-pub fn offsets(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64, i64)>, String> {
-    let consumer = consumer(bootstrap)?;
+pub fn offsets(consumer: &BaseConsumer, topic: &str) -> Result<Vec<(i32, i64, i64)>, String> {
     let limit = Duration::from_secs(30);
     let metadata =
         consumer.fetch_metadata(Some(topic), limit).map_err(|error| error.to_string())?;
@@ -68,7 +67,11 @@ pub fn offsets(bootstrap: &str, topic: &str) -> Result<Vec<(i32, i64, i64)>, Str
     Ok(found)
 }
 
-fn consumer(bootstrap: &str) -> Result<BaseConsumer, String> {
+/// A librdkafka consumer outside any group.
+///
+/// # Errors
+/// When librdkafka refuses a setting.
+pub fn consumer(bootstrap: &str) -> Result<BaseConsumer, String> {
     ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
         .set("group.id", "unused")
@@ -92,7 +95,7 @@ pub fn read_with_librdkafka(
     let consumer = consumer(bootstrap)?;
     let mut open: std::collections::BTreeMap<i32, i64> = std::collections::BTreeMap::new();
     let mut list = TopicPartitionList::new();
-    for (partition, low, high) in offsets(bootstrap, topic)? {
+    for (partition, low, high) in offsets(&consumer, topic)? {
         if low < high {
             open.insert(partition, high);
         }
@@ -214,6 +217,8 @@ impl Client {
                     "acks=all",
                     "-X",
                     "linger.ms=20",
+                    "-X",
+                    "batch.num.messages=200",
                 ]);
                 kcat.args([
                     "-X",
@@ -224,31 +229,7 @@ impl Client {
                 ]);
                 run_well(kcat.arg(input).stdin(Stdio::null()), TOPIC_LIMIT).map(drop)
             }
-            Self::Java => {
-                let input = std::fs::File::open(setup.folder.join("java.tsv"))
-                    .map_err(|error| error.to_string())?;
-                let mut command = java("org.apache.kafka.tools.ConsoleProducer")?;
-                command.args(["--bootstrap-server", setup.bootstrap, "--topic", topic]);
-                command.args(["--compression-codec", codec]);
-                for property in [
-                    "parse.key=true",
-                    "parse.headers=true",
-                    "headers.delimiter=\t",
-                    "headers.separator=,",
-                    "headers.key.separator==",
-                    "key.separator=\t",
-                    "null.marker=\\N",
-                ] {
-                    command.args(["--reader-property", property]);
-                }
-                for property in
-                    ["acks=all", "enable.idempotence=true", "linger.ms=20", "batch.size=131072"]
-                {
-                    command.args(["--command-property", property]);
-                }
-                // The tool logs a failed send and goes on; nothing on stderr is its success.
-                run_well(command.stdin(input), TOPIC_LIMIT).map(drop)
-            }
+            Self::Java => write_with_java(setup, topic, codec),
             Self::Python => {
                 let mut python = Command::new(tools::kafka_python()?);
                 python.arg(script("client.py")).args(["write", setup.bootstrap, topic, codec]);
@@ -330,6 +311,7 @@ fn write_with_librdkafka(setup: &Setup<'_>, topic: &str, codec: &str) -> Result<
         .set("enable.idempotence", "true")
         .set("acks", "all")
         .set("linger.ms", "20")
+        .set("batch.num.messages", "200")
         .set("queue.buffering.max.messages", "1000000")
         .create()
         .map_err(|error| error.to_string())?;
@@ -371,16 +353,40 @@ fn from_kcat(line: &str) -> Result<String, String> {
     ))
 }
 
+/// The tool goes on after a failed send, so only reading the topic shows that all records arrived.
+fn write_with_java(setup: &Setup<'_>, topic: &str, codec: &str) -> Result<(), String> {
+    let input = setup.folder.join("java.tsv").display().to_string();
+    let mut words = vec!["--bootstrap-server", setup.bootstrap, "--topic", topic];
+    words.extend(["--compression-codec", codec]);
+    for property in [
+        "parse.key=true",
+        "parse.headers=true",
+        "headers.delimiter=\t",
+        "headers.separator=,",
+        "headers.key.separator==",
+        "key.separator=\t",
+        "null.marker=\\N",
+    ] {
+        words.extend(["--reader-property", property]);
+    }
+    for property in ["acks=all", "enable.idempotence=true", "linger.ms=20", "batch.size=32768"] {
+        words.extend(["--command-property", property]);
+    }
+    words.extend(["<", &input]);
+    tool_output(PRODUCER, &words).map(drop)
+}
+
 fn read_with_java(setup: &Setup<'_>, topic: &str) -> Result<Vec<String>, String> {
     let mut lines = Vec::new();
-    for (partition, low, high) in offsets(setup.bootstrap, topic)? {
+    for (partition, low, high) in offsets(&consumer(setup.bootstrap)?, topic)? {
         if low == high {
             continue;
         }
-        let mut command = java(CONSUMER)?;
-        command.args(["--bootstrap-server", setup.bootstrap, "--topic", topic]);
-        command.args(["--partition", &partition.to_string(), "--offset", "earliest"]);
-        command.args(["--max-messages", &(high - low).to_string(), "--timeout-ms", "60000"]);
+        let partition = partition.to_string();
+        let count = (high - low).to_string();
+        let mut words = vec!["--bootstrap-server", setup.bootstrap, "--topic", topic];
+        words.extend(["--partition", &partition, "--offset", "earliest"]);
+        words.extend(["--max-messages", &count, "--timeout-ms", "60000"]);
         for property in [
             "print.timestamp=true",
             "print.partition=true",
@@ -391,10 +397,9 @@ fn read_with_java(setup: &Setup<'_>, topic: &str) -> Result<Vec<String>, String>
             "headers.separator=,",
             "null.literal=\\N",
         ] {
-            command.args(["--formatter-property", property]);
+            words.extend(["--formatter-property", property]);
         }
-        let output = run_well(&mut command, TOPIC_LIMIT)?;
-        for line in output.text().lines() {
+        for line in tool_output(CONSUMER, &words)?.lines() {
             lines.push(from_java(line)?);
         }
     }

@@ -1,7 +1,7 @@
 //! Every client on three nodes: it writes through one of them, it and its neighbour read through
 //! another, and the third is killed while all of them write.
 
-use super::clients::{CLIENTS, CODECS, Client, Setup, offsets};
+use super::clients::{CLIENTS, CODECS, Client, Setup, consumer, offsets};
 use super::round::{
     Content, compare_with_input, compare_with_reference, create, for_every, topic_of, write_inputs,
 };
@@ -87,7 +87,8 @@ fn write_and_kill(
 
 /// How many records the topics hold.
 fn written(bootstrap: &str, topics: &[String]) -> i64 {
-    let ends = topics.iter().filter_map(|topic| offsets(bootstrap, topic).ok()).flatten();
+    let ends_of = |topic: &String| offsets(&consumer(bootstrap).ok()?, topic).ok();
+    let ends = topics.iter().filter_map(ends_of).flatten();
     ends.map(|(_, _, high)| high).sum()
 }
 

@@ -2,7 +2,7 @@
 //! scripts in `differential/` compare the outcomes. Run them directly for more seeds and sessions.
 
 use crate::common::shell::run;
-use crate::common::{binary, tools};
+use crate::common::{binary, setting, tools};
 use std::process::Command;
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ fn compare(script: &str, flags: &[String]) {
 
 #[test]
 fn responses_differ_from_kafka_only_as_documented() {
-    compare("run.py", &[format!("--seed={}", crate::seed::get(0))]);
+    let count = setting("PURLIN_DIFFERENTIAL_SEQUENCES", 1);
+    compare("run.py", &[format!("--seed={}", crate::seed::get(0)), format!("--count={count}")]);
 }
 
 #[test]

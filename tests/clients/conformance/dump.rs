@@ -1,13 +1,10 @@
 //! Apache Kafka's `kafka-dump-log` over every file that a run left behind.
 
-use super::java::java;
+use super::java::tool;
 use crate::common::broker::Broker;
-use crate::common::shell::run;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// How long one call over all files of a kind may take.
-const DUMP_LIMIT: Duration = Duration::from_secs(180);
+const DUMP_LOG: &str = "org.apache.kafka.tools.DumpLogSegments";
 
 /// What the tool says when it does not like a file.
 const COMPLAINTS: [&str; 7] = [
@@ -36,11 +33,10 @@ fn files(folder: &Path, kind: &str, found: &mut Vec<PathBuf>) {
 
 fn dump(kind: &str, options: &[&str], found: &[PathBuf]) -> String {
     let list: Vec<String> = found.iter().map(|path| path.display().to_string()).collect();
-    let mut command =
-        java("org.apache.kafka.tools.DumpLogSegments").unwrap_or_else(|error| panic!("{error}"));
-    command.args(["--files", &list.join(",")]).args(options);
-    let output = run(&mut command, DUMP_LIMIT).unwrap_or_else(|error| panic!("{error}"));
+    let list = list.join(",");
+    let output = tool(DUMP_LOG, &[&["--files", &list], options].concat());
     let said = output.all();
+    assert!(said.contains("Dumping "), "kafka-dump-log printed no file:\n{said}");
     assert!(
         output.success,
         "kafka-dump-log ends with {} over .{kind} {options:?}:\n{}",
@@ -65,7 +61,6 @@ fn tail(text: &str) -> String {
     lines[lines.len().saturating_sub(20)..].join("\n")
 }
 
-/// Show 3 of the issue.
 pub fn kafka_dump_log_reads_every_file(broker: &Broker) {
     eprintln!("kafka-dump-log:");
     let kinds: [(&str, &[&[&str]]); 4] = [

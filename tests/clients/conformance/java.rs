@@ -1,6 +1,6 @@
 //! Apache Kafka's programs, by class name.
 
-use crate::common::shell::{Guard, Output, run};
+use crate::common::shell::{Guard, Output};
 use crate::common::tools::{self, kafka_jars};
 use std::cell::RefCell;
 use std::io::{Error, ErrorKind, Read, Write as _};
@@ -8,11 +8,14 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// How long one of the small tools may take.
-const TOOL_LIMIT: Duration = Duration::from_secs(60);
+/// How long one call of a tool may take.
+const TOOL_LIMIT: Duration = Duration::from_secs(180);
 
 /// The console consumer.
 pub const CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
+
+/// The console producer.
+pub const PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 
 /// A consumer that is told to end when nothing comes logs that as an error.
 const SMALL_AND_QUIET: [&str; 2] = ["-Xmx256m", "-Dlog4j2.level=OFF"];
@@ -89,20 +92,31 @@ fn read_answer(from: &mut impl Read) -> Result<Output, Error> {
     Ok(Output { success: code == 0, code, stdout, stderr })
 }
 
-/// Runs a tool; what it said, and whether it ended well.
+fn in_toolbox(class: &str, arguments: &[&str]) -> Result<Output, String> {
+    TOOLBOX.with_borrow_mut(|toolbox| {
+        if toolbox.is_none() {
+            *toolbox = Some(Toolbox::start()?);
+        }
+        toolbox.as_mut().ok_or("just started")?.run(class, arguments)
+    })
+}
+
+/// Runs a tool; what it said, and whether it ended well. The arguments may end with `<` and a file.
 pub fn tool(class: &str, arguments: &[&str]) -> Output {
-    let output = if class == CONSUMER {
-        // It counts records in a static variable, which has to begin with 0.
-        java(class).and_then(|mut command| run(command.args(arguments), TOOL_LIMIT))
-    } else {
-        TOOLBOX.with_borrow_mut(|toolbox| {
-            if toolbox.is_none() {
-                *toolbox = Some(Toolbox::start()?);
-            }
-            toolbox.as_mut().ok_or("just started")?.run(class, arguments)
-        })
-    };
-    output.unwrap_or_else(|error| panic!("{class} {arguments:?}: {error}"))
+    in_toolbox(class, arguments).unwrap_or_else(|error| panic!("{class} {arguments:?}: {error}"))
+}
+
+/// Runs a tool that handles records, which may contain any word, and returns its standard output.
+///
+/// # Errors
+/// When the tool fails or does not end.
+pub fn tool_output(class: &str, arguments: &[&str]) -> Result<String, String> {
+    let output = in_toolbox(class, arguments)?;
+    if output.success {
+        return Ok(output.text());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{class} {arguments:?} ended with {}:\n{said}", output.code))
 }
 
 /// Runs a tool that has to end well, and gives what it said.

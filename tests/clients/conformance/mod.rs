@@ -1,7 +1,7 @@
 //! Clients and tools that are not ours, against our port and over our files.
 //!
-//! Fetches kcat, Apache Kafka's jars, kafka-python and kafkajs (see `tests/support/tools.rs`). What
-//! can't be had fails its own test, by name; the round goes on with the others, and fails too.
+//! Fetches kcat, Apache Kafka's jars, kafka-python and kafkajs (see `tests/support/tools.rs`). If one
+//! can't be had, the round goes on with the others, and then fails with its name.
 //!
 //! `PURLIN_TEST_AGAINST=kafka` runs the same tests against an Apache Kafka broker started
 //! from the same jars: whatever fails there is a fault of the tests. `PURLIN_CONFORMANCE_RECORDS`
@@ -33,30 +33,6 @@ fn alone() -> RwLockWriteGuard<'static, ()> {
 
 fn beside_others() -> RwLockReadGuard<'static, ()> {
     PROCESSORS.read().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn is_there(client: clients::Client) {
-    client.install().unwrap_or_else(|error| panic!("{} can't be had: {error}", client.name()));
-}
-
-#[test]
-fn kcat_can_be_had() {
-    is_there(clients::Client::Kcat);
-}
-
-#[test]
-fn apache_kafkas_java_tools_can_be_had() {
-    is_there(clients::Client::Java);
-}
-
-#[test]
-fn kafka_python_can_be_had() {
-    is_there(clients::Client::Python);
-}
-
-#[test]
-fn kafkajs_can_be_had() {
-    is_there(clients::Client::Node);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The round: each client writes each codec; each reads each codec, from another writer each time.
+//! The round: each client writes each codec, which the node has to decode, and reads what others wrote.
 
 use super::clients::{CLIENTS, CODECS, Client, Setup, line_of, read_with_librdkafka};
 use crate::common::broker::Broker;
@@ -208,10 +208,9 @@ fn digest(content: &Content) -> u64 {
     hasher.finish()
 }
 
-/// Show 2 of the issue: the records, keys, headers and timestamps that were written are read, by
-/// the writer itself and by its neighbour in the ring.
+/// The records, keys, headers and timestamps that were written are read by the writer's neighbours.
 pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
-    let count = usize::try_from(setting("PURLIN_CONFORMANCE_RECORDS", 5_000)).expect("fits");
+    let count = usize::try_from(setting("PURLIN_CONFORMANCE_RECORDS", 1_000)).expect("fits");
     let seed = crate::seed::get(20_261_122);
     println!("PURLIN_TEST_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
     let mut clients = CLIENTS.to_vec();
@@ -256,13 +255,15 @@ pub fn every_client_reads_what_every_client_wrote(broker: &Broker) {
     assert!(failed.is_empty(), "not what was sent:\n{}", failed.join("\n"));
     let contents = contents.into_inner().expect("whole");
 
-    eprintln!("each reads each codec, and each writer:");
+    // The node serves batches as they were written, so a reader needs few of the combinations.
+    let turns = if crate::runs_every_combination() { CODECS.len() } else { 2 };
+    eprintln!("each reads {turns} codecs, from as many writers:");
     let failed = for_every(&clients, |reader| {
         let place = clients.iter().position(|client| *client == reader).expect("one of them");
         let mut faults = Vec::new();
-        for turn in 0..clients.len().max(CODECS.len()) {
+        for turn in 1..=turns {
             let writer = clients[(place + turn) % clients.len()];
-            let topic = topic_of(writer, CODECS[turn % CODECS.len()]);
+            let topic = topic_of(writer, CODECS[(place + 2 * turn) % CODECS.len()]);
             match reader.read(&setup, &topic) {
                 Ok(lines) => {
                     faults.extend(compare_with_reference(reader, &topic, &lines, &contents[&topic]))

@@ -52,7 +52,14 @@ SETTINGS = {
     "transaction.state.log.min.isr": 1,
 }
 
+#: The JVMs share the cores with each other, and live for a minute.
+JVM = [
+    *("-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"),
+    *("-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
+]
+
 KAFKA_SETTINGS = {
+    "log.cleaner.dedupe.buffer.size": 2 << 20,
     # Assignments are computed at once, and so do not depend on timing.
     "group.consumer.assignment.interval.ms": 0,
     "group.consumer.assignor.offload.enable": "false",
@@ -119,7 +126,7 @@ def main() -> None:
     with machine.scratch() as folder, contextlib.ExitStack() as stack:
         setups = [Setup(1, SETTINGS | own, "SASL_PLAINTEXT") for own in (KAFKA_SETTINGS, PURLIN_SETTINGS)]
         brokers = (
-            Kafka(pathlib.Path(folder, "kafka"), binary, setups[0], jvm=["-XX:TieredStopAtLevel=1", *kafka.JVM]),
+            Kafka(pathlib.Path(folder, "kafka"), binary, setups[0], jvm=JVM),
             Purlin(pathlib.Path(folder, "purlin"), binary, setups[1]),
         )
         for broker in brokers:

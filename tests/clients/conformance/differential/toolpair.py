@@ -14,6 +14,7 @@ from benchmarks import machine
 from benchmarks.brokers.base import Cluster, addresses
 from pair import Diverged
 from purlin_cluster import Process
+from run import JVM
 
 #: Each script of Kafka's `bin` folder, with its class in `org.apache.kafka.tools`.
 CLASSES = {
@@ -85,7 +86,7 @@ class Toolbox:
     def __init__(self, cluster: Cluster, class_path: str) -> None:
         self.cluster = cluster
         # Some tools name an exception only in their log.
-        java = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dlog4j2.level=ERROR", "-cp", class_path, "Toolbox"]
+        java = ["java", *JVM, "-Dlog4j2.level=ERROR", "-cp", class_path, "Toolbox"]
         self.process = Process(java, cluster.log("tools"), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         cluster.helpers.append(self.process)
 

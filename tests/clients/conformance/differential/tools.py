@@ -17,7 +17,7 @@ from benchmarks import machine  # noqa: E402
 from benchmarks.brokers.base import Setup  # noqa: E402
 from benchmarks.brokers.purlin import Purlin  # noqa: E402
 from pair import Diverged  # noqa: E402
-from run import Kafka  # noqa: E402
+from run import JVM, Kafka  # noqa: E402
 
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -26,8 +26,6 @@ SETTINGS = {
     "offsets.topic.num.partitions": 1,
     "transaction.state.log.num.partitions": 1,
 }
-#: The JVMs share the cores with each other, and live for a minute.
-JVM = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 KAFKA_SETTINGS = {"broker.heartbeat.interval.ms": 500, "log.cleaner.dedupe.buffer.size": 2 << 20}
 PURLIN_SETTINGS = {"broker.session.timeout.ms": 9000}
 
