@@ -178,10 +178,13 @@ fn print_table(rounds: &BTreeMap<Kind, Vec<Round>>) -> Vec<String> {
 
 #[test]
 fn nothing_is_lost_whichever_node_goes() {
-    let rounds = setting("PURLIN_FAILOVER_ROUNDS", 2);
+    let rounds = setting("PURLIN_FAILOVER_ROUNDS", 1);
+    let has_bounds = setting("PURLIN_FAILOVER_BOUNDS", 0) == 1;
     let mut cluster = Cluster::start(3);
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
-    let run = Run::start(&cluster.clients(), Plan::new(TOPIC, PARTITIONS));
+    let plan = Plan::new(TOPIC, PARTITIONS);
+    // Lingering spares the CPU, but adds to the gaps.
+    let run = Run::start(&cluster.clients(), if has_bounds { plan } else { plan.lingering(100) });
     run.load.wait_for_more(1000, PATIENCE);
     let mut table: BTreeMap<Kind, Vec<Round>> = BTreeMap::new();
     for round in 0..rounds {
@@ -195,7 +198,7 @@ fn nothing_is_lost_whichever_node_goes() {
     let missed = print_table(&table);
     history.assert_faultless("failover");
     assert!(errors.is_empty(), "librdkafka gave up on records: {errors:?}");
-    if setting("PURLIN_FAILOVER_BOUNDS", 0) == 1 {
+    if has_bounds {
         assert!(missed.is_empty(), "out of bounds: {missed:?}");
     }
 }

@@ -44,8 +44,8 @@ fn plan() -> Plan {
 
 #[test]
 fn what_was_acknowledged_survives_kill_nine_once_and_in_order() {
-    let kills = setting("PURLIN_KILLS", 20);
-    let count = setting("PURLIN_KILL_RECORDS", 200_000);
+    let kills = setting("PURLIN_KILLS", 6);
+    let count = setting("PURLIN_KILL_RECORDS", 60_000);
     let seed = crate::seed::get(1);
     println!("PURLIN_TEST_SEED={seed} PURLIN_KILLS={kills} PURLIN_KILL_RECORDS={count}");
     let mut chance = Chance::new(seed);

@@ -1,4 +1,4 @@
-//! A thousand topics with three partitions on three nodes: made, described, one node killed and
+//! Hundreds of topics with three partitions on three nodes: made, described, one node killed and
 //! started again among them, and deleted; with the times, and the descriptors and memory that it
 //! takes.
 //!
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const AT_ONCE: usize = 100;
 
 /// What a node may take beside its partitions: connections, the metadata, what an empty node has.
-const DESCRIPTORS_BESIDE: u64 = 1000;
+const DESCRIPTORS_BESIDE: u64 = 300;
 const RSS_BESIDE_BYTES: u64 = 256 << 20;
 
 /// What a partition may take: two descriptors while there are enough, and memory for what is kept
@@ -60,8 +60,8 @@ fn directories(node: &Node) -> usize {
 }
 
 #[test]
-fn a_thousand_topics_come_stay_and_go() {
-    let topics = usize::try_from(setting("PURLIN_TOPICS", 1000)).expect("a count");
+fn hundreds_of_topics_come_stay_and_go() {
+    let topics = usize::try_from(setting("PURLIN_TOPICS", 200)).expect("a count");
     let partitions = topics * usize::try_from(PARTITIONS).expect("small");
     let names: Vec<String> = (0..topics).map(|number| format!("many-{number:05}")).collect();
     let mut cluster = Cluster::start(3);

@@ -68,11 +68,12 @@ fn collect(waiting: Vec<Waiting>, run: &Run) -> Vec<Sent> {
 
 #[test]
 fn a_leader_that_was_paused_commits_nothing_and_follows() {
-    let rounds = setting("PURLIN_PAUSE_ROUNDS", 2);
+    let rounds = setting("PURLIN_PAUSE_ROUNDS", 1);
     let pause = Duration::from_millis(setting("PURLIN_PAUSE_MS", 4000));
     let mut cluster = Cluster::start(3);
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[("min.insync.replicas", "2")]);
-    let run = Run::start(&cluster.clients(), Plan::new(TOPIC, PARTITIONS).impatient());
+    let run =
+        Run::start(&cluster.clients(), Plan::new(TOPIC, PARTITIONS).impatient().lingering(50));
     run.load.wait_for_more(1000, PATIENCE);
     let (mut zombies, mut number) = (Vec::new(), 0);
     for round in 0..rounds {

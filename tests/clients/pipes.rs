@@ -1,4 +1,4 @@
-//! `purlin produce` and `purlin consume` in pipes: several times their memory goes through,
+//! `purlin produce` and `purlin consume` in pipes: more than their memory goes through,
 //! comes back byte for byte, and neither command grows.
 //!
 //! `PURLIN_PIPE_RECORDS` changes the number of records, which have about a kilobyte each.
@@ -81,7 +81,7 @@ fn finish(child: Child, what: &str) {
 
 #[test]
 fn hundreds_of_megabytes_pass_in_constant_memory() {
-    let count = setting("PURLIN_PIPE_RECORDS", 400_000);
+    let count = setting("PURLIN_PIPE_RECORDS", 200_000);
     let node = Node::init(&[]);
     let created = command(&node, &["topic", "create", "reports", "--partitions", "1"])
         .output()

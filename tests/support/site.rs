@@ -18,6 +18,10 @@ const OFFSETS: &str = "__consumer_offsets";
 /// How long anything that the brokers do by themselves may take.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
+/// Each node leads a partition of each coordinators' topic. The default of 50 would slow every restart.
+const FEW_SHARDS: [&str; 2] =
+    ["--set=offsets.topic.num.partitions=3", "--set=transaction.state.log.num.partitions=3"];
+
 /// The settings by which a killed member of a consumer group is missed after ten seconds.
 const SHORT_SESSION: [&str; 6] = [
     "--set=group.streams.session.timeout.ms=6000",
@@ -41,8 +45,10 @@ impl Site {
     pub fn start(short_session: bool) -> Self {
         match std::env::var_os("PURLIN_TEST_AGAINST") {
             Some(_) => Self::Kafka(Box::new(Broker::start())),
-            None if short_session => Self::Purlin(Cluster::start_with(3, &SHORT_SESSION)),
-            None => Self::Purlin(Cluster::start(3)),
+            None if short_session => {
+                Self::Purlin(Cluster::start_with(3, &[&FEW_SHARDS[..], &SHORT_SESSION].concat()))
+            }
+            None => Self::Purlin(Cluster::start_with(3, &FEW_SHARDS)),
         }
     }
 

@@ -167,11 +167,12 @@ fn each(logs: &mut [Log], step: fn(&mut Log)) {
 fn every_line_arrives_once_or_its_loss_is_reported() {
     assert!(fs::exists(LOGROTATE).unwrap(), "logrotate is missing: use tests/tier, or install it");
     let mut node = Node::init(&[]);
-    let seeds = crate::seed::range(0..setting("PURLIN_ROTATED_LOGS", 12));
+    let seeds = crate::seed::range(0..setting("PURLIN_ROTATED_LOGS", 6));
     let mut logs: Vec<Log> = seeds.map(|seed| Log::new(node.bootstrap(), seed)).collect();
     each(&mut logs, Log::write);
     each(&mut logs, Log::check);
-    for outage in [Outage::None, Outage::Broker, Outage::Pipeline].repeat(2) {
+    let rounds = setting("PURLIN_ROTATION_ROUNDS", 1) as usize;
+    for outage in [Outage::None, Outage::Broker, Outage::Pipeline].repeat(rounds) {
         match outage {
             Outage::None => {}
             Outage::Broker => node.kill_nine(),

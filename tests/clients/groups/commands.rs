@@ -244,7 +244,7 @@ impl Tools {
             arguments.extend(["--topic", "__consumer_offsets", "--partition", "0"]);
             arguments.extend(["--offset", "earliest", "--formatter", formatter]);
             // It ends when nothing came for so long.
-            arguments.extend(["--timeout-ms", "5000"]);
+            arguments.extend(["--timeout-ms", "1500"]);
             let said = tool_well(CONSUMER, &arguments);
             let (begin, end) =
                 (said.find('{').unwrap_or(0), said.rfind('}').map_or(0, |at| at + 1));

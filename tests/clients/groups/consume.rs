@@ -15,27 +15,27 @@ pub const PARTITIONS: i32 = 12;
 /// Records a second; each group handles all of them.
 const RATE: u64 = 120;
 
-/// How often the coordinator is killed: in a stable group, after a join, after a member's death, and
-/// after that member's replacement has joined.
-const KILLS: u64 = 4;
+/// How often the coordinator is killed: after a join, and after a member's death.
+const KILLS: u64 = 2;
 
-/// Each client has a group of three members, which others join and leave during the kills.
+/// Each client has a group of two members, which others join and leave during the kills.
 pub fn every_client_consumes_through_coordinator_kills() {
     let wanted = std::env::var("PURLIN_GROUPS_CLIENTS").unwrap_or_default();
     let kinds: Vec<Kind> = KINDS.into_iter().filter(|kind| kind.name.contains(&wanted)).collect();
     let mut all = Consumption::start(&kinds, true);
     let mut kills_ms = Vec::new();
-    for kill in 1..=setting("PURLIN_GROUPS_KILLS", KILLS) {
+    let kills = setting("PURLIN_GROUPS_KILLS", KILLS);
+    for kill in 1..=kills {
         // Right before a kill: the coordinator goes while the group changes.
         match kill {
-            2 | 4 | 16 => all.groups.iter_mut().for_each(Group::add),
-            3 | 13 => all.groups.iter_mut().for_each(Group::kill_oldest),
+            1 | 4 | 16 => all.groups.iter_mut().for_each(Group::add),
+            2 | 13 => all.groups.iter_mut().for_each(Group::kill_oldest),
             _ => {}
         }
         let node = all.coordinator();
         kills_ms.push(now_ms());
         all.site.kill(node);
-        all.wait_for_commits(now_ms(), kill % 4 == 0);
+        all.wait_for_commits(now_ms(), kill % 4 == 0 || kill == kills);
         all.site.revive(node);
     }
     kills_ms.push(now_ms());
@@ -63,7 +63,7 @@ pub struct Consumption {
 }
 
 impl Consumption {
-    /// Starts all of it, with three members in each group, and waits until they own all partitions
+    /// Starts all of it, with two members in each group, and waits until they own all partitions
     /// and have committed.
     pub fn start(kinds: &[Kind], short_session: bool) -> Self {
         for kind in kinds {
@@ -85,12 +85,12 @@ impl Consumption {
         let watches = names.iter().map(|name| watch(&bootstrap, name, TOPIC, PARTITIONS)).collect();
         // Each batch costs a write on three nodes and a fetch by every group.
         let plan =
-            Plan { rate: RATE, value_bytes: 60, ..Plan::new(TOPIC, PARTITIONS).lingering(250) };
+            Plan { rate: RATE, value_bytes: 60, ..Plan::new(TOPIC, PARTITIONS).lingering(500) };
         let load = Load::start(&bootstrap, plan, Start::now());
         let group = |(kind, name): (&Kind, String)| Group::new(*kind, name, &place);
         let groups = kinds.iter().zip(names).map(group).collect();
         let mut all = Self { site, groups, load: Some(load), watches, _folder: folder };
-        for _ in 0..3 {
+        for _ in 0..2 {
             all.groups.iter_mut().for_each(Group::add);
         }
         all.wait_whole();

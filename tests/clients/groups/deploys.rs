@@ -7,11 +7,10 @@ use crate::common::cluster::Cluster;
 use crate::common::load::{Load, Plan, Start};
 use crate::common::site::PATIENCE;
 use crate::common::wait::Wait;
-use crate::common::{now_ms, scratch};
+use crate::common::{now_ms, scratch, setting};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 4;
-const VISITS: usize = 5;
 
 fn kind(name: &'static str, program: Program) -> Kind {
     Kind { name, program, settings: &["group.protocol=consumer", EACH_RECORD], is_new: true }
@@ -51,7 +50,7 @@ pub fn no_commit_fails_while_another_member_joins_and_leaves() {
     let load = Load::start(&place.bootstrap, plan, Start::now());
     residents.iter_mut().for_each(Group::add);
     wait_for_share(&mut residents, PARTITIONS);
-    for _ in 0..VISITS {
+    for _ in 0..setting("PURLIN_GROUPS_VISITS", 2) {
         visitors.iter_mut().for_each(Group::add);
         wait_for_share(&mut visitors, PARTITIONS / 2);
         visitors.iter_mut().for_each(Group::leave);

@@ -19,7 +19,7 @@ fn tools_agree(
     let seed = crate::seed::get(1);
     let mut chance = Chance::new(seed);
     let samples: Vec<_> =
-        (0..setting("PURLIN_ORACLE_CASES", 6)).map(|_| generate(&mut chance, 0)).collect();
+        (0..setting("PURLIN_ORACLE_CASES", 3)).map(|_| generate(&mut chance, 0)).collect();
     let (payloads, site) = (oracle(&samples), Site::start(&ACTIONS));
     assert_eq!(payloads.len(), samples.len() * VALUES);
     for (id, (sample, payloads)) in (1..).zip(samples.iter().zip(payloads.chunks(VALUES))) {

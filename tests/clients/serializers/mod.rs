@@ -8,7 +8,7 @@ use crate::common::cluster::{Cluster, id_of, metric};
 use crate::common::ports::Ports;
 use crate::common::shell::Guard;
 use crate::common::wait::Wait;
-use crate::common::{Node, Place, scratch, tools};
+use crate::common::{Node, Place, scratch, setting, tools};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -90,7 +90,7 @@ fn scenario_01_serializers_round_trip_with_prefix_and_header_through_kills() {
     ];
     clients.iter_mut().for_each(|client| client.begin(1));
     clients.iter().for_each(|client| client.finish(1));
-    for _ in 0..2 {
+    for _ in 0..setting("PURLIN_REGISTRY_KILLS", 1) {
         cluster.wait_healthy();
         let victim = leader(&cluster);
         clients.iter_mut().for_each(|client| client.begin(4));

@@ -43,7 +43,7 @@ fn put_connector(rest: &str, name: &str, config: &Value) -> std::io::Result<Stri
     std::io::read_to_string(stream.take(1 << 20))
 }
 
-/// The topic has each line of the file once and in order, through a kill of each node and of the
+/// The topic has each line of the file once and in order, through a kill of a node and of the
 /// worker. The sink is at-least-once, so it labels lines with their offsets: it must write every
 /// committed record and no other.
 pub fn copy_through_kills() {
@@ -99,7 +99,7 @@ pub fn copy_through_kills() {
     }
     pipeline.wait_for_progress("the start");
 
-    pipeline.kill_each_node();
+    super::kill_nodes(&mut pipeline, "connect");
     pipeline.restart_program("worker", &mut worker);
 
     let label = |(offset, line): &(i64, String)| format!("Struct{{line={line},offset={offset}}}");

@@ -67,8 +67,29 @@ fn output_leader(site: &Site) -> i32 {
     })
 }
 
-/// Two copiers in one group outlive both kinds of coordinator, a leader, and a kill of their own.
-pub fn copy_through_kills(copier: fn(&[&str]) -> Command) {
+/// What a node is to the copiers. With four partitions, each node also leads some of the output.
+#[derive(Debug, Clone, Copy)]
+pub enum Role {
+    TransactionCoordinator,
+    GroupCoordinator,
+    OutputLeader,
+}
+
+impl Role {
+    const ALL: [Self; 3] =
+        [Self::TransactionCoordinator, Self::GroupCoordinator, Self::OutputLeader];
+
+    fn node(self, site: &Site) -> i32 {
+        match self {
+            Self::TransactionCoordinator => transaction_coordinator(site, IDS[1]),
+            Self::GroupCoordinator => site.coordinator(&[GROUP.to_owned()]),
+            Self::OutputLeader => output_leader(site),
+        }
+    }
+}
+
+/// Two copiers in one group outlive the node in the role of `victim`, and a kill of their own.
+pub fn copy_through_kills(copier: fn(&[&str]) -> Command, victim: Role) {
     let mut pipeline = Pipeline::start(4, copies);
     let bootstrap = pipeline.site.bootstrap();
     let mut commands = IDS.map(|id| copier(&[&bootstrap, GROUP, id, INPUT, OUTPUT]));
@@ -78,12 +99,10 @@ pub fn copy_through_kills(copier: fn(&[&str]) -> Command) {
     pipeline.feed_topic();
     pipeline.wait_for_progress("the start");
 
-    for id in IDS {
-        let node = transaction_coordinator(&pipeline.site, id);
-        pipeline.kill_node(&format!("coordinator of {id}"), node);
+    let victims = if crate::runs_every_combination() { &Role::ALL[..] } else { &[victim] };
+    for role in victims {
+        pipeline.kill_node(&format!("{role:?}"), role.node(&pipeline.site));
     }
-    pipeline.kill_node("output leader", output_leader(&pipeline.site));
-    pipeline.kill_node("group coordinator", pipeline.site.coordinator(&[GROUP.to_owned()]));
     pipeline.restart_program(IDS[0], &mut commands[0]);
 
     let committed = pipeline.finish().records.len();

@@ -12,6 +12,7 @@ mod streams;
 
 use crate::common::pipeline as harness;
 use crate::common::site;
+use copiers::Role;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// One test at a time: each has three nodes and a JVM, on as few as two cores.
@@ -21,10 +22,18 @@ fn alone() -> MutexGuard<'static, ()> {
     ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Kills the coordinator of a group, or each node in turn if every combination runs.
+fn kill_nodes(pipeline: &mut harness::Pipeline, group: &str) {
+    if crate::runs_every_combination() {
+        return pipeline.kill_each_node();
+    }
+    pipeline.kill_node("group coordinator", pipeline.site.coordinator(&[group.to_owned()]));
+}
+
 #[test]
 fn java_copies_each_record_once() {
     let _alone = alone();
-    copiers::copy_through_kills(copiers::java);
+    copiers::copy_through_kills(copiers::java, Role::TransactionCoordinator);
 }
 
 /// Also the entry point of the copier processes: see `copiers::librdkafka`.
@@ -34,13 +43,13 @@ fn librdkafka_copies_each_record_once() {
         librdkafka::copy(&arguments);
     }
     let _alone = alone();
-    copiers::copy_through_kills(copiers::librdkafka);
+    copiers::copy_through_kills(copiers::librdkafka, Role::TransactionCoordinator);
 }
 
 #[test]
 fn franz_go_copies_each_record_once() {
     let _alone = alone();
-    copiers::copy_through_kills(copiers::franz_go);
+    copiers::copy_through_kills(copiers::franz_go, Role::GroupCoordinator);
 }
 
 #[test]
@@ -50,7 +59,7 @@ fn kafka_transactions_lists_describes_and_aborts() {
 }
 
 #[test]
-fn streams_counts_each_word_once() {
+fn soak_streams_counts_each_word_once_in_a_classic_group() {
     let _alone = alone();
     streams::count_through_kills("classic");
 }
