@@ -141,6 +141,21 @@ fn row_level_security_that_would_swallow_deletes_stops_the_sink() {
 }
 
 #[test]
+fn a_changed_identity_column_stops_the_sink_until_it_can_be_set() {
+    const SCHEMA: &str = "CREATE TABLE tickets (id int PRIMARY KEY, turn int GENERATED ALWAYS AS IDENTITY, note text);";
+    let mirror = Mirror::new(SCHEMA, "INSERT INTO tickets VALUES (1), (2)", &["tickets"]);
+    let sink = mirror.sink("postgres", "");
+    mirror.follow(&sink, "");
+    mirror.change(
+        "UPDATE tickets SET note = 'same turn'; UPDATE tickets SET turn = DEFAULT WHERE id = 2",
+    );
+    let failure = sink.failure("run");
+    assert_eq!(mirror.server.sql("copy", "SELECT count(note) FROM tickets"), "2");
+    mirror.server.sql("copy", failure.split_once("or run: ").unwrap().1.lines().next().unwrap());
+    mirror.follow(&sink, "");
+}
+
+#[test]
 fn deferred_and_self_referencing_keys_give_an_equal_copy() {
     const SCHEMA: &str = "
         CREATE TABLE teams (id int PRIMARY KEY, rank int UNIQUE DEFERRABLE);
