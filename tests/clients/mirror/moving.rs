@@ -12,20 +12,17 @@ use crate::groups::members::{Group, KINDS, Place};
 use std::time::Duration;
 
 const PAGE: &str = include_str!("../../../docs/using/MIGRATING.md");
-const CLIENTS: [&str; 8] = [
-    "kafkajs",
-    "librdkafka-cooperative",
-    "librdkafka-range",
-    "librdkafka-consumer",
-    "java-classic",
-    "java-consumer",
-    "franz-go-classic",
-    "franz-go-consumer",
-];
+/// The clients of the planned move and of the failover. Both have both group protocols.
+const MOVED: [&str; 4] =
+    ["librdkafka-range", "librdkafka-consumer", "java-consumer", "franz-go-classic"];
+const FAILED_OVER: [&str; 4] =
+    ["kafkajs", "librdkafka-cooperative", "java-classic", "franz-go-consumer"];
 /// On a busy machine, the JVMs take minutes to start.
 const PATIENCE: Wait = Wait::up_to(Duration::from_secs(240)).every_ms(200);
 
-fn groups(pair: &Pair, bootstrap: &str, topic: &str) -> Vec<Group> {
+fn groups(pair: &Pair, bootstrap: &str, topic: &str, clients: &[&str]) -> Vec<Group> {
+    let every = [MOVED, FAILED_OVER].concat();
+    let clients = if crate::runs_every_combination() { &every[..] } else { clients };
     let place = Place {
         bootstrap: bootstrap.to_owned(),
         topic: topic.to_owned(),
@@ -35,11 +32,15 @@ fn groups(pair: &Pair, bootstrap: &str, topic: &str) -> Vec<Group> {
     let mut all = Vec::from_iter(
         KINDS
             .into_iter()
-            .filter(|it| CLIENTS.contains(&it.name))
+            .filter(|kind| clients.contains(&kind.name))
             .map(|kind| Group::new(kind, format!("{topic}-{}", kind.name), &place)),
     );
     all.iter_mut().for_each(Group::add);
     all
+}
+
+fn names(groups: &[Group]) -> String {
+    Vec::from_iter(groups.iter().map(|group| group.name.as_str())).join(" ")
 }
 
 /// Waits until each group has committed up to `end`, and handled these numbers: each once, unless a failover has dropped some.
@@ -115,17 +116,18 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
         Guard(java.env("ROCKSDB_SHAREDLIB_DIR", folder).spawn().unwrap())
     };
     pair.run("for topic in orders counts lagging; do a topic create $topic -p 1; done; put a 'load 0 1 '");
-    let (mut counter, moved, failed_over) =
-        (streams(&old), groups(&pair, &old, "orders"), groups(&pair, &old, "lagging"));
+    let mut counter = streams(&old);
+    let moved = groups(&pair, &old, "orders", &MOVED);
+    let failed_over = groups(&pair, &old, "lagging", &FAILED_OVER);
     lagging.run("seq -f 'load 0 %g ' 10 | a produce $T -q; mirror");
     expect(&failed_over, &Vec::from_iter(1..=10), 10);
-    lagging.run(&format!("m verify; for group in {}; do soon is 10 position b $T-$group; done; m pause; seq -f 'load 0 %g ' 11 15 | a produce $T -q", CLIENTS.join(" ")));
+    lagging.run(&format!("m verify; for group in {}; do soon is 10 position b $group; done; m pause; seq -f 'load 0 %g ' 11 15 | a produce $T -q", names(&failed_over)));
     expect(&failed_over, &Vec::from_iter(1..=15), 15);
 
     // The steady load would starve the clients that are still starting.
     expect(&moved, &[1], 1);
     expect_counts(&pair, "a", 1);
-    let mut producer = Guard(pair.shell.command("(n=1; until [[ -e stop || ! -e prelude.sh ]]; do echo \"load 0 $((++n)) \"; sleep 0.02; done; echo $n >count) | purlin produce orders -q -b $A").spawn().unwrap());
+    let mut producer = Guard(pair.shell.command("(n=1; until [[ -e stop || ! -e prelude.sh ]]; do echo \"load 0 $((++n)) \"; sleep 0.1; done; echo $n >count) | purlin produce orders -q -b $A").spawn().unwrap());
     assert!(pair.run(&block()).contains("transactional ids"));
     pair.run(&block());
     // Before the producer, so that it has input left.
@@ -151,8 +153,8 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     expect_counts(&pair, "b", total);
     // A member that went on reading without joining would have its next commit refused, and repeat these.
     pair.run(&format!(
-        "for group in {}; do soon says \"$T-$group .*Stable\" b group list; done",
-        CLIENTS.join(" ")
+        "for group in {}; do soon says \"$group .*Stable\" b group list; done",
+        names(&moved)
     ));
     pair.run(&format!("seq -f 'load 0 %g ' {} {} | b produce $T -q", total + 1, total + 100));
     expect(&moved, &Vec::from_iter(1..=total + 100), total.cast_signed() + 100);
