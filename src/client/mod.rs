@@ -22,10 +22,10 @@ pub mod connection;
 pub mod consumer;
 pub mod error;
 pub mod group;
+pub mod limits;
 pub mod partitioner;
 pub mod producer;
 pub mod receipts;
-#[doc(hidden)]
 pub mod redrive;
 pub mod requests;
 pub mod security;

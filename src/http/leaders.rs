@@ -6,7 +6,7 @@ use purlin_base::env::sync::Mutex;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_client::cluster::TopicInfo;
-use purlin_client::connection::Connection;
+use purlin_client::internal::connection::Connection;
 use purlin_client::{Cluster, Error};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -20,6 +20,7 @@ const COUNTER: usize = 8;
 
 impl ClusterId {
     /// The id of the generation after this one.
+    #[doc(hidden)]
     pub fn next_generation(self, mut random: [u8; 16]) -> Self {
         random[..COUNTER].copy_from_slice(&self.0[..COUNTER]);
         random[COUNTER] = self.0[COUNTER].wrapping_add(1);
@@ -27,12 +28,14 @@ impl ClusterId {
     }
 
     /// Whether this cluster was recovered from `earlier`, in one or more steps.
+    #[doc(hidden)]
     pub fn supersedes(self, earlier: Self) -> bool {
         self.0[..COUNTER] == earlier.0[..COUNTER]
             && self.0[COUNTER].wrapping_sub(earlier.0[COUNTER]).cast_signed() > 0
     }
 
     /// The id of a copy of this cluster that becomes a cluster of its own.
+    #[doc(hidden)]
     pub fn separated(self, random: [u8; 16]) -> Self {
         let head = Self(random).halves().0;
         let tail = head ^ self.halves().1;
@@ -40,11 +43,13 @@ impl ClusterId {
     }
 
     /// Whether this cluster is a separated copy of `original`.
+    #[doc(hidden)]
     pub fn is_separated_from(self, original: Self) -> bool {
         self.origin() == original.halves().1
     }
 
     /// Whether both clusters are separated copies of the same original.
+    #[doc(hidden)]
     pub fn is_separated_like(self, other: Self) -> bool {
         self.origin() == other.origin()
     }

@@ -4,9 +4,6 @@ use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
 use crate::client::Error;
 use crate::client::group::coordinator::Coordinator;
-use crate::protocol::messages::describe_share_group_offsets::{
-    DescribedSharePartition, FinishedRange,
-};
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
@@ -17,6 +14,9 @@ use purlin_base::protocol::messages::delete_share_group_offsets::{
 };
 use purlin_base::protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup,
+};
+use purlin_base::protocol::messages::describe_share_group_offsets::{
+    DescribedSharePartition, FinishedRange,
 };
 use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareMember, ShareGroupDescribeRequest,

@@ -281,6 +281,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Error::Unreachable`], and what asking again cannot help.
+    #[doc(hidden)]
     pub async fn ask_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
         let mut last = None;
         for attempt in 0..3 {
@@ -305,6 +306,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of opening a connection.
+    #[doc(hidden)]
     pub async fn controller(&self) -> Result<Connection, Error> {
         let controller = self.lock().snapshot.controller;
         match controller {
@@ -317,6 +319,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Those of [`Connection::open`]; [`Error::Closed`] when the broker is not in the metadata.
+    #[doc(hidden)]
     pub async fn broker(&self, node: NodeId) -> Result<Connection, Error> {
         self.connection(node, Purpose::Control).await
     }

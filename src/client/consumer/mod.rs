@@ -618,7 +618,7 @@ impl Consumer {
                 }
                 Err(error) => {
                     fine = false;
-                    if error.code() == Some(crate::protocol::ErrorCode::KafkaStorageError)
+                    if error.code() == Some(purlin_base::protocol::ErrorCode::KafkaStorageError)
                         && position.reported.replace(part.offset) != Some(part.offset)
                     {
                         purlin_base::warn!(

@@ -6,10 +6,10 @@ use crate::client::admin::TopicPartition;
 use crate::client::consumer::Isolation;
 use crate::client::{Cluster, Error, requests};
 use crate::env::clock::{Clock as _, SystemClock};
-use crate::protocol::ErrorCode;
-use crate::protocol::records::{BatchBuilder, Compression};
-use crate::types::{Offset, Sequence};
 use bytes::Bytes;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::{BatchBuilder, Compression};
+use purlin_base::types::{Offset, Sequence};
 use purlin_messages::types::redrive::{Intent, Producer};
 use std::sync::Arc;
 

@@ -13,7 +13,7 @@ use crate::client::{
     Admin, Cluster, Error, GroupOffsets, TransactionError, TransactionOptions,
     TransactionalProducer,
 };
-use crate::types::Offset;
+use purlin_base::types::Offset;
 use purlin_messages::types::queues::REDRIVE_PREFIX;
 use purlin_messages::types::redrive::{Done, Intent, Producer};
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 use crate::client::admin::TopicPartition;
 use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
 use crate::client::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
-use crate::protocol::records::Compression;
-use crate::types::Offset;
+use purlin_base::protocol::records::Compression;
+use purlin_base::types::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;

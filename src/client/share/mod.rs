@@ -101,7 +101,6 @@ impl std::ops::Deref for ShareRecord {
 
 /// Where and when a record was acquired.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Lock {
     topic_id: TopicId,
     pub node: NodeId,

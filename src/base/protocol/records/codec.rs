@@ -146,6 +146,7 @@ impl Compression {
 
     /// The most output that a decoder of `packed` has to keep at once, by what `packed` declares.
     /// Zero for the codecs whose formats keep that small.
+    #[doc(hidden)]
     pub fn window_bytes(self, mut packed: &[u8]) -> usize {
         let mut largest = 0;
         match self {
