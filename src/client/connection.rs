@@ -38,6 +38,10 @@ pub const LOGIN: &str = "the login";
 /// A node may have thousands of pipes, and their buffers save no system call.
 const PIPE_BUFFER_BYTES: usize = 512;
 
+/// The version of a connection's first request. Version 5 only adds the expected broker, and would
+/// cost a second round trip with a broker that lacks it.
+pub(crate) const FIRST_API_VERSIONS: i16 = 4;
+
 /// Settings of a connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionOptions {
@@ -209,8 +213,7 @@ impl Connection {
     /// Asks for the served versions: first in the newest form, then in the one that the broker
     /// names, at last in the oldest (KIP-511).
     async fn negotiate(&self) -> Result<(), Error> {
-        let newest = *ApiVersionsRequest::VERSIONS.end();
-        let mut version = newest;
+        let mut version = FIRST_API_VERSIONS;
         loop {
             let request = requests::api_versions();
             let frame = self.begin_at(&request, version, None)?.queued.frame().await?;

@@ -193,7 +193,7 @@ impl Coordinators {
         {
             let deleted = Box::pin(self.shares.delete_group(name)).await;
             let error_code = deleted.map_or_else(|refusal| refusal.code, |()| ErrorCode::None);
-            let row = DeletedGroup { group_id: name.clone(), error_code, ..Default::default() };
+            let row = DeletedGroup::new(name.clone(), error_code);
             return Ok(Response::DeleteGroup(row));
         }
         let response = shard.call(GroupRequest::Plain(caller, request, viewer)).await?;

@@ -7,16 +7,16 @@
 use bytes::Bytes;
 use purlin_base::protocol::header::decode_request;
 use purlin_base::protocol::messages::{
-    add_offsets_to_txn, add_partitions_to_txn, all_served, alter_configs,
-    alter_share_group_offsets, api_versions, consumer_group_describe, consumer_group_heartbeat,
-    create_partitions, create_topics, delete_groups, delete_records, delete_share_group_offsets,
-    delete_topics, describe_cluster, describe_configs, describe_groups, describe_log_dirs,
-    describe_producers, describe_share_group_offsets, describe_topic_partitions,
-    describe_transactions, end_txn, fetch, find_coordinator, heartbeat, incremental_alter_configs,
-    init_producer_id, join_group, leave_group, list_groups, list_offsets, list_transactions,
-    metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
-    sasl_authenticate, sasl_handshake, share_acknowledge, share_fetch, share_group_describe,
-    share_group_heartbeat, sync_group, txn_offset_commit, write_txn_markers,
+    SERVED, add_offsets_to_txn, add_partitions_to_txn, alter_configs, alter_share_group_offsets,
+    api_versions, consumer_group_describe, consumer_group_heartbeat, create_partitions,
+    create_topics, delete_groups, delete_records, delete_share_group_offsets, delete_topics,
+    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
+    describe_share_group_offsets, describe_topic_partitions, describe_transactions, end_txn, fetch,
+    find_coordinator, heartbeat, incremental_alter_configs, init_producer_id, join_group,
+    leave_group, list_groups, list_offsets, list_transactions, metadata, offset_commit,
+    offset_delete, offset_fetch, offset_for_leader_epoch, produce, sasl_authenticate,
+    sasl_handshake, share_acknowledge, share_fetch, share_group_describe, share_group_heartbeat,
+    sync_group, txn_offset_commit, write_txn_markers,
 };
 use purlin_base::protocol::messages::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
@@ -153,7 +153,7 @@ pub fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
 /// The API and version that the first two bytes choose, and the rest.
 fn choose(data: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     let [api, version, rest @ ..] = data else { return None };
-    let api = all_served().cycle().nth(usize::from(*api))?;
+    let api = SERVED.iter().cycle().nth(usize::from(*api))?;
     let count = api.versions.end() - api.versions.start() + 1;
     Some((api.key, api.versions.start() + i16::from(*version) % count, rest))
 }

@@ -3,7 +3,7 @@
 
 use crate::harness::{Client, TestNode, batch, fetch_request, produce_request, row_of};
 use bytes::Bytes;
-use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::SERVED;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
 use purlin_base::protocol::{ApiKey, ErrorCode};
 
@@ -96,7 +96,7 @@ fn a_length_of_two_gib_and_other_lengths() {
 fn counts_of_int_max_in_every_api_and_version() {
     let mut honest = Client::shared();
     let before = resident_bytes();
-    for api in all_served() {
+    for api in SERVED {
         for version in api.versions.clone() {
             let flexible = version >= api.flexible_from;
             // Bodies in which, wherever a count is read, it is as large as can be.

@@ -3,7 +3,7 @@
 use crate::harness::{Client, batch, fetch_request, produce_request};
 use bytes::Bytes;
 use purlin_base::protocol::header::decode_response;
-use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::SERVED;
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
@@ -47,7 +47,7 @@ fn trap_1_versions_api_versions_above_our_max() {
     // The same connection goes on.
     let again = client.call(&api_versions(), 4);
     assert_eq!(again.error_code, ErrorCode::None);
-    assert_eq!(again.api_keys.len(), all_served().count());
+    assert_eq!(again.api_keys.len(), SERVED.len());
 }
 
 #[test]

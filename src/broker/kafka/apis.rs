@@ -126,7 +126,7 @@ pub(super) fn route<'a>(
             share_fetch::ShareFetchRequest;
             share_acknowledge::ShareAcknowledgeRequest;
         }
-        api_versions::ApiVersionsRequestV5: rules::anyone;
+        api_versions::ApiVersionsRequest: rules::anyone;
         metadata::MetadataRequest: rules::per_topic_in_handler;
         describe_topic_partitions::DescribeTopicPartitionsRequest: rules::per_topic_in_handler;
         list_offsets::ListOffsetsRequest: topics::list_offsets;
@@ -149,7 +149,7 @@ pub(super) fn route<'a>(
         consumer_group_describe::ConsumerGroupDescribeRequest: groups::consumer_group_describe;
         describe_groups::DescribeGroupsRequest: groups::describe_groups;
         list_groups::ListGroupsRequest: groups::list_groups;
-        delete_groups::DeleteGroupsRequestV3: groups::delete_groups, audited;
+        delete_groups::DeleteGroupsRequest: groups::delete_groups, audited;
         offset_commit::OffsetCommitRequest: offsets::commit;
         offset_fetch::OffsetFetchRequest: offsets::fetch;
         offset_delete::OffsetDeleteRequest: offsets::delete, audited;

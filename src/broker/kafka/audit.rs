@@ -10,7 +10,7 @@ use crate::protocol::messages::alter_configs::AlterConfigsRequest;
 use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use crate::protocol::messages::create_partitions::CreatePartitionsRequest;
 use crate::protocol::messages::create_topics::CreateTopicsRequest;
-use crate::protocol::messages::delete_groups::DeleteGroupsRequestV3;
+use crate::protocol::messages::delete_groups::DeleteGroupsRequest;
 use crate::protocol::messages::delete_records::DeleteRecordsRequest;
 use crate::protocol::messages::delete_topics::DeleteTopicsRequest;
 use crate::protocol::messages::elect_leaders::ElectLeadersRequest;
@@ -152,7 +152,7 @@ impl Audited for IncrementalAlterConfigsRequest {
     }
 }
 
-impl Audited for DeleteGroupsRequestV3 {
+impl Audited for DeleteGroupsRequest {
     fn subjects(&self) -> Vec<String> {
         list(true, self.groups_names.iter().map(|group| format!("group {group}")))
     }

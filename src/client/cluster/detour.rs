@@ -5,7 +5,7 @@ use super::{Cluster, State};
 use crate::client::connection::{Connection, ConnectionOptions};
 use crate::client::{Address, Error};
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::api_versions::ApiVersionsRequestV5;
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::metadata::MetadataRequest;
 use std::time::Duration;
 
@@ -29,11 +29,11 @@ impl State {
     }
 
     /// A bootstrap address that may be the node at `address`, and the request that would prove it.
-    fn alternative(&self, address: &Address) -> Option<(Address, ApiVersionsRequestV5)> {
+    fn alternative(&self, address: &Address) -> Option<(Address, ApiVersionsRequest)> {
         let node_id =
             self.snapshot.node_at(address).filter(|_| self.snapshot.brokers.len() == 1)?;
         let other = self.any.as_ref().filter(|it| it.address() != address && can_prove(it))?;
-        let proof = ApiVersionsRequestV5 {
+        let proof = ApiVersionsRequest {
             client_software_name: "purlin".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
             cluster_id: Some(self.snapshot.cluster_id.as_deref()?.into()),
@@ -45,7 +45,7 @@ impl State {
 }
 
 fn can_prove(connection: &Connection) -> bool {
-    connection.version_of::<ApiVersionsRequestV5>(i16::MAX) >= Some(IDENTITY_SINCE)
+    connection.version_of::<ApiVersionsRequest>(i16::MAX) >= Some(IDENTITY_SINCE)
 }
 
 pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connection, Error> {

@@ -40,7 +40,7 @@ async fn trap_1_versions_an_older_broker_answers_in_the_oldest_form() {
         asked.answer_as::<ApiVersionsRequest>(&answer, 0)
     });
     Cluster::connect(patient(&fake)).await.expect("both find a version");
-    let newest = *<ApiVersionsRequest as purlin_base::protocol::Request>::VERSIONS.end();
+    let newest = crate::client::connection::FIRST_API_VERSIONS;
     assert_eq!(asked_for.lock().expect("fine")[..2], [newest, 2]);
 }
 

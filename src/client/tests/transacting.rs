@@ -8,7 +8,7 @@ use crate::client::{
 use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopicResult,
 };
-use purlin_base::protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest};
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use purlin_base::protocol::messages::find_coordinator::{
     FindCoordinatorRequest, FindCoordinatorResponse,
@@ -30,13 +30,6 @@ fn broker(end_codes: &'static [ErrorCode]) -> (Fake, Requests) {
             log.lock().unwrap().push((asked.api, asked.version));
         }
         match asked.api {
-            ApiKey::ApiVersions => {
-                let mut offer = versions();
-                offer.api_keys.extend([ApiKey::AddPartitionsToTxn, ApiKey::EndTxn].map(|api| {
-                    ApiVersion { api_key: api.to_i16(), max_version: 5, ..Default::default() }
-                }));
-                asked.answer::<ApiVersionsRequest>(&offer)
-            }
             ApiKey::FindCoordinator => {
                 let mut found = FindCoordinatorResponse::default();
                 found.coordinators.push(Default::default());
@@ -118,6 +111,13 @@ async fn a_commit_that_may_have_succeeded_is_never_reported_as_aborted() {
 
 #[tokio::test]
 async fn a_cluster_without_transactions_is_an_error_at_once() {
-    let fake = Fake::start(USUAL, |_| Answer::Usual);
+    let fake = Fake::start(USUAL, |asked| match asked.api {
+        ApiKey::ApiVersions => {
+            let mut offer = versions();
+            offer.api_keys.retain(|api| api.api_key != ApiKey::EndTxn.to_i16());
+            asked.answer::<ApiVersionsRequest>(&offer)
+        }
+        _ => Answer::Usual,
+    });
     assert!(matches!(init(&fake).await, Err(Error::Unsupported { what: "EndTxn", .. })));
 }

@@ -27,7 +27,7 @@ impl Groups {
     pub(super) fn delete_group(&mut self, step: &mut Step<'_>, name: &Str) -> Response {
         let error_code = self.try_delete(step, name).err().unwrap_or(ErrorCode::None);
         let group_id = name.clone();
-        Response::DeleteGroup(DeletedGroup { group_id, error_code, ..Default::default() })
+        Response::DeleteGroup(DeletedGroup::new(group_id, error_code))
     }
 
     fn try_delete(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), ErrorCode> {

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use purlin_base::protocol::Request;
-use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::SERVED;
 use purlin_base::protocol::sample::{Tape, Vocabulary};
 use purlin_base::types::ProducerId;
 use serde_json::{Value, json};
@@ -403,7 +403,7 @@ fn send_random_requests(rounds: u64) {
         assert_eq!(site.status_with("status"), "healthy", "{}", site.run("cluster health"));
         served += (0..3).map(|_| eve.call_http(&http, &http_requests)).sum::<usize>();
         let vocabulary = eve.vocabulary(&mut root);
-        for (number, api) in all_served().enumerate() {
+        for (number, api) in SERVED.iter().enumerate() {
             for version in api.versions.clone().cycle().take(20) {
                 if visit(api.key, Call(&mut eve, &vocabulary, version))
                     .expect("every API is listed")
@@ -420,7 +420,7 @@ fn send_random_requests(rounds: u64) {
         eve.call_console();
         assert_eq!(site.status_with("status"), "healthy", "{}", site.run("cluster health"));
     }
-    assert_eq!(responded.len(), all_served().count());
+    assert_eq!(responded.len(), SERVED.len());
     assert!(configured > 0 && had_group && served > 0, "her own resources change");
     let after = others(&site);
     assert_eq!(before.iter().zip(&after).find(|it| it.0 != it.1), None);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
-use purlin_base::protocol::messages::all_served;
+use purlin_base::protocol::messages::SERVED;
 use purlin_base::protocol::{ApiKey, Request, Str, TaggedFields};
 use purlin_base::types::{NodeId, PartitionIndex};
 
@@ -539,7 +539,7 @@ fn every_api_needs_a_login_and_exactly_its_rights() {
     parts.iter().for_each(|part| part(&mut table));
 
     let is_login = |key| matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
-    for api in all_served().filter(|api| !is_login(api.key)) {
+    for api in SERVED.iter().filter(|api| !is_login(api.key)) {
         for version in api.versions.clone() {
             assert!(table.covered.contains(&(api.key, version)), "add {} v{version} here", api.key);
         }

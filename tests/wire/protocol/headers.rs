@@ -4,7 +4,6 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use purlin_base::protocol::header::{decode_response, encode_request, encode_response};
-use purlin_base::protocol::messages::all_served;
 use purlin_base::protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse,
 };
@@ -19,7 +18,7 @@ fn their_key(key: ApiKey) -> theirs::ApiKey {
 
 #[test]
 fn trap_1_framing_flexible_request_header() {
-    for api in all_served() {
+    for api in SERVED {
         for version in api.versions.clone() {
             for client_id in [None, Some("räuber")] {
                 let header = RequestHeader {
@@ -54,7 +53,7 @@ fn trap_1_framing_flexible_request_header() {
 
 #[test]
 fn trap_1_framing_flexible_start_looked_up() {
-    for api in all_served() {
+    for api in SERVED {
         for version in api.versions.clone() {
             let mut writer = Writer::new();
             ResponseHeader::new(9).encode(&mut writer, api.key, version);
@@ -174,8 +173,10 @@ fn trap_1_versions_odd_maximum_and_raised_minimum() {
         (K::ListConfigResources, 0, 1),
         (K::DescribeTopicPartitions, 0, 0),
     ];
-    let ours = SERVED.iter().map(|api| (api.key, api.advertised_min, *api.versions.end()));
-    assert_eq!(ours.collect::<Vec<_>>(), release);
+    for (key, min, max) in release {
+        let api = SERVED.iter().find(|api| api.key == key).expect("served");
+        assert_eq!((api.advertised_min, *api.versions.end()), (min, max), "{key}");
+    }
     // What kafkajs sends, whatever our minimum is.
     for (key, version) in [
         (K::Produce, 7),

@@ -186,16 +186,15 @@ every_api! {
 
 #[test]
 fn trap_1_versions_half_supported_ranges() {
-    // Every version that is served is covered above, but for those with a type of their own;
-    // for these, see `golden`, and `parity` in the wire tests.
+    // Every version that is served is covered above.
     let covered = covered();
     let mut without_witness = Vec::new();
-    for api in ours::all_served() {
+    for api in ours::SERVED {
         let missing = api.versions.clone().filter(|version| {
             !covered.iter().any(|(key, versions)| *key == api.key && versions.contains(version))
         });
         without_witness.extend(missing.map(|version| (api.key, version)));
     }
-    assert_eq!(without_witness, [(ApiKey::ApiVersions, 5), (ApiKey::DeleteGroups, 3)]);
-    assert_eq!(covered.len(), ours::all_served().count());
+    assert!(without_witness.is_empty(), "{without_witness:?}");
+    assert_eq!(covered.len(), ours::SERVED.len());
 }

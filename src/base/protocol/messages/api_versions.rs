@@ -1,10 +1,11 @@
 //! ApiVersions: which APIs, versions and features the broker has. The first request of most clients.
-//! KIP-35, KIP-511 (client software), KIP-584 (features).
+//! KIP-35, KIP-511 (client software), KIP-584 (features), KIP-1242 (the expected broker).
 
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
+use crate::types::NodeId;
 
-request!(ApiVersionsRequest => ApiVersionsResponse, ApiVersions, 0..=4, flexible 3);
+request!(ApiVersionsRequest => ApiVersionsResponse, ApiVersions, 0..=5, flexible 3);
 
 schema! {
     /// Asks what the broker speaks, and says who asks.
@@ -13,6 +14,10 @@ schema! {
         client_software_name: Str, 3..;
         /// The client's version.
         client_software_version: Str, 3..;
+        /// The expected cluster, if the client knows it.
+        cluster_id: Option<Str>, 5.., nullable 5..;
+        /// The expected node, or -1.
+        node_id: NodeId, 5.., default NodeId::NONE;
     }
 
     /// What the broker speaks.
@@ -62,38 +67,5 @@ schema! {
         max_version_level: i16, 3..;
         /// Lowest version in use.
         min_version_level: i16, 3..;
-    }
-}
-
-pub use newest::ApiVersionsRequestV5;
-
-/// The released request cannot gain fields, so the broker decodes this one.
-#[allow(unreachable_pub)]
-mod newest {
-    use crate::protocol::schema::{request, schema};
-    use crate::protocol::{ApiKey, Request, Str};
-    use crate::types::NodeId;
-
-    request!(@message ApiVersionsRequestV5, 3);
-
-    impl Request for ApiVersionsRequestV5 {
-        const KEY: ApiKey = ApiKey::ApiVersions;
-        const VERSIONS: std::ops::RangeInclusive<i16> = 0..=5;
-        const FLEXIBLE_FROM: i16 = 3;
-        type Response = super::ApiVersionsResponse;
-    }
-
-    schema! {
-        /// ApiVersions up to version 5, which names the broker that the client expects (KIP-1242).
-        struct ApiVersionsRequestV5 {
-            /// The client's name.
-            client_software_name: Str, 3..;
-            /// The client's version.
-            client_software_version: Str, 3..;
-            /// The expected cluster, if the client knows it.
-            cluster_id: Option<Str>, 5.., nullable 5..;
-            /// The expected node, or -1.
-            node_id: NodeId, 5.., default NodeId::NONE;
-        }
     }
 }

@@ -3,7 +3,7 @@
 use crate::protocol::schema::{request, schema};
 use crate::protocol::{ErrorCode, Str};
 
-request!(DeleteGroupsRequest => DeleteGroupsResponse, DeleteGroups, 0..=2, flexible 2);
+request!(DeleteGroupsRequest => DeleteGroupsResponse, DeleteGroups, 0..=3, flexible 2);
 
 schema! {
     /// Which groups to forget.
@@ -26,51 +26,14 @@ schema! {
         group_id: Str, 0..;
         /// What went wrong, if anything.
         error_code: ErrorCode, 0..;
+        /// Its explanation.
+        error_message: Option<Str>, 3.., nullable 3..;
     }
 }
 
-pub use newest::DeleteGroupsRequestV3;
-pub use newest::DeleteGroupsResponseV3;
-pub use newest::DeletedGroupV3;
-
-/// The released response cannot gain fields, so the broker encodes this one.
-#[allow(unreachable_pub)]
-mod newest {
-    use crate::protocol::schema::{request, schema};
-    use crate::protocol::{ErrorCode, Str};
-
-    request!(DeleteGroupsRequestV3 => DeleteGroupsResponseV3, DeleteGroups, 0..=3, flexible 2);
-
-    schema! {
-        /// DeleteGroups up to version 3.
-        struct DeleteGroupsRequestV3 {
-            /// The groups.
-            groups_names: Vec<Str>, 0..;
-        }
-
-        /// The response up to version 3.
-        struct DeleteGroupsResponseV3 {
-            /// The delay that a quota imposes, in milliseconds.
-            throttle_time_ms: i32, 0..;
-            /// One row for each group.
-            results: Vec<DeletedGroupV3>, 0..;
-        }
-
-        /// The outcome for one group.
-        struct DeletedGroupV3 {
-            /// The group.
-            group_id: Str, 0..;
-            /// The error, if any.
-            error_code: ErrorCode, 0..;
-            /// Its explanation.
-            error_message: Option<Str>, 3.., nullable 3..;
-        }
-    }
-
-    impl DeletedGroupV3 {
-        pub fn new(group_id: Str, error_code: ErrorCode) -> Self {
-            let error_message = error_code.is_err().then(|| Str::from_static(error_code.message()));
-            Self { group_id, error_code, error_message, ..Default::default() }
-        }
+impl DeletedGroup {
+    pub fn new(group_id: Str, error_code: ErrorCode) -> Self {
+        let error_message = error_code.is_err().then(|| Str::from_static(error_code.message()));
+        Self { group_id, error_code, error_message, ..Default::default() }
     }
 }

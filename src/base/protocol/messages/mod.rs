@@ -1,6 +1,6 @@
 //! The requests and responses, one module for each API, named as in Apache Kafka's schemas.
 //!
-//! [`all_served`] lists the APIs that have a module here: what can be decoded, and what is
+//! [`SERVED`] lists the APIs that have a module here: what can be decoded, and what is
 //! advertised.
 
 pub mod add_offsets_to_txn;
@@ -94,13 +94,12 @@ const fn api<R: Request>() -> ServedApi {
     ServedApi { key: R::KEY, versions, advertised_min, flexible_from: R::FLEXIBLE_FROM }
 }
 
-/// The APIs of the first release, by ascending number. The length is part of the public type, so
-/// later APIs are listed beside it: [`all_served`] gives both.
+/// Every API that is served.
 ///
 /// Produce is advertised from version 0, though 3 is the lowest that is served: librdkafka before
 /// 2.11.1 looks for exact old versions there, and without them silently gives up compression
 /// (KAFKA-18659).
-pub static SERVED: [ServedApi; 39] = [
+pub static SERVED: &[ServedApi] = &[
     ServedApi { advertised_min: 0, ..api::<produce::ProduceRequest>() },
     api::<fetch::FetchRequest>(),
     api::<list_offsets::ListOffsetsRequest>(),
@@ -114,7 +113,7 @@ pub static SERVED: [ServedApi; 39] = [
     api::<sync_group::SyncGroupRequest>(),
     api::<describe_groups::DescribeGroupsRequest>(),
     api::<list_groups::ListGroupsRequest>(),
-    api::<api_versions::ApiVersionsRequestV5>(),
+    api::<api_versions::ApiVersionsRequest>(),
     api::<create_topics::CreateTopicsRequest>(),
     api::<delete_topics::DeleteTopicsRequest>(),
     api::<delete_records::DeleteRecordsRequest>(),
@@ -125,7 +124,7 @@ pub static SERVED: [ServedApi; 39] = [
     api::<alter_replica_log_dirs::AlterReplicaLogDirsRequest>(),
     api::<describe_log_dirs::DescribeLogDirsRequest>(),
     api::<create_partitions::CreatePartitionsRequest>(),
-    api::<delete_groups::DeleteGroupsRequestV3>(),
+    api::<delete_groups::DeleteGroupsRequest>(),
     api::<elect_leaders::ElectLeadersRequest>(),
     api::<incremental_alter_configs::IncrementalAlterConfigsRequest>(),
     api::<alter_partition_reassignments::AlterPartitionReassignmentsRequest>(),
@@ -140,10 +139,6 @@ pub static SERVED: [ServedApi; 39] = [
     api::<consumer_group_describe::ConsumerGroupDescribeRequest>(),
     api::<list_config_resources::ListConfigResourcesRequest>(),
     api::<describe_topic_partitions::DescribeTopicPartitionsRequest>(),
-];
-
-/// The APIs added since the first release.
-static ADDED: &[ServedApi] = &[
     api::<add_partitions_to_txn::AddPartitionsToTxnRequest>(),
     api::<add_offsets_to_txn::AddOffsetsToTxnRequest>(),
     api::<end_txn::EndTxnRequest>(),
@@ -177,13 +172,8 @@ static ADDED: &[ServedApi] = &[
     ),
 ];
 
-/// Every API that is served.
-pub fn all_served() -> impl Iterator<Item = &'static ServedApi> + Clone {
-    SERVED.iter().chain(ADDED)
-}
-
 /// The served API with this key.
 #[must_use]
 pub fn served(key: ApiKey) -> Option<&'static ServedApi> {
-    all_served().find(|api| api.key == key)
+    SERVED.iter().find(|api| api.key == key)
 }

@@ -3,10 +3,9 @@
 use crate::kafka::connection::Answer;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::messages::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsRequestV5, ApiVersionsResponse, FinalizedFeatureKey,
-    SupportedFeatureKey,
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use crate::protocol::messages::{ServedApi, all_served};
+use crate::protocol::messages::{SERVED, ServedApi};
 use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::types::NodeId;
 use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
@@ -34,7 +33,7 @@ const INNER_CHARACTERS: [char; 2] = ['-', '.'];
 /// Answers a version that is too new: in the layout of version 0, which every client reads, with
 /// the versions of this API alone. The body of the request was not looked at.
 pub(in crate::kafka) fn refuse_version(call: &Call) -> Answer {
-    let versions = all_served().filter(|api| api.key == ApiKey::ApiVersions);
+    let versions = SERVED.iter().filter(|api| api.key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
         api_keys: versions.map(row).collect(),
@@ -48,7 +47,7 @@ pub(in crate::kafka) fn refuse_version(call: &Call) -> Answer {
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
     call: &Call,
-    request: ApiVersionsRequestV5,
+    request: ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let refusal = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
     let names_software = is_software_name(&request.client_software_name)
@@ -72,7 +71,7 @@ pub(in crate::kafka) async fn handle(
     let features = features.chain(has_streams.then_some(STREAMS_VERSION));
     let finalized: Vec<_> = features.map(finalized_feature).collect();
     ApiVersionsResponse {
-        api_keys: all_served().map(row).collect(),
+        api_keys: SERVED.iter().map(row).collect(),
         supported_features: supported_features(call.version),
         finalized_features_epoch: i64::try_from(image.applied_count()).unwrap_or(i64::MAX),
         finalized_features: finalized,
@@ -148,7 +147,7 @@ mod tests {
     ];
 
     fn range(key: i16) -> Option<(i16, i16)> {
-        let row = all_served().map(row).find(|row| row.api_key == key)?;
+        let row = SERVED.iter().map(row).find(|row| row.api_key == key)?;
         Some((row.min_version, row.max_version))
     }
 

@@ -12,7 +12,7 @@ use crate::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 use crate::protocol::messages::delete_groups::{
-    DeleteGroupsRequestV3, DeleteGroupsResponseV3, DeletedGroupV3,
+    DeleteGroupsRequest, DeleteGroupsResponse, DeletedGroup,
 };
 use crate::protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
@@ -171,10 +171,10 @@ pub(in crate::kafka) fn list_groups(
 
 pub(in crate::kafka) fn delete_groups(
     call: &Call,
-    request: &mut DeleteGroupsRequestV3,
-) -> Verdict<DeleteGroupsResponseV3> {
+    request: &mut DeleteGroupsRequest,
+) -> Verdict<DeleteGroupsResponse> {
     let refused = take_refused(&mut request.groups_names, |group| {
-        denies(call, Operation::Delete, group).then(|| DeletedGroupV3::new(group.clone(), DENIED))
+        denies(call, Operation::Delete, group).then(|| DeletedGroup::new(group.clone(), DENIED))
     });
-    Verdict::then(|response: &mut DeleteGroupsResponseV3| response.results.extend(refused))
+    Verdict::then(|response: &mut DeleteGroupsResponse| response.results.extend(refused))
 }
