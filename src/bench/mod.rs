@@ -164,19 +164,6 @@ impl Target {
 /// When the brokers do not answer, refuse the topic, or have what cannot be read.
 pub async fn run(
     cluster: &ClusterOptions,
-    options: &Options,
-    stop: Shutdown,
-    tell: impl FnMut(&str),
-) -> Result<Report, Error> {
-    run_with(cluster, &Security::default(), options, stop, tell).await
-}
-
-/// As [`run`], with TLS and a login as `security` says.
-///
-/// # Errors
-/// Those of [`run`].
-pub async fn run_with(
-    cluster: &ClusterOptions,
     security: &Security,
     options: &Options,
     stop: Shutdown,

@@ -11,7 +11,7 @@ use crate::env::{rng, spawn};
 use crate::node;
 use crate::torture::{
     Bounds, Chore, Error, Extras, FaultKind, FileSystem, Options, Own, ProxyKind, Routine,
-    Scenario, Target, Verdict, Who, Workload, check, history, network, page, report, run_with,
+    Scenario, Target, Verdict, Who, Workload, check, history, network, page, report,
 };
 use crate::types::text::shell_word;
 use clap::ValueEnum as _;
@@ -321,7 +321,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         let mut tell = |step: &str| {
             note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
         };
-        let running = run_with(&options, &extras, stop, &mut tell);
+        let running = crate::torture::run(&options, &extras, stop, &mut tell);
         tokio::select! {
             verdict = running => verdict.map_err(|error| match error {
                 Error::Occupied(_) => Failure::Usage(error.to_string()),

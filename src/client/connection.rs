@@ -124,29 +124,14 @@ struct Queued {
 }
 
 impl Connection {
-    /// Opens a connection and learns which versions the broker serves.
+    /// Opens a connection, with TLS and a login as `security` says, and learns which versions the
+    /// broker serves.
     ///
     /// # Errors
-    /// [`Error::Disconnected`] when nothing listens there, [`Error::Timeout`],
-    /// [`Error::Protocol`] when the peer is no Kafka broker.
-    pub async fn open(address: &Address, options: &ConnectionOptions) -> Result<Self, Error> {
-        Self::open_with(address, options, &Security::default()).await
-    }
-
-    /// As [`Self::open`], with TLS and a login as `security` says.
-    ///
-    /// # Errors
-    /// Those of [`Self::open`]; [`Error::Settings`] when TLS fails; [`Error::Refused`] when the
-    /// login does.
-    pub async fn open_with(
-        address: &Address,
-        options: &ConnectionOptions,
-        security: &Security,
-    ) -> Result<Self, Error> {
-        Self::open_with_boxed(address, options, security).await
-    }
-
-    fn open_with_boxed<'a>(
+    /// [`Error::Disconnected`] when nothing listens there, [`Error::Timeout`], [`Error::Protocol`]
+    /// when the peer is no Kafka broker, [`Error::Settings`] when TLS fails, and [`Error::Refused`]
+    /// when the login does.
+    pub fn open<'a>(
         address: &'a Address,
         options: &'a ConnectionOptions,
         security: &'a Security,

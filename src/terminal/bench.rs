@@ -213,7 +213,7 @@ pub fn run(args: &BenchArgs) -> Result<(), Failure> {
         let (trigger, stop) = shutdown::channel();
         interrupts.at_first(move || trigger.begin());
         tokio::select! {
-            report = bench::run_with(&cluster, &security, &options, stop, note) => Ok(report?),
+            report = bench::run(&cluster, &security, &options, stop, note) => Ok(report?),
             () = interrupts.wait(2) => Err(Failure::plain("interrupted before it was over")),
         }
     });

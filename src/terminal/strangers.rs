@@ -67,7 +67,7 @@ pub async fn find(cluster: &Cluster, within: Duration) -> Option<Strangers> {
 
 async fn cluster_at(cluster: &Cluster, address: &Address) -> Result<Option<String>, Error> {
     let options = cluster.connection_options();
-    let connection = Connection::open_with(address, &options, cluster.security()).await?;
+    let connection = Connection::open(address, &options, cluster.security()).await?;
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     Ok(connection.call(&request).await?.cluster_id.as_deref().map(str::to_owned))
 }

@@ -204,20 +204,11 @@ fn clock_library() -> Option<PathBuf> {
 }
 
 /// Runs all of it. `tell` hears of each step, for people. When `stop` begins, the faults and the load end
-/// early, and what there is is judged.
+/// early, and what there is is judged. Also returns [`check::rare_states`].
 ///
 /// # Errors
 /// When there is nothing to judge. What is wrong with the cluster is in the verdict.
-pub async fn run(
-    options: &Options,
-    stop: Shutdown,
-    tell: impl FnMut(&str),
-) -> Result<Verdict, Error> {
-    run_unboxed(options, &Extras::default(), stop, tell).await.map(|(verdict, _)| verdict)
-}
-
-/// As [`run`], with more options. Also returns [`check::rare_states`].
-pub fn run_with<'a>(
+pub fn run<'a>(
     options: &'a Options,
     extras: &'a Extras,
     stop: Shutdown,

@@ -62,7 +62,9 @@ fn options() -> ConnectionOptions {
 async fn connect(bootstrap: &str, group: &Str) -> Connection {
     let address = |text: &str| Address::parse(text).expect("an address");
     let first = bootstrap.split(',').next().expect("a node");
-    let any = Connection::open(&address(first), &options()).await.expect("connected");
+    let any = Connection::open(&address(first), &options(), &Default::default())
+        .await
+        .expect("connected");
     let request =
         FindCoordinatorRequest { coordinator_keys: vec![group.clone()], ..Default::default() };
     let deadline = Wait::up_to(PATIENCE).every_ms(100).start();
@@ -71,7 +73,9 @@ async fn connect(bootstrap: &str, group: &Str) -> Connection {
         let row = answer.coordinators.first().expect("a row");
         if row.error_code == ErrorCode::None {
             let place = format!("{}:{}", row.host, row.port);
-            return Connection::open(&address(&place), &options()).await.expect("connected");
+            return Connection::open(&address(&place), &options(), &Default::default())
+                .await
+                .expect("connected");
         }
         deadline.pause_async(|| format!("no coordinator: {row:?}")).await;
     }

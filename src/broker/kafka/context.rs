@@ -20,9 +20,6 @@ use crate::types::NodeId;
 pub struct Context {
     /// This node.
     pub node_id: NodeId,
-    /// Name of the listener that these connections came in on (`PLAINTEXT`): clients are told the
-    /// brokers' endpoints of the same name.
-    pub listener_name: Arc<str>,
     /// The metadata group.
     pub metadata: metadata::Handle,
     /// The partitions that this node holds.

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
-/// Given to [`super::serve_with`].
+/// Given to [`super::serve`].
 #[derive(Debug, Default)]
 pub struct Hooks {
     pub registry: Option<Arc<dyn super::Registry>>,

@@ -80,27 +80,19 @@ use crate::env::descriptors::Shares;
 use crate::env::shutdown::Shutdown;
 use crate::limits;
 
-/// Serves clients on `listener` until the shutdown begins, and returns once every connection has
-/// ended. Answers that are owed by then are still written, within
+/// Serves clients on `listeners`, which share the node's budgets, until the shutdown begins. It returns
+/// once every connection has ended. Answers that are owed by then are still written, within
 /// [`limits::DRAIN_MS_MAX`] milliseconds.
-pub async fn serve(context: Context, listener: TcpListener, shutdown: Shutdown) {
-    let open = Listener { name: Arc::clone(&context.listener_name), tls: None, sasl: None };
-    let pools = Arc::new(Pools::new(context.config.memory_budget()));
-    serve_with(context, Hooks { pools, ..Hooks::default() }, vec![(listener, open)], shutdown)
-        .await;
-}
-
-/// As [`serve`], on several listeners that share the node's budgets, and connected to the node's health checks.
-pub fn serve_with(
+pub fn serve(
     context: Context,
     hooks: Hooks,
     listeners: Vec<(TcpListener, Listener)>,
     shutdown: Shutdown,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(serve_with_unboxed(context, hooks, listeners, shutdown))
+    Box::pin(serve_unboxed(context, hooks, listeners, shutdown))
 }
 
-async fn serve_with_unboxed(
+async fn serve_unboxed(
     context: Context,
     hooks: Hooks,
     listeners: Vec<(TcpListener, Listener)>,

@@ -52,11 +52,11 @@ pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connect
     let (address, options) = (cluster.lock().route(address), cluster.connection_options());
     let alternative = cluster.lock().alternative(&address);
     let Some((other, proof)) = alternative else {
-        return Connection::open_with(&address, &options, &cluster.security).await;
+        return Connection::open(&address, &options, &cluster.security).await;
     };
     let (options, proof) = (&options, &proof);
     let verified = |address: Address| async move {
-        let connection = Connection::open_with(&address, options, &cluster.security).await?;
+        let connection = Connection::open(&address, options, &cluster.security).await?;
         if can_prove(&connection) && connection.call(proof).await?.error_code == ErrorCode::None {
             return Ok(connection);
         }
@@ -88,7 +88,7 @@ pub(super) async fn open_own(
     address: &Address,
     options: &ConnectionOptions,
 ) -> Result<Connection, Error> {
-    let connection = Connection::open_with(address, options, &cluster.security).await?;
+    let connection = Connection::open(address, options, &cluster.security).await?;
     let expected = {
         let state = cluster.lock();
         let is_doubtful =

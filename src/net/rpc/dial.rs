@@ -287,16 +287,12 @@ pub(super) fn refused(address: &str, hello: &Hello, refusal: Refusal) -> Error {
     }
 }
 
-/// Asks who is at `address`, as a process that belongs to no cluster.
+/// Asks who is at `address`, as a process that belongs to no cluster. With `trust`, the answer is
+/// authenticated.
 ///
 /// # Errors
 /// See [`Error`].
-pub async fn identify(address: &str) -> Result<Identity, Error> {
-    identify_with(address, None).await
-}
-
-/// As [`identify`]. With `trust` the answer is authenticated.
-pub async fn identify_with(address: &str, trust: Option<&Trust>) -> Result<Identity, Error> {
+pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, Error> {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
     match greet_in_time(address, Class::Probe, &hello, trust, None).await {
         Ok((_, Ok(welcome))) => Ok(check(address, &hello, welcome)?.identity),

@@ -47,7 +47,6 @@ mod tunnel;
 mod turnstile;
 
 pub use calls::{Addresses, Message, Peers, Reply, Request, Service};
-pub use dial::identify_with;
 pub use dial::who_responds;
 pub use dial::{Alive, identify};
 pub use envelope::Payload;
@@ -60,7 +59,6 @@ pub use live::Disconnected;
 pub use newcomer::{Affiliation, Newcomer};
 pub use peer::is_duplicate;
 pub use peer::{BulkPeer, ControlPeer, RaftPeer};
-pub use pool::admit_with;
 pub use pool::{Own, Pool, admit};
 pub use relay::Hop;
 pub use relay::is_relayed;

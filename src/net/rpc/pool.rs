@@ -149,7 +149,7 @@ impl Pool {
 
     /// Who is at `address`; authenticated on a secure node.
     pub async fn identify(&self, address: &str) -> Result<Identity, Error> {
-        dial::identify_with(address, self.live.trust.as_deref()).await
+        dial::identify(address, self.live.trust.as_deref()).await
     }
 
     /// The nodes with open connections, in either direction.
@@ -230,22 +230,11 @@ impl Pool {
 
 /// Asks the node at `seed` to be let into its cluster: for a process that has no number (and knows
 /// no cluster id) yet. Gives the seed's identity and the answer of its
-/// [`ControlHandler::admit`](super::ControlHandler::admit).
+/// [`ControlHandler::admit`](super::ControlHandler::admit). With `trust`, the call uses mutual TLS.
 ///
 /// # Errors
 /// See [`Error`].
 pub async fn admit(
-    seed: &str,
-    incarnation: IncarnationId,
-    rpc: &str,
-    request: Payload,
-    deadline: Duration,
-) -> Result<(Identity, Payload), Error> {
-    admit_with(seed, incarnation, rpc, request, deadline, None).await
-}
-
-/// As [`admit`], over mutual TLS with `trust`.
-pub async fn admit_with(
     seed: &str,
     incarnation: IncarnationId,
     rpc: &str,

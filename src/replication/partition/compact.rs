@@ -96,7 +96,7 @@ impl Compaction<'_> {
             Expiry::Below(limit) if !self.0.lock().may_expire_below(limit) => Expiry::Deferred,
             other => other,
         };
-        let result = compact::compact_with(&Target(self.0, expiry), &allowance, expiry, pace);
+        let result = compact::compact(&Target(self.0, expiry), &allowance, expiry, pace);
         self.0.compactions.fetch_add(1, Ordering::Release);
         match result {
             Ok(done) => Ok(done),

@@ -10,7 +10,7 @@ use super::{Aftermath, Error, Inner, Notices, Partition};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
-use crate::log::{self, Log, LogConfig, OpenHints, RecoveryReport, Redundancy, Removed};
+use crate::log::{self, Log, LogConfig, OpenHints, RecoveryReport, Removed};
 use crate::replica::{self, Input, Settings};
 use crate::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicId, TopicPartition,
@@ -89,26 +89,9 @@ impl Partition {
     /// # Errors
     /// Those of the disk, and a directory of another topic id.
     pub fn open(options: OpenOptions) -> Result<(Arc<Self>, RecoveryReport), Error> {
-        Self::open_with(options, Redundancy::Unknown)
-    }
-
-    /// As [`Self::open`], for a caller that knows whether the partition has other replicas.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
-    pub fn open_with(
-        options: OpenOptions,
-        redundancy: Redundancy,
-    ) -> Result<(Arc<Self>, RecoveryReport), Error> {
         let clock = Arc::clone(&options.clock);
-        let (log, report) = Log::open_with(
-            options.disk,
-            &options.dir,
-            options.config,
-            clock,
-            options.hints,
-            redundancy,
-        )?;
+        let (log, report) =
+            Log::open(options.disk, &options.dir, options.config, clock, options.hints)?;
         let view = view_of(&log);
         let high_watermark = log.confirmed_high_watermark(options.high_watermark);
         let replica = replica::State::new(options.node, options.settings, view, high_watermark);

@@ -87,7 +87,8 @@ pub(super) async fn refuse_taken_rpc(config: &NodeConfig) -> Result<(), Error> {
         return Ok(());
     };
     let (address, limit) = (wanted.to_string(), Duration::from_millis(TAKEN_ADDRESS_CHECK_MS_MAX));
-    let Ok(Ok(other)) = tokio::time::timeout(limit, crate::rpc::identify(&address)).await else {
+    let Ok(Ok(other)) = tokio::time::timeout(limit, crate::rpc::identify(&address, None)).await
+    else {
         return Ok(());
     };
     let reason = format!(

@@ -108,7 +108,7 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(),
         for seed in &joining.seeds {
             // An admission would change the address that another cluster has for this directory.
             if let Some(known) = &known {
-                match rpc::identify_with(&seed.to_string(), joiner.trust).await {
+                match rpc::identify(&seed.to_string(), joiner.trust).await {
                     Ok(found) if found.cluster_id != known.cluster_id => {
                         foreign = Some(other_cluster(dir, seed, found.cluster_id));
                         continue;
@@ -185,7 +185,7 @@ async fn ask(seed: &HostPort, joiner: &Joiner<'_>, admission: &Admission) -> Ask
     let call = metadata::admission_call(admission);
     let address = seed.to_string();
     let answer =
-        rpc::admit_with(&address, joiner.incarnation, joiner.rpc, call, ANSWER, joiner.trust).await;
+        rpc::admit(&address, joiner.incarnation, joiner.rpc, call, ANSWER, joiner.trust).await;
     let (_, payload) = match answer {
         Ok(answer) => answer,
         Err(error @ rpc::Error::NotANode { .. }) => {

@@ -248,7 +248,7 @@ impl Stopped {
                 }
                 // A node that runs must not be given up for lost because TLS fails.
                 Err(error @ rpc::Error::Unreachable { .. }) if self.trust.is_some() => {
-                    let found = rpc::identify(&node.rpc).await;
+                    let found = rpc::identify(&node.rpc, None).await;
                     if found.is_ok_and(|it| (it.cluster_id, it.node_id) == (cluster_id, node.id)) {
                         let next = format!("stop node {0}, and add --keep {0}", node.id);
                         return refused(format!("node {} is running, but {error}", node.id), next);
@@ -324,7 +324,7 @@ impl Stopped {
 
     /// The id of the cluster at `seed`, which is a node that was recovered or separated.
     async fn cluster_at(&self, seed: &HostPort, kind: &str) -> Result<ClusterId, Refused> {
-        match rpc::identify_with(&seed.to_string(), self.trust.as_deref()).await {
+        match rpc::identify(&seed.to_string(), self.trust.as_deref()).await {
             Ok(found) => Ok(found.cluster_id),
             Err(error) => refused(
                 error.to_string(),
@@ -371,8 +371,7 @@ impl Stopped {
         let (incarnation, trust) = (IncarnationId(rng::id_bytes()), self.trust.as_deref());
         let not_kept =
             "see \"A node that was not kept\" in docs/operating/RECOVERY.md for its records";
-        let response = match rpc::admit_with(&address, incarnation, &rpc, call, within, trust).await
-        {
+        let response = match rpc::admit(&address, incarnation, &rpc, call, within, trust).await {
             Ok((_, response)) => response,
             Err(rpc::Error::Removed { reason, .. }) => return refused(reason, not_kept),
             Err(error) => return Err(retry(error.to_string())),

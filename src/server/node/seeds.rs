@@ -113,7 +113,7 @@ async fn ask(broker: &Broker, seed: String) -> Option<Conflict> {
     let identifying = async {
         match broker.peers.identify(&seed).await {
             // Another secure cluster has another CA, but tells its id to anybody.
-            Err(_) => rpc::identify(&seed).await,
+            Err(_) => rpc::identify(&seed, None).await,
             found => found,
         }
     };

@@ -694,7 +694,6 @@ impl Startup {
         let (clients, mut stop_clients) = shutdown::channel();
         let context = kafka::Context {
             node_id,
-            listener_name: Arc::clone(&listeners[0].1.name),
             metadata: parts.metadata.clone(),
             partitions: Arc::clone(&parts.reconciler.table),
             coordinators: Arc::clone(&parts.services.coordinators),
@@ -727,7 +726,7 @@ impl Startup {
                     () = stop_clients.wait() => return,
                     _ = accepts.wait_for(|accepts| *accepts) => {}
                 }
-                kafka::serve_with(context, hooks, listeners, stop_clients).await;
+                kafka::serve(context, hooks, listeners, stop_clients).await;
             })
         };
         Launched { startup: self, ownership, parts, clients, serving }

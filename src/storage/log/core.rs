@@ -34,6 +34,8 @@ pub struct OpenHints {
     pub clean_shutdown: bool,
     /// What the logs of a data directory share; a private one when missing.
     pub shared: Option<Arc<Shared>>,
+    /// Whether other replicas hold what recovery truncates.
+    pub redundancy: super::Redundancy,
 }
 
 /// What opening a log found and did.

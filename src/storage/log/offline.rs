@@ -165,6 +165,7 @@ impl OfflineLogs {
             log_start_checkpoint: None,
             clean_shutdown: self.clean_shutdown,
             shared: Some(Arc::clone(&self.shared)),
+            redundancy: Redundancy::Sole,
         };
         (dir, hints)
     }
@@ -208,8 +209,7 @@ impl OfflineLogs {
         let (dir, hints) = self.locate(name);
         // As in the inspection, gaps are allowed.
         let config = LogConfig { compact: true, ..LogConfig::default() };
-        let (mut log, _) =
-            Log::open_with(Arc::clone(&self.disk), &dir, config, clock, hints, Redundancy::Sole)?;
+        let (mut log, _) = Log::open(Arc::clone(&self.disk), &dir, config, clock, hints)?;
         log.accept_losses()?;
         log.close().map(drop)
     }
@@ -237,7 +237,7 @@ fn inspect(
     overlay: Option<Overlay>,
 ) -> Result<Inspection, Error> {
     // The topic's settings are not known here, so gaps are allowed.
-    let evidence = Evidence::new(hints, durable, Redundancy::Sole, true);
+    let evidence = Evidence::new(hints, durable, true);
     let mut listing = Listing::read(disk, dir)?;
     let overlaid = overlay.as_ref().and_then(|one| parse_name(one.path.file_name()?.to_str()?));
     if let Some((base, _)) = overlaid

@@ -112,18 +112,6 @@ impl Log {
         clock: Arc<dyn Clock>,
         hints: OpenHints,
     ) -> Result<(Self, RecoveryReport), Error> {
-        Self::open_with(disk, dir, config, clock, hints, Redundancy::Unknown)
-    }
-
-    /// As [`Self::open`], for a partition whose number of replicas is known.
-    pub fn open_with(
-        disk: Arc<dyn Disk>,
-        dir: &Path,
-        config: LogConfig,
-        clock: Arc<dyn Clock>,
-        hints: OpenHints,
-        redundancy: Redundancy,
-    ) -> Result<(Self, RecoveryReport), Error> {
         let parent = dir.parent().unwrap_or(Path::new("."));
         let shared = hints.shared.clone().unwrap_or_else(|| Shared::new(Arc::clone(&disk), parent));
         let key = key_of(hints.topic_id, dir);
@@ -138,9 +126,9 @@ impl Log {
             disk.create_dir_all(dir).map_err(Error::io(dir))?;
         }
         let durable = shared.durable.get(key)?;
-        let evidence = Evidence::new(&hints, durable, redundancy, config.compact);
+        let evidence = Evidence::new(&hints, durable, config.compact);
         let damage = Ledger::read(&shared, &*disk, dir)?;
-        let (path, has_peers) = (dir.to_owned(), redundancy == Redundancy::Replicated);
+        let (path, has_peers) = (dir.to_owned(), hints.redundancy == Redundancy::Replicated);
         let log = Self {
             dir: LogDir { disk, path, clock, shared, key, has_peers, failure: Default::default() },
             config,

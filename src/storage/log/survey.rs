@@ -44,14 +44,9 @@ pub(super) struct Evidence {
 }
 
 impl Evidence {
-    pub(super) fn new(
-        hints: &OpenHints,
-        durable: Option<Durable>,
-        redundancy: Redundancy,
-        is_compacted: bool,
-    ) -> Self {
+    pub(super) fn new(hints: &OpenHints, durable: Option<Durable>, is_compacted: bool) -> Self {
         let flushed = durable.map(|durable| durable.flushed).or(hints.flushed_checkpoint);
-        Self { flushed, is_current: durable.is_some(), redundancy, is_compacted }
+        Self { flushed, is_current: durable.is_some(), redundancy: hints.redundancy, is_compacted }
     }
 
     /// How a segment ends, given the base offset of the next one.

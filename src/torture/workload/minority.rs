@@ -264,7 +264,7 @@ impl Probe {
             connect_timeout_ms: PATIENCE_MS,
             request_timeout_ms: PATIENCE_MS,
         };
-        let connection = Connection::open_with(&self.address, &options, &world.security()).await?;
+        let connection = Connection::open(&self.address, &options, &world.security()).await?;
         world.recorder.look(|ops| self.learn_ends(ops));
         for (key, end) in self.ends.clone() {
             let position = self.positions.get(&key).copied().unwrap_or_default();

@@ -294,7 +294,7 @@ pub fn the_native_client_renews_its_session(site: &Site) {
     let options =
         ConnectionOptions { client_id: "renews".into(), connect_timeout_ms, request_timeout_ms };
     tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
-        let connection = Connection::open_with(&address, &options, &security).await.expect("opens");
+        let connection = Connection::open(&address, &options, &security).await.expect("opens");
         let (begun, request) = (Instant::now(), MetadataRequest::default());
         // Busy for longer than a session lasts, then idle for as long.
         while begun.elapsed() < Duration::from_millis(6_500) {

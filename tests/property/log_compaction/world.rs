@@ -9,7 +9,7 @@ use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, Con
 use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use purlin_storage::log::compact::{Allowance, CompactTarget, compact};
+use purlin_storage::log::compact::{Allowance, CompactTarget, Expiry, compact};
 use purlin_storage::log::{
     AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
@@ -138,6 +138,7 @@ impl World {
             log_start_checkpoint: self.log_start_checkpoint,
             clean_shutdown: clean,
             shared: Some(Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds)),
+            ..OpenHints::default()
         };
         let dir = Path::new("/data/t-0");
         let (mut log, report) = Log::open(disk, dir, self.config.clone(), clock, hints)?;
@@ -347,7 +348,7 @@ impl World {
         let keys_bytes_max = if self.keys_fit { 1 << 20 } else { 8 * 38 };
         let allowance = Allowance { stable, keys_bytes_max };
         let target = Busy { steps: RefCell::new(0), world: RefCell::new(self) };
-        let done = compact(&target, &allowance, &mut |_| true);
+        let done = compact(&target, &allowance, Expiry::Allowed, &mut |_| true);
         self.trace(&format!("compacted: {done:?}"));
         match done {
             Ok(Some(done)) => {

@@ -134,6 +134,7 @@ impl World {
             log_start_checkpoint: self.log_start_checkpoint,
             clean_shutdown: clean,
             shared: Some(Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds)),
+            ..OpenHints::default()
         };
         let (log, report) = Log::open(disk, &dir(), self.config.clone(), clock, hints)?;
         self.log = Some(log);

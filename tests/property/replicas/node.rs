@@ -130,6 +130,7 @@ impl Node {
                     log_start_checkpoint: checkpoint.map(|c| c.log_start),
                     clean_shutdown: clean,
                     shared: None,
+                    ..OpenHints::default()
                 },
                 high_watermark: checkpoint.map_or(Offset::ZERO, |c| c.high_watermark),
                 clock: Arc::clone(&clock),

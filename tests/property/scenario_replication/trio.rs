@@ -159,6 +159,7 @@ impl Trio {
                 log_start_checkpoint: checkpoint.map(|c| c.log_start),
                 clean_shutdown: false,
                 shared: Some(Arc::clone(&logs)),
+                ..OpenHints::default()
             },
             high_watermark: checkpoint.map_or(Offset::ZERO, |c| c.high_watermark),
             clock: Arc::clone(&clock),

@@ -14,7 +14,7 @@ pub(in crate::kafka) async fn handle(
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let open = |response| match response {
-        Response::DeleteGroup(group) => Some(DeletedGroup::new(group.group_id, group.error_code)),
+        Response::DeleteGroup(group) => Some(group),
         _ => None,
     };
     let (names, missing) = (request.groups_names, DeletedGroup::new);

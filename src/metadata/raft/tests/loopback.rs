@@ -97,9 +97,10 @@ async fn join(seed: &str, id: i32) -> Running {
     let asked = Admission { directory: node.directory, wanted: None, rpc: rpc.clone() };
     let incarnation = node.incarnation();
     let within = Duration::from_secs(20);
-    let (identity, answer) = rpc::admit(seed, incarnation, &rpc, admission_call(&asked), within)
-        .await
-        .expect("the seed answers");
+    let (identity, answer) =
+        rpc::admit(seed, incarnation, &rpc, admission_call(&asked), within, None)
+            .await
+            .expect("the seed answers");
     let admitted = admission_answer(&answer).expect("answered").expect("let in");
     assert_eq!((identity.cluster_id, admitted.cluster_id), (CLUSTER, CLUSTER));
     assert_eq!(admitted.node_id, node.id, "the next free one");
@@ -117,7 +118,7 @@ async fn nobody_joins_before_the_first_node_has_its_id() {
     let (seed, rpc) = (&first.node.address, &early.address);
     let asked = Admission { directory: early.directory, wanted: None, rpc: rpc.clone() };
     let (call, within) = (admission_call(&asked), Duration::from_secs(20));
-    let answer = rpc::admit(seed, early.incarnation(), rpc, call, within).await;
+    let answer = rpc::admit(seed, early.incarnation(), rpc, call, within, None).await;
     let (_, answer) = answer.expect("the seed answers");
     admission_answer(&answer).expect_err("it would get the first node's id");
 }

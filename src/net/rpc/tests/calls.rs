@@ -227,8 +227,9 @@ async fn a_process_without_a_number_may_ask_for_one_and_nothing_else() {
     let server = node(1, 1).await;
     let request = Payload::encode(&"n3".to_owned());
     let incarnation = IncarnationId([3; 16]);
-    let (seed, answer) =
-        admit(&server.address, incarnation, "10.0.0.3:9192", request, LONG).await.expect("let in");
+    let (seed, answer) = admit(&server.address, incarnation, "10.0.0.3:9192", request, LONG, None)
+        .await
+        .expect("let in");
     assert_eq!(seed, server.pool.identity());
     let text: String = answer.decode().expect("decodes");
     assert_eq!(text, "n3 at 10.0.0.3:9192, node None");

@@ -86,7 +86,7 @@ async fn outsiders_may_ask_who_is_there_and_for_admission_but_not_for_records_or
         let refusal = say(&server.address, class, &nobody).await.expect_err("refused");
         assert_eq!(refusal.reason(), Some(Reason::NotAdmitted));
     }
-    assert_eq!(identify(&server.address).await.expect("answers"), server.pool.identity());
+    assert_eq!(identify(&server.address, None).await.expect("answers"), server.pool.identity());
     // On a control connection, too, only admission is answered.
     let (socket, _) =
         dial::dial(&server.address, Class::Control, &nobody, None).await.expect("let in");
@@ -161,7 +161,7 @@ async fn kafka_port() -> String {
 async fn a_kafka_port_as_seed_is_called_one() {
     let address = kafka_port().await;
     let request = Payload::encode(&"n3".to_owned());
-    let joined = admit(&address, IncarnationId([3; 16]), "127.0.0.1:1", request, LONG).await;
+    let joined = admit(&address, IncarnationId([3; 16]), "127.0.0.1:1", request, LONG, None).await;
     let error = joined.expect_err("no node there");
     let reason = "a Kafka client port listens there".to_owned();
     assert_eq!(error, Error::NotANode { address, reason });

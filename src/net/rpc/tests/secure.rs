@@ -1,7 +1,7 @@
 //! Mutual TLS between nodes, and joins.
 
 use super::*;
-use crate::rpc::{Alive, Error, admit_with, enrol, identify, offer};
+use crate::rpc::{Alive, Error, admit, enrol, identify, offer};
 use crate::security::trust::join::Pass;
 use crate::security::trust::{Issuance, Keyring, Source, Token, Trust, now_s};
 use tempfile::TempDir;
@@ -80,7 +80,7 @@ async fn only_a_valid_certificate_of_the_claimed_node_may_call() {
     }
     // Nor does a removed node get in by leaving its id out.
     let (removed, name) = (cluster.trust(Some(9)), Payload::encode(&"it"));
-    let asked = admit_with(&server.address, IncarnationId([9; 16]), "", name, LONG, Some(&removed));
+    let asked = admit(&server.address, IncarnationId([9; 16]), "", name, LONG, Some(&removed));
     assert!(matches!(asked.await, Err(Error::Removed { .. })));
     let next = cluster.keyring.advance(now_s()).unwrap();
     assert!(offer(&removed, &next, NodeId(1), &server.address).await.is_err());
@@ -89,7 +89,11 @@ async fn only_a_valid_certificate_of_the_claimed_node_may_call() {
     let member = cluster.trust(Some(2));
     assert_eq!(offer(&member, &next, NodeId(1), &server.address).await, Ok(next.revision()));
     assert_eq!(call(&claiming(2, member), &server).await, Ok(2));
-    assert_eq!(identify(&server.address).await.unwrap().node_id, NodeId(1), "`node init` asks so");
+    assert_eq!(
+        identify(&server.address, None).await.unwrap().node_id,
+        NodeId(1),
+        "`node init` asks so"
+    );
 }
 
 #[tokio::test]

@@ -277,12 +277,20 @@ impl<F: Fetchers> Reconciler<F> {
         // Offsets under the right topic id outlive the directory, and tell the log what it lost.
         let applies = known.topic_id.map_or(is_its_own, |id| id == topic.id);
         let known = if applies { known } else { Known::default() };
+        // A replica that is being added has no copy to repair this one from.
+        let is_sole = topic.partition(name.partition).is_some_and(|one| {
+            let lacks_copy =
+                |id| one.adding.contains(id) && !one.isr.contains(id) && !one.elr.contains(id);
+            one.replicas.iter().all(|id| *id == self.node || lacks_copy(id))
+        });
+        let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
         let hints = OpenHints {
             topic_id: Some(topic.id),
             flushed_checkpoint: known.flushed,
             log_start_checkpoint: known.log_start,
             clean_shutdown: is_its_own && moment.follows_clean_shutdown(),
             shared: Some(Arc::clone(&self.shared)),
+            redundancy,
         };
         let values = image.topic_config(topic, self.node, &self.statics());
         let options = OpenOptions {
@@ -299,15 +307,7 @@ impl<F: Fetchers> Reconciler<F> {
             flusher: self.flusher.clone(),
             notices: Arc::clone(&self.notices),
         };
-        // A replica that is being added has no copy to repair this one from.
-        let is_sole = topic.partition(name.partition).is_some_and(|one| {
-            let lacks_copy =
-                |id| one.adding.contains(id) && !one.isr.contains(id) && !one.elr.contains(id);
-            one.replicas.iter().all(|id| *id == self.node || lacks_copy(id))
-        });
-        let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
-        let (partition, report) =
-            Partition::open_with(options, redundancy).map_err(|error| error.to_string())?;
+        let (partition, report) = Partition::open(options).map_err(|error| error.to_string())?;
         if self.shared.discards().is_some_and(|discards| discards.includes(&name.to_string())) {
             self.petitions.evidence.suspect((topic.id, name.partition));
         }

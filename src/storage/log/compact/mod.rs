@@ -31,7 +31,6 @@ pub(super) use output::Finished;
 pub(super) use progress::Progress;
 pub(super) use replace::{Replaced, end_replacements};
 pub use round::compact;
-pub use round::compact_with;
 
 use super::core::Log;
 use crate::types::Offset;

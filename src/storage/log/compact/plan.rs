@@ -133,15 +133,11 @@ impl Log {
     }
 
     /// Begins another segment if the one that is written to has waited for too long, so that a log
-    /// that nobody writes to any more is compacted, too.
+    /// that nobody writes to any more is compacted, too; or if it has `bytes_max`. After `true`, the
+    /// log needs a flush.
     ///
     /// # Errors
     /// Those of the disk.
-    pub fn roll_for_compaction(&mut self) -> Result<(), Error> {
-        self.seal_for_compaction(u64::MAX).map(drop)
-    }
-
-    /// As [`Self::roll_for_compaction`], and also from a size on. After `true`, the log needs a flush.
     pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
         self.dir.check_failure()?;
         let (now, roll_ms, end) =

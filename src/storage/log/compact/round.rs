@@ -55,15 +55,6 @@ impl Meter<'_> {
 pub fn compact(
     target: &impl CompactTarget,
     allowance: &Allowance,
-    pace: &mut dyn FnMut(u64) -> bool,
-) -> Result<Option<Compacted>, Error> {
-    compact_with(target, allowance, Expiry::Allowed, pace)
-}
-
-/// As [`compact`], with a choice of expiry.
-pub fn compact_with(
-    target: &impl CompactTarget,
-    allowance: &Allowance,
     expiry: Expiry,
     pace: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Option<Compacted>, Error> {

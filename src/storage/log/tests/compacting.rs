@@ -1,7 +1,7 @@
 //! Compaction, rule by rule; `tests/property/log_compaction` has everything at once.
 
 use super::*;
-use crate::log::compact::{Allowance, CompactTarget, Compacted, compact};
+use crate::log::compact::{Allowance, CompactTarget, Compacted, Expiry, compact};
 use crate::protocol::records::{ControlKind, ControlRecord, decode_records};
 use std::cell::RefCell;
 
@@ -44,7 +44,12 @@ fn seal(log: &mut Log) {
 fn try_round(log: Log) -> (Log, Result<Option<Compacted>, Error>) {
     let stable = log.last_stable_offset(log.flushed_offset());
     let held = Held(RefCell::new(log));
-    let done = compact(&held, &Allowance { stable, keys_bytes_max: 1 << 16 }, &mut |_| true);
+    let done = compact(
+        &held,
+        &Allowance { stable, keys_bytes_max: 1 << 16 },
+        Expiry::Allowed,
+        &mut |_| true,
+    );
     (held.0.into_inner(), done)
 }
 
@@ -308,11 +313,11 @@ fn a_quiet_log_is_compacted_in_time() {
     let mut log = room.open();
     append(&mut log, keyed(&[("a", Some("1"))]).build());
     flush(&mut log);
-    log.roll_for_compaction().expect("looks");
+    log.seal_for_compaction(u64::MAX).expect("looks");
     assert_eq!(log.segment_count(), 1, "not yet");
     room.clock.advance(3_001);
-    log.roll_for_compaction().expect("rolls");
-    log.roll_for_compaction().expect("nothing to do");
+    log.seal_for_compaction(u64::MAX).expect("rolls");
+    log.seal_for_compaction(u64::MAX).expect("nothing to do");
     assert_eq!(log.segment_count(), 2);
     flush(&mut log);
     assert!(log.dirtiness(ALL).expect("read").expect("some").is_overdue);
@@ -450,7 +455,7 @@ fn scenario_22_compaction_keeps_transactions_whole() {
     let mut rounds = 0;
     // So few keys fit that rounds end in the middle of a segment.
     let allowance = Allowance { stable, keys_bytes_max: 1 };
-    while compact(&held, &allowance, &mut |_| true).expect("compacts").is_some() {
+    while compact(&held, &allowance, Expiry::Allowed, &mut |_| true).expect("compacts").is_some() {
         rounds += 1;
         room.clock.advance(2_000);
         let log = held.0.borrow();
@@ -466,7 +471,6 @@ fn scenario_22_compaction_keeps_transactions_whole() {
 
 #[test]
 fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
-    use crate::log::compact::{Expiry, compact_with};
     let room = compacted_room();
     let mut log = room.open();
     append(&mut log, keyed(&[("first", Some("value"))]).build());
@@ -484,7 +488,7 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
             seal(&mut log);
             let allowance = Allowance { stable: log.flushed_offset(), keys_bytes_max: 1 << 16 };
             drop(log);
-            compact_with(&held, &allowance, expiry, &mut |_| true).expect("compacts");
+            compact(&held, &allowance, expiry, &mut |_| true).expect("compacts");
         }
         let log = held.0.borrow();
         assert_eq!((markers(&log).0.contains(&2), offsets(&log).contains(&5)), (stay, stay));

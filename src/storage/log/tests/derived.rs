@@ -22,8 +22,9 @@ pub(super) fn try_open(room: &Room, redundancy: Redundancy) -> Result<Log, Error
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
     let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
     let shared = Some(shared.gated(VersionGate::new(MetadataVersion::LATEST)));
-    let (hints, clock) = (OpenHints { shared, ..room.hints.clone() }, Arc::new(room.clock.clone()));
-    Ok(Log::open_with(disk, Path::new(DIR), room.config.clone(), clock, hints, redundancy)?.0)
+    let (hints, clock) =
+        (OpenHints { shared, redundancy, ..room.hints.clone() }, Arc::new(room.clock.clone()));
+    Ok(Log::open(disk, Path::new(DIR), room.config.clone(), clock, hints)?.0)
 }
 
 pub(super) fn open(room: &Room) -> Log {

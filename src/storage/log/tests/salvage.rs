@@ -34,9 +34,9 @@ impl Node {
             SharedBounds { tail_bytes_max: 0, open_files_max: 2, ..SharedBounds::default() };
         let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
         let shared = Some(shared.gated(VersionGate::new(self.version)));
-        let hints = OpenHints { shared, ..self.room.hints.clone() };
+        let hints = OpenHints { shared, redundancy: Redundancy::Sole, ..self.room.hints.clone() };
         let (config, clock) = (self.room.config.clone(), Arc::new(self.room.clock.clone()));
-        Ok(Log::open_with(disk, Path::new(DIR), config, clock, hints, Redundancy::Sole)?.0)
+        Ok(Log::open(disk, Path::new(DIR), config, clock, hints)?.0)
     }
 
     fn open(&self) -> Log {

@@ -76,10 +76,11 @@ impl Node {
     }
 
     fn try_open(&self, number: usize, hints: &OpenHints) -> Result<(Log, RecoveryReport), Error> {
-        let hints = OpenHints { shared: Some(Arc::clone(&self.shared)), ..hints.clone() };
+        let shared = Some(Arc::clone(&self.shared));
+        let hints = OpenHints { shared, redundancy: Redundancy::Sole, ..hints.clone() };
         let (disk, clock) = (Arc::new(self.room.disk.clone()), Arc::new(self.room.clock.clone()));
         let config = self.room.config.clone();
-        Log::open_with(disk, &dir_of(number), config, clock, hints, Redundancy::Sole)
+        Log::open(disk, &dir_of(number), config, clock, hints)
     }
 
     fn open(&self, number: usize) -> Log {
