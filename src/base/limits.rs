@@ -49,24 +49,6 @@ pub const PARTITIONS_MAX: usize = 200_000;
 /// Bytes of one config's value.
 pub const CONFIG_VALUE_BYTES_MAX: usize = 16 * 1024;
 
-/// Milliseconds for which a candidate waits for votes before it stands again, at least: far longer
-/// than a vote takes on a working network.
-pub const RAFT_DUEL_MS_MIN: u64 = 200;
-
-/// Milliseconds over which that wait is spread, so that two candidates do not meet again.
-pub const RAFT_DUEL_SPREAD_MS: u64 = 300;
-
-/// Milliseconds for which a member that was refused a vote for its shorter log leaves it to the
-/// engine when to stand again: as long as the other needs to hear of the newer term and to stand
-/// itself, a few elections' time.
-pub const RAFT_OUTDONE_MS: i64 = 2_000;
-
-/// Elections that a member stands for at most because the leader's process is gone.
-pub const RAFT_HASTE_ATTEMPTS: u32 = 4;
-
-/// Milliseconds that such an election gets before the same member stands again.
-pub const RAFT_HASTE_RETRY_MS: u64 = 150;
-
 /// Connections from other nodes: a few per node of the largest cluster.
 pub const RPC_CONNECTIONS_MAX: usize = 4 * METADATA_BROKERS_MAX;
 

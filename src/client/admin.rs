@@ -516,7 +516,7 @@ impl Admin {
 /// Outlasts the opening of a new partition, and a planned change of leader.
 const ALL_OFFSETS_WAIT: Duration = Duration::from_secs(2);
 
-/// What has configs. [`Resource`] is released, and cannot name a group.
+/// A [`Resource`] or a group, as a request names it.
 struct Configured {
     resource_type: i8,
     name: String,

@@ -42,7 +42,7 @@ pub(super) enum GroupRequest {
     },
 }
 
-/// The response to a [`GroupRequest`]. The public [`Response`] cannot gain variants.
+/// The response to a [`GroupRequest`].
 #[derive(Debug)]
 pub(super) enum GroupResponse {
     Plain(Response),

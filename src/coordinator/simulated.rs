@@ -17,7 +17,6 @@ use tokio::sync::oneshot;
 
 /// A transaction call to another node. Dropping `reply` makes its outcome indeterminate.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PeerCall {
     /// The node that is called.
     pub to: NodeId,

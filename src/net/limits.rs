@@ -14,10 +14,6 @@ pub const PAGE_CACHE_BYTES_MIN: u64 = 128 * 1024 * 1024;
 /// Bytes of one fetch response.
 pub const FETCH_BYTES_MAX: usize = 55 * 1024 * 1024;
 
-/// Bytes a second that the partitions of a node which are behind may be copied with, all together,
-/// unless `follower.replication.throttled.rate` says otherwise.
-pub const REPLICA_CATCH_UP_BYTES_PER_SECOND_DEFAULT: u64 = 128 * 1024 * 1024;
-
 /// Bytes of one command in the Raft log.
 pub const METADATA_ENTRY_BYTES_MAX: usize = 32 * 1024 * 1024;
 

@@ -22,13 +22,6 @@ pub(crate) use purlin_storage::limits::{
     COMPACT_BATCH_BYTES_MAX, DISK_RESERVE_BYTES, RECOVERY_POINT_BYTES,
 };
 
-/// Bytes of memory for the newest offset of each key while a log is compacted (Kafka's default of
-/// `log.cleaner.dedupe.buffer.size`). Taken as needed, and given back after each round.
-pub const COMPACT_KEYS_BYTES_DEFAULT: usize = 128 * 1024 * 1024;
-
-/// Milliseconds that compaction rests when nothing is due (Kafka's `log.cleaner.backoff.ms`).
-pub const CLEANER_BACKOFF_MS_DEFAULT: u64 = 15_000;
-
 /// How long a start waits for the lock of its data directory, in milliseconds.
 pub const DIR_LOCK_MS_MAX: u64 = 2_000;
 

@@ -20,7 +20,6 @@ pub struct Tape<'a> {
 /// Values that mean something to a running cluster. The first entry whose key is a part of
 /// `Struct.field` applies.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Vocabulary {
     pub numbers: Choices<i64>,
     pub texts: Choices<String>,

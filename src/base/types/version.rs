@@ -18,7 +18,6 @@ pub struct MetadataVersion(pub i16);
 
 /// Behaviour that needs a minimum metadata version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// The controller validates topics, partitions and configs before it proposes them.
     ValidatedCommands,

@@ -41,10 +41,6 @@ use zeroize::Zeroizing;
 #[non_exhaustive]
 pub struct Security(Arc<Inner>);
 
-// `Cluster` is unwind safe in the released API, which rustls's trait objects would end.
-impl std::panic::UnwindSafe for Security {}
-impl std::panic::RefUnwindSafe for Security {}
-
 #[derive(Default)]
 struct Inner {
     protocol: Protocol,

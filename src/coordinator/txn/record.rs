@@ -19,7 +19,6 @@ const VALUE_VERSION: i16 = 1;
 
 /// Why a record is malformed.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// The bytes do not match the schema.
     #[error(transparent)]
@@ -31,7 +30,6 @@ pub enum Error {
 
 /// The state of a transactional id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum State {
     /// Initialised, with no transaction since.
     Empty = 0,
@@ -79,7 +77,6 @@ impl State {
 
 /// What is stored of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Transaction {
     /// The current producer id.
     pub producer_id: ProducerId,
@@ -107,7 +104,6 @@ pub struct Transaction {
 
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Record {
     /// The transactional id.
     pub id: Str,

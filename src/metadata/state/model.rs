@@ -372,12 +372,6 @@ impl State {
         self.partition_count
     }
 
-    /// The topics from a name on (exclusive), sorted: for answers in pages.
-    pub fn topics_after<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Topic> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        self.topics.range::<str, _>((Excluded(name), Unbounded)).map(|(_, topic)| topic)
-    }
-
     /// A topic by name.
     #[must_use]
     pub fn topic_by_name(&self, name: &str) -> Option<&Topic> {

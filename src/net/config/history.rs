@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Carried by [`BrokerConfig`], because `NodeConfig` is exhaustive and cannot gain a field.
+/// The part of a [`BrokerConfig`] that is not its values at startup.
 #[derive(Debug, Clone, Default)]
 pub(super) struct History {
     pub(super) origins: BTreeMap<String, Origin>,

@@ -645,8 +645,8 @@ mod tests {
         let ports = (config.kafka.port, config.rpc.port, config.admin.port);
         assert_eq!(ports, (3, 2, 1));
         assert_eq!(config.rack.as_deref(), Some("kept"));
-        assert_eq!(config.broker.partitions_default(), 7);
-        assert!(!config.broker.auto_create_topics());
+        assert_eq!(broker::NUM_PARTITIONS.get(&config.broker), 7);
+        assert!(!broker::AUTO_CREATE_TOPICS_ENABLE.get(&config.broker));
     }
 
     #[test]

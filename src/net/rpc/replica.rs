@@ -147,7 +147,6 @@ pub struct ReportResponse {
 /// A replica's request to any peer for the batches of a range that it cannot read. Sent only once
 /// the metadata version enables range repair.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RangeRequest {
     /// The topic.
     pub topic_id: TopicId,

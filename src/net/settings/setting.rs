@@ -11,7 +11,7 @@ pub(super) const NEVER: &str = "9223372036854775807";
 pub(super) const FROM_0: Valid = Valid::AtLeast(0);
 pub(super) const FROM_1: Valid = Valid::AtLeast(1);
 
-/// A broker setting, or a config of a topic or group. [`ConfigDef`] is released, and cannot gain fields.
+/// A broker setting, or a config of a topic or group. Its [`ConfigDef`] is the part that DescribeConfigs shows.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
     pub definition: ConfigDef,

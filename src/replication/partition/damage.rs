@@ -22,7 +22,6 @@ use bytes::Bytes;
 
 /// What a replica's log holds, for elections and health.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogSummary {
     /// The leader epoch of the last record; [`LeaderEpoch::NONE`] for an empty log.
     pub last_epoch: LeaderEpoch,

@@ -11,7 +11,6 @@ use crate::types::{PartitionIndex, TopicId, TopicPartition};
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -23,8 +22,7 @@ pub struct Table {
     inner: RwLock<Inner>,
     /// Counts the insertions, for those who wait for one.
     version: watch::Sender<u64>,
-    /// The released type is unwind safe.
-    remote: AssertUnwindSafe<Arc<Remote>>,
+    remote: Arc<Remote>,
     rejected: Box<Rejected>,
     active: Arc<Active>,
 }
@@ -54,7 +52,7 @@ impl Table {
         Self {
             inner: RwLock::default(),
             version: watch::Sender::new(0),
-            remote: Default::default(),
+            remote: Arc::default(),
             rejected: Box::default(),
             active: Arc::default(),
         }
@@ -67,7 +65,7 @@ impl Table {
 
     /// Where its partitions read their remote tiers.
     pub fn remote(&self) -> &Remote {
-        &self.remote.0
+        &self.remote
     }
 
     /// The partition of that name.
@@ -149,7 +147,7 @@ impl Table {
 
     /// Adds a partition; returns the one of an older topic id that had the name.
     pub fn insert(&self, partition: Arc<Partition>) -> Option<Arc<Partition>> {
-        partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote.0));
+        partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote));
         let name = partition.topic_partition().clone();
         let replaced = {
             let mut inner = self.inner.write();

@@ -170,15 +170,6 @@ impl RunningNode {
         self.admin
     }
 
-    /// Takes over SIGTERM and SIGINT of the process.
-    ///
-    /// # Errors
-    /// When the system refuses the handlers.
-    pub fn listen_for_signals(&self) -> Result<Signals, Error> {
-        let _inside = self.control.enter();
-        Signals::listen()
-    }
-
     /// Blocks until a signal comes or the node can no longer serve, then stops cleanly. A second
     /// signal ends the process at once.
     ///
@@ -213,12 +204,6 @@ impl RunningNode {
             Some(error) => Err(error),
             None => stopped,
         }
-    }
-
-    /// Blocks until a signal comes.
-    pub fn wait_for_signal(&self, signals: &mut Signals) {
-        let name = self.control.block_on(signals.next());
-        purlin_base::info!(signal = name, "stopping");
     }
 
     /// Lets the node go as a kill would: nothing is handed over, flushed or waited for. For nodes

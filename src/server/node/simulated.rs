@@ -38,7 +38,6 @@ use std::sync::{Arc, Weak};
 
 /// An instruction for the simulated fetchers.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum FetchOrder {
     /// Copy the partition from this leader, and from no other.
     Follow(Arc<Partition>, NodeId, LeaderEpoch),

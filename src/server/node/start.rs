@@ -528,7 +528,8 @@ impl Startup {
             })
         };
         let notices = Arc::new(NodeNotices::default());
-        let page_window_bytes = self.config.broker.page_cache_bytes();
+        let page_window_bytes =
+            broker::PAGE_CACHE_BYTES.get(&self.config.broker).unwrap_or(u64::MAX);
         let open_files_max = Shares::current().sealed_segments;
         let budget = self.config.broker.memory_budget();
         let tail_bytes_max = budget.share(MemoryPool::TAIL_CACHE);

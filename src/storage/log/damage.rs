@@ -13,7 +13,6 @@ use std::io;
 
 /// How certain it is that a range held durable records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum DamageKind {
     /// A power loss during unacknowledged writes looks the same.
     Suspect,
@@ -23,7 +22,6 @@ pub enum DamageKind {
 
 /// Offsets that a log once had and cannot serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Damage {
     /// The first offset.
     pub from: Offset,

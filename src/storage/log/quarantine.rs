@@ -28,7 +28,6 @@ use std::sync::Arc;
 
 /// Why bytes were quarantined, from the mildest reason to the gravest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Reason {
     /// An incomplete last write.
     Torn,
@@ -80,7 +79,6 @@ impl Reason {
 
 /// One file in the quarantine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Quarantined {
     /// The name of the log's directory.
     pub log: String,

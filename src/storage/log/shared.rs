@@ -56,7 +56,6 @@ impl Default for SharedBounds {
 
 /// The quarantine of a data directory, and counts since the node started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Integrity {
     /// The files in the quarantine.
     pub quarantined: Vec<Quarantined>,

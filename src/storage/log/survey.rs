@@ -21,7 +21,6 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Whether other copies of a log exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum Redundancy {
     /// Nothing is known about the log's owner. Recovery leaves no hole above the flushed offset.
     #[default]

@@ -101,12 +101,6 @@ impl PowerDisk {
         Ok(())
     }
 
-    /// Whether a real file system lies above it.
-    #[must_use]
-    pub fn is_formatted(&self) -> bool {
-        self.above.is_some()
-    }
-
     fn serve(&self) -> io::Result<fuser::BackgroundSession> {
         let mut config = fuser::Config::default();
         config.mount_options = vec![

@@ -209,7 +209,6 @@ impl Node {
                         core.flushed(topic, index, report);
                     }
                 }
-                other => panic!("not simulated: {other:?}"),
             }
         }
     }

@@ -16,10 +16,6 @@ pub struct Viewer {
     sees: Arc<dyn Fn(&str) -> bool + Send + Sync>,
 }
 
-// `Groups` is unwind safe in the released API, and the predicate only reads.
-impl std::panic::UnwindSafe for Viewer {}
-impl std::panic::RefUnwindSafe for Viewer {}
-
 impl fmt::Debug for Viewer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Viewer").field("revision", &self.revision).finish_non_exhaustive()

@@ -122,18 +122,6 @@ impl<'a> ConfigLayers<'a> {
         self.broker_given(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
     }
 
-    /// A broker config that counts something.
-    #[must_use]
-    pub fn broker_number(&self, name: &str) -> Option<i64> {
-        self.broker_value(name)?.trim().parse().ok()
-    }
-
-    /// A broker config that is on or off.
-    #[must_use]
-    pub fn broker_flag(&self, name: &str) -> Option<bool> {
-        Some(self.broker_value(name)?.trim().eq_ignore_ascii_case("true"))
-    }
-
     /// `max.connections` and `max.connections.per.ip`. At least 1, so that an operator can always
     /// connect to undo a dynamic setting.
     pub fn connection_limits(&self) -> (usize, usize) {

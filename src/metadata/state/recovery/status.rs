@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// Why an election may have lost acknowledged records, in order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Risk {
     /// An eligible log looked intact, but no second one reported in time to confirm it.
     Unconfirmed,
@@ -20,7 +19,6 @@ pub enum Risk {
 
 /// A partition's latest election that may have lost acknowledged records.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RiskyElection {
     /// Why records may be lost.
     pub risk: Risk,

@@ -233,9 +233,9 @@ fn trap_9_describe_broker_configs_that_tools_read() {
         replicas: 1,
         brokers: 1,
     };
-    assert_eq!(layers.broker_number("num.partitions"), Some(6));
-    assert_eq!(layers.broker_number("default.replication.factor"), Some(1));
-    assert_eq!(layers.broker_flag("auto.create.topics.enable"), Some(true));
+    assert_eq!(layers.broker_value("num.partitions").as_deref(), Some("6"));
+    assert_eq!(layers.broker_value("default.replication.factor").as_deref(), Some("1"));
+    assert_eq!(layers.broker_value("auto.create.topics.enable").as_deref(), Some("true"));
     assert_eq!(layers.broker_value("no.such.config"), None);
     let entries = layers.describe_broker();
     let partitions = entries.iter().find(|e| e.name == "num.partitions").expect("listed");

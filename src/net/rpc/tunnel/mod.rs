@@ -51,10 +51,7 @@ pub(super) struct Tunnels {
     outgoing: Mutex<BTreeMap<NodeId, (End, Dialling)>>,
 }
 
-// The released `Pool` and `Server` are unwind-safe. A panic cannot leave `delegate` half set.
-impl std::panic::RefUnwindSafe for Tunnels {}
-
-/// [`Class`] cannot grow, so a tunnel is a probe by a member. Real probes are anonymous.
+/// On the wire, a tunnel is a probe by a member. Real probes are anonymous.
 pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
     class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
 }

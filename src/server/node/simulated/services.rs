@@ -21,7 +21,6 @@ use std::sync::Arc;
 
 /// A transactional producer, as its requests name it.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Transactor {
     /// The transactional id.
     pub id: String,
@@ -64,7 +63,6 @@ impl Transactor {
 
 /// Why a transactional batch was not appended.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The transaction coordinator did not confirm the partition.
     Coordinator(ErrorCode),

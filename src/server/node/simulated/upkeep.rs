@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 /// One health finding.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Symptom {
     /// The finding's stable name.
     pub code: String,

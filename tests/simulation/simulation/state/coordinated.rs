@@ -254,7 +254,6 @@ impl Producer {
                     Ok(appended) => Ok(server.committed(&partition, appended).await),
                     Err(Refusal::Coordinator(code)) => Err(code),
                     Err(Refusal::Partition(error)) => Err(partition_code(&error)),
-                    Err(other) => panic!("not simulated: {other:?}"),
                 })
             };
             let label = label(&format!("produce in {transaction}"), place, &writes);
