@@ -517,7 +517,7 @@ pub(super) fn meaning(error: &partition::Error) -> Error {
         E::Timeout
         | E::NotEnoughReplicas
         | E::NotEnoughReplicasAfterAppend
-        | E::Append(AppendError::DiskFull(_)) => Error::Unavailable,
+        | E::Append(AppendError::DiskFull(_) | AppendError::TooManyProducers) => Error::Unavailable,
         _ => Error::NotCoordinator,
     }
 }

@@ -61,9 +61,9 @@ pub(super) enum Failure {
 impl From<partition::Error> for Failure {
     fn from(error: partition::Error) -> Self {
         match error {
-            partition::Error::Append(AppendError::DiskFull(_) | AppendError::Failed(_)) => {
-                Self::Transient(error.to_string())
-            }
+            partition::Error::Append(
+                AppendError::DiskFull(_) | AppendError::TooManyProducers | AppendError::Failed(_),
+            ) => Self::Transient(error.to_string()),
             // The batch's own message only counts the bad records.
             partition::Error::Append(AppendError::InvalidRecord { message, records }) => {
                 Self::Refused(records.into_iter().next().map_or(message, |first| first.message))

@@ -93,7 +93,7 @@ fn append_code(error: &AppendError) -> ErrorCode {
         E::UnsupportedCodec(_) => ErrorCode::UnsupportedCompressionType,
         // Only a leader takes client batches, and those have no offsets yet.
         E::UnexpectedOffset { .. } => ErrorCode::NotLeaderOrFollower,
-        E::DiskFull(_) | E::Failed(_) => ErrorCode::KafkaStorageError,
+        E::DiskFull(_) | E::TooManyProducers | E::Failed(_) => ErrorCode::KafkaStorageError,
     }
 }
 

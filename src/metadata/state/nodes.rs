@@ -107,11 +107,21 @@ fn check_wanted(state: &State, id: NodeId) -> Result<NodeId, Refusal> {
     }
 }
 
+/// On the wire, this refusal shares its kind with that of an unknown node. Every release words it alike.
+const REMOVED: &str = "was removed from this cluster";
+
+impl Refusal {
+    /// Whether it says that the node was removed from the cluster.
+    pub fn is_removal(&self) -> bool {
+        self.kind == RefusalKind::BrokerNotRegistered && self.message.contains(REMOVED)
+    }
+}
+
 fn removed(id: NodeId) -> Refusal {
     Refusal::new(
         RefusalKind::BrokerNotRegistered,
         format!(
-            "node {id} was removed from this cluster, and its data directory cannot come back: \
+            "node {id} {REMOVED}, and its data directory cannot come back: \
              join with an empty one"
         ),
     )

@@ -296,7 +296,9 @@ pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, 
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
     match greet_in_time(address, Class::Probe, &hello, trust, None).await {
         Ok((_, Ok(welcome))) => Ok(check(address, &hello, welcome)?.identity),
-        Ok((_, Err(refusal))) if refusal.requires_tls() => Ok(refusal.identity),
+        Ok((_, Err(refusal))) if refusal.reason() == Some(Reason::TlsRequired) => {
+            Ok(refusal.identity)
+        }
         Ok((_, Err(refusal))) => Err(refused(address, &hello, refusal)),
         Err(error) => Err(name_the_port(address, error).await),
     }

@@ -131,10 +131,12 @@ pub enum Reason {
     Busy,
     /// The hello makes no sense.
     Malformed,
+    /// The caller sent plaintext to a secure node.
+    TlsRequired,
 }
 
 impl Reason {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::OtherCluster,
         Self::OtherNode,
         Self::Version,
@@ -143,6 +145,7 @@ impl Reason {
         Self::NotAdmitted,
         Self::Busy,
         Self::Malformed,
+        Self::TlsRequired,
     ];
 
     fn number(self) -> u16 {
@@ -155,12 +158,10 @@ impl Reason {
             Self::NotAdmitted => 6,
             Self::Busy => 7,
             Self::Malformed => 8,
+            Self::TlsRequired => 9,
         }
     }
 }
-
-/// The number of the refusal of plaintext. [`Reason`] is public and exhaustive, so it cannot grow.
-const TLS_REQUIRED: u16 = 9;
 
 /// What the called node says when it refuses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,11 +192,7 @@ impl Refusal {
     pub(super) fn tls_required(identity: Identity) -> Self {
         let text = "the cluster is secure, and its rpc port requires TLS; give this node a token \
                     from `purlin node token` with --token, or the cluster secret";
-        Self { identity, reason: TLS_REQUIRED, text: text.to_owned(), versions: VERSIONS }
-    }
-
-    pub(super) fn requires_tls(&self) -> bool {
-        self.reason == TLS_REQUIRED
+        Self::new(identity, Reason::TlsRequired, text)
     }
 
     /// Its reason, if this release knows it.

@@ -284,7 +284,7 @@ pub(super) fn fits(payload: &Payload, class: Class) -> Result<(), Error> {
     if bytes > bytes_max { Err(Error::TooLarge { bytes, bytes_max }) } else { Ok(()) }
 }
 
-/// Every release words this refusal alike, and [`Error`] cannot gain a variant for it.
+/// On the wire, this refusal shares its number with two that prove nothing. Every release words it alike.
 const DUPLICATE: &str = "another process with that id responds at";
 
 /// Whether a connection was refused because two live processes have one node id.

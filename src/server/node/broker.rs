@@ -40,37 +40,33 @@ pub(super) struct Standing {
 
 /// Why this node must end.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Gone {
-    reason: String,
-    /// Whether no later start of this directory can be taken either.
-    for_good: bool,
-}
-
-impl Gone {
-    /// The cluster does not have this node, and will not have it again.
-    pub(super) fn for_good(reason: String) -> Self {
-        Self { reason, for_good: true }
-    }
-
+pub(super) enum Gone {
+    /// The cluster has removed this node.
+    Removed(String),
+    /// No later start of this directory can be taken either, for another reason.
+    ForGood(String),
     /// A later start may be taken.
-    pub(super) fn for_now(reason: String) -> Self {
-        Self { reason, for_good: false }
-    }
+    ForNow(String),
 }
 
 impl From<Error> for Gone {
     fn from(error: Error) -> Self {
         match error {
-            Error::NotAMember(reason) => Self::for_good(reason),
-            Error::NotRegistered(reason) => Self::for_now(reason),
-            other => Self::for_now(other.to_string()),
+            Error::Removed(reason) => Self::Removed(reason),
+            Error::NotAMember(reason) => Self::ForGood(reason),
+            Error::NotRegistered(reason) => Self::ForNow(reason),
+            other => Self::ForNow(other.to_string()),
         }
     }
 }
 
 impl From<Gone> for Error {
     fn from(gone: Gone) -> Self {
-        if gone.for_good { Self::NotAMember(gone.reason) } else { Self::NotRegistered(gone.reason) }
+        match gone {
+            Gone::Removed(reason) => Self::Removed(reason),
+            Gone::ForGood(reason) => Self::NotAMember(reason),
+            Gone::ForNow(reason) => Self::NotRegistered(reason),
+        }
     }
 }
 
@@ -172,6 +168,9 @@ impl Broker {
                     let may_pass = is_duplicate && begun.elapsed() < REFUSED_MAX;
                     if !may_pass {
                         return Err(match refusal.kind {
+                            RefusalKind::BrokerNotRegistered if refusal.is_removal() => {
+                                Error::Removed(refusal.message)
+                            }
                             RefusalKind::BrokerNotRegistered => Error::NotAMember(refusal.message),
                             _ => Error::NotRegistered(refusal.message),
                         });
@@ -237,7 +236,7 @@ impl Broker {
     pub(super) async fn ended(&self) -> Error {
         let mut standing = self.standing();
         let gone = standing.wait_for(|now| now.gone.is_some()).await;
-        let unknown = || Gone::for_now("its heartbeats ended".to_owned());
+        let unknown = || Gone::ForNow("its heartbeats ended".to_owned());
         gone.ok().and_then(|now| now.gone.clone()).unwrap_or_else(unknown).into()
     }
 
@@ -277,7 +276,7 @@ impl Broker {
                 Ok(Err(metadata::Error::Failed(reason))) => tokio::select! {
                     () = shutdown.wait() => return,
                     is_reported = self.metadata.report_divergence() => if is_reported {
-                        self.gone(Gone::for_now(reason));
+                        self.gone(Gone::ForNow(reason));
                         return shutdown.wait().await;
                     },
                 },

@@ -46,7 +46,7 @@ async fn ask(broker: &Broker, seed: &str) {
 /// Why this node must stop, if the cluster at `address` is a later generation of its own.
 pub(super) fn superseded(address: &str, theirs: ClusterId, ours: ClusterId) -> Option<Gone> {
     theirs.supersedes(ours).then(|| {
-        Gone::for_good(format!(
+        Gone::ForGood(format!(
             "the cluster was recovered as {theirs}, and this node belongs to the previous \
              generation. If it was kept as a survivor, run `purlin node recover --data-dir DIR \
              --seed {address}`; otherwise join with an empty directory"

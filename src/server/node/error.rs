@@ -153,6 +153,9 @@ pub enum Error {
         /// Which of the two to upgrade.
         advice: &'static str,
     },
+    /// The flags or files that secure the node cannot work.
+    #[error("{cause}; {advice}")]
+    Misuse { cause: String, advice: &'static str },
     /// `node init` where a seed belongs to a cluster.
     #[error(
         "the node at {seed} belongs to cluster {cluster_id} already, and a second cluster would be \
@@ -201,9 +204,12 @@ pub enum Error {
         /// How long it waited.
         waited_s: u64,
     },
-    /// The cluster does not have this node (any more), and will not have it again.
+    /// The directory is no member of this cluster, and another start would not change that.
     #[error("the cluster does not take this node: {0}")]
     NotAMember(String),
+    /// An operator or the cluster has removed this node.
+    #[error("the cluster does not take this node: {0}")]
+    Removed(String),
     /// The cluster does not take this node as a broker now: another process has its id.
     #[error("the cluster does not take this node: {0}")]
     NotRegistered(String),
@@ -228,11 +234,6 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the node was removed from its cluster. This enum cannot gain a variant for that.
-    pub(super) fn is_removal(&self) -> bool {
-        matches!(self, Self::NotAMember(reason) if reason.contains("was removed from"))
-    }
-
     /// The exit code for the command: 2 for what another start would not change (used wrongly, or
     /// refused by the cluster for good), 1 for what failed.
     #[must_use]
@@ -248,6 +249,8 @@ impl Error {
             | Self::NotAdmitted { .. }
             | Self::OtherClusterSeed { .. }
             | Self::NotAMember(_)
+            | Self::Removed(_)
+            | Self::Misuse { .. }
             | Self::Config(_) => 2,
             _ => 1,
         }

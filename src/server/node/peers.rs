@@ -96,8 +96,8 @@ impl PoolPeers {
                         note_first(&duplicate, &text);
                     }
                     let refused = match error {
-                        rpc::Error::Removed { .. } => Some(Gone::for_good(text.clone())),
-                        rpc::Error::Refused { .. } => Some(Gone::for_now(text.clone())),
+                        rpc::Error::Removed { .. } => Some(Gone::Removed(text.clone())),
+                        rpc::Error::Refused { .. } => Some(Gone::ForNow(text.clone())),
                         _ => None,
                     };
                     let superseded = match error {

@@ -46,7 +46,7 @@ impl Pod {
     /// removed is about to go, and must not join again.
     pub(super) fn clear_if_removed(&self, end: &Error) {
         let served_in = read_small(&RealDisk, &self.data_dir.join(FILE)).ok().flatten();
-        if !end.is_removal() || served_in.as_deref() == Some(self.uid.as_bytes()) {
+        if !matches!(end, Error::Removed(_)) || served_in.as_deref() == Some(self.uid.as_bytes()) {
             return;
         }
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);

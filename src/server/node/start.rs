@@ -941,7 +941,7 @@ async fn follow(
         let alive = image.is_alive(broker.node_id());
         if image.state().node(broker.node_id()).is_some_and(|node| node.removed) {
             let reason = format!("node {} was removed from the cluster", broker.node_id());
-            broker.gone(Gone::for_good(reason));
+            broker.gone(Gone::Removed(reason));
         }
         let worker = Arc::clone(&reconciler);
         let applied_count = image.applied_count();

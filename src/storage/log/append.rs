@@ -103,7 +103,7 @@ impl Log {
             && origin == Origin::Client
             && self.producers.is_surplus(&header, self.dir.shared.producers_max())
         {
-            return Err(AppendError::DiskFull(super::error::TOO_MANY_PRODUCERS.to_owned()));
+            return Err(AppendError::TooManyProducers);
         }
         let segment_bytes = self.config.segment_bytes as usize;
         // A coordinator could only give up on what it decided, so its batch gets a segment that large.

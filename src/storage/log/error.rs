@@ -180,21 +180,16 @@ pub enum AppendError {
         /// Where the batches begin.
         got: Offset,
     },
-    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors or memory. Try again later.
-    #[error("{}", lack_of_room(.0))]
+    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors. Try again later.
+    #[error("the disk is full: {0}")]
     DiskFull(String),
+    /// Nothing was written, because the producer is new and its state does not fit. Try again later.
+    #[error(
+        "the node has no memory for more producer ids on this partition; reuse producers, lower \
+         producer.id.expiration.ms, or raise purlin.memory.bytes"
+    )]
+    TooManyProducers,
     /// A write or sync failed, now or before, and the log takes nothing any more.
     #[error("the log failed and accepts no more writes: {0}")]
     Failed(String),
-}
-
-/// A reason of [`AppendError::DiskFull`] that is not about the disk. The released enum cannot get a variant for it.
-pub(super) const TOO_MANY_PRODUCERS: &str = "the node has no memory for more producer ids on this \
-    partition; reuse producers, lower producer.id.expiration.ms, or raise purlin.memory.bytes";
-
-fn lack_of_room(reason: &str) -> String {
-    match reason {
-        TOO_MANY_PRODUCERS => reason.to_owned(),
-        _ => format!("the disk is full: {reason}"),
-    }
 }

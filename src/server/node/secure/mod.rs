@@ -45,9 +45,8 @@ pub struct Options {
     pub resets_admin: bool,
 }
 
-/// A failure that another start would not change: exit code 2. [`Error`] cannot gain a variant.
 fn misuse(cause: impl Into<String>, advice: &'static str) -> Error {
-    Error::OtherProtocol { cause: cause.into(), advice }
+    Error::Misuse { cause: cause.into(), advice }
 }
 
 fn unusable(error: trust::Error) -> Error {
@@ -150,7 +149,7 @@ impl Security {
         }
         if store::is_erased(dir.root()) {
             let reason = "it was removed from the cluster; join with an empty --data-dir";
-            return Err(Error::NotAMember(reason.to_owned()));
+            return Err(Error::Removed(reason.to_owned()));
         }
         let is_new = dir.is_initialising() || dir.joining().is_some();
         if !is_new && !store::is_secure(dir.root()) {
@@ -245,7 +244,7 @@ impl Security {
 /// Deletes `admin.properties` if the node ended because it was removed. It may know that only from
 /// a peer, whose word is not enough to delete the CA's key.
 pub(super) fn forget_password_if_removed(dir: &Path, end: &Error) {
-    if end.is_removal()
+    if matches!(end, Error::Removed(_))
         && store::is_secure(dir)
         && let Err(error) = store::erase_password(dir)
     {

@@ -286,13 +286,6 @@ fn the_table_behaves_as_a_map_whatever_is_packed() {
     assert_eq!(table.bytes(), 0);
 }
 
-#[test]
-fn a_lack_of_memory_is_not_blamed_on_the_disk() {
-    let text = |reason: &str| AppendError::DiskFull(reason.to_owned()).to_string();
-    assert!(!text(crate::log::error::TOO_MANY_PRODUCERS).contains("disk"));
-    assert_eq!(text("writing"), "the disk is full: writing");
-}
-
 const KEY: i64 = crate::types::idempotency::KEY_PRODUCER_MIN.0;
 
 /// The sequences of a batch of three wrap from here.
