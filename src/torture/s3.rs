@@ -3,13 +3,13 @@
 //! It serves the requests of tiered storage. All bucket names mean the same bucket, and signatures
 //! are not checked.
 
-use crate::env::sync::Mutex;
+use crate::env::sync::{Condvar, Mutex};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar};
+use std::sync::Arc;
 use std::thread::Builder;
 use std::time::Duration;
 
@@ -192,10 +192,8 @@ impl Shared {
         match action {
             Action::Delay(time) => std::thread::sleep(time),
             Action::Hang => {
-                drop(
-                    self.rule_changed
-                        .wait_while(self.state.lock(), |it| it.rule_version == version),
-                );
+                let mut state = self.state.lock();
+                self.rule_changed.wait_while(&mut state, |state| state.rule_version == version);
             }
             _ => {}
         }

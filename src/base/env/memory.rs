@@ -71,7 +71,7 @@ pub fn give_back_all() {
 /// from each arena reaches them all.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod arenas {
-    use std::sync::{Mutex, PoisonError};
+    use crate::env::sync::Mutex;
 
     /// The size and alignment of an arena's heaps.
     const HEAP_BYTES: usize = 64 * 1024 * 1024;
@@ -100,14 +100,14 @@ mod arenas {
     pub(super) fn note_current() {
         let heap = |block: &Vec<u8>| block.as_ptr().addr() / HEAP_BYTES;
         let anchor = Vec::with_capacity(ANCHOR_BYTES);
-        let mut anchors = ANCHORS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut anchors = ANCHORS.lock();
         if anchors.len() < ANCHORS_MAX && anchors.iter().all(|it| heap(it) != heap(&anchor)) {
             anchors.push(anchor);
         }
     }
 
     pub(super) fn trim() {
-        let mut anchors = ANCHORS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut anchors = ANCHORS.lock();
         keep_free_ends(false);
         for anchor in anchors.iter_mut() {
             anchor.reserve_exact(LARGE_BYTES);

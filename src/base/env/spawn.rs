@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{LockResult, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{LockResult, Mutex, MutexGuard, TryLockError};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -241,11 +241,10 @@ pub fn in_parallel<T: Send>(
     work: impl Fn(T) + Sync,
 ) {
     let threads = threads_max.min(items.len());
-    let queue = Mutex::new(items.into_iter());
+    let queue = super::sync::Mutex::new(items.into_iter());
     let run = || {
         loop {
-            // A panic under this lock is a panic of `next` of a vector's iterator: there is none.
-            let item = queue.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let item = queue.lock().next();
             let Some(item) = item else { return };
             if let Err(panic) = std::panic::catch_unwind(AssertUnwindSafe(|| work(item))) {
                 count_panic(task, panic.as_ref());

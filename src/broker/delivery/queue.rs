@@ -11,7 +11,7 @@ use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, pages, read, stored};
 use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
-use crate::env::sync::{Mutex, MutexGuard};
+use crate::env::sync::Mutex;
 use crate::env::{rng, spawn};
 use crate::limits::delivery::{SEARCH_RETRY_MS, TRACKED_RECORDS_MIN};
 use crate::metadata;
@@ -19,8 +19,8 @@ use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
 use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
 use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
@@ -40,7 +40,8 @@ pub(crate) struct Queue {
     pub(super) decoders: Arc<Semaphore>,
     metadata: metadata::Handle,
     retired: Arc<Mutex<Retired>>,
-    inner: Mutex<Inner>,
+    /// Its poison fences the queue, because a change may be half done.
+    inner: std::sync::Mutex<Inner>,
     is_closed: AtomicBool,
     /// It had no ready record at some time since the last report of backlogs.
     pub(super) was_idle: AtomicBool,
@@ -281,7 +282,7 @@ impl Queue {
             decoders: Arc::clone(&delivery.decoders),
             metadata: host.metadata.clone(),
             retired: Arc::clone(&delivery.retired),
-            inner: Mutex::new(inner),
+            inner: std::sync::Mutex::new(inner),
             is_closed: AtomicBool::new(false),
             was_idle: AtomicBool::new(true),
             turn: tokio::sync::Mutex::new(read::Reader {
@@ -333,7 +334,7 @@ impl Queue {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn check_leader(&self) -> Result<Offsets, Error> {

@@ -27,7 +27,7 @@ use crate::rpc::Alive;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use futures::future::{BoxFuture, join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep, timeout};
@@ -56,7 +56,7 @@ pub(in crate::metadata) struct Handovers {
     /// Held from a proposal's last check until its commit, but not while leaders drain.
     turn: Mutex<()>,
     /// How many entries each successor's partitions are known to follow.
-    taken_up: std::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
+    taken_up: crate::env::sync::Mutex<BTreeMap<NodeId, Arc<Mutex<u64>>>>,
 }
 
 impl Handovers {
@@ -215,7 +215,7 @@ impl Handovers {
     }
 
     fn taken_up_by(&self, node: NodeId) -> Arc<Mutex<u64>> {
-        let mut all = self.taken_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.taken_up.lock();
         Arc::clone(all.entry(node).or_default())
     }
 }

@@ -14,7 +14,7 @@ use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
 use crate::env::doorbell::Doorbell;
 use crate::env::running::RunningInstant;
-use crate::env::sync::{Mutex, MutexGuard};
+use crate::env::sync::{Condvar, Mutex, MutexGuard};
 use crate::env::{spawn, wakeups};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use std::io;
 use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -394,8 +394,8 @@ impl Work {
     fn serve(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
         loop {
-            queue = self.wait_until_due(queue);
-            queue = match self.next(&mut queue, true) {
+            self.wait_until_due(&mut queue);
+            match self.next(&mut queue, true) {
                 Some(step) => {
                     let has_more = queue.can_collect() || queue.can_sync(self.threads);
                     drop(queue);
@@ -403,11 +403,11 @@ impl Work {
                         self.more.notify_one();
                     }
                     self.run(step);
-                    self.queue.lock()
+                    queue = self.queue.lock();
                 }
                 None if queue.stopped => return,
-                None => self.more.wait(queue).unwrap_or_else(PoisonError::into_inner),
-            };
+                None => self.more.wait(&mut queue),
+            }
         }
     }
 
@@ -415,22 +415,21 @@ impl Work {
         let mut queue = self.queue.lock();
         loop {
             let now = self.started.elapsed();
-            queue = match queue.streams.next(now) {
+            match queue.streams.next(now) {
                 Next::Flush(turn) => {
                     self.flush_stream(queue, turn);
-                    self.queue.lock()
+                    queue = self.queue.lock();
                 }
                 Next::Announce(wakers) => {
                     self.announce_streams(queue, wakers);
-                    self.queue.lock()
+                    queue = self.queue.lock();
                 }
                 Next::WaitUntil(due) => {
-                    let waited = self.more_streams.wait_timeout(queue, due.saturating_sub(now));
-                    waited.unwrap_or_else(PoisonError::into_inner).0
+                    self.more_streams.wait_for(&mut queue, due.saturating_sub(now));
                 }
                 Next::Idle if queue.stopped => break,
-                Next::Idle => self.more_streams.wait(queue).unwrap_or_else(PoisonError::into_inner),
-            };
+                Next::Idle => self.more_streams.wait(&mut queue),
+            }
         }
         drop(queue);
         // The other threads may have ended before a stream's last flush was queued for them.
@@ -479,24 +478,24 @@ impl Work {
         let is_urgent = queue.is_delaying && queue.due().is_none();
         let wake_ups = queue.streams.take_wake_ups();
         drop(queue);
-        (0..wake_ups).for_each(|_| self.more_streams.notify_one());
+        for _ in 0..wake_ups {
+            self.more_streams.notify_one();
+        }
         if is_urgent {
             self.urgent.notify_one();
         }
     }
 
     /// Waits as the collecting thread, unless there is other work.
-    fn wait_until_due<'a>(&self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
+    fn wait_until_due(&self, queue: &mut MutexGuard<'_, Queue>) {
         let due = queue.due().filter(|_| queue.can_collect() && !queue.can_sync(self.threads));
         let Some(rest) = due.and_then(|it| it.remaining()) else {
-            return queue;
+            return;
         };
         (queue.is_collecting, queue.is_delaying) = (true, true);
-        let waited = self.urgent.wait_timeout_while(queue, rest, |it| it.due().is_some());
-        let (mut queue, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        let wait = self.urgent.wait_while_for(queue, |queue| queue.due().is_some(), rest);
         self.delay.note_wait(wait.timed_out());
         (queue.is_collecting, queue.is_delaying) = (false, false);
-        queue
     }
 
     fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {

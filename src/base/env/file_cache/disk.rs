@@ -1,7 +1,7 @@
 //! The wrapped disk, which keeps the cache's names current through renames and removals.
 
 use super::entry::Handle;
-use super::{FileCache, lock, sort_key};
+use super::{FileCache, sort_key};
 use crate::env::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
 use crate::ordered::SortDyn as _;
 use std::io;
@@ -34,7 +34,7 @@ impl CachedDisk {
         }
         entries.sort_dyn_by_key(|entry| entry.id);
         entries.dedup_by_key(|entry| entry.id);
-        let mut names: Vec<_> = entries.iter().map(|entry| (entry, lock(&entry.name))).collect();
+        let mut names: Vec<_> = entries.iter().map(|entry| (entry, entry.name.lock())).collect();
         if let Err(error) = change() {
             doomed.iter().for_each(|entry| entry.set_removed(false));
             return Err(error);

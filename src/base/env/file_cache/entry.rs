@@ -1,11 +1,12 @@
 //! One file of the cache: its descriptor, its current name, and whether it needs a sync.
 
-use super::{FileCache, lock, sort_key};
+use super::{FileCache, sort_key};
 use crate::env::disk::{Disk, DiskFile, FileIdentity, OpenMode};
+use crate::env::sync::{Mutex, RwLock};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::{fmt, ops::Range};
 
 pub(super) struct Entry {
@@ -72,11 +73,11 @@ impl Entry {
         operation: impl FnOnce(&dyn DiskFile) -> io::Result<T>,
     ) -> io::Result<T> {
         self.touch(cache);
-        if let State::Open(file) = &*self.file.read().unwrap_or_else(PoisonError::into_inner) {
+        if let State::Open(file) = &*self.file.read() {
             return operation(&**file);
         }
         cache.make_room();
-        let mut state = self.file.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.file.write();
         let file = match &*state {
             State::Open(file) => Arc::clone(file),
             State::Closed(identity) => {
@@ -93,7 +94,7 @@ impl Entry {
     }
 
     fn reopen(&self, identity: Option<FileIdentity>) -> io::Result<Arc<dyn DiskFile>> {
-        let name = lock(&self.name);
+        let name = self.name.lock();
         let file = self.disk.open(name.as_deref().ok_or_else(gone)?, self.mode)?;
         if file.identity()? == identity { Ok(file) } else { Err(gone()) }
     }
@@ -117,7 +118,7 @@ impl Entry {
     }
 
     fn try_close(&self) -> bool {
-        let Ok(mut state) = self.file.try_write() else { return false };
+        let Some(mut state) = self.file.try_write() else { return false };
         let State::Open(file) = &*state else { return true };
         if !self.is_removed() && matches!(file.has_name(), Ok(false)) {
             // Another program removed it. The scrub can restore it from this descriptor.
@@ -194,7 +195,7 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        let mut name = lock(&self.entry.name);
+        let mut name = self.entry.name.lock();
         let mut registry = self.cache.registry();
         self.entry.is_dropped.store(true, Ordering::Relaxed);
         registry.open.remove(&self.entry.id);
@@ -213,7 +214,7 @@ impl DiskFile for Handle {
     /// Declines for a closed file, because reopening it may wait.
     fn read_resident_at(&self, buffer: &mut [u8], position: u64) -> Option<usize> {
         self.entry.touch(&self.cache);
-        match &*self.entry.file.try_read().ok()? {
+        match &*self.entry.file.try_read()? {
             State::Open(file) => file.read_resident_at(buffer, position),
             State::Closed(_) => None,
         }
@@ -266,7 +267,7 @@ impl DiskFile for Handle {
     }
 
     fn has_descriptor(&self) -> bool {
-        self.entry.file.try_read().is_ok_and(|state| matches!(*state, State::Open(_)))
+        self.entry.file.try_read().is_some_and(|state| matches!(*state, State::Open(_)))
     }
 
     fn has_name(&self) -> io::Result<bool> {

@@ -20,13 +20,14 @@ mod tests;
 use super::descriptors::Shares;
 use super::disk::{Disk, DiskFile};
 use super::spawn;
+use super::sync::{Mutex, MutexGuard};
 use entry::Entry;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// Files that are closed at once when the descriptors are used up, if some need a sync.
@@ -37,10 +38,6 @@ const CLOSE_THREADS: usize = 8;
 
 /// How long a new connection waits for files to be closed.
 const DESCRIPTOR_WAIT_MS: u64 = 1_000;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The descriptors that log files share with client connections.
 #[derive(Debug)]
@@ -116,7 +113,7 @@ impl FileCache {
     }
 
     fn registry(&self) -> MutexGuard<'_, Registry> {
-        lock(&self.registry)
+        self.registry.lock()
     }
 
     fn is_full(&self) -> bool {

@@ -8,8 +8,8 @@
 
 use super::{BatchError, Compression, lz4};
 use crate::limits;
+use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, Read, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// First bytes of Xerial's framing. The two version numbers that follow are big-endian.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -204,7 +204,7 @@ impl<'a> Unpacker<'a> {
         };
         let large = (codec == Compression::Snappy
             && codec.window_bytes(packed) > SMALL_WINDOW_BYTES)
-            .then(|| LARGE_WINDOW.lock().unwrap_or_else(PoisonError::into_inner));
+            .then(|| LARGE_WINDOW.lock());
         Ok(Self { inner, left: bytes_max, produced: 0, large })
     }
 }
@@ -221,7 +221,7 @@ impl Read for Unpacker<'_> {
             Codec::Lz4(decoder) => decoder.read(out)?,
             Codec::Zstd(decoder) => {
                 if self.produced > SMALL_WINDOW_BYTES && self.large.is_none() {
-                    self.large = Some(LARGE_WINDOW.lock().unwrap_or_else(PoisonError::into_inner));
+                    self.large = Some(LARGE_WINDOW.lock());
                 }
                 decoder.read(out)?
             }

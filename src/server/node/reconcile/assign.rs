@@ -150,7 +150,7 @@ impl<F: Fetchers> Reconciler<F> {
         image: &dyn Fn() -> Arc<Image>,
     ) {
         self.departures.lock().note_stop(node, epoch);
-        let _turn = self.turn.lock();
+        let _turn = self.take_turn();
         let image = image();
         for partition in self.table.all() {
             let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };

@@ -250,7 +250,7 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.removal.is_due.load(Ordering::Relaxed) {
             return;
         }
-        let turn = self.turn.lock();
+        let turn = self.take_turn();
         let image = &*image();
         if !self.is_current(image) || turn.start.is_some() {
             return;

@@ -31,7 +31,7 @@ pub(super) use watermarks::WatermarkFile;
 
 use super::petitions::Petitions;
 use crate::env::disk::Disk;
-use crate::env::sync::Mutex;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::handles::Core;
 use crate::log::Shared;
 use crate::log::flush::Flusher;
@@ -48,7 +48,7 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, TryLockError};
 
 /// What the reconciler works with.
 #[derive(Debug)]
@@ -72,7 +72,8 @@ pub(super) struct Reconciler<F = Manager> {
     pub(super) checkpoints: Checkpoints,
     pub(super) departures: Mutex<Departures>,
     /// Held by whoever opens or deletes, so that no directory is opened twice.
-    pub(super) turn: Mutex<Deferred>,
+    /// Its poison rules out a clean stop, because a change may be half done.
+    pub(super) turn: std::sync::Mutex<Deferred>,
 }
 
 impl<F> Deref for Reconciler<F> {
@@ -98,7 +99,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens everything that the metadata says is here, in parallel, and sets aside what it does
     /// not know. The replicas stay idle: leadership comes with the first [`Self::apply`].
     pub(super) fn open_all(&self, image: &Image, clean_shutdown: bool) {
-        let mut deferred = self.turn.lock();
+        let mut deferred = self.take_turn();
         if self.is_current(image) {
             self.open_stored(image, clean_shutdown);
         } else {
@@ -110,7 +111,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
     /// them already. They stay idle, and are kept if current metadata confirms them.
     pub(super) fn open_for_reading(&self, image: &Image) {
-        let deferred = self.turn.lock();
+        let deferred = self.take_turn();
         if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
             self.open_unconfirmed(image, clean_shutdown);
         }
@@ -124,10 +125,11 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
         }
-        let mut deferred = self.turn.try_lock()?;
-        if self.turn.is_poisoned() {
-            return Some(false);
-        }
+        let mut deferred = match self.turn.try_lock() {
+            Ok(deferred) => deferred,
+            Err(TryLockError::Poisoned(_)) => return Some(false),
+            Err(TryLockError::WouldBlock) => return None,
+        };
         deferred.is_stopping = true;
         Some(deferred.start == Some(true) || !self.checkpoints.is_suspended())
     }
@@ -140,7 +142,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Takes one image with what changed in it.
     pub(super) fn apply(&self, image: &Image, delta: &Delta) {
-        let mut deferred = self.turn.lock();
+        let mut deferred = self.take_turn();
         if !self.is_current(image) || deferred.is_stopping {
             deferred.changes = true;
             return;
@@ -235,7 +237,11 @@ impl<F: Fetchers> Reconciler<F> {
         self.failed().len()
     }
 
-    fn failed(&self) -> std::sync::MutexGuard<'_, BTreeMap<(TopicId, PartitionIndex), Unopened>> {
+    fn take_turn(&self) -> std::sync::MutexGuard<'_, Deferred> {
+        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn failed(&self) -> MutexGuard<'_, BTreeMap<(TopicId, PartitionIndex), Unopened>> {
         // The map is only ever changed by whole inserts and removes.
         self.failed.lock()
     }

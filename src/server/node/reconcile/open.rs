@@ -153,7 +153,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Tries again to open what did not open before. The image is asked for once nobody else opens
     /// or deletes: an older one could bring a deleted topic back.
     pub(in crate::node) fn retry_failed(&self, image: impl FnOnce() -> Arc<Image>) {
-        let _turn = self.turn.lock();
+        let _turn = self.take_turn();
         let image = &*image();
         if !self.is_current(image) {
             return;
@@ -197,7 +197,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens a stopped replica again, once the metadata shows it offline. Before that it could resume
     /// its old leadership with a shorter log.
     pub(in crate::node) fn reopen(&self, image: &Image, stopped: &Partition) {
-        let _turn = self.turn.lock();
+        let _turn = self.take_turn();
         let (topic_id, name) = (stopped.topic_id(), stopped.topic_partition());
         let index = name.partition;
         // It may have been deleted while this waited for its turn.

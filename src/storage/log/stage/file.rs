@@ -26,7 +26,7 @@ pub(in crate::log) struct StagedFile {
     /// `None` for a log that never queues.
     stage: Option<Arc<Stage>>,
     /// Held while the queue is written. Taken before `queue`.
-    writing: Mutex<()>,
+    writing: std::sync::Mutex<()>,
     /// Never held during I/O.
     queue: Mutex<Queue>,
 }
@@ -67,7 +67,7 @@ pub(in crate::log) struct Push {
 
 impl StagedFile {
     pub(in crate::log) fn new(file: Arc<dyn DiskFile>, stage: Option<Arc<Stage>>) -> Arc<Self> {
-        Arc::new(Self { file, stage, writing: Mutex::default(), queue: Mutex::default() })
+        Arc::new(Self { file, stage, writing: Default::default(), queue: Mutex::default() })
     }
 
     /// Whether a reservation is needed, and possible, before bytes up to `end` can be queued.
@@ -136,7 +136,7 @@ impl StagedFile {
 
     /// Forgets the queued batches that end after `position`.
     pub(in crate::log) fn discard_from(&self, position: u64) {
-        let _alone = self.writing.lock_in_place();
+        let _alone = crate::env::spawn::lock_in_place(&self.writing);
         let mut queue = self.queue.lock();
         while queue.bytes.end > position
             && let Some(batch) = queue.batches.pop()

@@ -19,11 +19,11 @@ pub(super) use file::{Push, StagedFile};
 
 use crate::env::buffers::Buffers;
 use crate::env::spawn;
-use crate::env::sync::Mutex;
+use crate::env::sync::{Condvar, Mutex};
 use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_FILES_PER_WAIT, STAGE_MS_MAX};
 use crate::types::direct_writes::DirectWrites;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// What the staged files of one data directory share: a memory budget, and a background writer.
@@ -129,11 +129,10 @@ impl Stage {
     fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
         let can_wait =
             |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_filling(self.bytes());
-        let backlog = self.backlog.lock();
+        let mut backlog = self.backlog.lock();
         let waits = (backlog.files.len() as u64 / STAGE_FILES_PER_WAIT).max(1);
         let wait = Duration::from_millis(STAGE_MS_MAX * waits);
-        let waited = self.filling.wait_timeout_while(backlog, wait, can_wait);
-        let (mut backlog, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.filling.wait_while_for(&mut backlog, can_wait, wait);
         backlog.has_writer = !backlog.files.is_empty();
         backlog.has_writer.then(|| std::mem::take(&mut backlog.files))
     }

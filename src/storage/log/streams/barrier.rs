@@ -1,8 +1,8 @@
 //! A barrier whose wait is bounded, so that a hung file holds up no other.
 
-use crate::env::sync::Mutex;
+use crate::env::sync::{Condvar, Mutex};
 use crate::limits::wal::STREAM_STRAGGLER_WAIT;
-use std::sync::{Arc, Condvar};
+use std::sync::Arc;
 
 struct Barrier {
     seats: usize,
@@ -28,8 +28,8 @@ impl Seat {
     pub(in crate::log) fn wait(self) {
         let barrier = Arc::clone(&self.0);
         drop(self);
-        let absent = barrier.absent.lock();
-        drop(barrier.complete.wait_timeout_while(absent, STREAM_STRAGGLER_WAIT, |it| *it > 0));
+        let mut absent = barrier.absent.lock();
+        barrier.complete.wait_while_for(&mut absent, |absent| *absent > 0, STREAM_STRAGGLER_WAIT);
     }
 }
 
