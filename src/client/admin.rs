@@ -164,7 +164,7 @@ impl Admin {
             let connection = self.controller().await?;
             let answer =
                 self.cluster.unless_gone(&connection, Vec::new, connection.call(request)).await?;
-            if !moved(&answer) || backoff.attempts >= CONTROLLER_ATTEMPTS_MAX {
+            if !moved(&answer) || backoff.attempts() >= CONTROLLER_ATTEMPTS_MAX {
                 return Ok(answer);
             }
             backoff.wait().await;

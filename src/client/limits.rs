@@ -50,9 +50,6 @@ pub const CLIENT_LEAVE_MS_MAX: u64 = 10_000;
 /// the partitions of a vanished member to others.
 pub const CLIENT_OTHERS_IDLE_MS_MAX: u64 = 60_000;
 
-/// Attempts of one call that meets retriable errors, whatever the time left.
-pub const CLIENT_RETRIES_MAX: u32 = 10_000;
-
 /// Pages of one listing that a client asks for.
 pub const CLIENT_PAGES_MAX: usize = 1_000;
 

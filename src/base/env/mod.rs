@@ -10,6 +10,7 @@
 //! Must never: know what a record, a topic or a node is.
 
 pub mod alarm;
+pub mod backoff;
 pub mod budget;
 pub mod buffers;
 pub mod chores;
@@ -32,6 +33,7 @@ pub mod platform;
 pub mod privacy;
 pub mod process;
 pub mod pulse;
+pub mod rate;
 pub mod repoll;
 pub mod rng;
 pub mod running;

@@ -7,6 +7,7 @@ use super::policy::{Expiry, Grace, Schedule, Upload, interval_behind_points};
 use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
 use crate::delivery::DeadLetterTopics;
+use crate::env::backoff::Backoff;
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::remote::{
@@ -98,7 +99,7 @@ struct Leader {
 
 impl Leader {
     async fn run(mut self, tiering: &Tiering, (topic, index): (TopicId, PartitionIndex)) {
-        let mut backoff_ms = LOOK_MS;
+        let mut backoff = Backoff::between(LOOK_MS, BACKOFF_MS_MAX);
         loop {
             let Some(partition) = tiering.host.table.by_id(topic, index) else {
                 sleep(Duration::from_millis(LOOK_MS)).await;
@@ -110,7 +111,7 @@ impl Leader {
             let stepped = Box::pin(self.step(tiering, &partition)).await;
             self.report_problem(&partition, stepped.as_ref().err());
             match stepped {
-                Ok(true) => backoff_ms = LOOK_MS,
+                Ok(true) => backoff.reset(),
                 Ok(false) => {
                     sleep(Duration::from_millis(LOOK_MS)).await;
                     let polls = watch.is_none()
@@ -122,12 +123,13 @@ impl Leader {
                 Err(error) => {
                     self.sweep_within_ms = self.sweep_within_ms.min(SWEEP_SOON_MS);
                     // Only once the failure has lasted.
-                    if error.is_unavailable() && backoff_ms > LOOK_MS {
+                    if error.is_unavailable() && backoff.attempts() > 0 {
                         Box::pin(partition.tiered().probe_reads()).await;
                     }
-                    let pause_ms = if error.is_race() { LOOK_MS } else { backoff_ms };
-                    sleep(Duration::from_millis(pause_ms)).await;
-                    backoff_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);
+                    if error.is_race() {
+                        backoff.reset();
+                    }
+                    backoff.wait().await;
                 }
             }
         }

@@ -9,8 +9,9 @@ mod metadata;
 mod reach;
 mod retry;
 
+pub use crate::env::backoff::Backoff;
 pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};
-pub use retry::{Backoff, Retry};
+pub use retry::Retry;
 
 use super::connection::{Connection, ConnectionOptions};
 use super::{Address, Error, Security, requests};

@@ -1,7 +1,7 @@
 //! Repeating an attempt after transient errors, for a limited time.
 
 use crate::client::Error;
-use crate::limits;
+use crate::env::backoff::Backoff;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -56,38 +56,6 @@ impl Retry {
 
     pub(crate) fn elapsed(&self) -> Duration {
         self.begun.elapsed()
-    }
-}
-
-/// Waits that double, up to ten times the first.
-#[derive(Debug)]
-pub struct Backoff {
-    next_ms: u64,
-    ms_max: u64,
-    pub(crate) attempts: u32,
-}
-
-impl Backoff {
-    pub fn new(first_ms: u64) -> Self {
-        Self { next_ms: first_ms, ms_max: first_ms.saturating_mul(10), attempts: 0 }
-    }
-
-    /// Waits that do not grow.
-    pub fn every(wait: Duration) -> Self {
-        let ms = wait.as_millis() as u64;
-        Self { next_ms: ms, ms_max: ms, attempts: 0 }
-    }
-
-    /// The next wait.
-    pub(crate) fn step(&mut self) -> Duration {
-        let wait = Duration::from_millis(self.next_ms);
-        self.next_ms = self.next_ms.saturating_mul(2).min(self.ms_max);
-        self.attempts = self.attempts.saturating_add(1).min(limits::CLIENT_RETRIES_MAX);
-        wait
-    }
-
-    pub async fn wait(&mut self) {
-        tokio::time::sleep(self.step()).await;
     }
 }
 

@@ -10,6 +10,7 @@
 //! Must never: read a clock, or do I/O.
 
 use crate::client::Error;
+use crate::env::backoff::Backoff;
 use purlin_base::ordered::CollectTree as _;
 use purlin_base::protocol::messages::consumer_group_heartbeat::{
     AssignedTopicPartitions, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -98,7 +99,7 @@ pub(super) struct Member {
     interval_ms: u64,
     next_ms: u64,
     not_before_ms: u64,
-    retry_ms: u64,
+    backoff: Backoff,
     /// Since when heartbeats fail.
     failing_since_ms: Option<u64>,
     /// Since when the application has not asked for records.
@@ -120,7 +121,7 @@ impl Member {
             interval_ms: INTERVAL_MS_DEFAULT,
             next_ms: now_ms,
             not_before_ms: now_ms,
-            retry_ms: RETRY_MS,
+            backoff: Backoff::between(RETRY_MS, RETRY_MS_MAX),
             failing_since_ms: None,
             silent_since_ms: Some(now_ms),
         }
@@ -280,8 +281,7 @@ impl Member {
         self.open = None;
         // Whether it was heard is unknown.
         self.told = None;
-        self.not_before_ms = now_ms + self.retry_ms;
-        self.retry_ms = (self.retry_ms * 2).min(RETRY_MS_MAX);
+        self.not_before_ms = now_ms + self.backoff.step().as_millis() as u64;
         let since = *self.failing_since_ms.get_or_insert(now_ms);
         if now_ms >= since.saturating_add(self.wishes.patience_ms) {
             self.stage = Stage::Refused(error);
@@ -309,7 +309,7 @@ impl Member {
         self.epoch = answer.member_epoch;
         self.told = Some(told);
         self.failing_since_ms = None;
-        self.retry_ms = RETRY_MS;
+        self.backoff.reset();
         if let Ok(interval_ms @ 1..) = u64::try_from(answer.heartbeat_interval_ms) {
             self.interval_ms = interval_ms;
         }

@@ -7,6 +7,7 @@ use super::sender::{Sender, Sent, partition_queue};
 use super::{Acks, batch::Batch};
 use crate::client::group::coordinator::BUSY_BACKOFF_MS;
 use crate::client::{Address, Error};
+use crate::env::backoff::Backoff;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
 use purlin_base::types::{NodeId, Offset, TimestampMs};
@@ -138,7 +139,7 @@ impl Sender {
             }
             Verdict::Refused(error) => accumulator.resolve(state, batch, Err(error)),
             Verdict::Again(cause) | Verdict::Busy(cause) => {
-                let wait = backoff_after(backoff_ms, batch.attempts);
+                let wait = Backoff::new(backoff_ms).after(batch.attempts);
                 queue.paused_until = Some(Instant::now() + wait);
                 batch.last_error = Some(cause.clone());
                 self.trouble = Some(cause);
@@ -173,11 +174,6 @@ impl Sender {
             },
         }
     }
-}
-
-fn backoff_after(first_ms: u64, attempts: u32) -> Duration {
-    let doubled = first_ms.saturating_mul(1 << attempts.saturating_sub(1).min(10));
-    Duration::from_millis(doubled.min(first_ms.saturating_mul(10)))
 }
 
 /// The broker did not store the batch, because its sequence does not follow the last one there.

@@ -6,6 +6,7 @@ use super::ShareOptions;
 use crate::client::cluster::Retry;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::{Cluster, Error, bulk};
+use crate::env::backoff::Backoff;
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::{rng, spawn};
 use purlin_base::ordered::CollectTree as _;
@@ -112,11 +113,11 @@ struct Heartbeats {
 impl Heartbeats {
     async fn run(mut self, mut stopped: Shutdown) {
         let beating = async {
-            let mut early = Duration::from_millis(UNASSIGNED_MS);
+            let mut early = Backoff::between(UNASSIGNED_MS, u64::MAX);
             loop {
                 let is_assigned = !self.shared.standing().assignment.is_empty();
-                tokio::time::sleep(if is_assigned { self.interval } else { early }).await;
-                early = (early * 2).min(self.interval);
+                let soon = early.step().min(self.interval);
+                tokio::time::sleep(if is_assigned { self.interval } else { soon }).await;
                 // A refusal may end too, as when an ACL is added.
                 let error = self.beat().await.err();
                 self.shared.standing().error = error;

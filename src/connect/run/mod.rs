@@ -38,6 +38,7 @@ use super::steps::Steps;
 use super::store;
 use crate::client::cluster::TopicInfo;
 use crate::client::{self, Cluster};
+use crate::env::backoff::Backoff;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::connect as limits;
@@ -187,7 +188,8 @@ impl Runner {
         let report = &self.context.report;
         let mut ownership = import::Ownership::new();
         let mut sent = dead_letters::Sent::default();
-        let (mut backoff_ms, mut commits) = (limits::BACKOFF_MS_MIN, 0);
+        let mut backoff = Backoff::between(limits::BACKOFF_MS_MIN, limits::BACKOFF_MS_MAX);
+        let mut commits = 0;
         loop {
             let started = tokio::time::Instant::now();
             let cause = match self.attempt(reporter, &mut ownership, &mut sent).await {
@@ -198,12 +200,12 @@ impl Runner {
             let was_healthy = status.state == State::Running
                 && started.elapsed() >= Duration::from_millis(limits::BACKOFF_MS_MAX);
             if std::mem::replace(&mut commits, status.commits) != commits || was_healthy {
-                backoff_ms = limits::BACKOFF_MS_MIN;
+                backoff.reset();
             }
             report.failed(State::Retrying, &cause);
-            purlin_base::warn!("{cause}; retrying in {:.1} s", backoff_ms as f64 / 1000.0);
-            tokio::time::sleep(Duration::from_millis(backoff_ms)).await;
-            backoff_ms = (backoff_ms * 2).min(limits::BACKOFF_MS_MAX);
+            let wait = backoff.step();
+            purlin_base::warn!("{cause}; retrying in {:.1} s", wait.as_secs_f64());
+            tokio::time::sleep(wait).await;
         }
     }
 

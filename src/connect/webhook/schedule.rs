@@ -12,6 +12,7 @@
 //!   `attempts` costs a slot the sum of those waits, however large the backlog is.
 
 use super::Window;
+use crate::env::backoff::Backoff;
 use crate::limits::connect as limits;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -198,8 +199,8 @@ impl Schedule {
 }
 
 fn backoff(failures: u64) -> Duration {
-    let doubled_ms = limits::BACKOFF_MS_MIN << (failures - 1).min(16);
-    Duration::from_millis(doubled_ms.min(limits::BACKOFF_MS_MAX))
+    let failures = u32::try_from(failures).unwrap_or(u32::MAX);
+    Backoff::between(limits::BACKOFF_MS_MIN, limits::BACKOFF_MS_MAX).after(failures)
 }
 
 #[cfg(test)]

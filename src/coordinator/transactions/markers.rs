@@ -7,6 +7,7 @@ use crate::coordinator::group::Groups;
 use crate::coordinator::roles::Role;
 use crate::coordinator::runtime::{Driver, Runtime};
 use crate::coordinator::txn::{Completion, Config, Request, TxnShard};
+use crate::env::backoff::Backoff;
 use crate::limits::txn::{MARKER_BACKOFF_MS_MAX, MARKER_BACKOFF_MS_MIN, MARKER_COMMIT_MS};
 use crate::log::AppendError;
 use crate::metadata::Image;
@@ -61,7 +62,7 @@ impl Driver<TxnShard> for Markers {
 impl Markers {
     /// Returns once every partition has replicated the marker or no longer exists.
     async fn deliver(&self, marker: &Marker, mut partitions: Vec<TopicPartition>) {
-        let mut backoff_ms = MARKER_BACKOFF_MS_MIN;
+        let mut backoff = Backoff::between(MARKER_BACKOFF_MS_MIN, MARKER_BACKOFF_MS_MAX);
         loop {
             let image = self.groups.local.metadata.image();
             let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
@@ -79,8 +80,7 @@ impl Markers {
             if partitions.is_empty() {
                 return;
             }
-            sleep(Duration::from_millis(backoff_ms)).await;
-            backoff_ms = (2 * backoff_ms).min(MARKER_BACKOFF_MS_MAX);
+            backoff.wait().await;
         }
     }
 

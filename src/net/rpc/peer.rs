@@ -13,6 +13,7 @@ use super::service::{
 use super::tls::Socket;
 use super::transport::{End, Transport};
 use super::{Alive, Error, Own, Payload, Service, frame_bytes_max, replica};
+use crate::env::backoff::Backoff;
 use crate::env::sync::Mutex;
 use crate::env::{rng, spawn};
 use crate::limits::{
@@ -61,7 +62,7 @@ pub(super) struct Slot<Req, Resp> {
 #[derive(Debug)]
 struct State<Req, Resp> {
     phase: Phase<Req, Resp>,
-    failures: u32,
+    backoff: Backoff,
     not_before: Instant,
 }
 
@@ -86,7 +87,11 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         class: Class,
         (own, live, relay): Origin<'_>,
     ) -> Arc<Self> {
-        let state = State { phase: Phase::Idle, failures: 0, not_before: Instant::now() };
+        let state = State {
+            phase: Phase::Idle,
+            backoff: Backoff::between(RPC_BACKOFF_MS_MIN, RPC_BACKOFF_MS_MAX),
+            not_before: Instant::now(),
+        };
         Arc::new(Self {
             node,
             address: address.to_owned(),
@@ -110,7 +115,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     /// The node is there: what waits for the next attempt need not wait any longer.
     pub(super) fn encourage(&self) {
         let mut state = self.state.lock();
-        state.failures = 0;
+        state.backoff.reset();
         state.not_before = Instant::now();
         drop(state);
         self.sooner.notify_waiters();
@@ -165,7 +170,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
                 let lasted = link.since.elapsed() >= Duration::from_millis(RPC_BACKOFF_MS_MAX);
                 state.phase = Phase::Idle;
                 if lasted {
-                    state.failures = 0;
+                    state.backoff.reset();
                     state.not_before = Instant::now();
                 } else {
                     state.fail();
@@ -268,9 +273,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
 
 impl<Req, Resp> State<Req, Resp> {
     fn fail(&mut self) {
-        self.failures = self.failures.saturating_add(1);
-        let doubled = RPC_BACKOFF_MS_MIN << (self.failures - 1).min(16);
-        let pause_ms = doubled.min(RPC_BACKOFF_MS_MAX);
+        let pause_ms = self.backoff.step().as_millis() as u64;
         // A quarter of chance, so that many nodes do not knock at once.
         let jitter_ms = rng::positive_i32().unsigned_abs() as u64 % (pause_ms / 4 + 1);
         self.not_before = Instant::now() + Duration::from_millis(pause_ms - jitter_ms);

@@ -4,6 +4,7 @@
 //! the debt is repaid, which holds its long-run rate at the quota.
 
 use super::{Limit, QuotaKind};
+use crate::env::rate::Limiter;
 use crate::env::sync::Mutex;
 use crate::limits::access::{
     METERS_MAX, MUTATION_BURST_MS, QUOTA_BURST_MS, QUOTA_SAVINGS_MS, REQUEST_THROTTLE_MS_MAX,
@@ -23,22 +24,8 @@ pub struct Meters {
 
 #[derive(Debug, Default)]
 struct Buckets {
-    by_owner: HashMap<u64, Bucket>,
+    by_owner: HashMap<u64, Limiter>,
     swept_at: Option<Instant>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Bucket {
-    /// Usage that has not drained yet, in the quota's unit. Savings are negative.
-    used: f64,
-    rate: f64,
-    at: Instant,
-}
-
-impl Bucket {
-    fn used_at(self, now: Instant) -> f64 {
-        self.used - now.saturating_duration_since(self.at).as_secs_f64() * self.rate
-    }
 }
 
 impl Meters {
@@ -63,19 +50,21 @@ impl Meters {
             QuotaKind::Mutation => [MUTATION_BURST_MS, 0, THROTTLE_MS_MAX],
             _ => [QUOTA_BURST_MS, 0, THROTTLE_MS_MAX],
         }
-        .map(|ms| Duration::from_millis(ms).as_secs_f64());
+        .map(Duration::from_millis);
         let mut key = self.hasher.hash_one((limit.kind, &limit.owner));
         let mut buckets = self.buckets.lock();
         if !buckets.has_room_for(key, now) {
             // Beyond the bound, new owners share a bucket rather than go unmetered.
             key = self.hasher.hash_one(limit.kind);
         }
-        let before = buckets.by_owner.get(&key).map_or(0.0, |bucket| bucket.used_at(now));
-        let used =
-            (before.max(-savings_max * limit.rate) + amount).min((burst + debt_max) * limit.rate);
-        let delay = Duration::try_from_secs_f64(used / limit.rate - burst).unwrap_or_default();
-        if (amount > 0.0 || before != 0.0) && delay <= delay_max {
-            buckets.by_owner.insert(key, Bucket { used, rate: limit.rate, at: now });
+        let known = buckets.by_owner.get(&key).copied();
+        let mut bucket = known.unwrap_or_else(|| Limiter::new(limit.rate, now).saving(savings_max));
+        bucket.set_rate(limit.rate, now);
+        bucket.spend(amount, now);
+        bucket.forgive_beyond(burst + debt_max);
+        let delay = bucket.delay(now).saturating_sub(burst);
+        if (amount > 0.0 || known.is_some()) && delay <= delay_max {
+            buckets.by_owner.insert(key, bucket);
         }
         delay
     }
@@ -88,7 +77,7 @@ impl Buckets {
         }
         if self.swept_at.is_none_or(|at| now >= at + Duration::from_millis(QUOTA_BURST_MS)) {
             self.swept_at = Some(now);
-            self.by_owner.retain(|_, bucket| bucket.used_at(now) > 0.0);
+            self.by_owner.retain(|_, bucket| bucket.balance(now) < 0.0);
         }
         self.by_owner.len() < METERS_MAX
     }

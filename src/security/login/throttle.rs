@@ -1,22 +1,21 @@
 //! Limits the rate of failed logins from one address. Successful logins are not counted.
 
+use crate::env::rate::Limiter;
 use crate::env::sync::Mutex;
 use crate::limits::login::{LOGIN_ADDRESSES_MAX, LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::time::Duration;
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(super) const INTERVAL: Duration = Duration::from_millis(LOGIN_FAILURE_INTERVAL_MS);
 
-/// A leaky bucket per address, stored as the time when it will be empty. Addresses that do not fit
-/// into the table share the bucket `None`.
+/// A limiter per address. Addresses that do not fit into the table share the one under `None`.
 #[derive(Debug, Default)]
 pub struct Throttle(Mutex<Buckets>);
 
 #[derive(Debug, Default)]
 struct Buckets {
-    empty_at: HashMap<Option<IpAddr>, Instant>,
+    by_origin: HashMap<Option<IpAddr>, Limiter>,
     swept: Option<Instant>,
 }
 
@@ -31,12 +30,12 @@ pub(super) fn origin(address: IpAddr) -> IpAddr {
 impl Buckets {
     fn key(&mut self, address: IpAddr, now: Instant) -> Option<IpAddr> {
         if self.swept.is_none_or(|at| now > at + INTERVAL) {
-            self.empty_at.retain(|_, at| *at > now);
+            self.by_origin.retain(|_, limiter| !limiter.delay(now).is_zero());
             self.swept = Some(now);
         }
         let key = Some(origin(address));
         key.filter(|_| {
-            self.empty_at.len() < LOGIN_ADDRESSES_MAX || self.empty_at.contains_key(&key)
+            self.by_origin.len() < LOGIN_ADDRESSES_MAX || self.by_origin.contains_key(&key)
         })
     }
 }
@@ -47,19 +46,19 @@ impl Throttle {
         self.backlog(address) <= INTERVAL * (LOGIN_FAILURES_BURST - 1)
     }
 
-    /// The time until the address's bucket is empty.
+    /// The time until the address's failures are forgotten.
     pub(super) fn backlog(&self, address: IpAddr) -> Duration {
         let mut buckets = self.0.lock();
-        let now = Instant::now();
+        let now = tokio::time::Instant::now().into_std();
         let key = buckets.key(address, now);
-        buckets.empty_at.get(&key).map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
+        buckets.by_origin.get(&key).map_or(Duration::ZERO, |limiter| limiter.delay(now))
     }
 
     pub fn failed(&self, address: IpAddr) {
         let mut buckets = self.0.lock();
-        let now = Instant::now();
+        let now = tokio::time::Instant::now().into_std();
         let key = buckets.key(address, now);
-        let at = buckets.empty_at.entry(key).or_insert(now);
-        *at = (*at).max(now) + INTERVAL;
+        let unused = Limiter::new(INTERVAL.as_secs_f64().recip(), now);
+        buckets.by_origin.entry(key).or_insert(unused).spend(1.0, now);
     }
 }

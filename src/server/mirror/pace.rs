@@ -76,7 +76,7 @@ pub(super) fn spend(task: &Task, bytes: usize) {
 
 /// Waits until the bytes so far are within the rate.
 pub(super) async fn wait(task: &Task) {
-    while with(task, |pace, now_ms| pace.limit.as_mut().is_some_and(|(_, it)| !it.is_open(now_ms)))
+    while with(task, |pace, now_ms| pace.limit.as_ref().is_some_and(|(_, it)| !it.is_open(now_ms)))
     {
         note_delay(task, POLL);
         sleep(POLL).await;

@@ -5,6 +5,7 @@
 //! each turn.
 
 use super::running::Services;
+use crate::env::rate::Limiter;
 use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
 use crate::settings::broker;
 use crate::types::memory::Pool;
@@ -202,29 +203,24 @@ fn tell(partition: &Partition, done: &Compacted, took: Duration) {
 
 /// Keeps to a rate by sleeping.
 #[derive(Debug)]
-pub(super) struct Throttle {
-    bytes_per_second: f64,
-    /// When all bytes so far are paid for.
-    paid_at: Instant,
-}
+pub(super) struct Throttle(Limiter);
 
 impl Throttle {
     pub(super) fn new(bytes_per_second: f64) -> Self {
-        Self { bytes_per_second: bytes_per_second.max(1.0), paid_at: Instant::now() }
+        Self(Limiter::new(bytes_per_second.max(1.0), Instant::now()))
     }
 
     /// Changes the rate, for what follows.
     fn set(&mut self, bytes_per_second: f64) {
-        self.bytes_per_second = bytes_per_second.max(1.0);
+        self.0.set_rate(bytes_per_second.max(1.0), Instant::now());
     }
 
     /// Waits until more bytes may follow these. False when the node stops.
     pub(super) fn pass(&mut self, bytes: u64, stopping: &Shutdown) -> bool {
-        let cost = Duration::try_from_secs_f64(bytes as f64 / self.bytes_per_second);
-        // Time in which nothing was done is not saved up.
-        self.paid_at = self.paid_at.max(Instant::now()) + cost.unwrap_or(WAIT_MAX).min(WAIT_MAX);
+        self.0.spend(bytes as f64, Instant::now());
+        self.0.forgive_beyond(WAIT_MAX);
         while !stopping.has_begun() {
-            let wait = self.paid_at.saturating_duration_since(Instant::now());
+            let wait = self.0.delay(Instant::now());
             if wait.is_zero() {
                 return true;
             }

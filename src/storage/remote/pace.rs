@@ -1,5 +1,6 @@
 //! A limit on bytes per second.
 
+use crate::env::rate::Limiter;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -8,13 +9,16 @@ use tokio::time::Instant;
 #[derive(Debug)]
 pub(super) struct Pace {
     rate: AtomicU64,
-    /// The start and size of the last transfer.
-    last: tokio::sync::Mutex<Option<(Instant, u64)>>,
+    /// Its lock is the turn.
+    limiter: tokio::sync::Mutex<Limiter>,
 }
 
 impl Default for Pace {
     fn default() -> Self {
-        Self { rate: AtomicU64::new(u64::MAX), last: tokio::sync::Mutex::default() }
+        Self {
+            rate: AtomicU64::new(u64::MAX),
+            limiter: Limiter::new(u64::MAX as f64, now()).into(),
+        }
     }
 }
 
@@ -24,17 +28,20 @@ impl Pace {
     }
 
     pub(super) async fn admit(&self, bytes: u64) {
-        let mut last = self.last.lock().await;
-        while let Some((begun, size)) = *last {
-            let rate = self.rate.load(Relaxed);
-            let time = Duration::from_micros(size.saturating_mul(1_000_000) / rate);
-            let left = time.saturating_sub(begun.elapsed());
+        let mut limiter = self.limiter.lock().await;
+        loop {
+            limiter.set_rate(self.rate.load(Relaxed) as f64, now());
+            let left = limiter.delay(now());
             if left.is_zero() {
-                break;
+                return limiter.spend(bytes as f64, now());
             }
             // In steps, so that a raised limit takes effect.
             tokio::time::sleep(left.min(Duration::from_secs(1))).await;
         }
-        *last = Some((Instant::now(), bytes));
     }
+}
+
+/// By tokio's clock, which tests can pause.
+fn now() -> std::time::Instant {
+    Instant::now().into_std()
 }

@@ -1,8 +1,10 @@
-//! A token bucket: how fast followers that are far behind may catch up.
+//! How fast followers that are far behind may catch up.
 
 use super::core::Key;
+use crate::env::rate::Limiter;
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Replicas that share a rate of their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,9 +25,7 @@ impl ListedReplicas {
 /// waited for.
 #[derive(Debug, Clone)]
 pub struct Throttle {
-    bytes_per_second: u64,
-    tokens: i64,
-    filled_ms: i64,
+    limiter: Limiter<i64>,
     /// These replicas draw from a bucket of their own instead.
     listed: Option<Box<(ListedReplicas, Self)>>,
 }
@@ -34,15 +34,13 @@ impl Throttle {
     /// A full bucket at `now_ms`.
     #[must_use]
     pub fn new(bytes_per_second: u64, now_ms: i64) -> Self {
-        let tokens = i64::try_from(bytes_per_second).unwrap_or(i64::MAX);
-        Self { bytes_per_second, tokens, filled_ms: now_ms, listed: None }
+        let limiter = Limiter::new(bytes_per_second.max(1) as f64, now_ms);
+        Self { limiter: limiter.saving(Duration::from_secs(1)).full(), listed: None }
     }
 
     /// Changes the rate (`follower.replication.throttled.rate`).
     pub fn set_rate(&mut self, bytes_per_second: u64, now_ms: i64) {
-        self.fill(now_ms);
-        self.bytes_per_second = bytes_per_second;
-        self.tokens = self.tokens.min(self.burst());
+        self.limiter.set_rate(bytes_per_second.max(1) as f64, now_ms);
     }
 
     /// Replaces the listed replicas. Their bucket keeps its debt.
@@ -64,38 +62,19 @@ impl Throttle {
     }
 
     /// Whether more may be asked for at `now_ms`.
-    pub fn is_open(&mut self, now_ms: i64) -> bool {
-        self.fill(now_ms);
-        self.tokens > 0
+    pub fn is_open(&self, now_ms: i64) -> bool {
+        self.limiter.balance(now_ms) >= 1.0 || self.opens_at_ms() <= now_ms
     }
 
     /// Takes off what has arrived.
     pub fn spend(&mut self, bytes: usize, now_ms: i64) {
-        self.fill(now_ms);
-        self.tokens = self.tokens.saturating_sub(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.limiter.spend(bytes as f64, now_ms);
     }
 
     /// When a closed bucket opens again, on the same clock.
     #[must_use]
     pub fn opens_at_ms(&self) -> i64 {
-        let missing = u64::try_from(1i64.saturating_sub(self.tokens)).unwrap_or(0);
-        let wait_ms = missing.saturating_mul(1_000).div_ceil(self.bytes_per_second.max(1));
-        self.filled_ms.saturating_add(i64::try_from(wait_ms).unwrap_or(i64::MAX))
-    }
-
-    fn burst(&self) -> i64 {
-        i64::try_from(self.bytes_per_second).unwrap_or(i64::MAX)
-    }
-
-    fn fill(&mut self, now_ms: i64) {
-        let passed_ms = u64::try_from(now_ms.saturating_sub(self.filled_ms)).unwrap_or(0);
-        let grown = passed_ms.saturating_mul(self.bytes_per_second) / 1_000;
-        // Time that has not made a whole token yet stays to be counted.
-        if grown > 0 {
-            let grown = i64::try_from(grown).unwrap_or(i64::MAX);
-            self.tokens = self.tokens.saturating_add(grown).min(self.burst());
-            self.filled_ms = now_ms;
-        }
+        self.limiter.free_at(1.0)
     }
 }
 

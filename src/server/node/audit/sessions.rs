@@ -7,6 +7,7 @@ use super::Place;
 use super::digest::KeyScan;
 use super::messages::AuditId;
 use crate::env::clock::Clock;
+use crate::env::rate::Limiter;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{
     CLEANER_CLAIM_MS, KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
@@ -31,8 +32,8 @@ struct State {
     compacting: Option<Place>,
     /// When the cleaner was last turned away from a partition.
     claims: BTreeMap<Place, i64>,
-    /// When all rate-limited reads so far are paid for, in monotonic microseconds.
-    paid_at_us: i64,
+    /// Counts the seconds that rate-limited reads take, because each audit has its own rate.
+    reading: Option<Limiter<i64>>,
 }
 
 #[derive(Debug)]
@@ -186,13 +187,12 @@ impl Sessions {
     /// Counts work against the node's rate, which all audits share. Returns the milliseconds until
     /// more may follow.
     pub(super) fn charge(&self, bytes: u64, bytes_per_second: u64) -> u64 {
-        let now_us = self.clock.monotonic_ms() * 1_000;
-        let cost_us = bytes.saturating_mul(1_000_000) / bytes_per_second.max(1);
+        let now_ms = self.clock.monotonic_ms();
         let mut state = self.state();
-        let owed_us = u64::try_from(state.paid_at_us - now_us).unwrap_or(0);
-        let wait_us = owed_us.saturating_add(cost_us).min(PAUSE_MS_MAX * 1_000);
-        state.paid_at_us = now_us + wait_us.cast_signed();
-        wait_us / 1_000
+        let reading = state.reading.get_or_insert(Limiter::new(1.0, now_ms));
+        reading.spend(bytes as f64 / bytes_per_second.max(1) as f64, now_ms);
+        reading.forgive_beyond(std::time::Duration::from_millis(PAUSE_MS_MAX));
+        reading.delay(now_ms).as_millis() as u64
     }
 }
 
