@@ -47,7 +47,7 @@ pub use sources::OWN_KEYS;
 pub use sources::Resolved;
 pub use sources::Sources;
 pub use sources::derived_from;
-pub use sources::{KnownBrokerKeys, NodeFlags};
+pub use sources::{KnownBrokerKeys, NodeFlags, optional_listener};
 
 use crate::types::NodeId;
 use std::fmt;

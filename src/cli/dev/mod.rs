@@ -52,10 +52,10 @@ pub(super) struct DevArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     advertise: Option<HostPort>,
     /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
-    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::optional_listener(8081))]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::config::optional_listener(8081))]
     schema_registry: Option<String>,
     /// Listener for records and queues over HTTP; '' turns it off [default: 127.0.0.1:8082, or a free port]
-    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::optional_listener(8082))]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::config::optional_listener(8082))]
     http: Option<String>,
     /// Require TLS and a login. The command gets the settings in KAFKA_SASL_PASSWORD and other variables, and
     /// in the files KAFKA_CLIENT_CONFIG and KAFKA_JAVA_CLIENT_CONFIG

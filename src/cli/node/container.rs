@@ -33,7 +33,7 @@ pub(super) fn serve(seeds: &[String], new: NewNode) -> Result<(), Failure> {
     let seeding = Seeding { is_patient: true, uncounted: 0 };
     let launch = Launch { or_start: true, is_image: true, seeding, ..new.launch() };
     let security = new.secure.options(false)?;
-    let flags = with_seeds(new.ports.add_to(new.node), seeds);
+    let flags = with_seeds(new.node, seeds);
     let Plan { data_dir, warning, role } = Plan::of(&flags)?;
     warning.iter().for_each(|warning| purlin_base::warn!("{warning}"));
     purlin_base::info!(dir = %data_dir.display(), "the node's data directory");

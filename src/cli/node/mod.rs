@@ -20,10 +20,9 @@ pub(super) use list::{NodeRow, rows as node_rows};
 
 use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
-use crate::config::{HostPort, NodeFlags, StartMode};
+use crate::config::{NodeFlags, StartMode};
 use crate::node::Seeding;
 use crate::node::settings::{self, Launch};
-use crate::settings::broker::{HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER};
 
 /// Commands about nodes.
 #[derive(Debug, clap::Subcommand)]
@@ -101,44 +100,11 @@ pub(super) enum NodeCommand {
     ConfirmMove(copy::ConfirmMoveArgs),
 }
 
-/// Flags beside [`NodeFlags`], which cannot grow.
-#[derive(Debug, clap::Args)]
-struct PortFlags {
-    /// Listener for the schema registry's REST API, such as 127.0.0.1:8081 [default: off]
-    #[arg(long, value_name = "HOST:PORT", value_parser = optional_listener(8081))]
-    schema_registry: Option<String>,
-    /// Listener for producing, reading and queues over HTTP, such as 127.0.0.1:8082 [default: off]
-    #[arg(long, value_name = "HOST:PORT", value_parser = optional_listener(8082))]
-    http: Option<String>,
-}
-
-/// Empty turns off a listener that the directory's settings have.
-pub(super) fn optional_listener(
-    usual_port: u16,
-) -> impl Fn(&str) -> Result<String, String> + Clone {
-    move |text| {
-        let is_valid = text.is_empty() || HostPort::parse(text).is_some();
-        let advice = || format!("write it as HOST:PORT, such as 127.0.0.1:{usual_port}");
-        is_valid.then(|| text.to_owned()).ok_or_else(advice)
-    }
-}
-
-impl PortFlags {
-    fn add_to(&self, mut flags: NodeFlags) -> NodeFlags {
-        let setting = |address| format!("{SCHEMA_REGISTRY_LISTENER}={address}");
-        flags.set.extend(self.schema_registry.iter().map(setting));
-        flags.set.extend(self.http.iter().map(|address| format!("{HTTP_LISTENER}={address}")));
-        flags
-    }
-}
-
 /// What `node init` and `node join` have in common.
 #[derive(Debug, clap::Args)]
 pub(super) struct NewNode {
     #[command(flatten)]
     node: NodeFlags,
-    #[command(flatten)]
-    ports: PortFlags,
     /// Start the node that the directory holds, if it holds one: for containers and units
     #[arg(long)]
     or_start: bool,
@@ -161,8 +127,6 @@ impl NewNode {
 pub(super) struct StartFlags {
     #[command(flatten)]
     node: NodeFlags,
-    #[command(flatten)]
-    ports: PortFlags,
     /// Other nodes, by their rpc addresses: to find members at new addresses, and to get the CA
     /// with a token [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
@@ -215,8 +179,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new, or_init: true }) => or_init::serve(&seed, &new),
         NodeCommand::Join(JoinFlags { seed, new, .. }) => serve_new(StartMode::Join, seed, new),
-        NodeCommand::Start(StartFlags { node, ports, seed, secure, create_ca, reset_admin }) => {
-            let node = ports.add_to(node);
+        NodeCommand::Start(StartFlags { node, seed, secure, create_ca, reset_admin }) => {
             let mut security = secure.options(create_ca)?;
             security.resets_admin = reset_admin;
             Ok(settings::serve(
@@ -244,8 +207,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
     let launch = new.launch();
     let security = new.secure.options(false)?;
-    let flags = new.ports.add_to(new.node);
-    Ok(settings::serve(mode, with_seeds(flags, &seeds), security, launch)?)
+    Ok(settings::serve(mode, with_seeds(new.node, &seeds), security, launch)?)
 }
 
 fn with_seeds(flags: NodeFlags, seeds: &[String]) -> NodeFlags {

@@ -24,7 +24,7 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
     );
     let seeding = Seeding { is_patient: true, uncounted: others.len() - counted };
     let launch = Launch { seeding, ..new.launch() };
-    let flags = with_seeds(new.ports.add_to(new.node.clone()), &others);
+    let flags = with_seeds(new.node.clone(), &others);
     let security = new.secure.clone().options(false)?;
     Ok(init_or_join(seeds().next().is_some_and(is_own), flags, security, launch)?)
 }

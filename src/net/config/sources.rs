@@ -8,7 +8,8 @@ use super::{
 };
 use super::{environment, expansion, kafka_names, saved, split_listener_key, units};
 use crate::settings::broker::{
-    ADVERTISED_LISTENERS, BROKER_RACK, KAFKA_PROPERTIES_FILE, KAFKA_VARIABLES_ENABLE, LISTENERS,
+    ADVERTISED_LISTENERS, BROKER_RACK, HTTP_LISTENER, KAFKA_PROPERTIES_FILE,
+    KAFKA_VARIABLES_ENABLE, LISTENERS, SCHEMA_REGISTRY_LISTENER,
 };
 use crate::types::NodeId;
 use std::collections::BTreeMap;
@@ -50,6 +51,21 @@ pub struct NodeFlags {
     /// One broker setting under Kafka's name, such as num.partitions=4; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Listener for the schema registry's REST API, such as 127.0.0.1:8081 [default: off]
+    #[arg(long, value_name = "HOST:PORT", value_parser = optional_listener(8081))]
+    pub schema_registry: Option<String>,
+    /// Listener for producing, reading and queues over HTTP, such as 127.0.0.1:8082 [default: off]
+    #[arg(long, value_name = "HOST:PORT", value_parser = optional_listener(8082))]
+    pub http: Option<String>,
+}
+
+/// Parses a listener's flag. Empty turns off a listener that the directory's settings have.
+pub fn optional_listener(usual_port: u16) -> impl Fn(&str) -> Result<String, String> + Clone {
+    move |text| {
+        let is_valid = text.is_empty() || HostPort::parse(text).is_some();
+        let advice = || format!("write it as HOST:PORT, such as 127.0.0.1:{usual_port}");
+        is_valid.then(|| text.to_owned()).ok_or_else(advice)
+    }
 }
 
 /// The broker settings that exist, and what their values must look like. The definitions live
@@ -465,6 +481,14 @@ fn layer_of_flags(flags: &NodeFlags, known: KnownBrokerKeys<'_>, problems: &mut 
             }
         }
     }
+    for (key, flag, address) in [
+        (SCHEMA_REGISTRY_LISTENER.name, "--schema-registry", &flags.schema_registry),
+        (HTTP_LISTENER.name, "--http", &flags.http),
+    ] {
+        if let Some(address) = address {
+            layer.insert(key.to_owned(), Setting::new(address.trim(), flag, Origin::Flag));
+        }
+    }
     layer
 }
 
@@ -604,6 +628,7 @@ impl BrokerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::broker;
 
     const NAMES: [&str; 3] = ["num.partitions", "auto.create.topics.enable", "broker.rack"];
 
