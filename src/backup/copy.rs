@@ -11,7 +11,7 @@ use crate::copying::select;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::{BURST_BYTES, CATCH_UP_ROUNDS, COPY_ATTEMPTS, REQUEST_BYTES};
 use crate::protocol::records::BatchError;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, TimestampMs};
 
 /// What a run added for one partition.
@@ -247,7 +247,7 @@ impl<'a> Copier<'a> {
                 Some(_) => Origin::OtherLeader,
             },
         };
-        if !Planted::BackupOvertaken.is_active() {
+        if !Mutant::BackupOvertaken.is_active() {
             self.overtaken_at = Some(batches.high_watermark);
             if self.tail.is_some() {
                 self.gaps = Some(self.gaps.map_or(gap, |earlier| earlier.and(gap)));

@@ -61,8 +61,7 @@ pub fn plant_from_environment() -> Result<(), String> {
         mutant::active::for_this_process(None);
         return Ok(());
     };
-    let bug = (mutant::Planted::by_name(&name).map(mutant::Planted::name))
-        .or_else(|| mutant::Mutant::by_name(&name).map(mutant::Mutant::name))
+    let bug = mutant::Mutant::by_name(&name)
         .ok_or_else(|| format!("{BUG_VARIABLE}: there is no mutant '{name}'"))?;
     let (key, value) = CONFIRMATION;
     // Building with the feature is confirmation enough.

@@ -6,7 +6,7 @@ use super::state::configs::{
 use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, features, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::pauses::{PartitionPauses, Pauses};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{TierConfig, TierSettings};
@@ -219,7 +219,7 @@ impl Image {
         // them anyway, and a leader would wait in vain for its flush.
         if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
             config.write_caching = !features::is_installed(&self.state, Feature::SyncedMarkers)
-                || Planted::InternalTopicsCached.is_active();
+                || Mutant::InternalTopicsCached.is_active();
         }
         config
     }

@@ -28,7 +28,7 @@ fn number(name: &str) -> Option<u64> {
 /// Runs `work` with the bug that `PURLIN_TEST_MUTANT` names, if any.
 fn planted<T>(work: impl FnOnce() -> T) -> T {
     match std::env::var("PURLIN_TEST_MUTANT") {
-        Ok(name) => mutants::catchers::Bug::named(&name).with(work),
+        Ok(name) => mutants::catchers::named(&name).with(work),
         Err(_) => work(),
     }
 }

@@ -10,8 +10,8 @@
 
 use crate::model::cases::{Config, Pace, configs};
 use crate::model::{Cluster, counterexample};
-use crate::mutants::catchers::Bug;
 use crate::number;
+use purlin_base::types::mutant::Mutant;
 use stateright::{Checker, Expectation, Model as _};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ struct Case {
 }
 
 impl Case {
-    fn new(config: Config, bug: Option<Bug>) -> Self {
+    fn new(config: Config, bug: Option<Mutant>) -> Self {
         let name = config.name.clone();
         let pace = config.pace;
         let cluster = Cluster::new(config, bug);
@@ -74,7 +74,8 @@ fn replication_keeps_the_catalogue_in_every_reachable_state_within_bounds() {
     let deadline =
         Instant::now() + Duration::from_secs(number("PURLIN_MODEL_SECONDS").unwrap_or(0));
     let prefix = std::env::var("PURLIN_MODEL_CASE").unwrap_or_default();
-    let bug = std::env::var("PURLIN_TEST_MUTANT").ok().map(|name| Bug::named(&name));
+    let bug =
+        std::env::var("PURLIN_TEST_MUTANT").ok().map(|name| crate::mutants::catchers::named(&name));
     let chosen = configs().into_iter().filter(|config| config.name.starts_with(&prefix));
     let mut cases: Vec<Case> = chosen.map(|config| Case::new(config, bug)).collect();
     assert!(!cases.is_empty(), "no configuration begins with {prefix}");

@@ -1,6 +1,6 @@
 //! Notices panics on this thread, also those that the code under test catches.
 
-use purlin_base::types::mutant::{Mutant, Planted};
+use purlin_base::types::mutant::Mutant;
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
@@ -16,8 +16,7 @@ pub fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
         let print = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             FIRST.set(FIRST.take().or_else(|| Some(panic.to_string())));
-            let is_planted = Mutant::ALL.iter().any(|bug| bug.is_active())
-                || Planted::ALL.iter().any(|bug| bug.is_active());
+            let is_planted = Mutant::ALL.iter().any(|bug| bug.is_active());
             if !is_planted {
                 print(panic);
             }

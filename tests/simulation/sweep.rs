@@ -7,7 +7,7 @@ use crate::simulation::plan::Mode;
 use crate::simulation::run;
 use crate::simulation::storage::{Damage, Harm, Moment, Target};
 use crate::{number, seed, wrong};
-use purlin_base::types::mutant::Planted;
+use purlin_base::types::mutant::Mutant;
 use std::collections::BTreeSet;
 
 const LEADER: i32 = 1;
@@ -47,7 +47,7 @@ fn no_storage_fault_of_a_follower_loses_a_record() {
 }
 
 /// Some seed must fail with the bug, and pass without it.
-fn detects(bug: Planted, target: Target, harm: Harm) {
+fn detects(bug: Mutant, target: Target, harm: Harm) {
     let mode = Mode::One(Damage { node: FOLLOWER, target, harm, moment: Moment::KillAll });
     let failure = |seed| wrong(seed, mode, &BTreeSet::new()).0;
     let seed = (0..400).find(|seed| bug.with(|| failure(*seed)).is_some());
@@ -56,17 +56,17 @@ fn detects(bug: Planted, target: Target, harm: Harm) {
 
 #[test]
 fn trusting_a_restarted_isr_member_is_detected() {
-    detects(Planted::RestartedIsrTrusted, Target::Everything, Harm::OlderVersion);
+    detects(Mutant::RestartedIsrTrusted, Target::Everything, Harm::OlderVersion);
 }
 
 #[test]
 fn trusting_unchecked_files_is_detected() {
-    detects(Planted::CheckpointsTrusted, Target::Files("partition.metadata"), Harm::ZeroedBlock);
+    detects(Mutant::CheckpointsTrusted, Target::Files("partition.metadata"), Harm::ZeroedBlock);
 }
 
 #[test]
 fn bugs_of_both_flush_routes_are_detected() {
-    for bug in [Planted::WalNotSynced, Planted::WalReleasedEarly, Planted::StreamNotSynced] {
+    for bug in [Mutant::WalNotSynced, Mutant::WalReleasedEarly, Mutant::StreamNotSynced] {
         let failure = |seed| wrong(seed, Mode::PowerLoss, &BTreeSet::new()).0;
         let seed = (0..400).find(|seed| bug.with(|| failure(*seed)).is_some());
         assert_eq!(failure(seed.unwrap_or_else(|| panic!("{bug:?} survives"))), None);

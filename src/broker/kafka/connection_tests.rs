@@ -305,7 +305,7 @@ fn a_stalled_request_holds_only_what_it_has_sent() {
         })
     };
     assert_eq!(held(), MIB + limits::quorum::FRAME_STEP_BYTES);
-    assert!(crate::types::mutant::Planted::BudgetByAnnouncedLength.with(held) >= 90 * MIB);
+    assert!(crate::types::mutant::Mutant::BudgetByAnnouncedLength.with(held) >= 90 * MIB);
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ use crate::env::alarm::Alarm;
 use crate::limits;
 use crate::limits::quorum::{FRAME_CAPACITY_BYTES_MIN, FRAME_STEP_BYTES};
 use crate::protocol::ApiKey;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// Bytes that a read makes room for at least, behind those that the buffer has.
 const READ_BYTES_MIN: usize = 4096;
@@ -202,7 +202,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         weight: usize,
     ) -> Result<(BytesMut, Lease, Option<Lease>), FrameError> {
         let FrameBudgets { node, intake, batch_sizes, .. } = &self.budgets;
-        let announced = Planted::BudgetByAnnouncedLength.is_active();
+        let announced = Mutant::BudgetByAnnouncedLength.is_active();
         let mut lease = node.take(if announced { length * weight } else { 0 }).await;
         // Waiting for the budget does not count against the client.
         let mut time_left = self.options.stall_max

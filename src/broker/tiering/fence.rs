@@ -9,7 +9,7 @@ use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_
 use crate::metadata::Image;
 use crate::metadata::state::bucket::{Change, Comparison};
 use crate::remote::{self, Store, format, heads};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::tier::{Effects, Resolution};
 use crate::types::version::Feature;
 use crate::types::{ClusterId, TopicId};
@@ -64,7 +64,7 @@ impl Fence {
         for ((id, index), generation) in listed {
             if let Some(topic) = image.topic_by_id(id)
                 && generation > topic.bounds(index).generation()
-                && !Planted::BucketAheadIgnored.is_active()
+                && !Mutant::BucketAheadIgnored.is_active()
             {
                 return Err(Error::Fenced(format!(
                     "it has later uploads of {}-{index}",
@@ -153,7 +153,7 @@ async fn own_claim(
     if !is_own() {
         tiering.commits.submit(Vec::new()).await?;
     }
-    (is_own() || Planted::BucketAheadIgnored.is_active())
+    (is_own() || Mutant::BucketAheadIgnored.is_active())
         .then_some(found)
         .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
 }

@@ -22,7 +22,7 @@ use crate::remote::{self, Entry, Manifest, format};
 use crate::settings::Only;
 use crate::settings::topic::{REMOTE_DELETE_ATTACHED, RETENTION_BYTES, RETENTION_MS};
 use crate::types::bounds::LogBounds;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::pauses::PartitionPauses;
 use crate::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TopicId};
@@ -535,15 +535,14 @@ async fn evict(
     pointer: Pointer,
     local: &LocalLog,
 ) -> Result<Vec<Entry>, Error> {
-    let limit =
-        if Planted::EvictedBeforeUpload.is_active() { local.copy_upto } else { pointer.end };
+    let limit = if Mutant::EvictedBeforeUpload.is_active() { local.copy_upto } else { pointer.end };
     let upto = local.evict_upto.min(limit);
     if upto > target.bounds.log_start {
         let (objects, offsets) = (target.objects(), local.start.max(target.bounds.log_start)..upto);
         let blocks = objects.within(target.manifest().await?.entries(), offsets).await?.blocks;
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
         target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Evict).await?;
-        if !lost.is_empty() && !Planted::EvictedUnchecked.is_active() {
+        if !lost.is_empty() && !Mutant::EvictedUnchecked.is_active() {
             return Ok(lost);
         }
         let newest = spawn::in_place(|| target.partition.max_timestamp_below(upto));

@@ -10,7 +10,7 @@ use super::policy::Grace;
 use crate::remote::format::{head_id, object_id};
 use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Entry, Inventory, Objects};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::tier::{Head, ObjectId};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
@@ -97,7 +97,7 @@ pub(super) async fn sweep(
 
 fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
     let live =
-        inventory.entries().filter(|it| !(it.is_block() && Planted::LiveObjectsSwept.is_active()));
+        inventory.entries().filter(|it| !(it.is_block() && Mutant::LiveObjectsSwept.is_active()));
     live.map(|it| it.object).collect_tree()
 }
 

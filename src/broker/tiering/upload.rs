@@ -11,7 +11,7 @@ use crate::limits::remote::{
 use crate::log::Queueing;
 use crate::partition::{LocalLog, Partition};
 use crate::remote::{BlockBuilder, Summary};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::tier::{ObjectId, Pointer};
 use crate::types::{LeaderEpoch, TimestampMs};
 use bytes::Bytes;
@@ -84,7 +84,7 @@ impl Packer {
         }
         let mut aborted =
             self.partition.uploads(self.epoch).aborted_among(offsets.start..block.end())?;
-        if Planted::RemoteAbortsDropped.is_active() {
+        if Mutant::RemoteAbortsDropped.is_active() {
             aborted.clear();
         }
         Ok(Some(block.finish(&aborted, self.now)))

@@ -15,7 +15,7 @@ use crate::partition::late::Moment;
 use crate::partition::{self, Marker, Partition};
 use crate::protocol::ErrorCode;
 use crate::rpc::Reply;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicPartition};
 use futures::future::{BoxFuture, join_all};
@@ -43,12 +43,12 @@ impl Driver<TxnShard> for Markers {
         let marker = Marker {
             producer_id: producer.id,
             producer_epoch: producer.epoch,
-            commit: commit || Planted::AbortMarkedAsCommit.is_active(),
+            commit: commit || Mutant::AbortMarkedAsCommit.is_active(),
             coordinator_epoch: epoch.0,
             bumps_epoch,
         };
         Box::pin(async move {
-            if Planted::CommitTorn.is_active() && partitions.len() > 1 {
+            if Mutant::CommitTorn.is_active() && partitions.len() > 1 {
                 let torn = partitions.split_off(partitions.len() - 1);
                 self.deliver(&Marker { commit: false, ..marker }, torn).await;
             }

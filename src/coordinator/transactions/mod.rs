@@ -30,7 +30,7 @@ use crate::protocol::records::decode_records;
 use crate::protocol::{ErrorCode, Str};
 use crate::rpc::{Declined, Payload};
 use crate::settings::broker;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
 use bytes::Bytes;
@@ -138,7 +138,7 @@ impl Transactions {
             let request =
                 txn::Request::Id { id: id.clone(), operation: operation.clone(), fresh, sender };
             let commits = matches!(operation, Operation::End { commit: true, .. })
-                && !Planted::PointDuringCommits.is_active();
+                && !Mutant::PointDuringCommits.is_active();
             let gate = if commits { Some(self.commits.enter().await) } else { None };
             let response = shard.call(request).await;
             drop(gate);
@@ -209,7 +209,7 @@ impl Transactions {
         writer: &Writer,
         partitions: Vec<TopicPartition>,
     ) -> Result<Vec<TopicPartition>, ErrorCode> {
-        if Planted::VerificationSkipped.is_active() {
+        if Mutant::VerificationSkipped.is_active() {
             return Ok(Vec::new());
         }
         let id = &writer.transactional_id;

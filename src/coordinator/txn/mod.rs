@@ -39,7 +39,7 @@ use crate::protocol::Str;
 use crate::settings::broker::{TRANSACTION_MAX_TIMEOUT_MS, TRANSACTIONAL_ID_EXPIRATION_MS};
 use crate::settings::{Only, ReadOnly, Source};
 use crate::types::TimestampMs;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use connections::Connections;
 use record::{Record, State, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,10 +234,10 @@ impl TxnShard {
         let Some(open) = self.get(id).filter(|stored| stored.state == State::Ongoing) else {
             return;
         };
-        if Planted::FailoverAbortsSilently.is_active() {
+        if Mutant::FailoverAbortsSilently.is_active() {
             let aborted = Transaction { state: State::PrepareAbort, version: 0, ..open.clone() };
             self.write(step, id, Some(aborted));
-        } else if Planted::FailoverForgetsPartitions.is_active() {
+        } else if Mutant::FailoverForgetsPartitions.is_active() {
             self.write(step, id, Some(Transaction { partitions: BTreeSet::new(), ..open.clone() }));
         }
     }

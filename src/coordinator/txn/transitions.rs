@@ -4,7 +4,7 @@ use super::record::{State, Transaction};
 use super::{Operation, Producer, Response, Step, TxnShard};
 use crate::coordinator::group::Topics;
 use crate::protocol::{ErrorCode, Str};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use std::collections::BTreeSet;
 
@@ -77,7 +77,7 @@ impl TxnShard {
             }
             Operation::End { producer, commit, bumps_epoch } => {
                 let stored = self.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)?.clone();
-                if Planted::FailoverAbortsSilently.is_active()
+                if Mutant::FailoverAbortsSilently.is_active()
                     && stored.state == State::CompleteAbort
                     && stored.producer() == producer
                 {

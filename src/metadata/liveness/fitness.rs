@@ -6,7 +6,7 @@
 
 use super::super::state::State;
 use super::Beat;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ impl Fitness {
         let behind_since_ms = (beat.applied_index < applied_index).then_some(since_ms);
         // A hung disk also stalls the metadata, so fencing would mask `BadDiskKeepsLeading`.
         let is_ignored =
-            Planted::StalledApplyIgnored.is_active() || Planted::BadDiskKeepsLeading.is_active();
+            Mutant::StalledApplyIgnored.is_active() || Mutant::BadDiskKeepsLeading.is_active();
         let stalled = now_ms - since_ms >= APPLY_STALL_MS && !is_ignored;
         self.0.insert(beat.node_id, Seen { position, behind_since_ms, ready: beat.ready, stalled });
     }
@@ -52,7 +52,7 @@ impl Fitness {
         let has_bad_disk = |id: NodeId| self.0.get(&id).is_some_and(|seen| !seen.ready);
         if !has_bad_disk(node)
             || !state.metadata_version().supports(Feature::DiskDemotion)
-            || Planted::BadDiskKeepsLeading.is_active()
+            || Mutant::BadDiskKeepsLeading.is_active()
         {
             return false;
         }

@@ -3,7 +3,7 @@
 
 use super::Process;
 use crate::types::NodeId;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
@@ -48,13 +48,13 @@ impl CopyCheck {
         if others.iter().any(|process| process.node == self.own.node) {
             return Verdict::Duplicate(self.own.node);
         }
-        if Planted::OnlyOwnIdCompared.is_active() {
+        if Mutant::OnlyOwnIdCompared.is_active() {
             return Verdict::Clear;
         }
         // A node that restarts during a round responds as two processes. Those that respond in two
         // rounds were both alive between them.
         let is_confirmed = |process: &&Process| {
-            self.previous.contains(process) || Planted::RestartTakenForCopy.is_active()
+            self.previous.contains(process) || Mutant::RestartTakenForCopy.is_active()
         };
         if let Some(node) = shared_id(others.iter().filter(is_confirmed)) {
             return Verdict::Duplicate(node);
@@ -75,7 +75,7 @@ impl CopyCheck {
         round.has_silent_seed
             && peers().next().is_some()
             && !peers().any(|process| round.at_seeds.contains(process))
-            && !Planted::SeedsNotAwaited.is_active()
+            && !Mutant::SeedsNotAwaited.is_active()
     }
 }
 

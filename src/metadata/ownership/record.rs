@@ -1,6 +1,6 @@
 //! What a data directory remembers of its address, and how it starts at a given one.
 
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// The durable record of one directory. `A` is the type of an rpc address.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -35,14 +35,14 @@ impl<A: Clone + PartialEq> AddressRecord<A> {
     /// Decides about a start at `address`.
     pub fn start_at(&mut self, address: &A) -> Start {
         let is_at_stored_address =
-            self.stored.as_ref() == Some(address) && !Planted::StoredAddressBarred.is_active();
-        if is_at_stored_address || Planted::CopyUnchecked.is_active() {
+            self.stored.as_ref() == Some(address) && !Mutant::StoredAddressBarred.is_active();
+        if is_at_stored_address || Mutant::CopyUnchecked.is_active() {
             return Start::Proceed;
         }
         if self.is_barred {
             return Start::Refuse;
         }
-        if Planted::AddressStoredEarly.is_active() {
+        if Mutant::AddressStoredEarly.is_active() {
             self.stored = Some(address.clone());
         }
         // A node that has never registered has no original.
@@ -51,7 +51,7 @@ impl<A: Clone + PartialEq> AddressRecord<A> {
 
     /// Notes that a start at a new address has met two live processes with one id.
     pub fn bar(&mut self) {
-        self.is_barred = !Planted::CopyNotRecorded.is_active();
+        self.is_barred = !Mutant::CopyNotRecorded.is_active();
     }
 
     /// Notes that the cluster has accepted the node at `address`.

@@ -4,7 +4,7 @@
 //! session is over, or a probe has shown that the process is gone.
 
 use super::Process;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{IncarnationId, NodeId};
 use std::collections::BTreeMap;
 
@@ -60,8 +60,7 @@ impl Registrations {
         probe: Option<Probe>,
     ) -> Decision {
         // The holder is about to change.
-        if self.in_flight.contains_key(&applicant.node)
-            && !Planted::RegistrationsOverlap.is_active()
+        if self.in_flight.contains_key(&applicant.node) && !Mutant::RegistrationsOverlap.is_active()
         {
             return Decision::Wait;
         }
@@ -83,28 +82,27 @@ impl Registrations {
     /// Whether a heartbeat of `process` may renew its session. It may not once its successor is admitted.
     pub fn may_renew(&self, process: Process) -> bool {
         self.in_flight.get(&process.node).is_none_or(|admitted| *admitted == process.incarnation)
-            || Planted::ReplacedSessionRenewed.is_active()
+            || Mutant::ReplacedSessionRenewed.is_active()
     }
 }
 
 fn replace(holder: Holder, applicant: IncarnationId, probe: Option<Probe>) -> Decision {
-    let is_current = |probe: &Probe| {
-        probe.holder == holder.incarnation || Planted::StaleProbeTrusted.is_active()
-    };
+    let is_current =
+        |probe: &Probe| probe.holder == holder.incarnation || Mutant::StaleProbeTrusted.is_active();
     match probe.filter(is_current).map(|probe| probe.found) {
         Some(Presence::Absent) => Decision::Admit,
         Some(Presence::Responds(found)) if found == applicant => Decision::Admit,
         Some(Presence::Responds(found))
-            if found != holder.incarnation && Planted::RestartedHolderReplaced.is_active() =>
+            if found != holder.incarnation && Mutant::RestartedHolderReplaced.is_active() =>
         {
             Decision::Admit
         }
         // It is the holder, or the next run of its directory.
         Some(Presence::Responds(_)) => Decision::Refuse,
         _ if !holder.has_session => Decision::Admit,
-        None if Planted::HolderNotProbed.is_active() => Decision::Admit,
+        None if Mutant::HolderNotProbed.is_active() => Decision::Admit,
         None => Decision::Probe,
-        Some(Presence::Unknown) if Planted::SilentHolderReplaced.is_active() => Decision::Admit,
+        Some(Presence::Unknown) if Mutant::SilentHolderReplaced.is_active() => Decision::Admit,
         Some(Presence::Unknown) => Decision::Wait,
     }
 }

@@ -1,7 +1,7 @@
 //! The rules that only narrow a window. The model in `tests/simulation/ownership` checks the others.
 
 use super::*;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 fn process(node: i32, incarnation: u8) -> Process {
     Process { node: NodeId(node), incarnation: IncarnationId([incarnation; 16]) }
@@ -26,7 +26,7 @@ fn silent_seeds_are_awaited_only_if_no_seed_leads_to_the_running_cluster() {
     assert_eq!(verdict(round(&[own, peer], &[own]), true), Verdict::Clear, "all have moved");
     let without_seeds = Round { has_silent_seed: false, ..round(&[], &[peer]) };
     assert_eq!(verdict(without_seeds, true), Verdict::Clear);
-    let hasty = Planted::SeedsNotAwaited.with(|| verdict(round(&[own], &[peer]), true));
+    let hasty = Mutant::SeedsNotAwaited.with(|| verdict(round(&[own], &[peer]), true));
     assert_eq!(hasty, Verdict::Clear);
 }
 
@@ -39,5 +39,5 @@ fn a_node_that_restarts_at_its_registered_address_outranks_a_copy() {
     let decide = |applicant| Registrations::default().decide(applicant, Some(holder), Some(probe));
     assert_eq!(decide(restarted), Decision::Admit);
     assert_eq!(decide(copy), Decision::Refuse);
-    assert_eq!(Planted::RestartedHolderReplaced.with(|| decide(copy)), Decision::Admit);
+    assert_eq!(Mutant::RestartedHolderReplaced.with(|| decide(copy)), Decision::Admit);
 }

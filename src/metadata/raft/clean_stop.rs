@@ -12,7 +12,7 @@ use super::vote::{VERSION, read_as};
 use crate::env::disk::Disk;
 use crate::limits::quorum::{SKIPPED_TERM_MS, SKIPPED_TERMS_MAX};
 use crate::types::TimestampMs;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::{Feature, MetadataVersion};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -48,7 +48,7 @@ impl CleanStop {
         at: TimestampMs,
     ) -> Option<Self> {
         let term = vote.leader_id.term;
-        match is_cold && !Planted::StopRecordRenewed.is_active() {
+        match is_cold && !Mutant::StopRecordRenewed.is_active() {
             true => previous.map(|previous| Self { term, last, ..previous }),
             false => Some(Self { term, last, at, term_then: term }),
         }
@@ -59,7 +59,7 @@ impl CleanStop {
         trust != Trust::Lost
             && self.term == vote.leader_id.term
             && self.last == last
-            && !Planted::CleanStopIgnored.is_active()
+            && !Mutant::CleanStopIgnored.is_active()
     }
 
     /// For `purlin log dump`.

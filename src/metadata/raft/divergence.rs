@@ -7,7 +7,7 @@
 use super::super::state::State;
 use super::rules::{self, Report};
 use super::types::{LogId, Vote};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{BrokerEpoch, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -47,7 +47,7 @@ impl History {
 
 /// Whether a member that is recorded as diverged is left out of elections.
 pub(super) fn is_barred(is_recorded: bool) -> bool {
-    is_recorded && !Planted::DivergedVoterCounted.is_active()
+    is_recorded && !Mutant::DivergedVoterCounted.is_active()
 }
 
 /// What a member knows of itself when it meets another.
@@ -70,7 +70,7 @@ impl Witness {
         !self.is_recovering
             && self.version.supports(Feature::DivergedNodes)
             && leader(report.last) != leader(self.last)
-            && !Planted::HistoriesNotCompared.is_active()
+            && !Mutant::HistoriesNotCompared.is_active()
     }
 
     /// Whether to compare histories with a leader before following it. It may have been cut off during
@@ -79,7 +79,7 @@ impl Witness {
         sender.leader_id > self.vote.leader_id
             && self.has_quorum
             && self.version.supports(Feature::DivergedNodes)
-            && !Planted::StrangerFollowed.is_active()
+            && !Mutant::StrangerFollowed.is_active()
     }
 
     /// The last applied entry, and one of a current leader that cannot be in the same log.
@@ -88,7 +88,7 @@ impl Witness {
         sender: Vote,
         mut entries: impl Iterator<Item = LogId>,
     ) -> Option<(LogId, LogId)> {
-        let is_checked = sender >= self.vote && !Planted::AppliedEntriesUnchecked.is_active();
+        let is_checked = sender >= self.vote && !Mutant::AppliedEntriesUnchecked.is_active();
         let applied = self.applied.filter(|_| is_checked)?;
         Some((applied, entries.find(|entry| rules::diverge(applied, *entry))?))
     }
@@ -97,7 +97,7 @@ impl Witness {
     /// Its quorum may have gone on without this member, which must not depose it then.
     pub(super) fn index_to_compare(&self, sender: Vote, committed: LogId) -> Option<u64> {
         let is_checked =
-            sender < self.vote && !self.has_quorum && !Planted::EarlierLeaderDeposed.is_active();
+            sender < self.vote && !self.has_quorum && !Mutant::EarlierLeaderDeposed.is_active();
         Some(self.applied.filter(|_| is_checked)?.index.min(committed.index))
     }
 
@@ -125,11 +125,11 @@ impl Witness {
         }
         if let Some((served, known)) = own.served.zip(theirs.served)
             && known < served
-            && !Planted::SnapshotServiceUnchecked.is_active()
+            && !Mutant::SnapshotServiceUnchecked.is_active()
         {
             return Err(ForeignSnapshot::ForgottenRun { served, known });
         }
-        if self.is_recovering || Planted::SnapshotRegistrationsUnchecked.is_active() {
+        if self.is_recovering || Mutant::SnapshotRegistrationsUnchecked.is_active() {
             return Ok(());
         }
         // A broker epoch is the index of its entry, so this member would have applied it.

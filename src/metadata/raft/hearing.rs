@@ -10,7 +10,7 @@ use super::types::{LogId, Vote};
 use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::TimestampMs;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(super) enum Audience {
 impl Audience {
     /// Whether a voter must hear the other members before it stands.
     pub(super) fn is_heard(self, is_cold: bool) -> bool {
-        is_cold && self != Self::Majority && !Planted::ColdStartUnchecked.is_active()
+        is_cold && self != Self::Majority && !Mutant::ColdStartUnchecked.is_active()
     }
 }
 
@@ -86,7 +86,7 @@ impl Responses<'_> {
         let report = |id: u64| self.survey.get(&id).copied().flatten();
         let is_longer = |id: &u64| {
             report(*id).is_some_and(|report| report.last > self.last)
-                && !Planted::LongerLogNotAwaited.is_active()
+                && !Mutant::LongerLogNotAwaited.is_active()
         };
         let longer = self.survey.keys().copied().filter(is_longer).collect();
         if !self.is_in_doubt() {
@@ -102,17 +102,17 @@ impl Responses<'_> {
         };
         // A later leader may have committed a change that is older than this voter's last entry.
         let contradicts = |learner: &Learner| {
-            let last = learner.last.filter(|_| !Planted::OlderChangeIgnored.is_active());
+            let last = learner.last.filter(|_| !Mutant::OlderChangeIgnored.is_active());
             learner.change != self.change && learner.change.max(last) > self.last
         };
         Hearing {
             longer,
             is_clean: is_clean(self.own) && rules::is_quorum(self.voters, is_clean),
             is_contradicted: self.learners.iter().any(contradicts)
-                && !Planted::NewerMembershipIgnored.is_active(),
+                && !Mutant::NewerMembershipIgnored.is_active(),
             is_staggered: one_left_early
                 && silent_voters.iter().any(served)
-                && !Planted::LastVoterNotAwaited.is_active(),
+                && !Mutant::LastVoterNotAwaited.is_active(),
             silent_voters,
             silent_learners: self.silent_learners,
         }
@@ -141,7 +141,7 @@ impl Hearing {
         } else if waited >= Duration::from_millis(WAIT_FOR_WITNESS_MS) {
             Vec::new()
         } else if self.is_clean
-            || ((self.silent_learners.is_empty() || Planted::SilentLearnerNotAwaited.is_active())
+            || ((self.silent_learners.is_empty() || Mutant::SilentLearnerNotAwaited.is_active())
                 && (!self.is_staggered || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS)))
         {
             self.longer
@@ -170,9 +170,9 @@ pub(super) struct TermSkip {
 impl TermSkip {
     /// The term to go on from, if it is not the present one.
     pub(super) fn fresh_term(self, now: TimestampMs, random: u64) -> Option<u64> {
-        if Planted::TermsNotSkipped.is_active()
-            || (!self.is_cold && Planted::TermsSkippedOnlyWhenCold.is_active())
-            || (!self.misses_a_term && Planted::TermsSkippedOnlyForAbsentees.is_active())
+        if Mutant::TermsNotSkipped.is_active()
+            || (!self.is_cold && Mutant::TermsSkippedOnlyWhenCold.is_active())
+            || (!self.misses_a_term && Mutant::TermsSkippedOnlyForAbsentees.is_active())
         {
             return None;
         }
@@ -186,7 +186,7 @@ impl TermSkip {
         let stop = self.stop.filter(|_| self.is_cold && self.misses_a_term);
         match stop.map(|stop| stop.fresh_term(now)) {
             Some(term) if term > present => Some(term),
-            Some(_) if Planted::OvertakenStopSkipsNothing.is_active() => None,
+            Some(_) if Mutant::OvertakenStopSkipsNothing.is_active() => None,
             _ => (!is_retry).then_some(present + 1 + random % RANDOM_TERMS_MAX),
         }
     }

@@ -25,7 +25,7 @@ use crate::limits::quorum::SNAPSHOT_POLL_MS;
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
 use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, OptionalSend, RaftLogReader};
@@ -281,7 +281,7 @@ impl LogStore {
 
     /// openraft asks for the purge while its state machine is still installing the snapshot.
     async fn await_snapshot(&self, upto: LogId) -> io::Result<()> {
-        if self.inner.attached.get().is_none() || Planted::PurgeBeforeSnapshot.is_active() {
+        if self.inner.attached.get().is_none() || Mutant::PurgeBeforeSnapshot.is_active() {
             return Ok(());
         }
         let mut write = None;

@@ -7,7 +7,7 @@
 use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
 use super::types::{Entry, LogId, Vote};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::EntryPayload;
 use openraft::raft::VoteResponse;
@@ -45,7 +45,7 @@ impl Progress {
 
     /// A snapshot stands for entries that this member never sees.
     pub(super) fn note_snapshot(&mut self, starts: impl Iterator<Item = (NodeId, BrokerEpoch)>) {
-        if !Planted::SnapshotStartsIgnored.is_active() {
+        if !Mutant::SnapshotStartsIgnored.is_active() {
             starts.for_each(|(node, epoch)| self.note_unfenced(node, epoch));
         }
     }
@@ -85,8 +85,8 @@ impl Progress {
     pub(super) fn check(&mut self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
         let last = last.map(|last| last.index);
         let rolled_back = last < held
-            && !Planted::RolledBackVoterVotes.is_active()
-            && !Planted::UndoneStartsIgnored.is_active();
+            && !Mutant::RolledBackVoterVotes.is_active()
+            && !Mutant::UndoneStartsIgnored.is_active();
         let known = std::mem::replace(&mut self.0.entry(id).or_default().rolled_back, rolled_back);
         if rolled_back && !known {
             purlin_base::error!(
@@ -135,7 +135,7 @@ pub(super) fn end_of_term(
     previous: Option<LogId>,
     acknowledged: Option<LogId>,
 ) -> Option<Vote> {
-    let is_lost = previous <= acknowledged && !Planted::LostAckIgnored.is_active();
+    let is_lost = previous <= acknowledged && !Mutant::LostAckIgnored.is_active();
     is_lost.then(|| Vote::new(leader.leader_id.term + 1, id))
 }
 
@@ -144,9 +144,9 @@ pub(super) fn end_of_term(
 /// the candidate or leader of the earlier term.
 pub(super) fn disown(id: u64, theirs: Vote, sent: Vote, present: Vote) -> Vote {
     let bug = if sent.committed {
-        Planted::ForgottenLeadershipAdopted
+        Mutant::ForgottenLeadershipAdopted
     } else {
-        Planted::ForgottenVoteAdopted
+        Mutant::ForgottenVoteAdopted
     };
     let named = theirs.leader_id;
     match named.node_id == sent.leader_id.node_id && named > present.leader_id && !bug.is_active() {

@@ -4,7 +4,7 @@
 //! safe when one member did forget. Only [`Seat`] grants a vote that openraft would refuse.
 
 use super::types::{LogId, Vote};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The voters: one set, or two during a membership change.
@@ -40,21 +40,21 @@ fn highest_vote(survey: &Survey) -> Vote {
 /// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
 pub(super) fn vote_to_adopt(own: Vote, survey: &Survey) -> Option<Vote> {
     let term = highest_vote(survey).leader_id.term;
-    (term > own.leader_id.term && !Planted::SurveyedTermIgnored.is_active())
+    (term > own.leader_id.term && !Mutant::SurveyedTermIgnored.is_active())
         .then(|| Vote::new(term, 0))
 }
 
 /// Whether a voter has not told its term, and so may know a term that `own` has forgotten.
 pub(super) fn misses_a_term(own: u64, voters: &Voters, survey: &Survey) -> bool {
     let has_told =
-        |report: &Option<Report>| report.is_some() || Planted::AbstainerHidesTerm.is_active();
+        |report: &Option<Report>| report.is_some() || Mutant::AbstainerHidesTerm.is_active();
     voters.iter().flatten().any(|id| *id != own && !survey.get(id).is_some_and(has_told))
 }
 
 /// The vote with which a member starts. An older copy of a leader would otherwise go on in its
 /// term, and give the ids of the entries that it has forgotten to other entries.
 pub(super) fn vote_at_start(stored: Vote) -> Vote {
-    Vote { committed: stored.committed && Planted::LeadershipResumed.is_active(), ..stored }
+    Vote { committed: stored.committed && Mutant::LeadershipResumed.is_active(), ..stored }
 }
 
 /// Whether the other voters can form a quorum, and so hold everything that was committed. `since`
@@ -73,7 +73,7 @@ pub(super) fn has_peers(
 
 /// Whether a sole voter is an older copy: it would otherwise have every entry of its learner.
 pub(super) fn is_behind_learner(last: Option<LogId>, learner: &Report) -> bool {
-    learner.last > last && !Planted::SoleVoterUnchecked.is_active()
+    learner.last > last && !Mutant::SoleVoterUnchecked.is_active()
 }
 
 /// How far a member trusts its own files.
@@ -90,9 +90,9 @@ pub(super) enum Trust {
 
 impl Trust {
     pub(super) fn at_start(is_damaged: bool, has_other_voters: bool) -> Self {
-        if Planted::RolledBackVoterVotes.is_active() {
+        if Mutant::RolledBackVoterVotes.is_active() {
             Self::Full
-        } else if is_damaged && !Planted::DamagedVoterVotes.is_active() {
+        } else if is_damaged && !Mutant::DamagedVoterVotes.is_active() {
             Self::Lost
         } else if has_other_voters {
             Self::Restarted
@@ -109,7 +109,7 @@ impl Trust {
     /// Whether the wait for the target is bounded. A voter that stays down must not keep the others
     /// from electing a leader.
     pub(super) fn may_time_out(self) -> bool {
-        self == Self::Restarted && !Planted::RestartWaitUnbounded.is_active()
+        self == Self::Restarted && !Mutant::RestartWaitUnbounded.is_active()
     }
 }
 
@@ -165,9 +165,8 @@ pub(super) struct Standing {
 impl Standing {
     /// Whether the member has to survey these voters.
     pub(super) fn needs_target(&self, voters: &Voters) -> bool {
-        let is_outdated = |target: &Target| {
-            target.voters != *voters && !Planted::TargetOutlivesVoters.is_active()
-        };
+        let is_outdated =
+            |target: &Target| target.voters != *voters && !Mutant::TargetOutlivesVoters.is_active();
         self.target.as_ref().is_none_or(is_outdated)
     }
 
@@ -177,15 +176,15 @@ impl Standing {
     pub(super) fn target_of(&self, own: u64, voters: &Voters, survey: &Survey) -> Option<Target> {
         // If another voter has the one tolerated fault, files that look intact here are intact.
         let abstentions_count =
-            self.trust != Trust::Lost || Planted::TargetCountsAbstention.is_active();
+            self.trust != Trust::Lost || Mutant::TargetCountsAbstention.is_active();
         let counts = |id: u64| {
             survey.get(&id).is_some_and(|report| report.is_some() || abstentions_count)
-                || (id == own && Planted::TargetCountsItself.is_active())
+                || (id == own && Mutant::TargetCountsItself.is_active())
         };
         let is_silent_voter = |id: u64| {
             id != own && !survey.contains_key(&id) && voters.iter().any(|set| set.contains(&id))
         };
-        let misses_leader = !Planted::TargetWithoutLeader.is_active()
+        let misses_leader = !Mutant::TargetWithoutLeader.is_active()
             && survey
                 .values()
                 .flatten()
@@ -201,8 +200,8 @@ impl Standing {
     /// The trust of a member with this vote and log, if it has reached its target.
     pub(super) fn caught_up(&self, vote: Vote, last: Option<LogId>) -> Option<Trust> {
         let target = self.target.as_ref()?;
-        let has_log = last >= target.last || Planted::TargetLogIgnored.is_active();
-        let has_vote = vote >= target.vote || Planted::TargetVoteIgnored.is_active();
+        let has_log = last >= target.last || Mutant::TargetLogIgnored.is_active();
+        let has_vote = vote >= target.vote || Mutant::TargetVoteIgnored.is_active();
         let trust = if target.is_complete { Trust::Full } else { Trust::Assumed };
         (has_log && has_vote).then_some(trust)
     }
@@ -213,7 +212,7 @@ impl Standing {
             Trust::Full | Trust::Assumed => true,
             Trust::Restarted => {
                 self.target.as_ref().is_some_and(|target| last >= target.last)
-                    || Planted::RestartedVoterVotes.is_active()
+                    || Mutant::RestartedVoterVotes.is_active()
             }
             Trust::Lost => false,
         }
@@ -224,14 +223,14 @@ impl Standing {
         match (self.trust, self.target.as_ref().filter(|_| !self.needs_target(voters))) {
             (Trust::Full | Trust::Assumed, _) => Intake::All,
             (_, Some(target))
-                if sender < target.vote && !Planted::DeposedLeaderFollowed.is_active() =>
+                if sender < target.vote && !Mutant::DeposedLeaderFollowed.is_active() =>
             {
                 Intake::Deposed(target.vote)
             }
-            (_, Some(_)) if Planted::TargetOutlivesVoters.is_active() => Intake::All,
+            (_, Some(_)) if Mutant::TargetOutlivesVoters.is_active() => Intake::All,
             (_, Some(_)) => Intake::UpToChange,
-            (Trust::Lost, None) if Planted::DamagedVoterAcknowledges.is_active() => Intake::All,
-            (Trust::Restarted, None) if Planted::RestartedVoterAcknowledges.is_active() => {
+            (Trust::Lost, None) if Mutant::DamagedVoterAcknowledges.is_active() => Intake::All,
+            (Trust::Restarted, None) if Mutant::RestartedVoterAcknowledges.is_active() => {
                 Intake::All
             }
             (_, None) => Intake::Committed,
@@ -275,14 +274,14 @@ impl Candidate {
         });
         let supporter = |id| report(id).filter(|other| other.leaderless && other.last <= self.last);
         let counts = |id| id == self.id || supporter(id).is_some_and(|other| !other.rolled_back);
-        if Planted::PreVoteIgnored.is_active() {
+        if Mutant::PreVoteIgnored.is_active() {
             Verdict::Stand
         } else if outranked {
             Verdict::Wait
         } else if is_quorum(voters, counts) {
             Verdict::Stand
         } else if voters.iter().flatten().all(|id| *id == self.id || supporter(*id).is_some())
-            && !Planted::MajorityLossBlocks.is_active()
+            && !Mutant::MajorityLossBlocks.is_active()
         {
             Verdict::StandAfterLoss
         } else {
@@ -311,12 +310,12 @@ impl Seat {
         !self.is_voter
             && last < self.last
             && last >= self.floor()
-            && !Planted::LearnerBlocksElection.is_active()
+            && !Mutant::LearnerBlocksElection.is_active()
     }
 
     /// The last entry that such a candidate must have.
     pub(super) fn floor(&self) -> Option<LogId> {
-        let change = self.committed_change.filter(|_| !Planted::LearnerWaivesChange.is_active());
+        let change = self.committed_change.filter(|_| !Mutant::LearnerWaivesChange.is_active());
         self.committed.max(change)
     }
 }

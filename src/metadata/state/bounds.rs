@@ -6,7 +6,7 @@ use super::model::{State, Topic};
 use super::recovery::RiskyElection;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use crate::types::bounds::{Commit, LogBounds};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::tier::{Pointer, Tier};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
@@ -161,7 +161,7 @@ fn advance_one(state: &mut State, one: Advance, delta: &mut Delta) -> Option<()>
         }
         Bound::LocalStart(log_start, evicted_max_timestamp) => {
             let is_uploaded = log_start <= before.pointer()?.end;
-            (is_uploaded || Planted::EvictedBeforeUpload.is_active()).then_some(())?;
+            (is_uploaded || Mutant::EvictedBeforeUpload.is_active()).then_some(())?;
             let tier = before.tier.map(|tier| Tier { evicted_max_timestamp, ..tier });
             LogBounds { log_start, tier, ..before }
         }

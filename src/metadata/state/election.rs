@@ -25,7 +25,7 @@ use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
 use super::handover::Clearance;
 use super::model::{Partition, State};
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
@@ -77,7 +77,7 @@ impl Standings {
             brokers,
             need_reports: state.holds_recovery_elections(),
             retains_stopped: state.metadata_version().supports(Feature::RetainedReplicas)
-                && !Planted::StoppedReplicaDropped.is_active(),
+                && !Mutant::StoppedReplicaDropped.is_active(),
             clearance: state.clearance.clone(),
         }
     }

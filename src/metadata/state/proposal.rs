@@ -14,7 +14,7 @@ use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins
 use super::{Command, Delta, Response, State};
 use crate::security::access::Change;
 use crate::settings::broker::ACL_GROUPS_ENABLE;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
 use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
@@ -213,7 +213,7 @@ impl<'de> Visitor<'de> for ProposalVisitor {
                     | Extension::Rebalance(rebalance::Change::Heal(_))
                     | Extension::Cleared(..)
             );
-            if Planted::ExtensionsUndecodable.is_active() && !is_early {
+            if Mutant::ExtensionsUndecodable.is_active() && !is_early {
                 return Err(serde::de::Error::custom("unknown command"));
             }
             return Ok(Proposal::Extension(extension));

@@ -7,7 +7,7 @@ use super::configs::ConfigResource;
 use super::proposal::Extension;
 use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
 use super::{partitions, rebalance, topics};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -186,7 +186,7 @@ pub(super) fn add_topics(
         }
         delta.create_topic(id);
         super::mirror::note_added(state, id, 0, delta);
-        if !Planted::TopicConfigsDropped.is_active() {
+        if !Mutant::TopicConfigsDropped.is_active() {
             super::configs::store(state, &resource, configs, delta);
         }
         Ok(())

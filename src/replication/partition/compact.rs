@@ -4,7 +4,7 @@ use super::{Error, Inner, Partition};
 use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
 use crate::log::{self, Log};
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::sync::atomic::Ordering;
 
 /// The dirty ratio that is enough while the disk is nearly full.
@@ -87,7 +87,7 @@ impl Compaction<'_> {
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
         // Only a round that is under way goes on beside a hold.
-        if self.0.point.is_held() && !Planted::PointOvertaken.is_active() {
+        if self.0.point.is_held() && !Mutant::PointOvertaken.is_active() {
             return Ok(None);
         }
         let stable = held_from.map_or(stable, |from| from.min(stable));

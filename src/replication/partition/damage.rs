@@ -15,7 +15,7 @@ use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
 use crate::log::{self, Damage, Log, ReadPlan, Reason};
 use crate::replica::{FlushReport, Input};
 use crate::rpc::replica::ReplicaError;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use bytes::Bytes;
@@ -63,7 +63,7 @@ impl Partition {
         let mut from = {
             let mut inner = self.lock();
             let epoch = inner.replica.leader_epoch();
-            if !inner.witness.begin_verifying(epoch) || Planted::DamagedTailOutranks.is_active() {
+            if !inner.witness.begin_verifying(epoch) || Mutant::DamagedTailOutranks.is_active() {
                 return;
             }
             inner.replica.high_watermark()

@@ -4,7 +4,7 @@ use super::{Acks, Error, Inner, Partition};
 use crate::log::{Log, Reason};
 use crate::replica::seal::Acknowledged;
 use crate::replica::{Drain, Handover, Intake, State};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use std::task::Poll;
 use std::time::Duration;
@@ -118,7 +118,7 @@ impl Partition {
 pub(super) fn breaks_promise(log: &Log, promised: Option<Acknowledged>, offset: Offset) -> bool {
     let Some((epoch, end)) = promised else { return false };
     offset < end.min(log.first_epoch_after(epoch).unwrap_or_else(|| log.log_end_offset()))
-        && !Planted::StrandedRecordsDropped.is_active()
+        && !Mutant::StrandedRecordsDropped.is_active()
 }
 
 pub(super) fn warn_of_loss(log: &Log, from: Offset) {

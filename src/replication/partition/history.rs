@@ -13,7 +13,7 @@ use crate::log::{Log, Removed};
 use crate::replica::Input;
 use crate::types::bounds::Writers;
 use crate::types::bounds::{Horizon, LogBounds, Tombstones};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::pauses::PartitionPauses;
 use crate::types::{LeaderEpoch, Offset, PartitionEpoch};
 
@@ -82,7 +82,7 @@ impl History {
         }
         log.log_end_offset() < self.bounds.horizon
             && self.copied_in != Some(epoch)
-            && !Planted::HorizonIgnored.is_active()
+            && !Mutant::HorizonIgnored.is_active()
     }
 
     pub(super) fn was_cut(&mut self) {
@@ -92,13 +92,13 @@ impl History {
     /// Whether another replica may lack a tombstone or marker at `offset` that this one has, or the
     /// other way round.
     pub(super) fn may_differ_at(&self, offset: Offset) -> bool {
-        offset < self.bounds.horizon && !Planted::RepairMixesCompaction.is_active()
+        offset < self.bounds.horizon && !Mutant::RepairMixesCompaction.is_active()
     }
 
     /// Whether a peer's batches at `offset` would not fit the rest of `log`.
     pub(super) fn would_mix(&self, log: &Log, offset: Offset) -> bool {
         let is_compacted = log.config().compact && offset < log.compacted_offset();
-        self.may_differ_at(offset) || (is_compacted && !Planted::RepairMixesCompaction.is_active())
+        self.may_differ_at(offset) || (is_compacted && !Mutant::RepairMixesCompaction.is_active())
     }
 }
 
@@ -242,7 +242,7 @@ impl Inner {
     /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
     pub(super) fn enter_epoch(&mut self, leads: bool) {
         self.history.inherited = self.history.bounds.tombstone_horizon();
-        if !Planted::LogStartForgotten.is_active() {
+        if !Mutant::LogStartForgotten.is_active() {
             self.adopt_log_start(leads);
         }
         if let Some(log) = self.log.as_mut().filter(|_| leads) {

@@ -16,7 +16,7 @@ use crate::env::sync::Mutex;
 use crate::log::{FlushJob, LoggedFlush};
 use crate::replica::FlushReport;
 use crate::replica::short::{self, News, Tallied, Tally};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{NodeId, Offset};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -83,7 +83,7 @@ impl Inbox {
     pub(super) fn post_flush(&self, flush: LoggedFlush) -> Posted {
         self.with(|contents| {
             let upto = flush.upto();
-            if contents.in_flight != Some(upto) && !Planted::TruncatedFlushReported.is_active() {
+            if contents.in_flight != Some(upto) && !Mutant::TruncatedFlushReported.is_active() {
                 return Posted::Refused;
             }
             let posted = match &mut contents.role {

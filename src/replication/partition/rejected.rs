@@ -11,7 +11,7 @@ use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PRODUCER_BATCHES_KEPT;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchHeader;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -97,7 +97,7 @@ impl Gap {
         is_after(sent.first, self.first)
             && self.held != Some((sent.first, self.holds_max))
             && self.all_holds < self.holds_max * 2 * PRODUCER_BATCHES_KEPT
-            && !Planted::RejectionForgotten.is_active()
+            && !Mutant::RejectionForgotten.is_active()
     }
 }
 

@@ -9,7 +9,7 @@ use crate::log::{self, Log, Queueing, RepairJob, is_filler};
 use crate::protocol::records::BatchIter;
 use crate::replica::Follower;
 use crate::rpc::replica::{RangeRequest, ReplicaError};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 
@@ -124,7 +124,7 @@ impl Repair<'_> {
             Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
             Err(log::Error::CalledOff) => Ok(None),
             Err(error) => {
-                let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
+                let is_fault = error.is_disk_fault() && !Mutant::ScrubReadErrorIgnored.is_active();
                 if is_fault && self.0.lock().replicas.are_several() {
                     // In the ISR, it would count as a good copy.
                     self.0.change(|inner| inner.fail_with(&error));
@@ -228,7 +228,7 @@ impl Repair<'_> {
             .filter_map(|(_, progress)| progress.end)
             .collect();
         let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
-        let is_kept = Planted::DamagedTailOutranks.is_active()
+        let is_kept = Mutant::DamagedTailOutranks.is_active()
             && (is_alone || hole.upto <= leader.epoch_start());
         if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
             return;

@@ -753,5 +753,5 @@ fn corruption_above_the_high_watermark_is_known_before_an_election() {
         partition.damaged_from() == Some(Offset::ZERO)
     };
     assert!(is_found());
-    assert!(!crate::types::mutant::Planted::DamagedTailOutranks.with(is_found));
+    assert!(!crate::types::mutant::Mutant::DamagedTailOutranks.with(is_found));
 }

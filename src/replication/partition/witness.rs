@@ -4,7 +4,7 @@ use super::{Inner, Partition};
 use crate::log::{Damage, Log};
 use crate::replica::{self, FetchClaim};
 use crate::types::bounds::Commit;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset};
 use std::ops::Range;
 
@@ -82,7 +82,7 @@ impl Witness {
     pub(super) fn hidden_epoch(&self, log: &Log, claim: &FetchClaim) -> Option<Offset> {
         if !self.was_damaged
             || !claim.last_epoch.is_known()
-            || Planted::HiddenEpochIgnored.is_active()
+            || Mutant::HiddenEpochIgnored.is_active()
         {
             return None;
         }

@@ -6,7 +6,7 @@
 //! Invariant: a wait lasts one tick at most, and is only for a follower that should need a tenth of it.
 
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// A follower keeps up if a tick committed this many times the records that it lacks.
 const PACE: i64 = 10;
@@ -42,7 +42,7 @@ impl Chase {
         *self = Self {
             before: trailing.map(|_| high_watermark),
             ticks_kept_up: count,
-            is_awaited: keeps_up && is_due && !Planted::DistantFollowerIgnored.is_active(),
+            is_awaited: keeps_up && is_due && !Mutant::DistantFollowerIgnored.is_active(),
         };
     }
 }

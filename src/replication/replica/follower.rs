@@ -1,7 +1,7 @@
 //! Copying from a leader: what its answers mean for the local log.
 
 use super::{Answer, Effect, FlushReport, LogView, Role, State, lose_leadership, watermark};
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// The state of one followership.
@@ -90,7 +90,7 @@ pub(super) fn answered(
         Answer::Diverging { log_start, .. } => log.start == log.end || log.end != log_start,
         Answer::OutOfRange { end, .. } => log.end > end,
     };
-    if parts && follower.matched && !Planted::MatchedLogTruncated.is_active() {
+    if parts && follower.matched && !Mutant::MatchedLogTruncated.is_active() {
         return;
     }
     match answer {

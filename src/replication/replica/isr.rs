@@ -2,7 +2,7 @@
 
 use super::chase::Chase;
 use super::{Counting, Effect, Leader, Role, State, retained, watermark};
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
@@ -161,7 +161,7 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
             let behind = !keeps_followers
                 && progress.end != Some(log_end)
                 && now_ms.saturating_sub(progress.caught_up_ms) > lag_ms_max;
-            (behind && !Planted::LaggardKept.is_active()) || progress.flush_overdue
+            (behind && !Mutant::LaggardKept.is_active()) || progress.flush_overdue
         })
     };
     let stay = leader.isr.decided.iter().copied().filter(|node| !late(node));
@@ -217,7 +217,7 @@ impl Leader {
         let end = self.followers.get(&follower).and_then(|progress| progress.end);
         end.is_some_and(|end| end < high_watermark)
             && (self.isr.decided.contains(&follower) || self.isr.elr.contains(&follower))
-            && !Planted::LostMemberKept.is_active()
+            && !Mutant::LostMemberKept.is_active()
     }
 
     /// The followers that could join, and that have no reason to fetch and thereby ask for it: they

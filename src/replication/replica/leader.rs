@@ -3,7 +3,7 @@
 use super::chase::Chase;
 use super::isr::Isr;
 use super::{Counting, Effect, LogView, Role, State, isr, watermark};
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,7 +137,7 @@ impl Progress {
 
     /// Whether a flush report would count. Otherwise the follower must repeat it in a fetch.
     pub(crate) fn accepts_reports(&self) -> bool {
-        self.end.is_some() && (!self.fell_back || Planted::ReportAfterLossCounted.is_active())
+        self.end.is_some() && (!self.fell_back || Mutant::ReportAfterLossCounted.is_active())
     }
 
     /// A follower that fetches but does not flush holds the high watermark back, so it lags too.
@@ -147,7 +147,7 @@ impl Progress {
         self.unflushed_since_ms = awaited.then_some(since_ms);
         self.flush_overdue = awaited
             && now_ms.saturating_sub(since_ms) > lag_ms_max
-            && !Planted::LagByLogEnd.is_active();
+            && !Mutant::LagByLogEnd.is_active();
     }
 
     /// Notes a report. Within a leader epoch positions only go back by a fetch: of a follower that

@@ -4,7 +4,7 @@
 //! abort marker, a transaction's records would become part of the producer's next commit.
 
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// The transaction markers at the end of the local log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -32,7 +32,7 @@ pub(crate) struct Counting {
 impl Counting {
     /// Whether this node has to flush its log, which is on disk up to `flushed`.
     pub(crate) fn needs_flush(self, flushed: Offset) -> bool {
-        !self.is_cached || (flushed < self.markers.end && !Planted::MarkersCached.is_active())
+        !self.is_cached || (flushed < self.markers.end && !Mutant::MarkersCached.is_active())
     }
 
     /// Whether a commit waits for the flush of a replica that is on disk up to `flushed`.

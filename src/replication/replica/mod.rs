@@ -40,7 +40,7 @@ pub(crate) use seal::{Drain, Handover, Intake};
 pub use watermark::unrecorded;
 
 use crate::types::invariant::{Invariant, ensure};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use markers::{Counting, Markers};
 use watermark::Barrier;
@@ -189,7 +189,7 @@ impl State {
     #[must_use]
     pub fn knows_high_watermark(&self) -> bool {
         self.leader().is_some_and(|leader| {
-            self.high_watermark >= leader.epoch_start() || Planted::EarlyOffsetsShown.is_active()
+            self.high_watermark >= leader.epoch_start() || Mutant::EarlyOffsetsShown.is_active()
         })
     }
 
@@ -325,7 +325,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
             let epoch = state.leader_epoch();
             let led = state.leader().is_some();
             lose_leadership(state, Role::Failed { epoch }, effects);
-            if led && !Planted::FailedLeaderStays.is_active() {
+            if led && !Mutant::FailedLeaderStays.is_active() {
                 effects.push(Effect::GiveUpLeadership);
             }
         }

@@ -7,7 +7,7 @@
 
 use super::{Effect, Leader, Progress, Role, State, isr};
 use crate::types::NodeId;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// How long commits wait for a retained replica whose node is neither fenced nor keeps up.
 pub(super) const RETAINED_WAIT_MS: i64 = 5_000;
@@ -15,7 +15,7 @@ pub(super) const RETAINED_WAIT_MS: i64 = 5_000;
 impl State {
     /// The replicas outside the ISR that this leader's commits wait for.
     pub fn retained(&self) -> impl Iterator<Item = NodeId> {
-        let retains = self.has_enough_replicas() && !Planted::RetainedNotAwaited.is_active();
+        let retains = self.has_enough_replicas() && !Mutant::RetainedNotAwaited.is_active();
         let leader = self.leader().filter(|_| retains);
         leader.into_iter().flat_map(|leader| leader.isr.elr.iter().copied())
     }
@@ -33,13 +33,13 @@ pub(super) fn review(state: &mut State, tick_ms: Option<i64>, effects: &mut Vec<
     let counting = state.counting();
     let lacks = |progress: &&Progress| counting.counted(progress.end, progress.flushed) < Some(end);
     let behind = || state.retained().filter_map(|node| leader.progress(node)).filter(lacks);
-    if behind().next().is_none() || Planted::RetainedNeverReleased.is_active() {
+    if behind().next().is_none() || Mutant::RetainedNeverReleased.is_active() {
         return;
     }
     // A stop that leaves a minority may end the quorum. A release in its last moments would gain
     // no time for writes, and would keep the majority from resuming without this leader.
     let is_minority = 2 * leader.isr().len() < leader.replica_count()
-        && !Planted::RetainedReleasedEarly.is_active();
+        && !Mutant::RetainedReleasedEarly.is_active();
     let since_ms = leader.isr.retained_since_ms.or(tick_ms);
     let is_due = (!is_minority && end > leader.epoch_start)
         || behind().any(|progress| progress.broker_epoch.is_none())

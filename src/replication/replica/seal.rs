@@ -8,7 +8,7 @@
 //! Invariant: while a seal lasts, every record that was acknowledged before its commit lies below it.
 
 use super::{Leader, State};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use std::collections::BTreeMap;
 
@@ -197,7 +197,7 @@ impl Handover {
             self.handed_over = lacking.iter().map(|(_, count)| end.plus(-count)).max();
             // An eligible replica may lead next. One that has left this leader in the minority may still
             // be collecting its last records, and its clean stop will vouch for them.
-            let is_collected = self.is_in_minority && !Planted::LastRecordsNotCollected.is_active();
+            let is_collected = self.is_in_minority && !Mutant::LastRecordsNotCollected.is_active();
             let must_rejoin = lacking.is_empty() && !self.is_in_minority;
             let has_tail = (is_collected || must_rejoin) && state.high_watermark < end;
             let eligible = leader.followers().filter(|(node, progress)| {
@@ -251,11 +251,11 @@ impl Handover {
             seals.filter(|seal| seal.epoch == state.leader_epoch()).max_by_key(|seal| seal.at_ms);
         match seal.map(|seal| now_ms() - seal.at_ms) {
             Some(..PAUSE_MS) => Intake::Paused,
-            Some(PAUSE_MS..SEAL_MS) if !Planted::SealEndsWithPause.is_active() => {
+            Some(PAUSE_MS..SEAL_MS) if !Mutant::SealEndsWithPause.is_active() => {
                 Intake::CommitFirst
             }
             _ if (self.is_stopping || self.is_in_minority)
-                && !Planted::StoppingLeaderAcknowledges.is_active() =>
+                && !Mutant::StoppingLeaderAcknowledges.is_active() =>
             {
                 Intake::CommitFirst
             }
@@ -291,7 +291,7 @@ fn ask_leader(state: &State, epoch: LeaderEpoch, ask: impl FnOnce(&Leader) -> Dr
 
 fn reaches(state: &State, leader: &Leader, node: NodeId, end: Offset) -> Drain {
     let is_behind = missing(state, leader, node, end) > 0;
-    if is_behind && !Planted::SealNotAwaited.is_active() { Drain::Pending } else { Drain::Done }
+    if is_behind && !Mutant::SealNotAwaited.is_active() { Drain::Pending } else { Drain::Done }
 }
 
 /// How many offsets below `end` a follower may lack.

@@ -11,7 +11,7 @@
 use super::leader::{self, Report};
 use super::markers::Counting;
 use super::{Effect, FetchClaim, Role, State, watermark};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use smallvec::SmallVec;
 
@@ -94,7 +94,7 @@ impl Tally {
         let mut members = self.members.iter().enumerate();
         let commits =
             is_ahead(None, self.own) && members.all(|(at, it)| is_ahead(Some(at), it.position));
-        if commits && !Planted::TallyHoldsCommit.is_active() {
+        if commits && !Mutant::TallyHoldsCommit.is_active() {
             return Tallied::Due;
         }
         self.note(news, place, position);
@@ -131,10 +131,10 @@ impl Tally {
         let known = self.members[place];
         // Only this leader makes records of its epoch, so a log that ends with one is a prefix of its own.
         let is_prefix = claim.leader_epoch == self.epoch && claim.last_epoch == self.epoch;
-        let is_regular = (is_prefix || Planted::TallyTakesOldEpoch.is_active())
+        let is_regular = (is_prefix || Mutant::TallyTakesOldEpoch.is_active())
             && claim.broker_epoch == known.broker_epoch
             && (known.position.end..=self.own.end).contains(&claim.end);
-        let flushed = if Planted::TallyCountsAppended.is_active() { claim.end } else { flushed };
+        let flushed = if Mutant::TallyCountsAppended.is_active() { claim.end } else { flushed };
         let flushed = known.position.flushed.max(flushed.min(claim.end));
         is_regular.then_some((Some(place), Position { end: claim.end, flushed }))
     }

@@ -535,7 +535,7 @@ fn a_follower_that_fetches_but_never_flushes_leaves_the_isr_until_it_does() {
         script.fetch(TWO, 1, 5, 0);
         (proposed(&script.step(Input::Tick { now_ms: script.now_ms })), script)
     };
-    assert_eq!(crate::types::mutant::Planted::LagByLogEnd.with(stall).0, None);
+    assert_eq!(crate::types::mutant::Mutant::LagByLogEnd.with(stall).0, None);
     let (shrunk, mut script) = stall();
     assert_eq!(shrunk, Some(vec![ME]));
     assert_eq!(proposed(&script.lead(1, 1, &[ME, TWO], &[ME])), None);

@@ -2,7 +2,7 @@
 
 use super::{Effect, Role, State};
 use crate::types::bounds::Commit;
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use std::ops::Range;
 
@@ -42,7 +42,7 @@ pub fn unrecorded(
     epoch_before: impl Fn(Offset) -> Option<LeaderEpoch>,
 ) -> Range<Offset> {
     let end = end_of(LeaderEpoch(epoch.0 - 2));
-    if epoch_before(end).is_none() || Planted::OldEpochCommitted.is_active() {
+    if epoch_before(end).is_none() || Mutant::OldEpochCommitted.is_active() {
         return Range::default();
     }
     let recorded = recorded.filter(|commit| epoch_before(commit.end) == Some(commit.last_epoch));

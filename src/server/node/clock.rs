@@ -17,7 +17,7 @@ use crate::limits::audit::{
 use crate::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS};
 use crate::metadata::Image;
 use crate::rpc::Pool;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
 use futures::StreamExt as _;
@@ -120,7 +120,7 @@ impl Readings {
     /// How far the own clock has jumped since the latest reading.
     fn jump_ms(&self, own_origin_ms: i64) -> Option<i64> {
         let jump_ms = own_origin_ms.saturating_sub(self.own_origin_ms);
-        (jump_ms.unsigned_abs() > JUMP_MS_MIN && !Planted::JumpOutvoted.is_active())
+        (jump_ms.unsigned_abs() > JUMP_MS_MIN && !Mutant::JumpOutvoted.is_active())
             .then_some(jump_ms)
     }
 
@@ -165,7 +165,7 @@ impl Readings {
         };
         match self.agreed_origin() {
             Some(agreed) => [agreed; 2],
-            None if Planted::SlowClockStamps.is_active() => [low.min(own_origin_ms), own_origin_ms],
+            None if Mutant::SlowClockStamps.is_active() => [low.min(own_origin_ms), own_origin_ms],
             None => [low.min(own_origin_ms), high.max(own_origin_ms)],
         }
     }
@@ -222,7 +222,7 @@ impl CheckedClock {
     fn is_undisputed(&self, own_origin_ms: i64) -> bool {
         let mut extremes = self.extremes_ms.iter().map(|one| one.load(Ordering::Relaxed));
         extremes.all(|one| one == NO_ORIGIN || agree(one, own_origin_ms))
-            || Planted::WrongClockExpires.is_active()
+            || Mutant::WrongClockExpires.is_active()
     }
 
     fn own_origin_ms(&self) -> i64 {
@@ -246,7 +246,7 @@ impl CheckedClock {
             Verdict::Pending => !readings.by_node.is_empty(),
             Verdict::Unverified => false,
         };
-        is_known || Planted::WrongClockExpires.is_active()
+        is_known || Mutant::WrongClockExpires.is_active()
     }
 
     /// The machine's time, which is what other nodes compare with.
@@ -451,7 +451,7 @@ mod tests {
         own.jump(DAY_MS);
         let expiry = || clock.expiry_time(own.now());
         assert_eq!(expiry(), Some(TimestampMs(NOW_MS + 60_000)));
-        assert_eq!(Planted::WrongClockExpires.with(expiry), Some(own.now()));
+        assert_eq!(Mutant::WrongClockExpires.with(expiry), Some(own.now()));
         clock.record(NodeId(2), TimestampMs(NOW_MS + 60_000), 60_000);
         assert_eq!(clock.verdict(), Verdict::Wrong { ahead_ms: DAY_MS });
         assert_eq!(clock.bounds(), [TimestampMs(NOW_MS + 60_000); 2]);
@@ -464,7 +464,7 @@ mod tests {
         for jump_ms in [DAY_MS, -DAY_MS, 11_000] {
             let (own, clock) = among(&[0; 4]);
             own.jump(jump_ms);
-            assert_eq!(Planted::JumpOutvoted.with(|| clock.now().0), NOW_MS);
+            assert_eq!(Mutant::JumpOutvoted.with(|| clock.now().0), NOW_MS);
             assert_eq!((clock.verdict(), clock.is_settling()), (Verdict::Pending, true));
             assert_eq!(
                 clock.bounds().map(|time| time.0 - NOW_MS),
@@ -513,7 +513,7 @@ mod tests {
             assert_eq!(clock.now().0, NOW_MS + stamp_ms, "{others:?}");
             assert_eq!(clock.expiry_time(clock.now()), Some(TimestampMs(NOW_MS + expiry_ms)));
         }
-        assert_eq!(Planted::SlowClockStamps.with(|| among(&[DAY_MS]).1.now().0), NOW_MS);
+        assert_eq!(Mutant::SlowClockStamps.with(|| among(&[DAY_MS]).1.now().0), NOW_MS);
         assert_eq!(among(&[]).1.expiry_time(TimestampMs(NOW_MS)), None);
     }
 

@@ -16,7 +16,7 @@ use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use crate::log::checkpoint;
 use crate::metadata;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -290,7 +290,7 @@ async fn leave(parts: &Parts, may_lead: bool, is_saving: bool) -> Option<Instant
     let upload =
         watch::Sender::new(if is_saving && uses_bucket { Upload::Held } else { Upload::Over });
     let hand_over = async {
-        if Planted::UploadBeforeHandover.is_active() {
+        if Mutant::UploadBeforeHandover.is_active() {
             handover::release(&upload);
             let _ = upload.subscribe().wait_for(|stage| *stage == Upload::Over).await;
         }

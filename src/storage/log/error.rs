@@ -1,7 +1,7 @@
 //! What can go wrong in a log, by what the caller does next.
 
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -79,7 +79,7 @@ pub(super) fn is_postponed(error: &io::Error) -> bool {
 pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
     use rustix::io::Errno;
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
-        && !Planted::ShortageFailsLog.is_active()
+        && !Mutant::ShortageFailsLog.is_active()
 }
 
 impl Error {

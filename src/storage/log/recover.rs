@@ -23,7 +23,7 @@ use super::survey::{Action, Evidence, Finding, Plan, Redundancy, Survey};
 use super::walk::{Item, Walker};
 use crate::limits::storage::RESYNC_BYTES_MAX;
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 impl Recovery {
     pub(super) fn recover(&mut self) -> Result<(), Error> {
@@ -218,7 +218,7 @@ impl Recovery {
         let mut budget = RESYNC_BYTES_MAX;
         let first = self.log.segments.place_of(flushed);
         for segment in self.log.segments.iter_mut().skip(first).rev() {
-            if budget == 0 || Planted::FailedSyncForgotten.is_active() {
+            if budget == 0 || Mutant::FailedSyncForgotten.is_active() {
                 break;
             }
             let from = segment.scan_start(flushed).map_err(segment.io())?;

@@ -14,7 +14,7 @@ use super::scan::{Scanner, Step};
 use super::txn_index;
 use crate::env::disk::{Disk, OpenMode};
 use crate::limits::SMALL_FILE_BYTES_MAX;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bincode::Options;
 use serde::{Deserialize, Serialize};
@@ -134,7 +134,7 @@ impl Recovery {
             content.segment == segment.base()
                 && content.position <= segment.size
                 && (content.offset <= durable.recovery_point
-                    || Planted::UnsyncedCheckpointTrusted.is_active())
+                    || Mutant::UnsyncedCheckpointTrusted.is_active())
         }) else {
             return Ok(None);
         };

@@ -18,7 +18,7 @@ use super::txn_index;
 use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::SCAN_BUFFER_BYTES;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
@@ -142,7 +142,7 @@ impl ScrubJob {
                 return Err(Error::CalledOff);
             }
         }
-        if Planted::ScrubReadErrorIgnored.is_active() {
+        if Mutant::ScrubReadErrorIgnored.is_active() {
             self.files.bad_blocks.take_news();
             self.files.bad_blocks.check().map_err(Error::io(&path))?;
         }

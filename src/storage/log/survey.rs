@@ -13,7 +13,7 @@ use crate::env::disk::DiskFile;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
 use crate::protocol::records::{BatchHeader, Compression};
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use purlin_base::ordered::SortDyn as _;
 use std::io;
 
@@ -188,7 +188,7 @@ impl Survey {
         let offsets = &finding.hole.offsets;
         if offsets.is_empty() && finding.base < self.last_base {
             Action::Trim
-        } else if offsets.start >= self.intact_end || Planted::RecoveryDropsTail.is_active() {
+        } else if offsets.start >= self.intact_end || Mutant::RecoveryDropsTail.is_active() {
             Action::Truncate
         } else if evidence.flushed.is_some_and(|flushed| offsets.start < flushed) {
             Action::Isolate

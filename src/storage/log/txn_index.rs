@@ -20,7 +20,7 @@ use super::segment::Segment;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
 use crate::env::disk::{DiskFile, OpenMode};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{Offset, ProducerId};
 use bytes::Buf as _;
@@ -93,7 +93,7 @@ pub(super) fn stored(segment: &Segment) -> io::Result<Option<Vec<AbortedTransact
 
 /// The entries of an open segment. `None` if they fail their check: a rebuild is then owed.
 pub(super) fn verified(segment: &Segment) -> io::Result<Option<Vec<AbortedTransaction>>> {
-    if Planted::TxnIndexTrusted.is_active() {
+    if Mutant::TxnIndexTrusted.is_active() {
         return stored(segment);
     }
     if segment.files.is_txn_index_suspect() {

@@ -7,7 +7,7 @@ use crate::limits;
 use crate::protocol::records::{
     BatchError, BatchHeader, Compression, RecordMeta, TimestampKind, scan_records,
 };
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, TimestampMs};
 use bytes::{Bytes, BytesMut};
 
@@ -137,7 +137,7 @@ impl Incoming {
 
     /// For a batch whose response waits for no flush. It must survive a crash of the process.
     pub fn written_at_once(self) -> Self {
-        Self { may_queue: Planted::StagedAcknowledged.is_active(), ..self }
+        Self { may_queue: Mutant::StagedAcknowledged.is_active(), ..self }
     }
 }
 

@@ -4,7 +4,7 @@ use super::trio::{NOW, ONE, THREE, TWO, Trio};
 use purlin_base::env::disk::{Disk, OpenMode};
 use purlin_base::env::disk_memory::OpKind;
 use purlin_base::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
-use purlin_base::types::mutant::Planted;
+use purlin_base::types::mutant::Mutant;
 use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
 use purlin_replication::partition::{Acks, Isolation, ReadRequest};
@@ -227,7 +227,7 @@ fn a_leader_yields_when_its_damaged_tail_is_from_an_earlier_epoch() {
             trio.is_acknowledged(TWO, &appended) && trio.shown(ONE) == trio.shown(TWO)
         };
         assert!(yields(), "{isr:?}");
-        assert!(!Planted::DamagedTailOutranks.with(yields), "{isr:?}");
+        assert!(!Mutant::DamagedTailOutranks.with(yields), "{isr:?}");
     }
 }
 
@@ -283,7 +283,7 @@ fn a_flipped_bit_in_a_running_leaders_transaction_index_shows_no_aborted_record(
         (first.is_none() || first == expected) && aborted() == expected
     };
     assert!(hides());
-    assert!(!Planted::TxnIndexTrusted.with(hides));
+    assert!(!Mutant::TxnIndexTrusted.with(hides));
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn a_bad_block_that_the_scrub_finds_is_repaired_from_a_peer() {
             trio.shown(id) == expected
         };
         assert!(is_repaired(), "segment {segment} of node {id}");
-        assert!(!Planted::ScrubReadErrorIgnored.with(is_repaired));
+        assert!(!Mutant::ScrubReadErrorIgnored.with(is_repaired));
     }
 }
 

@@ -16,11 +16,11 @@ mod sights;
 pub mod storage;
 pub mod world;
 
-use crate::mutants::catchers::Bug;
 use actions::Action;
 use cases::{Config, Pace};
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::invariant::{Invariant, Violation};
+use purlin_base::types::mutant::Mutant;
 use stateright::{Checker, Chooser, HasDiscoveries, Model, Path, Property};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use world::World;
@@ -32,14 +32,14 @@ const CATALOGUE: &str = "the catalogue";
 #[derive(Debug, Clone)]
 pub struct Cluster {
     config: Config,
-    bug: Option<Bug>,
+    bug: Option<Mutant>,
     start: World,
     /// Whether this is for a random walk, which goes on where a search would stop.
     walks: bool,
 }
 
 impl Cluster {
-    pub fn new(config: Config, bug: Option<Bug>) -> Self {
+    pub fn new(config: Config, bug: Option<Mutant>) -> Self {
         Self { start: actions::begin(&config), config, bug, walks: false }
     }
 

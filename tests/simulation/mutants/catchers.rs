@@ -1,39 +1,11 @@
 //! The table of what catches each planted bug, and the check that it is complete.
 
 use crate::simulation::state::swarm::Features;
-use purlin_base::types::mutant::{Mutant, Planted};
+use purlin_base::types::mutant::Mutant;
 use std::path::Path;
 
-/// A bug of either list.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bug {
-    Mutant(Mutant),
-    Planted(Planted),
-}
-
-impl Bug {
-    fn all() -> impl Iterator<Item = Self> {
-        let mutants = Mutant::ALL.iter().copied().map(Self::Mutant);
-        mutants.chain(Planted::ALL.iter().copied().map(Self::Planted))
-    }
-
-    pub fn named(name: &str) -> Self {
-        Self::all().find(|bug| bug.name() == name).unwrap_or_else(|| panic!("{name} is no bug"))
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Mutant(bug) => bug.name(),
-            Self::Planted(bug) => bug.name(),
-        }
-    }
-
-    pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
-        match self {
-            Self::Mutant(bug) => bug.with(work),
-            Self::Planted(bug) => bug.with(work),
-        }
-    }
+pub fn named(name: &str) -> Mutant {
+    Mutant::by_name(name).unwrap_or_else(|| panic!("{name} is no bug"))
 }
 
 /// The kinds of row that `catchers.txt` describes. A number is the seed to try first.
@@ -46,19 +18,19 @@ pub enum Catcher {
     Shows(&'static str),
 }
 
-pub fn table() -> Vec<(Bug, Catcher)> {
+pub fn table() -> Vec<(Mutant, Catcher)> {
     let lines = include_str!("../../mutants/catchers.txt").lines();
     let rows = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
         let mut words: Vec<&str> = line.split_whitespace().collect();
         let seed = words.last().and_then(|word| word.parse().ok());
         words.pop_if(|_| seed.is_some());
-        let bug = Bug::named(words[0]);
-        let catcher = match (bug, &words[1..]) {
-            (Bug::Mutant(mutant), ["search"]) => Catcher::Search(mutant, seed),
-            (_, ["model", case]) => Catcher::Model(case, seed),
-            (_, ["state", features]) => Catcher::State(Features::parse(features), seed),
-            (_, ["fails", _, test]) => Catcher::Fails(test),
-            (_, ["shows", _, test]) => Catcher::Shows(test),
+        let bug = named(words[0]);
+        let catcher = match &words[1..] {
+            ["search"] => Catcher::Search(bug, seed),
+            ["model", case] => Catcher::Model(case, seed),
+            ["state", features] => Catcher::State(Features::parse(features), seed),
+            ["fails", _, test] => Catcher::Fails(test),
+            ["shows", _, test] => Catcher::Shows(test),
             _ => panic!("catchers.txt has a malformed row: {line}"),
         };
         (bug, catcher)
@@ -80,8 +52,9 @@ fn sources(dir: &Path, all: &mut Vec<String>) {
 #[test]
 fn every_planted_bug_has_a_catcher() {
     let (table, root, mut texts) = (table(), Path::new(env!("CARGO_MANIFEST_DIR")), Vec::new());
-    let uncaught = Bug::all().filter(|bug| table.iter().all(|(listed, _)| listed != bug));
-    let uncaught: Vec<_> = uncaught.map(Bug::name).collect();
+    let uncaught =
+        Mutant::ALL.iter().copied().filter(|bug| table.iter().all(|(listed, _)| listed != bug));
+    let uncaught: Vec<_> = uncaught.map(Mutant::name).collect();
     assert!(uncaught.is_empty(), "add a row to tests/mutants/catchers.txt for {uncaught:?}");
     ["src", "tests"].iter().for_each(|dir| sources(&root.join(dir), &mut texts));
     for (bug, catcher) in table {

@@ -13,7 +13,7 @@ use crate::simulation;
 use crate::simulation::plan::Mode;
 use crate::simulation::state::swarm::{Features, Focus};
 use crate::{panics, wrong};
-use catchers::{Bug, Catcher};
+use catchers::Catcher;
 use purlin_base::types::mutant::Mutant;
 use stateright::Checker as _;
 use std::collections::BTreeSet;
@@ -49,7 +49,7 @@ fn script(mutant: Mutant) -> Option<Catch> {
     })
 }
 
-fn walk(bug: Bug, configs: &[Config], round: u64) -> Option<Catch> {
+fn walk(bug: Mutant, configs: &[Config], round: u64) -> Option<Catch> {
     let mut walked = 0;
     configs.iter().find_map(|config| {
         let cluster = Cluster::new(config.clone(), Some(bug));
@@ -66,7 +66,7 @@ fn walk(bug: Bug, configs: &[Config], round: u64) -> Option<Catch> {
     })
 }
 
-fn walk_case(bug: Bug, name: &str, first: Option<u64>, rounds: u64) -> Option<Catch> {
+fn walk_case(bug: Mutant, name: &str, first: Option<u64>, rounds: u64) -> Option<Catch> {
     let mut configs = cases::configs();
     configs.retain(|config| config.name == name);
     assert!(!configs.is_empty(), "the model has no configuration {name}");
@@ -93,7 +93,7 @@ fn simulate(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Option<Catc
 }
 
 /// Searches runs of the `State` mode. A seed counts only if it passes without the bug.
-fn simulate_state(bug: Bug, with: Features, first: Option<u64>, rounds: u64) -> Option<Catch> {
+fn simulate_state(bug: Mutant, with: Features, first: Option<u64>, rounds: u64) -> Option<Catch> {
     let mode = Mode::State(Focus { with, without: Features::ALL });
     let failure = |seed| wrong(seed, mode, &BTreeSet::new()).0;
     first.into_iter().chain(1..=rounds * SEEDS).find_map(|seed| {
@@ -105,7 +105,7 @@ fn simulate_state(bug: Bug, with: Features, first: Option<u64>, rounds: u64) -> 
 
 fn hunt(mutant: Mutant, first: Option<u64>, rounds: u64) -> Option<Catch> {
     let search = |round| {
-        walk(Bug::Mutant(mutant), &cases::races(), round)
+        walk(mutant, &cases::races(), round)
             .or_else(|| simulate(mutant, round * SEEDS..(round + 1) * SEEDS))
     };
     script(mutant).or_else(|| simulate(mutant, first)).or_else(|| (0..rounds).find_map(search))

@@ -6,7 +6,7 @@
 
 mod world;
 
-use purlin_base::types::mutant::Planted;
+use purlin_base::types::mutant::Mutant;
 use stateright::{Checker, HasDiscoveries, Model, Path, Property};
 use std::time::Instant;
 use world::Address::{Home, New, Peer, Seed};
@@ -57,7 +57,7 @@ const BARRED: &str = "a directory is barred";
 
 struct Ownership {
     scenario: &'static Scenario,
-    bug: Option<Planted>,
+    bug: Option<Mutant>,
 }
 
 impl Ownership {
@@ -109,7 +109,7 @@ impl Model for Ownership {
 /// Searches breadth first, until nothing is left or about `steps_max` steps were taken.
 fn search(
     scenario: &'static Scenario,
-    bug: Option<Planted>,
+    bug: Option<Mutant>,
     steps_max: usize,
 ) -> impl Checker<Ownership> {
     let checker = Ownership { scenario, bug }.checker().target_state_count(steps_max);
@@ -145,17 +145,17 @@ fn one_process_owns_an_id_however_often_copies_restart() {
 #[test]
 fn every_planted_ownership_bug_is_found() {
     let rows = [
-        (Planted::CopyUnchecked, &STAGING, COPY_SERVES),
-        (Planted::CopyNotRecorded, &STAGING, COPY_SERVES),
-        (Planted::AddressStoredEarly, &STAGING, COPY_SERVES),
-        (Planted::StoredAddressBarred, &STAGING, BARRED_AT_HOME),
-        (Planted::OnlyOwnIdCompared, &ORIGINAL_DOWN, COPY_SERVES),
-        (Planted::RestartTakenForCopy, &REPLACEMENT, BARRED_WITHOUT_COPY),
-        (Planted::HolderNotProbed, &STAGING, TWO_SERVE),
-        (Planted::SilentHolderReplaced, &STAGING, TWO_SERVE),
-        (Planted::StaleProbeTrusted, &STAGING, TWO_SERVE),
-        (Planted::RegistrationsOverlap, &STAGING, TWO_SERVE),
-        (Planted::ReplacedSessionRenewed, &STAGING, TWO_SERVE),
+        (Mutant::CopyUnchecked, &STAGING, COPY_SERVES),
+        (Mutant::CopyNotRecorded, &STAGING, COPY_SERVES),
+        (Mutant::AddressStoredEarly, &STAGING, COPY_SERVES),
+        (Mutant::StoredAddressBarred, &STAGING, BARRED_AT_HOME),
+        (Mutant::OnlyOwnIdCompared, &ORIGINAL_DOWN, COPY_SERVES),
+        (Mutant::RestartTakenForCopy, &REPLACEMENT, BARRED_WITHOUT_COPY),
+        (Mutant::HolderNotProbed, &STAGING, TWO_SERVE),
+        (Mutant::SilentHolderReplaced, &STAGING, TWO_SERVE),
+        (Mutant::StaleProbeTrusted, &STAGING, TWO_SERVE),
+        (Mutant::RegistrationsOverlap, &STAGING, TWO_SERVE),
+        (Mutant::ReplacedSessionRenewed, &STAGING, TWO_SERVE),
     ];
     let mut missed = Vec::new();
     for (bug, scenario, expected) in rows {

@@ -9,7 +9,7 @@ mod world;
 
 use crate::env::rng::Seeded;
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use redrive::Redrives;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -44,13 +44,13 @@ fn every_record_is_finished_once_whatever_goes_wrong() {
 #[test]
 fn every_planted_share_bug_is_found() {
     let bugs = [
-        (Planted::ShareAcceptNotStored, "after its accept was confirmed"),
-        (Planted::ShareLockIgnored, "two owners"),
-        (Planted::ShareReleaseArchives, "neither accepted nor dead-lettered"),
-        (Planted::ShareKeyOrderIgnored, "of its key"),
-        (Planted::ShareRecoverySkipsHoles, "neither accepted nor dead-lettered"),
-        (Planted::DeadLetterSkipped, "neither accepted nor dead-lettered"),
-        (Planted::DeadLetterRepeated, "two dead letters"),
+        (Mutant::ShareAcceptNotStored, "after its accept was confirmed"),
+        (Mutant::ShareLockIgnored, "two owners"),
+        (Mutant::ShareReleaseArchives, "neither accepted nor dead-lettered"),
+        (Mutant::ShareKeyOrderIgnored, "of its key"),
+        (Mutant::ShareRecoverySkipsHoles, "neither accepted nor dead-lettered"),
+        (Mutant::DeadLetterSkipped, "neither accepted nor dead-lettered"),
+        (Mutant::DeadLetterRepeated, "two dead letters"),
     ];
     for (bug, symptom) in bugs {
         let shows = |seed: &u64| {

@@ -3,7 +3,7 @@
 use super::runs::{Cause, Durability, Lock, Owner, State, Undo};
 use super::{SharePartition, overlap};
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::ops::Range;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl SharePartition {
                     needs_write |= policy.stores_lock(run);
                     return;
                 }
-                AckKind::Accept if Planted::ShareAcceptNotStored.is_active() => {
+                AckKind::Accept if Mutant::ShareAcceptNotStored.is_active() => {
                     (run.state, run.durability) = (State::Finished, Durability::Stored);
 
                     return;

@@ -10,7 +10,7 @@ use crate::limits::delivery::{
     ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX, READY_RECORDS_SPARE, REPEAT_FETCHES_MAX,
 };
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::ops::Range;
 
 /// A stored batch.
@@ -128,7 +128,7 @@ fn is_ready(run: &Run) -> bool {
     matches!(run.turn, Turn::Free | Turn::Next)
         && match run.state {
             State::Available { at_ms } => at_ms == AT_ONCE && run.undo.is_none(),
-            State::Acquired(_) => Planted::ShareLockIgnored.is_active(),
+            State::Acquired(_) => Mutant::ShareLockIgnored.is_active(),
             State::Delayed { .. } | State::Archiving(_) | State::Finished => false,
         }
 }

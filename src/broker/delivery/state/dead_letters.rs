@@ -10,7 +10,7 @@
 use super::SharePartition;
 use super::runs::{Cause, Durability, State};
 use super::waiting::{Class, Wait};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ pub(crate) struct DeadLetter {
 
 /// Whether the letter for `offset` is appended, given those that the search has found.
 pub(crate) fn is_missing(found: &BTreeSet<Offset>, offset: Offset) -> bool {
-    !found.contains(&offset) || Planted::DeadLetterRepeated.is_active()
+    !found.contains(&offset) || Mutant::DeadLetterRepeated.is_active()
 }
 
 impl SharePartition {

@@ -8,7 +8,7 @@
 use super::blocks::{Blocks, Entry};
 use super::runs::Turn;
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::num::NonZeroU64;
 
 pub(crate) type KeyHash = NonZeroU64;
@@ -70,7 +70,7 @@ impl Keys {
         if self.unsorted.len() >= UNSORTED_MAX {
             self.sort();
         }
-        if Planted::ShareKeyOrderIgnored.is_active() { Turn::Free } else { Turn::Behind }
+        if Mutant::ShareKeyOrderIgnored.is_active() { Turn::Free } else { Turn::Behind }
     }
 
     /// Forgets a record, which must have been added and not yet removed. If it was the first of its

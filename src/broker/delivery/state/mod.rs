@@ -45,7 +45,7 @@ pub(crate) use runs::{Cause, Owner};
 pub(crate) use scan::{Round, Scan, Seen};
 
 use crate::limits::delivery::UNSTORED_RANGES_MAX;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, TimestampMs};
 use index::Index;
 use keys::Keys;
@@ -128,7 +128,7 @@ impl Policy {
 
     /// The state of a record that is given up.
     fn given_up(&self, cause: Cause) -> State {
-        if self.has_dead_letters && !Planted::DeadLetterSkipped.is_active() {
+        if self.has_dead_letters && !Mutant::DeadLetterSkipped.is_active() {
             State::Archiving(cause)
         } else {
             State::Finished
@@ -139,7 +139,7 @@ impl Policy {
     fn released(&self, deliveries: u16, retry_at_ms: i64) -> State {
         if deliveries >= self.delivery_limit {
             self.given_up(Cause::DeliveryLimit)
-        } else if Planted::ShareReleaseArchives.is_active() {
+        } else if Mutant::ShareReleaseArchives.is_active() {
             State::Finished
         } else {
             State::Available { at_ms: retry_at_ms }

@@ -8,7 +8,7 @@ use super::scan::Seen;
 use super::waiting::{Job, Time, Waiting};
 use super::{Policy, SharePartition, Totals, overlap};
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::receipts::Holder;
 use std::ops::Range;
 
@@ -79,7 +79,7 @@ impl SharePartition {
                 continue;
             }
             let mut hole = Run::fresh(this.runs.end()..offsets.start);
-            if Planted::ShareRecoverySkipsHoles.is_active() {
+            if Mutant::ShareRecoverySkipsHoles.is_active() {
                 hole.state = State::Finished;
             }
             this.restore(hole, &mut recall);

@@ -48,7 +48,7 @@ use super::{Group, Groups};
 use crate::coordinator::admission::Shortage;
 use crate::protocol::messages::offset_commit::OffsetCommitPartition;
 use crate::protocol::{ErrorCode, Str};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, ProducerId, TopicId};
 use store::Store;
 
@@ -133,7 +133,7 @@ impl Groups {
 
     /// Applies a transaction marker.
     pub(in crate::coordinator) fn replay_marker(&mut self, producer_id: ProducerId, commit: bool) {
-        let commit = commit || Planted::AbortedOffsetsApplied.is_active();
+        let commit = commit || Mutant::AbortedOffsetsApplied.is_active();
         for (key, value) in self.offsets.pending.complete(producer_id, commit) {
             self.offsets.store.set(&key, &value);
             self.ensure_group(&key.group);

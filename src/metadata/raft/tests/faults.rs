@@ -11,7 +11,7 @@ use crate::env::disk_memory::MemoryDisk;
 use crate::limits::quorum::{RANDOM_TERMS_MAX, RESTART_LEASES};
 use crate::metadata::state::{Command, UnregisterBroker};
 use crate::metadata::{RaftCall, wire};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use openraft::raft::VoteRequest;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -99,7 +99,7 @@ async fn a_rolled_back_voter_is_detected_and_counts_only_once_it_has_caught_up()
 
 #[test]
 fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
-    Planted::RolledBackVoterVotes.with(|| {
+    Mutant::RolledBackVoterVotes.with(|| {
         block_on(async {
             tokio::time::pause();
             let (mut group, committed) = rolled_back_beside_a_lagging_voter().await;
@@ -202,7 +202,7 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
             assert_eq!(cluster.image().state().diverged_nodes(), [NodeId(2)]);
             group.stop().await;
         };
-        Planted::RolledBackVoterVotes.with(|| block_on(test));
+        Mutant::RolledBackVoterVotes.with(|| block_on(test));
     }
 }
 
@@ -225,7 +225,7 @@ fn the_majority_keeps_its_history_if_all_start_together_and_the_lost_one_has_the
             }
             goes_on_without_node_2(group).await;
         };
-        Planted::RolledBackVoterVotes.with(|| block_on(test));
+        Mutant::RolledBackVoterVotes.with(|| block_on(test));
     }
 }
 
@@ -249,7 +249,7 @@ fn a_witness_that_was_only_cut_off_yields_although_it_has_the_later_term() {
         group.mesh.isolate(NodeId(2), &group.ids(), false);
         goes_on_without_node_2(group).await;
     };
-    Planted::RolledBackVoterVotes.with(|| block_on(test));
+    Mutant::RolledBackVoterVotes.with(|| block_on(test));
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn a_restart_of_all_does_not_wait_for_the_longer_log_of_a_diverged_voter() {
         group.kill(NodeId(2), None).await;
         group.stop().await;
     };
-    Planted::RolledBackVoterVotes.with(|| block_on(test));
+    Mutant::RolledBackVoterVotes.with(|| block_on(test));
 }
 
 /// Node 4 has replaced voter 1. Only nodes 1 and 2 run, and neither knows that.
@@ -321,7 +321,7 @@ fn a_replaced_and_a_rolled_back_voter_elect_nobody() {
         group.recovered().await;
         group.stop().await;
     });
-    Planted::ColdStartUnchecked.with(|| {
+    Mutant::ColdStartUnchecked.with(|| {
         block_on(async {
             tokio::time::pause();
             let (group, committed) = replaced_beside_a_rolled_back_voter().await;
@@ -426,9 +426,7 @@ async fn purges_before_the_snapshot_is_durable() -> bool {
 #[test]
 fn a_purge_waits_for_the_durable_snapshot() {
     assert!(!block_on(purges_before_the_snapshot_is_durable()));
-    assert!(
-        Planted::PurgeBeforeSnapshot.with(|| block_on(purges_before_the_snapshot_is_durable()))
-    );
+    assert!(Mutant::PurgeBeforeSnapshot.with(|| block_on(purges_before_the_snapshot_is_durable())));
 }
 
 #[tokio::test]

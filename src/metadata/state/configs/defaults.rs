@@ -14,7 +14,7 @@ use super::{ConfigResource, remote_url};
 use crate::settings::broker::{PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
 use crate::settings::{self, Dynamic, Key, Listed, Only, ReadOnly, Safer, Setting};
 use crate::types::NodeId;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -286,7 +286,7 @@ pub(crate) fn broker_layer(
     statics: &StaticConfigs,
 ) -> Option<ConfigMap> {
     let found = differences(state, node, statics);
-    if found.is_empty() || Planted::LocalDefaultsDelete.is_active() {
+    if found.is_empty() || Mutant::LocalDefaultsDelete.is_active() {
         return None;
     }
     let mut layer = dynamic(state, node).cloned().unwrap_or_default();
@@ -308,7 +308,7 @@ pub(super) fn in_cluster<T>(
 
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
 pub fn largest(state: &State, key: Key<i64, ReadOnly>) -> i64 {
-    if Planted::LocalDefaultsDelete.is_active() {
+    if Mutant::LocalDefaultsDelete.is_active() {
         return 0;
     }
     let value = |id| Some(key.get(&layers(state, id, &decode(published(state, id)?))));
@@ -362,7 +362,7 @@ mod tests {
             assert_eq!(found.compaction_lag_ms_min, 5);
         }
         assert_eq!(largest(&script.state, settings::broker::OFFSETS_RETENTION_MINUTES), 10_080);
-        let own = Planted::LocalDefaultsDelete.with(|| defaults_on(&script.state, NODES[1]));
+        let own = Mutant::LocalDefaultsDelete.with(|| defaults_on(&script.state, NODES[1]));
         assert_eq!(own.retention_ms, 604_800_000);
     }
 

@@ -10,7 +10,7 @@ use super::super::election::Election;
 use super::super::proposal::Proposal;
 use super::super::{Delta, Partition, Refusal, RefusalKind, Response, State};
 use super::Transfer;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ impl Clearance {
         index: u64,
         delta: &mut Delta,
     ) -> Response {
-        state.clearance = (!Planted::ClearanceIgnored.is_active()).then(|| Arc::new(self));
+        state.clearance = (!Mutant::ClearanceIgnored.is_active()).then(|| Arc::new(self));
         let response = proposal.apply(state, index, delta);
         state.clearance = None;
         response

@@ -11,7 +11,7 @@
 use super::super::State;
 use super::{Clearance, Due, Transfer};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, NodeId};
 use purlin_base::ordered::SortDyn as _;
 use std::collections::BTreeMap;
@@ -111,7 +111,7 @@ impl Preparation {
         let waited_ms = now_ms.saturating_sub(*self.began_ms.get_or_insert(now_ms));
         let draining = Stage::Draining { heard_ms: now_ms };
         let first =
-            if Planted::SealedWhileBehind.is_active() { draining } else { Stage::Approaching };
+            if Mutant::SealedWhileBehind.is_active() { draining } else { Stage::Approaching };
         for transfer in &due.optional {
             self.stages.entry(*transfer).or_insert(first);
         }
@@ -155,7 +155,7 @@ impl Preparation {
         }
         let is_cleared = |transfer: &&Transfer| match self.stages.get(*transfer) {
             Some(Stage::Drained { at_ms }) => now_ms.saturating_sub(*at_ms) < EVIDENCE_MS,
-            _ => Planted::TimeoutMovesLeader.is_active(),
+            _ => Mutant::TimeoutMovesLeader.is_active(),
         };
         Next::Write(due.optional.iter().filter(is_cleared).copied().collect())
     }

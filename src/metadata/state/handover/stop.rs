@@ -10,7 +10,7 @@
 use super::super::{Partition, State};
 use super::{Transfer, preparation};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 
@@ -139,7 +139,7 @@ impl StopSequence {
     /// Gives followers `drain_ms_max` from now, and then the controller `ask_ms_max`.
     #[must_use]
     pub fn new(node: NodeId, now_ms: u64, drain_ms_max: u64, ask_ms_max: u64) -> Self {
-        let is_cut_short = Planted::StopCutShort.is_active();
+        let is_cut_short = Mutant::StopCutShort.is_active();
         Self {
             node,
             deadline_ms: now_ms + if is_cut_short { PASS_AFTER_MS } else { drain_ms_max },
@@ -234,7 +234,7 @@ impl StopSequence {
     /// The transfers that lose nothing, or when it is late, those that lose the least.
     fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
         let can_pass = facts.has_quorum && facts.state.clears_transfers();
-        if !can_pass || Planted::StopIgnoresFurthest.is_active() {
+        if !can_pass || Mutant::StopIgnoresFurthest.is_active() {
             return Vec::new();
         }
         let furthest =
@@ -258,7 +258,7 @@ impl StopSequence {
         let mut transfers = towards(state, self.node);
         transfers.retain(|transfer| {
             state.hands_over()
-                && !Planted::LastRecordsNotCollected.is_active()
+                && !Mutant::LastRecordsNotCollected.is_active()
                 && (!keeps_quorum
                     || state.is_left_in_minority(transfer.topic_id, transfer.partition))
         });

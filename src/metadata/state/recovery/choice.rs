@@ -13,7 +13,7 @@ use super::super::model::Partition;
 use super::report::{LogReport, Trust};
 use super::status::Risk;
 use crate::types::bounds::Commit;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{NodeId, Offset};
 use std::cmp::Reverse;
 
@@ -112,7 +112,7 @@ impl<'a> Ballot<'a> {
         self.partition.replicas.iter().copied().filter(|id| {
             self.standings.is_active(*id)
                 && !self.active().any(|one| one.node == *id)
-                && !Planted::ReopeningNotAwaited.is_active()
+                && !Mutant::ReopeningNotAwaited.is_active()
         })
     }
 
@@ -122,7 +122,7 @@ impl<'a> Ballot<'a> {
         let last = self.partition.leader_last_known;
         let spares_retained = self.policy.insync_min == 1
             && self.active().any(|one| Some(one.node) == last && self.is_trusted(&one))
-            && !Planted::RetainedWitnessAwaited.is_active();
+            && !Mutant::RetainedWitnessAwaited.is_active();
         let is_spared = |id: &NodeId| spares_retained && self.standings.get(*id).stopping;
         self.partition.elr.iter().copied().filter(|id| !is_spared(id)).collect()
     }
@@ -141,8 +141,8 @@ impl<'a> Ballot<'a> {
     }
 
     fn claims_completeness(&self, one: &Candidate<'_>) -> bool {
-        (self.eligible().contains(&one.node) || Planted::IneligibleLogTrusted.is_active())
-            && (one.log.trust != Trust::Incomplete || Planted::KnownLossIgnored.is_active())
+        (self.eligible().contains(&one.node) || Mutant::IneligibleLogTrusted.is_active())
+            && (one.log.trust != Trust::Incomplete || Mutant::KnownLossIgnored.is_active())
     }
 
     /// Whether the metadata or another replica knows of committed records that `one` lacks.
@@ -160,7 +160,7 @@ impl<'a> Ballot<'a> {
                 0 => !one.log.contains(other.log, committed),
                 _ => one.log.end < committed,
             };
-            current && lacks && !Planted::OtherWatermarksIgnored.is_active()
+            current && lacks && !Mutant::OtherWatermarksIgnored.is_active()
         })
     }
 
@@ -195,7 +195,7 @@ impl<'a> Ballot<'a> {
         let fits =
             |one: &Candidate<'_>| is_sound(one) || (is_alone && one.log.start <= base.log.start);
         let longest = most_complete(covering().filter(fits));
-        longest.filter(|_| !Planted::LongerLogIgnored.is_active()).unwrap_or(base)
+        longest.filter(|_| !Mutant::LongerLogIgnored.is_active()).unwrap_or(base)
     }
 
     /// Elects that log, after a wait that depends on the reports which confirm it.
@@ -205,12 +205,11 @@ impl<'a> Ballot<'a> {
         let compared =
             || self.reported.iter().filter(|one| one.active || leader.log.covers(one.log));
         let from_elr = compared().filter(|one| elr.contains(&one.node)).count();
-        let needed =
-            if Planted::OneWitnessConfirms.is_active() { 1 } else { elr.len().clamp(1, 2) };
+        let needed = if Mutant::OneWitnessConfirms.is_active() { 1 } else { elr.len().clamp(1, 2) };
         let confirmed = from_elr >= needed && compared().count() >= 2;
         let is_sole = self.active().filter(|one| elr.contains(&one.node)).count() < 2
             && self.absent().any(|id| elr.contains(&id))
-            && !Planted::SoleWitnessLeads.is_active();
+            && !Mutant::SoleWitnessLeads.is_active();
         // A report can confirm the end of a log, but only its replica can fill a hole.
         let is_damaged = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
@@ -243,7 +242,7 @@ impl<'a> Ballot<'a> {
         let Partition { replicas, elr, leader_last_known, .. } = self.partition;
         let none_went_on = self.policy.insync_min == 1
             || 2 * self.active().count() > replicas.len()
-            || Planted::StopVouchesAlone.is_active();
+            || Mutant::StopVouchesAlone.is_active();
         self.active().any(|one| {
             one.log.trust == Trust::Stopped
                 && one.log.corrupt == 0

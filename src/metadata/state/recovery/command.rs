@@ -8,7 +8,7 @@ use super::super::model::State;
 use super::super::response::ElectionResult;
 use super::super::sweep;
 use super::status::{Risk, RiskyElection};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, NodeId, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ fn elect_one(
     let (topic, mut before) = sweep::by_id(state, chosen.topic_id, index).ok()?;
     let is_current = registered(state, leader, chosen.broker_epoch).is_ok()
         && before.partition_epoch == chosen.partition_epoch;
-    if !(is_current || Planted::OutdatedElectionApplied.is_active()) || !standings.is_active(leader)
+    if !(is_current || Mutant::OutdatedElectionApplied.is_active()) || !standings.is_active(leader)
     {
         return None;
     }

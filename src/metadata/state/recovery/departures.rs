@@ -8,7 +8,7 @@
 //! when that peer was fenced without a word.
 
 use super::super::model::{Broker, State, Topic};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub struct Departures(BTreeMap<NodeId, Peer>);
 impl Departures {
     /// Takes a peer's word that its registration ends by plan.
     pub fn note_stop(&mut self, node: NodeId, epoch: BrokerEpoch) {
-        if !Planted::AnnouncedStopIgnored.is_active() {
+        if !Mutant::AnnouncedStopIgnored.is_active() {
             self.0.insert(node, Peer::Stopping(epoch));
         }
     }

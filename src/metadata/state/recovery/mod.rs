@@ -26,7 +26,7 @@ pub use status::{Risk, RiskyElection};
 pub use tracker::Recovery;
 
 use super::model::State;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 
@@ -54,7 +54,7 @@ impl State {
             && partition.elr.iter().copied().any(has_left);
         (retains || is_outnumbered)
             && self.metadata_version().supports(Feature::CleanStops)
-            && !Planted::MinorityAcknowledges.is_active()
+            && !Mutant::MinorityAcknowledges.is_active()
     }
 
     /// Whether `Feature::Witnesses` is enabled.
@@ -65,6 +65,6 @@ impl State {
     /// Whether a replicated partition with an empty ISR waits for a recovery election.
     pub fn holds_recovery_elections(&self) -> bool {
         self.metadata_version().supports(Feature::RecoveryElections)
-            && !Planted::RestartedIsrTrusted.is_active()
+            && !Mutant::RestartedIsrTrusted.is_active()
     }
 }

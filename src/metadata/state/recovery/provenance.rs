@@ -3,7 +3,7 @@
 //! Invariant: only membership in the ISR ends a doubt about a replica.
 
 use super::report::Trust;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// The default is a log that was found at the start, with nothing for or against it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -28,7 +28,7 @@ impl Provenance {
     /// old copy into a trusted one.
     pub fn can_vouch(self) -> bool {
         matches!(self.trust(), Trust::Continuous | Trust::Stopped)
-            || Planted::AnyStopTrusted.is_active()
+            || Mutant::AnyStopTrusted.is_active()
     }
 
     /// The replica lacks records that were durable.

@@ -3,7 +3,7 @@
 //! Reports travel between nodes, so the order of fields and variants is a format.
 
 use crate::types::bounds::Commit;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,7 @@ impl Inspection {
     /// could take back.
     pub fn report(self, trust: Trust) -> Option<LogReport> {
         let Self { leader_epoch, start, end, high_watermark, mut epochs, lost_tail, .. } = self;
-        if self.flushed < end && !Planted::UnflushedLogReported.is_active() {
+        if self.flushed < end && !Mutant::UnflushedLogReported.is_active() {
             return None;
         }
         let count = epochs.len();
@@ -88,7 +88,7 @@ impl Inspection {
             high_watermark,
             epochs: epochs.split_off(epochs.len().saturating_sub(REPORTED_EPOCHS_MAX)),
             // As a leader it would report its lost tail, even if that was never committed.
-            corrupt: self.holes + u64::from(lost_tail && !Planted::LostTailOutranks.is_active()),
+            corrupt: self.holes + u64::from(lost_tail && !Mutant::LostTailOutranks.is_active()),
             trust: if incomplete && trust != Trust::Continuous { Trust::Incomplete } else { trust },
         })
     }

@@ -3,7 +3,7 @@
 use super::super::model::{Partition, State, Topic};
 use crate::limits::recovery::RISK_REPORTED_MS;
 use crate::types::bounds::Commit;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicName};
 use purlin_base::ordered::SortDyn as _;
 use serde::{Deserialize, Serialize};
@@ -119,7 +119,7 @@ impl State {
     pub fn is_rolled_back(&self, node: NodeId, stored: Option<BrokerEpoch>) -> bool {
         stored.is_some()
             && stored < self.last_served(node)
-            && !Planted::RollbackUnnoticed.is_active()
+            && !Mutant::RollbackUnnoticed.is_active()
     }
 
     /// The leaderless partitions, each with the replicas that its election is waiting for.

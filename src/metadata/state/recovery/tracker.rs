@@ -14,7 +14,7 @@ use crate::limits::recovery::{
 };
 use crate::settings::Only;
 use crate::settings::broker::ELECTION_WAIT_MS;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
@@ -47,7 +47,7 @@ impl Recovery {
             return;
         }
         for (place, log) in logs {
-            let planted = Planted::OutdatedReportCounts.is_active().then_some(place);
+            let planted = Mutant::OutdatedReportCounts.is_active().then_some(place);
             let current = planted.and_then(|place| state.topic_by_id(place.0)?.partition(place.1));
             let leader_epoch = current.map_or(log.leader_epoch, |partition| partition.leader_epoch);
             let found = leaderless(state, place, leader_epoch);

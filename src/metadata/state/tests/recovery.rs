@@ -8,7 +8,7 @@ use super::*;
 use crate::limits::recovery::{
     WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS, WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
 };
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -159,7 +159,7 @@ fn a_bad_copy_never_wins_whichever_node_has_it_and_whenever_it_returns() {
 fn the_old_rule_elects_the_first_eligible_replica_unseen() {
     let first = || Outage::new(&[1, 2, 3]).returns(3, &upto(100));
     assert_eq!(first(), None);
-    assert_eq!(Planted::RestartedIsrTrusted.with(first), Some(3));
+    assert_eq!(Mutant::RestartedIsrTrusted.with(first), Some(3));
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(super) use contents::COMPARED_BYTES_MAX;
 pub use contents::have_same_records;
 pub(super) use writers::{Past, Write, Writers};
 
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 /// Why a request must have no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl Doubt {
     /// gone back to an earlier request. Requests that are pipelined must have rising `position`s.
     pub fn check(&mut self, opened: Moment, alive: Moment, position: i32) -> Result<(), Late> {
         let is_repeat = self.asked.is_some_and(|(who, upto)| who == opened && position <= upto);
-        if alive >= self.before || is_repeat || Planted::LateRequestsTrusted.is_active() {
+        if alive >= self.before || is_repeat || Mutant::LateRequestsTrusted.is_active() {
             *self = Self::default();
             return Ok(());
         }
@@ -84,6 +84,6 @@ impl Newest {
     }
 
     fn supersedes(self, opened: Moment) -> bool {
-        opened < self.0 && !Planted::OldConnectionsServed.is_active()
+        opened < self.0 && !Mutant::OldConnectionsServed.is_active()
     }
 }

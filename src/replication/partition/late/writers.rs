@@ -2,7 +2,7 @@
 
 use super::{Doubt, Late, Moment, Newest, Sender};
 use crate::limits::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{ProducerEpoch, ProducerId, Sequence};
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ impl Writers {
         // on a newer connection.
         if let Past::Open { opening: Some(first) } = past
             && sequence.map_or(is_newer, |own| own == first)
-            && !Planted::LateRequestsTrusted.is_active()
+            && !Mutant::LateRequestsTrusted.is_active()
             && differs()
         {
             return Err(Late::Contradicted);

@@ -7,7 +7,7 @@ use crate::protocol::records::decode_records;
 use crate::replica::FetchClaim;
 use crate::rpc::replica::RangeRequest;
 use crate::types::bounds::LogBounds;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 const PEER: NodeId = NodeId(2);
 
@@ -95,7 +95,7 @@ fn a_new_leader_starts_at_the_decided_log_start() {
     };
     assert_eq!(elect(9), (9, 10));
     assert_eq!(elect(50), (50, 50), "after an unclean election");
-    assert_eq!(Planted::LogStartForgotten.with(|| elect(9)), (0, 10));
+    assert_eq!(Mutant::LogStartForgotten.with(|| elect(9)), (0, 10));
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn a_log_that_ends_below_the_horizon_is_copied_afresh_from_each_leader() {
         assert!(fixture.partition.lacks_committed());
         fixture
     };
-    assert_eq!(Planted::HorizonIgnored.with(|| stale().offer(6)), 3);
+    assert_eq!(Mutant::HorizonIgnored.with(|| stale().offer(6)), 3);
     let fixture = stale();
     assert_eq!([(); 3].map(|()| fixture.offer(6)), [0, 1, 2]);
     fixture.follow(3, 7);
@@ -208,7 +208,7 @@ fn a_compacted_range_is_neither_taken_from_a_peer_nor_supplied_to_one() {
         (is_supplied, is_requested)
     };
     assert_eq!(is_exchanged(), (false, false));
-    assert_eq!(Planted::RepairMixesCompaction.with(is_exchanged), (true, true));
+    assert_eq!(Mutant::RepairMixesCompaction.with(is_exchanged), (true, true));
 }
 
 #[test]
@@ -312,5 +312,5 @@ fn a_hole_at_the_start_of_an_epoch_confirms_no_follower() {
     assert!(serves(5, 3));
     assert!(!serves(3, 2), "its record at offset 1 was never committed");
     assert!(!serves(4, 2), "a whole epoch may lie in the hole");
-    assert!(Planted::HiddenEpochIgnored.with(|| serves(3, 2)));
+    assert!(Mutant::HiddenEpochIgnored.with(|| serves(3, 2)));
 }

@@ -3,7 +3,7 @@
 use super::super::rejected::{Rejected, Sent, Topic};
 use super::*;
 use crate::protocol::ErrorCode::{self, *};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 struct Pipeline(Fixture, Rejected);
 
@@ -63,7 +63,7 @@ fn batches_behind_a_rejected_one_wait_for_its_retry() {
         }
     }
 
-    Planted::RejectionForgotten.with(|| {
+    Mutant::RejectionForgotten.with(|| {
         let pipeline = Pipeline::after(0, KafkaStorageError);
         assert_eq!([1, 0].map(|it| pipeline.send(it)), [Ok(0), Err(OutOfOrderSequenceNumber)]);
     });

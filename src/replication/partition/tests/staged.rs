@@ -1,7 +1,7 @@
 //! A leader whose log queues its appends.
 
 use super::*;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 
 fn staging() -> Fixture {
     let fixture = Fixture::logged();
@@ -31,7 +31,7 @@ fn no_response_precedes_the_write_to_the_kernel() {
         })
     };
     assert_eq!(written(), [0, 2, 2, 4]);
-    assert_eq!(Planted::StagedAcknowledged.with(written), [0; 4]);
+    assert_eq!(Mutant::StagedAcknowledged.with(written), [0; 4]);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 use super::checked::{self, Checked};
 use super::{Fetchers, Reconciler};
 use crate::log::{read_small, replace_small};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,7 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn trust_clean_stop(&self, run: (ClusterId, BrokerEpoch)) {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
         let stop = bytes.and_then(|bytes| checked::decode::<CleanStop>(&bytes));
-        let stop = stop.filter(|stop| stop.run == run && !Planted::CleanStopIgnored.is_active());
+        let stop = stop.filter(|stop| stop.run == run && !Mutant::CleanStopIgnored.is_active());
         let Some(CleanStop { ends, peers, .. }) = stop else { return };
         self.departures.lock().resume(peers);
         for (place, end) in ends {

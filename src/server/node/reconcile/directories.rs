@@ -10,7 +10,7 @@ use crate::log::{self, remove_dir};
 use crate::metadata::Image;
 use crate::metadata::state::{LeaderRecoveryState, Topic};
 use crate::partition::Partition;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{TopicId, TopicPartition};
 use std::collections::BTreeSet;
@@ -73,7 +73,7 @@ enum Leftover {
 }
 
 fn is_deleted(image: &Image, id: TopicId) -> bool {
-    image.state().was_deleted(id) && !Planted::DeletionsIgnored.is_active()
+    image.state().was_deleted(id) && !Mutant::DeletionsIgnored.is_active()
 }
 
 fn leftover(image: &Image, name: &TopicPartition, id: TopicId) -> Leftover {
@@ -107,7 +107,7 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.disk.exists(dir)? {
             return Ok(false);
         }
-        let checks = !Planted::CheckpointsTrusted.is_active();
+        let checks = !Mutant::CheckpointsTrusted.is_active();
         // It may be of an older topic of this name. With peers, nothing has to be guessed.
         let unnamed = || {
             let is_sole = topic.partitions().any(|(_, one)| one.replicas.len() == 1);

@@ -7,7 +7,7 @@ use super::checked::{Checked, Known};
 use crate::env::disk::Disk;
 use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use crate::log::read_small;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -57,7 +57,7 @@ impl<'a> Remembered<'a> {
             compacted: self.compacted.get(name).copied(),
             ..Known::default()
         };
-        if Planted::CheckpointsTrusted.is_active() {
+        if Mutant::CheckpointsTrusted.is_active() {
             return text;
         }
         if let Some(checked) = &self.checked {

@@ -27,7 +27,7 @@ use super::config::{ActiveProducer, Origin};
 use super::error::AppendError;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, ControlKind, ControlRecord};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -378,7 +378,7 @@ impl Producers {
 
     /// Up to where every transaction has ended and its marker is committed.
     pub(super) fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        if Planted::OpenTransactionsStable.is_active() {
+        if Mutant::OpenTransactionsStable.is_active() {
             return high_watermark;
         }
         let open = self.open.first_key_value().map(|(first, _)| *first);

@@ -25,7 +25,7 @@ use crate::log::moves::MoveWatch;
 use crate::log::page_window::{Access, Readers};
 use crate::log::segment_files::SegmentFiles;
 use crate::protocol::records::{BatchBuilder, BatchHeader, Compression};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -198,7 +198,7 @@ impl RecordStream {
         });
         let piece = if is_pooled { self.buffers.lend(buffer) } else { Bytes::from(buffer) };
         // Only now, because a move is announced before it changes a byte.
-        if self.moves.has_moved() && !Planted::StreamIgnoresMoves.is_active() {
+        if self.moves.has_moved() && !Mutant::StreamIgnoresMoves.is_active() {
             return Err(Halt::Moved);
         }
         if verified.is_unread {
@@ -259,7 +259,7 @@ impl RecordStream {
 
     /// The offset after `batch`, if it is whole and right for a consumer that is at `offset`.
     fn verify(&self, batch: &[u8], offset: Offset) -> Option<Offset> {
-        let header = match Planted::StreamUnchecked.is_active() {
+        let header = match Mutant::StreamUnchecked.is_active() {
             false => BatchHeader::parse_checked(batch).ok()?,
             true => BatchHeader::parse(batch).ok()?,
         };

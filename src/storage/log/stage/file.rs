@@ -13,7 +13,7 @@ use crate::log::error::Unwritten;
 use crate::log::error::is_descriptor_shortage;
 use crate::log::flush::Group;
 use crate::log::wal::misalignment;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -98,7 +98,7 @@ impl StagedFile {
         let (length, mut queue) = (bytes.len() as u64, self.queue.lock());
         let has_space = is_deferred
             || position + length <= queue.reserved_end
-            || Planted::StagedWithoutSpace.is_active();
+            || Mutant::StagedWithoutSpace.is_active();
         let continues = queue.batches.is_empty() || queue.bytes.end == position;
         assert!(continues, "position {position} after queued bytes {:?}", queue.bytes);
         if !has_space || queue.is_failing || !stage.charge(length) {
@@ -147,7 +147,7 @@ impl StagedFile {
     }
 
     fn write_for_sync(&self) -> io::Result<()> {
-        if Planted::StagedNotSynced.is_active() {
+        if Mutant::StagedNotSynced.is_active() {
             return Ok(());
         }
         self.write_queue(true).map_err(|error| {
@@ -268,7 +268,7 @@ impl DiskFile for StagedFile {
         let end = position.saturating_add(buffer.len() as u64);
         let queue = self.queue.lock();
         let queued = queue.bytes.start.max(position)..queue.bytes.end.min(end);
-        if queued.is_empty() || Planted::StagedUnreadable.is_active() {
+        if queued.is_empty() || Mutant::StagedUnreadable.is_active() {
             drop(queue);
             return self.file.read_at(buffer, position);
         }

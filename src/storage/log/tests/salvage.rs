@@ -4,7 +4,7 @@ use super::*;
 use crate::env::disk_memory::OpKind;
 use crate::env::rng::Seeded;
 use crate::types::TopicPartition;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::{MetadataVersion, VersionGate};
 use std::collections::BTreeMap;
 
@@ -286,7 +286,7 @@ fn batches_after_a_zeroed_block_survive_a_kill() {
         let (intact, mut log, node) = recovered();
         assert_eq!((log.log_end_offset(), intact.len()), (Offset(80), 33));
         node.check(&mut log, &intact);
-        assert_eq!(Planted::RecoveryDropsTail.with(recovered).1.log_end_offset(), Offset(10));
+        assert_eq!(Mutant::RecoveryDropsTail.with(recovered).1.log_end_offset(), Offset(10));
     }
 }
 
@@ -362,7 +362,7 @@ fn a_restart_after_a_failed_fsync_stores_what_it_finds_in_the_page_cache() {
         node.open().log_end_offset()
     };
     assert_eq!(survivors(), Offset(6));
-    assert_eq!(Planted::FailedSyncForgotten.with(survivors), Offset(4));
+    assert_eq!(Mutant::FailedSyncForgotten.with(survivors), Offset(4));
 }
 
 #[test]
@@ -403,7 +403,7 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
             assert_eq!((bases(&log), log.damage()), (expected, vec![]));
         }
     }
-    assert!(Planted::ShortageFailsLog.with(|| exhausted(roll, 0)).1.failure().is_some());
+    assert!(Mutant::ShortageFailsLog.with(|| exhausted(roll, 0)).1.failure().is_some());
 }
 
 #[test]

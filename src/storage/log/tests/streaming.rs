@@ -4,7 +4,7 @@ use super::*;
 use crate::env::rng::Seeded;
 use crate::env::spawn;
 use crate::protocol::records::BatchError;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ fn a_stream_pads_from_a_corrupt_batch_on_and_the_next_read_reports_it() {
 
     let (room, log, stored) = forty_batches();
     room.disk.flip_bit(&log_file(0), stored.len() as u64 / 2 + 500, 0);
-    assert!(Planted::StreamUnchecked.with(|| sent(begin(&log))) != stored);
+    assert!(Mutant::StreamUnchecked.with(|| sent(begin(&log))) != stored);
     assert!(log.read(Offset(0), ALL, MIB, true).is_ok_and(|plan| plan.can_stream()), "unnoticed");
     assert!(
         plan(&log, 40, MIB).stream(&Cursors::default()).is_none(),
@@ -167,7 +167,7 @@ fn a_stream_never_continues_into_records_that_replace_truncated_ones() {
         right_batches(&sent(outgoing), &stored)
     };
     assert_eq!(right_after_truncation(), Some(1));
-    assert_eq!(Planted::StreamIgnoresMoves.with(right_after_truncation), None);
+    assert_eq!(Mutant::StreamIgnoresMoves.with(right_after_truncation), None);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::log::scan::{Scanner, Step};
 use crate::log::walk::{End, Extent, Walker};
 use crate::protocol::records::BatchHeader;
 use crate::types::Offset;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
@@ -38,7 +38,7 @@ impl Target<'_> {
         next: Option<Offset>,
         durable: Option<Durable>,
     ) -> io::Result<usize> {
-        if Planted::ReplayOverwritesBatches.is_active() {
+        if Mutant::ReplayOverwritesBatches.is_active() {
             return self.fitting_by_first_batches(entries);
         }
         let mut held = 0;

@@ -7,7 +7,7 @@ use crate::env::sync::Mutex;
 use crate::log::error::{Error, is_postponed};
 use crate::log::streams::Seat;
 use crate::log::tail::Batches;
-use crate::types::mutant::{Mutant, Planted};
+use crate::types::mutant::Mutant;
 use crate::types::{Offset, TopicId};
 use std::io;
 use std::ops::Range;
@@ -120,7 +120,7 @@ impl Member {
     pub(in crate::log) fn withdraw(&self) -> Result<(), Error> {
         let Some(wal) = self.wal().filter(|_| self.state.lock().has_entries) else { return Ok(()) };
         self.sync_segment().map_err(Error::io(&wal.logs_dir.join(&self.name)))?;
-        if !Planted::WalOutlivesTruncation.is_active() {
+        if !Mutant::WalOutlivesTruncation.is_active() {
             self.state.lock().generation = Some(wal.new_generation());
             wal.cancel(&self.name)?;
         }
@@ -145,7 +145,7 @@ impl Member {
         let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
         self.check()?;
         let mut files = segment.into_iter().chain(files);
-        if seat.is_some() && Planted::StreamNotSynced.is_active() {
+        if seat.is_some() && Mutant::StreamNotSynced.is_active() {
             return self.note_sync(unsynced.clone(), files.try_for_each(|file| file.write_back()));
         }
         let written = match seat.filter(|seat| !seat.is_alone()) {

@@ -40,7 +40,7 @@ use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
 use crate::limits::wal as limits;
 use crate::types::memory::{MemoryBudget, Pool};
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -199,7 +199,7 @@ impl Wal {
                 previous.sync_segment().map_err(Error::io(&dir))?;
             }
         }
-        if Planted::WalOutlivesDeletion.is_active() { Ok(()) } else { self.cancel(name) }
+        if Mutant::WalOutlivesDeletion.is_active() { Ok(()) } else { self.cancel(name) }
     }
 
     /// Durably cancels the entries of the log `name`, whose segments must be synced.

@@ -9,7 +9,7 @@ use crate::env::sync::Mutex;
 use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
 use crate::log::error::{Error, is_descriptor_shortage};
 use crate::log::files::unless_missing;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use purlin_base::ordered::SortDyn as _;
 use std::io;
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl Wal {
             let members = writer.live.values().filter_map(|live| live.member.clone());
             (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
         };
-        if count > 0 && !Planted::WalReleasedEarly.is_active() {
+        if count > 0 && !Mutant::WalReleasedEarly.is_active() {
             // A simulation must repeat the order of its syncs.
             members.sort_dyn_by(|one, other| one.name.cmp(&other.name));
             self.sync_segments(&members, is_busy)?;

@@ -17,7 +17,7 @@ use crate::log::open::{Listing, is_set_aside};
 use crate::log::quarantine::Reason;
 use crate::log::shared::Shared;
 use crate::log::unreadable::BadBlocks;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::io;
@@ -249,7 +249,7 @@ impl Wal {
             for entry in plan.accepted.iter().filter(|entry| entry.first_batch.is_some()) {
                 copy_range(&*entry.file, entry.bytes.clone(), &*segment, entry.place.position)?;
             }
-            if Planted::WalReplayNotSynced.is_active() { Ok(()) } else { segment.sync_data() }
+            if Mutant::WalReplayNotSynced.is_active() { Ok(()) } else { segment.sync_data() }
         };
         write().map_err(Error::io(&plan.segment))?;
         if let Some(key) = key {

@@ -14,7 +14,7 @@ use crate::log::error::is_descriptor_shortage;
 use crate::log::flush::Group;
 use crate::protocol::records::checksum;
 use crate::types::TopicId;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -292,7 +292,7 @@ impl Current {
         if self.position > self.file.length {
             self.preallocate(self.position - start)?;
         }
-        if Planted::WalNotSynced.is_active() { Ok(()) } else { self.handle.sync_data() }
+        if Mutant::WalNotSynced.is_active() { Ok(()) } else { self.handle.sync_data() }
     }
 
     fn write_out(&mut self, buffer: &mut Buffer, count: usize) -> io::Result<()> {

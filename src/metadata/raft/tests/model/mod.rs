@@ -13,7 +13,7 @@ mod search;
 mod world;
 
 use crate::metadata::raft::hearing::Audience;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::{Feature, MetadataVersion};
 use action::Action;
 use disk::Set;
@@ -84,7 +84,7 @@ fn recorded_traces_break_a_property_only_with_their_bug() {
     for Recorded { name, shape, steps } in recorded() {
         let trace = Trace::replay(shape, &steps);
         assert_eq!(trace.world.judge.violation, None, "{name}:\n{}", trace.story());
-        if let Some(bug) = Planted::by_name(&name) {
+        if let Some(bug) = Mutant::by_name(&name) {
             let trace = bug.with(|| Trace::replay(shape, &steps));
             assert!(trace.world.judge.violation.is_some(), "the model misses {name}");
         }
@@ -115,7 +115,7 @@ fn the_voters_keep_their_invariants() {
     }
     let share = seconds.map(|seconds| Duration::from_secs(seconds) / shapes.len() as u32);
     let depth: u32 = if seconds > Some(300) { 2 } else { 1 };
-    let is_hunt = Planted::ALL.iter().any(|bug| bug.is_active());
+    let is_hunt = Mutant::ALL.iter().any(|bug| bug.is_active());
     let mut violations = BTreeMap::new();
     println!("PURLIN_TEST_SEED={seed}");
     for shape in shapes {
@@ -123,7 +123,7 @@ fn the_voters_keep_their_invariants() {
         let mut walks = Walks::new(shape, seed);
         // A search for a planted bug gets no help from the traces of planted bugs.
         let helps = |line: &&Recorded| {
-            line.shape == shape && !(is_hunt && Planted::by_name(&line.name).is_some())
+            line.shape == shape && !(is_hunt && Mutant::by_name(&line.name).is_some())
         };
         for line in recorded().iter().filter(helps) {
             for count in 1..=line.steps.len() {

@@ -49,7 +49,7 @@ fn a_truncated_second_batch_of_an_entry_does_not_replace_acknowledged_records() 
         })
     };
     assert!(survives());
-    assert!(!Planted::ReplayOverwritesBatches.with(survives));
+    assert!(!Mutant::ReplayOverwritesBatches.with(survives));
 }
 
 #[test]

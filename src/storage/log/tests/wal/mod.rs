@@ -12,7 +12,7 @@ use crate::env::disk_memory::OpKind;
 use crate::env::rng::Seeded;
 use crate::log::dump::{self, Entry};
 use crate::types::TopicPartition;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::version::{MetadataVersion, VersionGate};
 use std::io;
 use std::sync::Mutex;
@@ -337,7 +337,7 @@ fn replay_does_not_undo_a_compaction() {
             && recovered.dir.shared.integrity().quarantined.is_empty()
     };
     assert!(survivors());
-    assert!(!Planted::WalOutlivesTruncation.with(survivors));
+    assert!(!Mutant::WalOutlivesTruncation.with(survivors));
 }
 
 #[test]
@@ -345,7 +345,7 @@ fn an_entry_whose_cancellation_is_lost_does_not_overwrite_later_records() {
     let mut node = Node::new();
     let mut log = node.open(0);
     produce(&mut log, 3);
-    Planted::WalOutlivesTruncation.with(|| log.truncate_to(Offset(1))).expect("truncate");
+    Mutant::WalOutlivesTruncation.with(|| log.truncate_to(Offset(1))).expect("truncate");
     append_in(&mut log, plain(50), 1);
     flush(&mut log);
     drop(log);

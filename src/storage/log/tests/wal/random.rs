@@ -324,7 +324,7 @@ fn seeds() -> u64 {
 
 #[test]
 fn every_planted_bug_is_detected() {
-    use Planted::*;
+    use Mutant::*;
     for bug in [
         WalNotSynced,
         WalReleasedEarly,

@@ -86,7 +86,7 @@ fn reads_join_the_file_and_the_queue_even_if_writes_fail() {
         })
     };
     assert!(reads_all());
-    assert!(!Planted::StagedUnreadable.with(reads_all));
+    assert!(!Mutant::StagedUnreadable.with(reads_all));
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_disk_that_fills_up_rejects_a_batch_before_it_has_an_offset() {
         }
     };
     assert!(keeps_what_it_took());
-    assert!(!Planted::StagedWithoutSpace.with(keeps_what_it_took));
+    assert!(!Mutant::StagedWithoutSpace.with(keeps_what_it_took));
 }
 
 #[test]
