@@ -165,6 +165,10 @@ cargo_tool() {
     PATH=$PATH:$prefix/bin
 }
 
+# librdkafka's build ignores Cargo's profile, and CFLAGS would rebuild the other C libraries. These variables of its
+# makefiles leave out the C++ library, debug info and the costly optimisations.
+cheap_librdkafka() { export GNUMAKEFLAGS='LIBSUBDIRS=src CPPFLAGS=-Og\ -fPIC\ -I.'; }
+
 # released_tree RELEASE sets `tree` to a copy of that release's source.
 released_tree() {
     tree=$target/released-$1
