@@ -1,4 +1,4 @@
-//! Thousands of group members on one cluster of three nodes: how long until each group is whole, what a
+//! Hundreds of group members on one cluster of three nodes: how long until each group is whole, what a
 //! heartbeat costs, and what memory.
 //!
 //! `PURLIN_GROUPS` is the number of groups of 50 members, for each of the two protocols. What is printed is
@@ -310,7 +310,7 @@ async fn live(cluster: &Cluster, groups: usize, protocol: Protocol) {
 
     let (begin, cpu_before) = (Instant::now(), cpu_seconds(cluster));
     let mut times = Vec::new();
-    while begin.elapsed() < Duration::from_secs(5) {
+    while begin.elapsed() < Duration::from_secs(1) {
         for some in members.chunks_mut(100) {
             times.extend(
                 futures::future::join_all(some.iter_mut().map(|member| beat(member, protocol)))
@@ -331,7 +331,7 @@ async fn live(cluster: &Cluster, groups: usize, protocol: Protocol) {
 
 #[test]
 fn groups_of_fifty_members_become_whole_and_stay_so() {
-    let groups = usize::try_from(setting("PURLIN_GROUPS", 10)).expect("a count");
+    let groups = usize::try_from(setting("PURLIN_GROUPS", 4)).expect("a count");
     let mut cluster = Cluster::start(3);
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[]);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("made");

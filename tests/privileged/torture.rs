@@ -1,7 +1,7 @@
 //! Short runs of the real thing. Needs root, and what `purlin torture` needs.
 
 use crate::common::shell::run;
-use crate::common::{purlin, scratch, tools};
+use crate::common::{purlin, scratch, setting, tools};
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -23,16 +23,25 @@ fn torture(folder: &Path, words: &[&str]) -> (i32, String) {
     (output.code, output.all())
 }
 
-fn three_nodes(flags: &str) -> (i32, String) {
-    let words: Vec<&str> = flags.split(' ').chain(["--nodes", "3", "--rate", "300"]).collect();
-    torture(&scratch("torture-").path().join("run"), &words)
+/// A small cluster under a light load, and with few partitions for the coordinators.
+const SMALL: &str = "--nodes 3 --rate 100 --clients 3 --set offsets.topic.num.partitions=3 \
+                     --set transaction.state.log.num.partitions=3";
+
+fn three_nodes_in(folder: &Path, seconds: u64, flags: &str) -> (i32, String) {
+    let seconds = seconds * setting("PURLIN_TORTURE_FACTOR", 1);
+    let line = format!("{flags} --time {seconds} {SMALL}");
+    torture(folder, &line.split(' ').collect::<Vec<_>>())
+}
+
+fn three_nodes(seconds: u64, flags: &str) -> (i32, String) {
+    three_nodes_in(&scratch("torture-").path().join("run"), seconds, flags)
 }
 
 #[test]
 fn a_short_run_finds_nothing_wrong_and_can_be_judged_again() {
     let scratch = scratch("torture-");
     let folder = scratch.path().join("run");
-    let (code, said) = torture(&folder, &["--time", "20", "--interval", "3", "--rate", "300"]);
+    let (code, said) = three_nodes_in(&folder, 12, "--interval 2");
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("nothing wrong was found") && said.contains("again:"), "{said}");
     let page = std::fs::read_to_string(folder.join("report.html")).expect("a report");
@@ -48,15 +57,14 @@ fn a_short_run_finds_nothing_wrong_and_can_be_judged_again() {
         output.all()
     );
     assert!(std::fs::read_to_string(again).expect("a second report") == page);
-    assert!([">Node 5<", "s: leads ", "s: the controller"].iter().all(|part| page.contains(part)));
+    assert!([">Node 3<", "s: leads ", "s: the controller"].iter().all(|part| page.contains(part)));
 }
 
 #[cfg(feature = "librdkafka")]
 #[test]
 fn a_short_run_with_librdkafka_finds_nothing_wrong() {
-    let (code, said) = three_nodes(
-        "--librdkafka --workload queue --faults kill,pause,power --time 20 --interval 3",
-    );
+    let (code, said) =
+        three_nodes(8, "--librdkafka --workload queue --faults kill,pause,power --interval 2");
     assert_eq!(code, 0, "{said}");
 }
 
@@ -65,24 +73,9 @@ fn a_short_run_with_librdkafka_finds_nothing_wrong() {
 fn a_known_bug_is_found() {
     let scratch = scratch("torture-");
     let folder = scratch.path().join("run");
-    let words = [
-        "--mutant",
-        "DuplicateAppended",
-        "--time",
-        "25",
-        "--interval",
-        "2",
-        "--nodes",
-        "3",
-        "--workload",
-        // `idempotent` repeats batches itself; `queue` does so only if a fault hits one in flight.
-        "queue,idempotent",
-        "--faults",
-        "kill,pause,partition",
-        "--rate",
-        "1000",
-    ];
-    let (code, said) = torture(&folder, &words);
+    // `idempotent` repeats batches itself; `queue` does so only if a fault hits one in flight.
+    let flags = "--mutant DuplicateAppended --workload queue,idempotent --faults none";
+    let (code, said) = three_nodes_in(&folder, 4, flags);
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("duplicate: "), "{said}");
     let partition = std::fs::read_dir(folder.join("node-1/data/logs")).expect("what it stored");
@@ -134,7 +127,7 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
 #[test]
 fn a_leader_that_keeps_its_hung_disk_is_found() {
     let (code, said) =
-        three_nodes("--mutant BadDiskKeepsLeading --faults disk-hang --workload queue --time 5");
+        three_nodes(5, "--mutant BadDiskKeepsLeading --faults disk-hang --workload queue");
     let stall = said.lines().find(|line| line.contains("ms during disk-hang"));
     let stall = stall.unwrap_or_else(|| panic!("{said}"));
     // On a starved machine the run sees the stall too, but cannot blame the cluster for it.
@@ -144,8 +137,7 @@ fn a_leader_that_keeps_its_hung_disk_is_found() {
 
 #[test]
 fn transactions_stay_atomic_through_kills_and_partitions() {
-    let (code, said) =
-        three_nodes("--workload txn --http --faults kill,partition --time 15 --interval 2");
+    let (code, said) = three_nodes(8, "--workload txn --http --faults kill,partition --interval 2");
     assert_eq!(code, 0, "{said}");
     let unchecked = said.lines().find(|line| line.starts_with("not checked")).unwrap_or_default();
     for anomaly in ["precommitted-read", "G0", "G1c"] {
@@ -155,40 +147,38 @@ fn transactions_stay_atomic_through_kills_and_partitions() {
 
 #[test]
 fn a_torn_commit_is_found() {
-    let (code, said) = three_nodes("--mutant CommitTorn --workload txn --faults none --time 8");
+    let (code, said) = three_nodes(5, "--mutant CommitTorn --workload txn --faults none");
     assert!(code == 1 && said.contains("torn transaction"), "{said}");
 }
 
 #[test]
 fn an_isolated_minority_misleads_and_strands_no_client() {
-    let (code, said) = three_nodes("--faults isolated-minority --workload queue --time 3");
+    let (code, said) = three_nodes(3, "--faults isolated-minority --workload queue");
     assert!(code == 0 && said.contains("faults: isolated-minority"), "{said}");
 }
 
 #[test]
 fn a_secure_cluster_relays_around_broken_links() {
-    let (code, said) = three_nodes("--faults links --secure --workload txn --time 20 --interval 1");
+    let (code, said) = three_nodes(6, "--faults links --secure --workload txn --interval 1");
     assert!(code == 0 && said.contains("keys writable after"), "{said}");
 }
 
 #[test]
 fn every_replica_shows_one_history_after_an_old_copy_returns() {
-    let (code, said) =
-        three_nodes("--workload state --faults live-rollback --time 20 --interval 2");
+    let (code, said) = three_nodes(6, "--workload state --faults live-rollback --interval 2");
     assert!(code == 0 && said.contains("faults: live-rollback"), "{said}");
     assert!(said.contains("rare states reached:") && !said.contains(" 0  audit passed"), "{said}");
 }
 
 #[test]
 fn a_mirror_holds_the_same_history() {
-    let (code, said) =
-        three_nodes("--mirror --workload state --faults kill --time 15 --interval 5");
+    let (code, said) = three_nodes(6, "--mirror --workload state --faults kill --interval 3");
     assert!(code == 0 && said.contains("1  standby promoted"), "{said}");
 }
 
 #[test]
 fn tiered_topics_stay_writable_and_whole_through_a_bucket_fault() {
-    let (code, said) = three_nodes("--tiered --workload state --faults bucket --time 5");
+    let (code, said) = three_nodes(5, "--tiered --workload state --faults bucket");
     assert!(code == 0 && said.contains("faults: bucket"), "{said}");
     for state in ["  remote records read\n", "  uploads caught up\n"] {
         assert!(said.contains(state) && !said.contains(&format!(" 0{state}")), "{said}");

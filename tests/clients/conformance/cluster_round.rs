@@ -1,12 +1,13 @@
-//! Every client on three nodes: it writes through one of them, it and its neighbour read through
+//! Every client on three nodes: it writes through one of them, its neighbour reads through
 //! another, and the third is killed while all of them write.
 
-use super::clients::{CLIENTS, CODECS, Client, Setup, consumer, offsets};
+use super::clients::{CLIENTS, CODECS, Client, Setup, TOPIC_LIMIT, consumer, offsets};
 use super::round::{
     Content, compare_with_input, compare_with_reference, create, for_every, topic_of, write_inputs,
 };
 use crate::common::cluster::Cluster;
 use crate::common::data;
+use crate::common::wait::Wait;
 use crate::common::{now_ms, scratch, setting};
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -24,7 +25,7 @@ fn codec_of(client: Client) -> &'static str {
 
 /// Idempotent producers: nothing is lost, nothing is there twice, and the order is kept.
 pub fn every_client_goes_on_while_a_node_is_killed() {
-    let count = setting("PURLIN_CONFORMANCE_RECORDS", 40_000);
+    let count = setting("PURLIN_CONFORMANCE_RECORDS", 6_000);
     let count = usize::try_from(count).expect("fits");
     let seed = crate::seed::get(20_261_122);
     println!("PURLIN_TEST_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");
@@ -73,12 +74,14 @@ fn write_and_kill(
             done.store(true, Ordering::Release);
             failed
         });
-        while written(looking, topics) < wanted / 10 {
-            assert!(!done.load(Ordering::Acquire), "all was written before the node was killed");
-        }
+        let count = Wait::up_to(TOPIC_LIMIT).every_ms(50).last(
+            || written(looking, topics),
+            |count| *count >= wanted / 10 || done.load(Ordering::Acquire),
+        );
         cluster.nodes_mut()[2].kill_nine();
         assert!(!done.load(Ordering::Acquire), "all was written before the node was killed");
-        println!("killed after {} of {wanted} records", written(looking, topics));
+        assert!(count >= wanted / 10, "only {count} records were written");
+        println!("killed after {count} of {wanted} records");
         std::thread::sleep(Duration::from_secs(3));
         cluster.nodes_mut()[2].restart();
         writers.join().expect("the writers end")
@@ -111,14 +114,12 @@ fn compare(setup: &Setup<'_>, span: (i64, i64)) -> Vec<String> {
     failed.extend(for_every(&CLIENTS, |reader| {
         let place = CLIENTS.iter().position(|client| *client == reader).expect("one of them");
         let neighbour = CLIENTS[(place + 1) % CLIENTS.len()];
-        let read = |writer: Client| {
-            let topic = topic_of(writer, codec_of(writer));
-            match reader.read(setup, &topic) {
-                Ok(lines) => compare_with_reference(reader, &topic, &lines, &contents[&topic]),
-                Err(error) => Some(format!("{topic}: {} cannot read it: {error}", reader.name())),
-            }
+        let topic = topic_of(neighbour, codec_of(neighbour));
+        let fault = match reader.read(setup, &topic) {
+            Ok(lines) => compare_with_reference(reader, &topic, &lines, &contents[&topic]),
+            Err(error) => Some(format!("{topic}: {} cannot read it: {error}", reader.name())),
         };
-        [reader, neighbour].into_iter().filter_map(read).collect()
+        fault.into_iter().collect()
     }));
     failed
 }

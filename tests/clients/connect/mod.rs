@@ -8,8 +8,8 @@ use harness::{Site, scenarios, topic};
 
 #[test]
 fn pipelines_run_against_apache_kafka() {
-    let kafka = apache_kafka_with("");
-    exactly_once::file_to_topic_to_jq_to_file(&Site::new(kafka.bootstrap()), 8, || {});
+    let kafka = apache_kafka_with(crate::mirror::SMALL);
+    exactly_once::file_to_topic_to_jq_to_file(&Site::new(kafka.bootstrap()), 4, || {});
     scenarios(kafka.bootstrap(), &[topics::SCENARIOS, commands::SCENARIOS].concat());
     a_position_outlasts_its_group(&Site::new(kafka.bootstrap()));
 }

@@ -24,7 +24,7 @@ fn each_client_logs_in_with_what_the_environment_gives() {
         "$GO" "${login[@]}" go 0 | tail -1
         "$PYTHON" "$SOURCES/conformance/secure/client.py" librdkafka "${login[@]}" python 0 | tail -1
         kcat -C -t go -o -1 -eq
-        java -XX:TieredStopAtLevel=1 -Dlog4j2.level=OFF -cp "$JARS" org.apache.kafka.tools.GetOffsetShell --topic go \
+        java -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dlog4j2.level=OFF -cp "$JARS" org.apache.kafka.tools.GetOffsetShell --topic go \
             --bootstrap-server "$KAFKA_BOOTSTRAP_SERVERS" --command-config "$KAFKA_JAVA_CLIENT_CONFIG"
         purlin schema list >&2"#,
     );

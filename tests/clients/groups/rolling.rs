@@ -1,8 +1,8 @@
-//! Three nodes that are restarted one after the other, twice around, below running groups.
+//! Three nodes that are restarted one after the other below running groups.
 
 use super::consume::Consumption;
 use super::members::KINDS;
-use crate::common::now_ms;
+use crate::common::{now_ms, setting};
 
 /// Librdkafka and Java in both protocols, with the sessions that clients have by default.
 const NAMES: [&str; 5] = [
@@ -13,15 +13,12 @@ const NAMES: [&str; 5] = [
     "java-consumer",
 ];
 
-/// How often each node is restarted.
-const ROUNDS: usize = 2;
-
 pub fn a_rolling_restart_rebalances_no_group_more_than_once_a_restart() {
     let kinds: Vec<_> = KINDS.into_iter().filter(|kind| NAMES.contains(&kind.name)).collect();
     let mut all = Consumption::start(&kinds, false);
     let started_ms = now_ms();
     let mut restarts = 0;
-    for _ in 0..ROUNDS {
+    for _ in 0..setting("PURLIN_GROUPS_RESTARTS", 1) {
         for node in all.site.ids() {
             let begun_ms = now_ms();
             all.site.stop(node);

@@ -10,7 +10,8 @@ use crate::common::pki::Authority;
 use crate::common::ports::Ports;
 use crate::common::{Node, scratch};
 
-const SMALL: &str = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\nshare.coordinator.state.topic.num.partitions=1\n";
+/// One partition for each kind of coordinator.
+pub const SMALL: &str = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\nshare.coordinator.state.topic.num.partitions=1\n";
 
 fn target() -> Node {
     Node::init(&Vec::from_iter(
@@ -41,8 +42,16 @@ fn s18_tls_and_scram(pair: &Pair, secure: &str, authority: &Authority) {
     assert!(!printed.contains("secret-number"));
 }
 
+/// Runs the shared scenarios of these names.
+fn run_shared(source: &str, target: &Node, names: &[&str]) {
+    let find = |name: &&str| mirror::SHARED.into_iter().find(|(known, _)| known == name);
+    let chosen: Vec<_> = names.iter().map(|name| find(name).expect("a scenario")).collect();
+    mirror::run_all(source, target.bootstrap(), &chosen);
+}
+
+/// These depend most on what the source stores. `cluster` runs all scenarios, with a Purlin source.
 #[test]
-fn kafka_passes_the_shared_scenarios() {
+fn records_transactions_groups_and_logins_are_copied_from_kafka() {
     let (ports, folder) = (Ports::reserve(), scratch("mirror-"));
     let ([secure, ..], authority) =
         (ports.addresses("127.0.0.1"), Authority::new(folder.path(), "ca"));
@@ -54,11 +63,19 @@ fn kafka_passes_the_shared_scenarios() {
          listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;\n",
         authority.issue("kafka")
     );
-    let (mut source, mut target) = (apache_kafka_with(&settings), target());
-    mirror::run_all(source.bootstrap(), target.bootstrap(), &mirror::SHARED);
+    let source = apache_kafka_with(&settings);
+    let target = target();
+    run_shared(source.bootstrap(), &target, &["s01", "s09", "s12", "s17", "queue"]);
     let pair = Pair::new(source.bootstrap(), target.bootstrap(), "s18");
     s18_tls_and_scram(&pair, &secure, &authority);
     assert!(!target.log().contains("secret-number"));
+}
+
+#[test]
+fn soak_kafka_passes_the_shared_scenarios() {
+    let mut source = apache_kafka_with(&format!("{SMALL}{QUICK_CLEANER}\n"));
+    let mut target = target();
+    mirror::run_all(source.bootstrap(), target.bootstrap(), &mirror::SHARED);
     let pair = Pair::new(source.bootstrap(), target.bootstrap(), "s13");
     mirror::s13_a_source_that_lost_its_tail_stops_the_copy(&pair, &mut source, || {
         target.kill_nine();
@@ -96,9 +113,5 @@ fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
         says 'log.message.timestamp.after.max.ms=9223372036854775807' m verify -t t; says 'after.max.ms +9223372036854775807' b topic describe t
         says kafka-acls.sh m promote --topic t; is '0 1 2' values b; is 2 position b g
         a cluster backup saved -t t; b cluster restore saved -t t --as offline; T=offline is '0 1 2' values b"#);
-    mirror::run_all(
-        &kafka,
-        target.bootstrap(),
-        &Vec::from_iter(mirror::SHARED.into_iter().filter(|it| ["s02", "s16"].contains(&it.0))),
-    );
+    run_shared(&kafka, &target, &["s02", "s16"]);
 }

@@ -50,7 +50,7 @@ impl OldKafka {
         let settings = format!(
             "{SMALL}zookeeper.connect={zookeeper}\nlisteners=PLAINTEXT://{kafka}\nlog.dirs={dir}/data\n\
              offsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\n\
-             transaction.state.log.min.isr=1\n{settings}"
+             transaction.state.log.min.isr=1\nlog.cleaner.dedupe.buffer.size=4194304\n{settings}"
         );
         self.launch("kafka.Kafka", &kafka, &settings);
     }

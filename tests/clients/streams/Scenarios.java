@@ -174,7 +174,7 @@ public final class Scenarios {
 
     void s03StandbysTakeOver() throws Exception {
         sh("a topic create $T -p 6; a group alter $T -c streams.num.standby.replicas=1");
-        var victim = new ProcessBuilder("java", "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"), "App", name)
+        var victim = new ProcessBuilder("bash", "-c", "exec java $QUICK_JVM -cp \"$0\" App $1", System.getProperty("java.class.path"), name)
                 .redirectError(ProcessBuilder.Redirect.DISCARD).start();
         try (var first = new App(name); var second = new App(name)) {
             var before = settle(3);
@@ -201,7 +201,7 @@ public final class Scenarios {
         }
         sh("a topic alter $T -p 4");
         until(() -> group().members().isEmpty());
-        sh("java -XX:TieredStopAtLevel=1 -cp \"$JARS\" org.apache.kafka.tools.StreamsResetter --bootstrap-server $A --application-id $T --input-topics $T");
+        sh("java $QUICK_JVM -cp \"$JARS\" org.apache.kafka.tools.StreamsResetter --bootstrap-server $A --application-id $T --input-topics $T");
         try (var app = new App(name)) {
             until(() -> app.tasks(true).size() == 8);
         }
@@ -344,7 +344,7 @@ public final class Scenarios {
             expectCount(app, "word", 1);
             sh("says \"$T +streams\" a group list; says '0_0.*1_0' a group describe $T -m; fails member a group delete $T");
             sh("says '\"active_tasks\":.\"0_0\"' curl -s http://$CONSOLE/api/v1/group?id=$T");
-            String tool = "java -XX:TieredStopAtLevel=1 -cp \"$JARS\" org.apache.kafka.tools.streams.StreamsGroupCommand --bootstrap-server $A --group $T --describe";
+            String tool = "java $QUICK_JVM -cp \"$JARS\" org.apache.kafka.tools.streams.StreamsGroupCommand --bootstrap-server $A --group $T --describe";
             sh("says \"$T-counts-repartition +0\" " + tool);
             var options = new DescribeStreamsGroupsOptions().includeTopologyDescription(true);
             until(() -> ADMIN.describeStreamsGroups(List.of(name), options).all().get().get(name).topologyDescription().orElseThrow().subtopologies().size() == 2);

@@ -1,9 +1,10 @@
-//! Streams groups (KIP-1071) under Kafka Streams 4.4. `transactions` has the first scenario, with 4.3.
+//! Streams groups (KIP-1071) under Kafka Streams 4.4. `transactions` has the first scenario.
 
 use crate::common::cluster::Cluster;
 use crate::common::mirror::{Pair, QUICK_CLEANER};
 use crate::common::pipeline::java_in;
 use crate::common::{shell, tools};
+use std::ffi::OsStr;
 use std::time::Duration;
 
 fn node() -> Cluster {
@@ -27,7 +28,9 @@ fn run(cluster: &Cluster, pair: &Pair, scenarios: &[&str]) {
     let java = java_in("clients/streams", "512m");
     let mut command = pair.shell.command(r#"exec java -ea "$@""#);
     command.arg("java").args(java.get_args()).arg("Scenarios").args(scenarios);
+    let quick = tools::java().get_args().collect::<Vec<_>>().join(OsStr::new(" "));
     command
+        .env("QUICK_JVM", quick)
         .env("CONSOLE", &cluster.nodes()[0].ready().admin)
         .env("JARS", tools::kafka_jars().unwrap());
     let output = shell::run(&mut command, Duration::from_secs(400)).unwrap();

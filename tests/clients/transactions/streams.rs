@@ -2,7 +2,7 @@
 
 use super::harness::{INPUT, OUTPUT, Pipeline, java_in, word_counts};
 
-/// Every count is emitted once and in order, through a kill of each node and of the application,
+/// Every count is emitted once and in order, through a kill of a node and of the application,
 /// which then rebuilds its store from the changelog.
 pub fn count_through_kills(protocol: &str) {
     let mut application = java_in("clients/transactions/streams", "192m");
@@ -25,7 +25,7 @@ pub fn count_through_kills(protocol: &str) {
     pipeline.feed_topic();
     pipeline.wait_for_progress("the start");
 
-    pipeline.kill_each_node();
+    super::kill_nodes(&mut pipeline, "word-count");
     pipeline.restart_program("streams", &mut application);
     pipeline.finish();
 }

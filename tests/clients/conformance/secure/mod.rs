@@ -3,7 +3,7 @@
 //! The programs here take `BOOTSTRAP CA MECHANISM USER SECRET TOPIC PAUSE_MS`. They produce the
 //! numbers 0 to 9 with that pause, consume them in a group named after the topic, and print them.
 
-use super::java::{CONSUMER, java, tool, tool_well};
+use super::java::{CONSUMER, PRODUCER, java, tool, tool_well};
 use crate::common::commands::{LIMIT, finish, well_text};
 use crate::common::pki::{Authority, TokenIssuer, replace};
 use crate::common::ports::Ports;
@@ -15,7 +15,6 @@ use std::process::Command;
 const ACLS: &str = "org.apache.kafka.tools.AclCommand";
 const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
-const PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/conformance/secure");
 const PASSWORD: &str = "correct-horse";
 
@@ -121,9 +120,8 @@ impl Site {
         )
     }
 
-    fn numbers(&self) -> std::fs::File {
-        std::fs::File::open(self.file("numbers", "0\n1\n2\n3\n4\n5\n6\n7\n8\n9\n"))
-            .expect("written")
+    fn numbers(&self) -> String {
+        self.file("numbers", "0\n1\n2\n3\n4\n5\n6\n7\n8\n9\n")
     }
 }
 
@@ -173,7 +171,7 @@ fn kcat(site: &Site) {
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"] {
         let topic = site.topic(&format!("kcat-{mechanism}"));
         let file = site.file("kcat.properties", &site.login(mechanism, PASSWORD));
-        had(run_well(run(&file).args(["-P", "-t", &topic]).stdin(site.numbers()), LIMIT));
+        had(run_well(run(&file).args(["-P", "-t", &topic, "-l", &site.numbers()]), LIMIT));
         prints_the_numbers(run(&file).args(["-C", "-t", &topic, "-c", "10"]));
     }
     let wrong = site.file("kcat.properties", &site.login("SCRAM-SHA-256", "guess"));
@@ -191,17 +189,19 @@ fn java_clients(site: &Site) {
         site.ca,
         site.clients_ca.issue("app")
     );
-    let run = |class, address: &str, topic: &str, file: &str| {
-        let mut command = had(java(class));
-        command.args(["--bootstrap-server", address, "--topic", topic, "--command-config", file]);
-        let allowed = format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}");
-        command.env("JAVA_TOOL_OPTIONS", allowed);
-        command
-    };
     let topic = site.topic("java");
-    let mut producer = run(PRODUCER, &site.mutual, &topic, &site.for_java("mutual", &certificate));
-    had(run_well(producer.stdin(site.numbers()), LIMIT));
-    let mut consumer = run(CONSUMER, &site.short, &topic, &site.for_java("bearer", &bearer));
+    let mutual = site.for_java("mutual", &certificate);
+    let place = ["--bootstrap-server", &site.mutual, "--topic", &topic];
+    tool_well(
+        PRODUCER,
+        &[&place[..], &["--command-config", &mutual, "<", &site.numbers()]].concat(),
+    );
+    // The URL of the token has to be allowed for the whole JVM.
+    let mut consumer = had(java(CONSUMER));
+    let allowed = format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}");
+    consumer.env("JAVA_TOOL_OPTIONS", allowed);
+    consumer.args(["--bootstrap-server", &site.short, "--topic", &topic]);
+    consumer.args(["--command-config", &site.for_java("bearer", &bearer)]);
     prints_the_numbers(consumer.args([
         "--group",
         &topic,
@@ -252,9 +252,15 @@ pub fn every_client_logs_in() {
         command
     };
     let all = ["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"];
+    // kcat shows librdkafka's other mechanisms.
+    let [of_librdkafka, of_kafkajs]: [&[&str]; 2] = if crate::runs_every_combination() {
+        [&all, &all]
+    } else {
+        [&["SCRAM-SHA-256", "OAUTHBEARER"], &["SCRAM-SHA-256", "PLAIN"]]
+    };
     std::thread::scope(|scope| {
-        scope.spawn(|| program(site, "librdkafka", || python("librdkafka"), &all));
-        scope.spawn(|| program(site, "kafkajs", node, &all));
+        scope.spawn(|| program(site, "librdkafka", || python("librdkafka"), of_librdkafka));
+        scope.spawn(|| program(site, "kafkajs", node, of_kafkajs));
         scope.spawn(|| program(site, "franz", || Command::new(&franz), &all));
         program(site, "python", || python("kafka-python"), &["SCRAM-SHA-512"]);
         kcat(site);
