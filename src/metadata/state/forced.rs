@@ -59,10 +59,10 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
             // An earlier recovery may not have been made up for yet.
-            replenish_to: topic.replenish_to.or(replenishes.then(|| topic.replication_factor())),
+            replenish_to: topic.replenish_to.max(replenishes.then(|| topic.replication_factor())),
             ..topic.clone()
         };
-        next.note_replenished();
+        next.note_replenished(before.metadata_version());
         for (index, partition) in topic.partitions().filter(|_| compares_logs) {
             if fate(partition, |id| survivors.contains(&id)) != Fate::Kept {
                 next.risky_elections.insert_mut(index, accepted_loss(partition, own));

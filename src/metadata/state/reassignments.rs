@@ -41,7 +41,7 @@ pub(super) fn alter(
         };
         check_enough(&election, &next, &before)?;
         // A topic gets the replicas that it lacks, whatever the limit.
-        if topic.replenish_to.is_none() {
+        if !topic.may_grow(&before, state.metadata_version()) {
             load.check_move(state, &wanted.topic, &before, &next)?;
         }
         let changed = election.settle(&mut next, &before, &[]);

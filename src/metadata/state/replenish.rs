@@ -1,8 +1,8 @@
 //! Replication factors that grow as nodes join.
 //!
-//! A topic has a *target* while it has fewer replicas than it would in a larger cluster: after a forced
-//! recovery, and if its factor was cut down to the number of nodes at its creation. The target ends
-//! when every partition has reached it, or when an operator chooses a factor.
+//! A topic has a *target* if its creator chose no factor, and after a forced recovery. The target ends
+//! when an operator chooses a factor. It outlasts the removal of a node, so the next one gets a replica
+//! again. Before `Feature::GrowingReplication`, it also ends when every partition has reached it.
 
 use super::command::{NewTopic, Reassignment};
 use super::delta::Delta;
@@ -11,9 +11,10 @@ use super::plan::{Layout, plan_replication_factor};
 use super::response::{Refusal, RefusalKind};
 use super::{INTERNAL_TOPICS, sweep};
 use crate::types::TopicId;
+use crate::types::mutant::Planted;
 use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::REPLICAS_TARGET_CONFIG;
-use crate::types::version::Feature;
+use crate::types::version::{Feature, MetadataVersion};
 
 /// The factor of a topic whose creator chose none, in a cluster with enough nodes.
 pub(super) const FACTOR_DEFAULT: i16 = 3;
@@ -21,21 +22,30 @@ pub(super) const FACTOR_DEFAULT: i16 = 3;
 impl Topic {
     /// The replication factor that the topic has, or will get once there are enough nodes.
     pub fn replication_factor_intended(&self) -> i16 {
-        self.replenish_to.unwrap_or(self.replication_factor())
+        self.replenish_to().unwrap_or(self.replication_factor())
     }
 
-    /// The topic's target, until it is reached.
+    /// The topic's target, unless every partition has reached it.
     pub fn replenish_to(&self) -> Option<i16> {
-        self.replenish_to
+        self.replenish_to.filter(|_| self.partitions().any(|(_, partition)| self.lacks(partition)))
     }
 
-    /// Forgets the target once every partition has reached it.
-    pub(super) fn note_replenished(&mut self) {
-        let Some(factor) = self.replenish_to.and_then(|factor| usize::try_from(factor).ok()) else {
-            return;
-        };
-        let whole = |one: &Partition| !one.is_reassigning() && one.replicas.len() >= factor;
-        if self.partitions().all(|(_, partition)| whole(partition)) {
+    fn lacks(&self, partition: &Partition) -> bool {
+        let factor = self.replenish_to.and_then(|factor| usize::try_from(factor).ok());
+        factor.is_some_and(|factor| partition.replicas.len() - partition.adding.len() < factor)
+    }
+
+    /// Whether a move of the partition may be one toward the target.
+    pub(super) fn may_grow(&self, partition: &Partition, version: MetadataVersion) -> bool {
+        if keeps_targets(version) { self.lacks(partition) } else { self.replenish_to.is_some() }
+    }
+
+    /// Forgets a target that every partition has reached, at the versions that do so.
+    pub(super) fn note_replenished(&mut self, version: MetadataVersion) {
+        let is_whole =
+            |(_, partition): (_, &Partition)| !partition.is_reassigning() && !self.lacks(partition);
+        if self.replenish_to.is_some() && !keeps_targets(version) && self.partitions().all(is_whole)
+        {
             self.replenish_to = None;
         }
     }
@@ -44,6 +54,10 @@ impl Topic {
     fn factor_wanted(&self) -> Option<i16> {
         self.replenish_to.max((self.name.as_str() == PIPELINES_TOPIC).then_some(FACTOR_DEFAULT))
     }
+}
+
+fn keeps_targets(version: MetadataVersion) -> bool {
+    version.supports(Feature::GrowingReplication) && !Planted::ReachedTargetForgotten.is_active()
 }
 
 /// The target of a new topic. One that its creator names is taken out of its configs.
@@ -62,7 +76,8 @@ pub(super) fn take_target(
         return target.map(Some).ok_or(Refusal::new(RefusalKind::InvalidConfig, message));
     }
     let is_chosen =
-        new.replication_factor != -1 || !new.assignments.is_empty() || has_configured_default;
+        (new.replication_factor != -1 || !new.assignments.is_empty() || has_configured_default)
+            && !Planted::ChosenFactorGrows.is_active();
     // The coordinators raise their own topics, by settings of their own.
     Ok((!is_chosen && !INTERNAL_TOPICS.contains(&new.name.as_str())).then_some(FACTOR_DEFAULT))
 }

@@ -92,6 +92,7 @@ pub(super) fn put(
     }
     delta.change_partitions(topic.id, changed.iter().map(|(index, _)| *index));
     let weighs_witnesses = state.weighs_witnesses();
+    let version = state.metadata_version();
     if let Some(topic) = state.topics.get_mut(&topic.name) {
         for (index, partition) in changed {
             if weighs_witnesses {
@@ -100,7 +101,7 @@ pub(super) fn put(
             let at = usize::try_from(index.0).unwrap_or(usize::MAX);
             topic.partitions.set_mut(at, Arc::new(partition));
         }
-        topic.note_replenished();
+        topic.note_replenished(version);
     }
 }
 

@@ -105,7 +105,7 @@ fn create_one(
     }
     load.add(state, &new.name, &partitions)?;
     let first_epoch = state.first_epochs.of(name.as_str());
-    let mut topic = Topic {
+    let topic = Topic {
         name: name.clone(),
         id: new.id,
         created_at: defaults.now,
@@ -116,7 +116,6 @@ fn create_one(
         pins: Arc::default(),
         bounds: Default::default(),
     };
-    topic.note_replenished();
     rebalance::note_first_topic(state);
     insert(state, topic.clone());
     if !new.assignments.is_empty() {

@@ -21,6 +21,8 @@ pub struct Policy {
     pub compaction: Option<Time>,
     /// `retention.ms`, if finite. Zero for retention by size, which may delete any prefix.
     pub retention: Option<Time>,
+    /// The end of a pause that began with the run. No record ages before it.
+    pub paused_until: Option<Time>,
     /// A retry may be stored twice, because the producer is not idempotent or its state expires.
     pub duplicates: bool,
 }

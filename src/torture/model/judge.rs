@@ -93,7 +93,9 @@ impl Model {
         let deleted = deletions.map(|(offset, _)| *offset).max().unwrap_or(0);
         let judge = |offset: i64, entry: &Entry| {
             let write = &entry.write;
-            let age = view.ended.saturating_sub(write.timestamp);
+            let aged_from =
+                write.timestamp.max(ledger.policy.paused_until.unwrap_or(write.timestamp));
+            let age = view.ended.saturating_sub(aged_from);
             let expired = ledger.policy.retention.is_some_and(|retention| age >= retention);
             if offset < view.start && (offset < deleted || expired || view.reach == Reach::Local) {
                 return None;

@@ -3,7 +3,8 @@
 use super::tier::{Seek, TierRead};
 use super::*;
 
-const COMPACTED: Policy = Policy { compaction: Some(100), retention: None, duplicates: false };
+const COMPACTED: Policy =
+    Policy { compaction: Some(100), retention: None, paused_until: None, duplicates: false };
 
 fn partition(index: i32) -> Partition {
     Partition { topic: "t".to_owned(), incarnation: 0, index }
@@ -209,6 +210,16 @@ fn the_log_start_passes_only_deleted_or_expired_records() {
     model.start_reported(&partition(0), 1, 6);
     assert_eq!(judged(&model, view(2, &[a, b])), [Kind::StartRegressed]);
     assert_eq!(judged(&model, View { reach: Reach::Lagging, ..view(2, &[a, b]) }), []);
+}
+
+#[test]
+fn no_record_ages_during_a_pause() {
+    let [a, b] = [write(0, 0), write(1, 1)];
+    let trimmed = View { start: 1, ..view(2, &[b]) };
+    let policy = Policy { retention: Some(50), paused_until: Some(30), ..Policy::default() };
+    let model = acknowledged(policy, &[a, b]);
+    assert_eq!(judged(&model, at(79, trimmed.clone())), [Kind::DeletedEarly]);
+    assert_eq!(judged(&model, at(80, trimmed)), []);
 }
 
 #[test]

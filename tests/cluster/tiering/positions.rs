@@ -295,8 +295,11 @@ fn every_place_shows_the_positions_of_the_reference_model() {
     for (topic, replicas, configs) in TOPICS {
         audit::create(&mut site.cluster, topic, &replicas, configs);
         let compaction = (topic == "compacted").then_some(86_400_000);
-        let policy =
-            Policy { compaction, retention: (topic == "retained").then_some(0), duplicates: false };
+        let policy = Policy {
+            compaction,
+            retention: (topic == "retained").then_some(0),
+            ..Policy::default()
+        };
         model.create(&partition(topic), policy);
     }
     let chance = Chance::new(setting("PURLIN_TEST_SEED", 1));

@@ -472,4 +472,16 @@ mutants! {
     TallyHoldsCommit,
     /// A follower reports a flush in full, although its log was truncated meanwhile.
     TruncatedFlushReported,
+    /// A node founds a cluster although most of its seeds are silent.
+    MinorityFounds,
+    /// Two nodes that would found a cluster both do.
+    RivalFounderIgnored,
+    /// The time in a backup, or without a source, counts towards retention.
+    PausesIgnored,
+    /// A protected copy deletes whatever its source has deleted.
+    ProtectedCopyFollows,
+    /// A replication factor grows although the topic's creator chose it.
+    ChosenFactorGrows,
+    /// A replication factor that nobody chose stays lower after a node's removal.
+    ReachedTargetForgotten,
 }

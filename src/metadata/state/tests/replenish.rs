@@ -75,7 +75,52 @@ fn only_a_factor_that_nobody_chose_grows() {
         [("chosen", 1), ("configured", 1), ("default", 3), ("restored", 4)]
     );
     assert!(script.state.topics().all(|topic| topic.replenish_to().is_none()));
-    assert!(!create_plain(&mut script, "late", -1, -1));
+}
+
+/// Takes a node's replicas away as `node remove --lower-replication-factor` does, and removes it.
+fn leave(script: &mut Script, id: i32) {
+    let held = script.state.topics().flat_map(|topic| {
+        let partitions = topic.partitions().map(|(index, partition)| (index, &partition.replicas));
+        partitions.map(|(index, replicas)| (topic.name.to_string(), index, replicas.clone()))
+    });
+    for (name, index, replicas) in Vec::from_iter(held) {
+        let mut staying = Vec::from_iter(replicas.iter().map(|node| node.0));
+        staying.retain(|node| *node != id);
+        if staying.is_empty() {
+            staying.extend(script.state.brokers().map(|broker| broker.id.0).find(|n| *n != id));
+        }
+        script.reassign(&name, index.0, Some(&staying)).expect("accepted");
+        if script.partition(&name, index.0).is_reassigning() {
+            let all = script.partition(&name, index.0).replicas.clone();
+            script.isr(&name, index.0, &Vec::from_iter(all.iter().map(|node| node.0)));
+        }
+    }
+    script.apply(Command::UnregisterBroker(UnregisterBroker { node_id: NodeId(id) }));
+    assert!(script.state.broker(NodeId(id)).is_none());
+}
+
+#[test]
+fn whichever_nodes_come_and_go_only_an_unchosen_factor_follows_them() {
+    for seed in crate::seed::range(0..20) {
+        let mut rng = crate::env::rng::Seeded::new(seed);
+        let mut script = current();
+        let mut nodes = vec![1];
+        let mut chosen: Vec<(String, Option<i16>)> = Vec::new();
+        for id in 2..12 {
+            let name = format!("t{id:02}");
+            let factor = rng.chance(40).then_some(1);
+            create_plain(&mut script, &name, factor.unwrap_or(-1), -1);
+            chosen.push((name, factor));
+            while nodes.len() > 1 && rng.chance(45) {
+                leave(&mut script, nodes.remove(rng.below(nodes.len() as u64) as usize));
+            }
+            join(&mut script, id);
+            nodes.push(id);
+            let cluster = nodes.len().min(3) as i16;
+            let expected = chosen.iter().map(|(name, factor)| (&**name, factor.unwrap_or(cluster)));
+            assert_eq!(factors(&script), Vec::from_iter(expected), "seed {seed}, node {id}");
+        }
+    }
 }
 
 #[test]

@@ -1,15 +1,20 @@
 //! What a seed of the `State` mode stands for: a random subset of features and faults, with limits
 //! so small that segments roll, compaction runs and tombstones expire many times in a few seconds.
 
+use super::super::node::WALL_MS;
 use super::super::plan::{Fault, FaultKind, Plan};
 use super::super::storage::{Damage, Harm, Moment, Target};
 use super::reference::Policy;
 use super::routine::chores::DAY_MS;
 use super::routine::promise::Replication;
 use purlin_base::env::rng::Seeded;
+use purlin_base::types::pauses::PAUSES_CONFIG;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// The pause of [`Feature::Restored`] begins with the run, and ends before its faults do.
+const PAUSE_MS: i64 = 2_000;
 
 macro_rules! features {
     ($($name:ident $percent:literal,)*) => {
@@ -82,6 +87,8 @@ features! {
     SlowFollowers 35,
     // A cluster that runs this code, but is not finalised since the last release. Only on request.
     Version10 0,
+    // Retention by time has a pause, as in a restored topic.
+    Restored 35,
 }
 
 /// The faults that are not drawn by [`Nemesis`], and that a routine run lacks as well.
@@ -329,6 +336,7 @@ impl Swarm {
             let mut policy = Policy {
                 compaction: compacts.then_some(tombstone_ms),
                 retention: None,
+                paused_until: None,
                 duplicates: false,
             };
             if compacts {
@@ -344,6 +352,10 @@ impl Swarm {
                 let ages = self.has(Feature::Routine) && self.has(Feature::Ageing);
                 let retention_ms = if ages { 7 * DAY_MS } else { retention_ms };
                 policy.retention = Some(retention_ms);
+                if self.has(Feature::Restored) && retention_ms > 0 && self.old_version().is_none() {
+                    policy.paused_until = Some(PAUSE_MS);
+                    configs.push((PAUSES_CONFIG, format!("{WALL_MS}-{}:", WALL_MS + PAUSE_MS)));
+                }
                 configs.push(match retention_ms {
                     0 => ("retention.bytes", "1500".to_owned()),
                     _ => ("retention.ms", retention_ms.to_string()),
