@@ -139,8 +139,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
             })
         });
         // The failure is final, and the purge that waits for this snapshot must end too.
-        let state = state.await.inspect_err(|_| self.0.room.stop_waiting()).map_err(failed)?;
-        let delta = Delta::between(&self.applied().state, &state);
+        let mut state = state.await.inspect_err(|_| self.0.room.stop_waiting()).map_err(failed)?;
+        let earlier = self.applied().state;
+        state.continue_accounts(&earlier);
+        let delta = Delta::between(&earlier, &state);
         let membership = meta.last_membership.clone();
         let after = Applied { last: meta.last_log_id, membership, state };
         self.put(after.clone(), delta);

@@ -16,6 +16,11 @@ impl State {
     pub fn access(&self) -> &Arc<Rules> {
         &self.access
     }
+
+    /// For a snapshot that replaces the state `earlier` of a running node, whose users may have sessions.
+    pub(crate) fn continue_accounts(&mut self, earlier: &Self) {
+        Arc::make_mut(&mut self.access).continue_from(&earlier.access);
+    }
 }
 
 /// Changes were validated before they were proposed, and cannot conflict.

@@ -5,13 +5,10 @@
 
 use rpds::RedBlackTreeMapSync as Map;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 
 /// What one process has seen of its users. It is not replicated, so all values compare as equal.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Accounts {
-    /// Values that descend from each other share it. A loaded snapshot has a new one.
-    lineage: Arc<()>,
     deletions: u64,
     /// For each user, the number of deletions before its creation.
     created_after: Map<String, u64>,
@@ -30,15 +27,11 @@ impl Accounts {
 
     pub(super) fn has_kept(&self, user: &str, earlier: &Self) -> bool {
         let both = self.created_after.get(user).zip(earlier.created_after.get(user));
-        both.is_some_and(|(now, then)| now == then || !self.descends_from(earlier))
+        both.is_some_and(|(now, then)| now == then)
     }
 
     pub(super) fn has_kept_all(&self, earlier: &Self) -> bool {
-        self.descends_from(earlier) && self.deletions == earlier.deletions
-    }
-
-    fn descends_from(&self, earlier: &Self) -> bool {
-        Arc::ptr_eq(&self.lineage, &earlier.lineage)
+        self.deletions == earlier.deletions
     }
 }
 

@@ -157,6 +157,24 @@ impl Rules {
         self.accounts.has_kept(user, &earlier.accounts)
     }
 
+    /// Makes rules from a snapshot continue those that this process had before. A snapshot does not
+    /// tell a new password from a new user of the same name, so only a user who still has one of its
+    /// credentials counts as kept.
+    pub fn continue_from(&mut self, earlier: &Self) {
+        let mut accounts = earlier.accounts.clone();
+        for (user, _, _) in earlier.credentials() {
+            let is_unchanged = |mechanism: &ScramMechanism| {
+                let stored = earlier.credential(user, *mechanism);
+                stored.is_some() && stored == self.credential(user, *mechanism)
+            };
+            if !ScramMechanism::ALL.iter().any(is_unchanged) {
+                accounts.delete(user);
+            }
+        }
+        self.credentials().for_each(|(user, _, _)| accounts.create_if_missing(user));
+        self.accounts = accounts;
+    }
+
     /// Whether it is certain that no user was deleted since `earlier`.
     pub fn has_kept_all_users(&self, earlier: &Self) -> bool {
         self.accounts.has_kept_all(&earlier.accounts)

@@ -338,10 +338,32 @@ fn a_user_is_kept_until_its_last_credential_is_removed() {
     rules.apply(first.clone());
     assert!(!is_kept(&rules), "it is another user of that name");
     assert_eq!(rules, at_login);
+}
 
-    // A node that loads a snapshot knows only who exists.
-    let mut loaded = Rules::default();
-    assert!(!is_kept(&loaded) && !loaded.has_kept_all_users(&at_login));
-    loaded.apply(first);
-    assert!(loaded.has_kept_user("bob", &rules));
+#[test]
+fn a_snapshot_keeps_only_the_users_who_still_have_one_of_their_credentials() {
+    let set = |user: &str| Change::SetCredential {
+        user: user.to_owned(),
+        mechanism: ScramMechanism::Sha256,
+        credential: ScramCredential::generate(ScramMechanism::Sha256, "same"),
+    };
+    let mut rules = Rules::default();
+    ["ann", "bob", "cy"].into_iter().for_each(|user| rules.apply(set(user)));
+    let at_login = rules.clone();
+    let [new_password, unchanged] = ["ann", "bob"].map(set);
+    [new_password.clone(), unchanged.clone()].into_iter().for_each(|change| rules.apply(change));
+    let load = |earlier: &Rules, items: &[Change]| {
+        let mut loaded = Rules::default();
+        items.iter().for_each(|item| loaded.apply(item.clone()));
+        loaded.continue_from(earlier);
+        loaded
+    };
+
+    let loaded = load(&rules, &[new_password.clone(), set("bob"), set("di")]);
+    let kept = ["ann", "bob", "cy", "di"].map(|user| loaded.has_kept_user(user, &at_login));
+    assert_eq!(kept, [true, false, false, false]);
+    assert!(!loaded.has_kept_all_users(&rules) && loaded.has_kept_user("bob", &loaded));
+
+    let before = load(&Rules::default(), std::slice::from_ref(&unchanged));
+    assert!(load(&before, &[unchanged, new_password]).has_kept_all_users(&before));
 }

@@ -11,6 +11,7 @@ use crate::env::disk_memory::MemoryDisk;
 use crate::limits::quorum::{RANDOM_TERMS_MAX, RESTART_LEASES};
 use crate::metadata::state::{Command, UnregisterBroker};
 use crate::metadata::{RaftCall, wire};
+use crate::security::access::{Change, ScramCredential, ScramMechanism};
 use crate::types::mutant::Mutant;
 use openraft::raft::VoteRequest;
 use std::sync::atomic::Ordering;
@@ -396,6 +397,38 @@ async fn a_leader_whose_files_rot_still_brings_up_a_new_member() {
     group.join(3).await;
     group.recovered().await;
     group.stop().await;
+}
+
+#[test]
+fn a_snapshot_tells_a_running_node_which_users_were_created_again() {
+    block_on(async {
+        let group = Group::with_entries_kept(3, 3, 0).await;
+        group.finalize().await;
+        let [leader, away, other] = group.roles().await;
+        let set = |user: &str| Change::SetCredential {
+            user: user.to_owned(),
+            mechanism: ScramMechanism::Sha256,
+            credential: ScramCredential::generate(ScramMechanism::Sha256, "password"),
+        };
+        let controller = group.node(leader.0).handle();
+        controller.alter_access(vec![set("ann"), set("bob")]).await.expect("created");
+        group.agree().await;
+        let rules = || Arc::clone(group.node(away.0).handle().image().state().access());
+        let at_login = rules();
+
+        group.mesh.isolate(away, &[leader, other], true);
+        controller.alter_access(vec![set("bob").removal(), set("bob")]).await.expect("replaced");
+        cut_the_log(controller).await;
+        group.mesh.isolate(away, &[leader, other], false);
+        group.agree().await;
+        assert!(group.mesh.pieces() > 0, "no snapshot was sent");
+        assert_eq!(
+            ["ann", "bob"].map(|user| rules().has_kept_user(user, &at_login)),
+            [true, false]
+        );
+        assert!(!rules().has_kept_all_users(&at_login));
+        group.stop().await;
+    });
 }
 
 /// Whether a kill during the installation of a snapshot leaves the log purged without one.
