@@ -8,6 +8,7 @@
 //! Must never: do I/O, read a clock, or import any other module of this crate.
 
 pub mod bounds;
+pub mod delays;
 pub mod direct_writes;
 mod epochs;
 pub mod former_ends;
@@ -23,6 +24,7 @@ mod offsets;
 pub mod pauses;
 pub mod point;
 pub mod restore;
+pub mod retention;
 pub mod text;
 pub mod tier;
 mod time;

@@ -147,6 +147,10 @@ pub enum Feature {
     RestoredRetention,
     /// The committed offsets of a pipeline do not expire.
     LastingPositions,
+    /// Every share group obeys delays unless it opts out, and leaders refuse those that cannot be obeyed.
+    DelaysByDefault,
+    /// Dead letters have the rights of a named user, also if a super user set them up.
+    NamedAuthors,
 }
 
 impl Feature {
@@ -202,7 +206,7 @@ impl Feature {
             Self::GroupPrincipals | Self::DeletionProtection => 11,
             Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
             Self::ProtectedCopies => 12,
-            Self::AllowedHosts => 12,
+            Self::AllowedHosts | Self::DelaysByDefault | Self::NamedAuthors => 12,
             Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
         })
     }

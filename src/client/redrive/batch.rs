@@ -10,6 +10,7 @@ use bytes::Bytes;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::{Offset, Sequence};
+use purlin_base::types::delays::{DELIVER_AT, Due};
 use purlin_messages::types::redrive::{Intent, Producer};
 use std::sync::Arc;
 
@@ -79,7 +80,12 @@ pub(super) async fn write(
     // With their old timestamps, retention might delete them at once.
     let now = SystemClock.now();
     for (record, _) in records {
-        batch.append(now, record.key.as_deref(), record.value.as_deref(), &record.headers);
+        // Older releases stored a delay that is no time, which the leader would now refuse.
+        let mut headers = record.headers.clone();
+        headers.retain(|header| {
+            header.key != DELIVER_AT || Due::of(header.value.as_deref()) != Due::Malformed
+        });
+        batch.append(now, record.key.as_deref(), record.value.as_deref(), &headers);
     }
     let (batch, mut retry) = (batch.build(), cluster.retry());
     loop {

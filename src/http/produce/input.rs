@@ -7,8 +7,9 @@ use bytes::Bytes;
 use purlin_base::encoding::without_bom;
 use purlin_base::env::clock::{Clock as _, SystemClock};
 use purlin_base::protocol::records::Header;
+use purlin_base::types::delays::DELIVER_AT;
+use purlin_base::types::retention::RetentionTime;
 use purlin_client::ProducerRecord;
-use purlin_messages::types::queues::DELIVER_AT;
 use purlin_records::typed::Encoders;
 use purlin_records::{json_record, time};
 use purlin_schema::schema::Allowance;
@@ -42,7 +43,7 @@ fn header(text: &[u8]) -> Result<Header, Error> {
 
 fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
     let delay_ms = time::delay(text).map_err(Error::bad_request)?;
-    if let Some(ms) = topic.retention_ms.filter(|ms| *ms <= delay_ms) {
+    if let Some(RetentionTime { ms }) = topic.retention.filter(|kept| kept.ends_within(delay_ms)) {
         let message = format!(
             "topic '{}' has retention.ms={ms}, and would delete the records before their time",
             topic.name

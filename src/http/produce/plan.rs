@@ -123,13 +123,12 @@ pub(super) fn refuse_expired(
     records: &[ProducerRecord],
     now: TimestampMs,
 ) -> Result<(), Fault> {
-    let Some(retention_ms) = topic.retention_ms.filter(|_| topic.keeps_timestamps) else {
+    let Some(retention) = topic.retention.filter(|_| topic.keeps_timestamps) else {
         return Ok(());
     };
-    // A negative timestamp stands for none.
-    let expired = 0..now.0.saturating_sub(retention_ms);
-    let is_expired =
-        |record: &ProducerRecord| record.timestamp_ms.is_some_and(|ms| expired.contains(&ms));
+    let is_expired = |record: &ProducerRecord| {
+        record.timestamp_ms.is_some_and(|ms| retention.has_expired(TimestampMs(ms), now))
+    };
     let Some(index) = records.iter().position(is_expired) else { return Ok(()) };
     let message = format!(
         "the timestamp is older than the retention.ms of topic '{}', so the record would be deleted",
@@ -196,7 +195,7 @@ pub(super) mod tests {
             batch_bytes_max: 500,
             is_compacted: false,
             timestamp_skew_ms: i64::MIN..=i64::MAX,
-            retention_ms: None,
+            retention: None,
             keeps_timestamps: true,
             validates_schemas: false,
         }

@@ -4,6 +4,7 @@ use crate::Error;
 use futures::future::BoxFuture;
 use purlin_base::env::clock::Clock;
 use purlin_base::types::idempotency::Growth;
+use purlin_base::types::retention::RetentionTime;
 use purlin_base::types::{NodeId, ProducerId, TopicId};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub struct TopicRules {
     /// How far a record's timestamp may be from now.
     pub timestamp_skew_ms: RangeInclusive<i64>,
     /// `None` if records are not deleted by age.
-    pub retention_ms: Option<i64>,
+    pub retention: Option<RetentionTime>,
     /// Whether records keep the timestamps that they were sent with.
     pub keeps_timestamps: bool,
     pub validates_schemas: bool,

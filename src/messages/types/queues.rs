@@ -41,16 +41,13 @@ pub struct Waits {
     /// Unfinished offsets that were deleted.
     pub expired: u64,
     pub has_expired_recently: bool,
-    /// The offset of a recent record whose [`DELIVER_AT`] is no time.
+    /// The offset of a recent record whose [`DELIVER_AT`](super::delays::DELIVER_AT) is no time.
     pub malformed_at: Option<i64>,
     /// Why the next job cannot be read from the bucket. It serves only the leader's own health, and
     /// does not travel.
     #[serde(skip)]
     pub unreadable: Option<String>,
 }
-
-/// The header with the time before which a record is not delivered.
-pub const DELIVER_AT: &str = "purlin-deliver-at";
 
 /// With a group's name, the share group that has finished the redriven dead letters.
 pub const REDRIVE_PREFIX: &str = "purlin-redrive-";

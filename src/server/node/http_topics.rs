@@ -9,6 +9,7 @@ use crate::metadata::Image;
 use crate::metadata::state::configs::validation::Validation;
 use crate::metadata::state::{Topic, growth};
 use crate::registry::Registry;
+use crate::types::retention::RetentionTime;
 use crate::types::{PartitionIndex, ProducerId, TopicPartition};
 use futures::future::BoxFuture;
 use purlin_http::{Error, Fault, TopicRules, Topics};
@@ -55,7 +56,7 @@ fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
             true => i64::MIN..=i64::MAX,
             false => -config.timestamp_before_ms_max..=config.timestamp_after_ms_max,
         },
-        retention_ms: Some(config.retention_ms).filter(|ms| config.delete && *ms >= 0),
+        retention: RetentionTime::of(config.retention_ms, config.delete),
         keeps_timestamps: !config.log_append_time,
         validates_schemas: Validation::of(image.state(), &topic.name).is_some(),
     }

@@ -7,7 +7,9 @@ use crate::limits;
 use crate::protocol::records::{
     BatchError, BatchHeader, Compression, RecordMeta, TimestampKind, scan_records,
 };
+use crate::types::delays::{DELIVER_AT, Due};
 use crate::types::mutant::Mutant;
+use crate::types::retention::RetentionTime;
 use crate::types::{Offset, TimestampMs};
 use bytes::{Bytes, BytesMut};
 
@@ -27,6 +29,7 @@ pub struct Incoming {
     pub(super) checked: Option<Result<Checked, AppendError>>,
     /// Whether the response waits for a flush, so that the batch may wait in memory.
     pub(super) may_queue: bool,
+    checks_delays: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -65,7 +68,8 @@ impl From<Bytes> for Incoming {
 
 impl Incoming {
     fn new(batch: Body) -> Self {
-        Self { header: BatchHeader::parse(&batch), batch, checked: None, may_queue: true }
+        let header = BatchHeader::parse(&batch);
+        Self { header, batch, checked: None, may_queue: true, checks_delays: false }
     }
 
     /// A batch that is stored without a copy, and then keeps the rest of its buffer in memory.
@@ -135,6 +139,12 @@ impl Incoming {
         Self { checked: Some(check(&self, config, origin, now)), ..self }
     }
 
+    /// For a producer's batch, which is refused if a share group could not obey one of its delays.
+    /// Dead letters are exempt, because they copy the headers of stored records.
+    pub fn with_checked_delays(self) -> Self {
+        Self { checks_delays: true, ..self }
+    }
+
     /// For a batch whose response waits for no flush. It must survive a crash of the process.
     pub fn written_at_once(self) -> Self {
         Self { may_queue: Mutant::StagedAcknowledged.is_active(), ..self }
@@ -178,7 +188,7 @@ pub(super) fn check(
     if origin == Origin::Client {
         check_client_header(&header)?;
         incoming.check_framing().map_err(|error| invalid(error.to_string()))?;
-        check_records(&header, batch, config, now)
+        check_records(&header, incoming, config, now)
     } else {
         let max_timestamp = header.max_timestamp;
         Ok(Checked { header, max_timestamp })
@@ -220,12 +230,14 @@ fn check_client_header(header: &BatchHeader) -> Result<(), AppendError> {
 /// Looks at the records one by one.
 fn check_records(
     header: &BatchHeader,
-    batch: &[u8],
+    incoming: &Incoming,
     config: &LogConfig,
     now: TimestampMs,
 ) -> Result<Checked, AppendError> {
     let unread = || Findings {
         keys: config.compact,
+        checks_delays: incoming.checks_delays,
+        retention: RetentionTime::of(config.retention_ms, config.delete),
         now,
         earliest: match config.timestamp_kind {
             TimestampKind::CreateTime => now.0.saturating_sub(config.timestamp_before_ms_max),
@@ -243,7 +255,8 @@ fn check_records(
     };
     let scan = |bytes_max| {
         let mut findings = unread();
-        scan_records(batch, bytes_max, |record| findings.look(header, record)).map(|()| findings)
+        scan_records(incoming.bytes(), bytes_max, |record| findings.look(header, record))
+            .map(|()| findings)
     };
     let findings = without_stalling(header, scan).map_err(|error| match error {
         BatchError::Codec(_) => AppendError::UnsupportedCodec(error.to_string()),
@@ -291,6 +304,8 @@ fn without_stalling<T>(
 struct Findings {
     /// Whether each record needs a key.
     keys: bool,
+    checks_delays: bool,
+    retention: Option<RetentionTime>,
     now: TimestampMs,
     earliest: i64,
     latest: i64,
@@ -314,6 +329,27 @@ impl Findings {
         } else if timestamp != TimestampMs::NONE && !in_range {
             self.bad_time = true;
             self.refuse(record.index, self.describe_bad_time(timestamp));
+        } else if let Some(cause) = self.bad_delay(record.due) {
+            self.refuse(record.index, cause);
+        }
+    }
+
+    /// Why a job would be delivered too early, or never.
+    fn bad_delay(&self, due: Due) -> Option<String> {
+        match due {
+            Due::At(time) if self.checks_delays => {
+                let delay_ms = time.0.saturating_sub(self.now.0);
+                let RetentionTime { ms } =
+                    self.retention.filter(|kept| kept.ends_within(delay_ms))?;
+                Some(format!(
+                    "{DELIVER_AT} is {delay_ms} ms ahead, so the record would be deleted before it \
+                     is due; raise the topic's retention.ms, which is {ms}"
+                ))
+            }
+            Due::Malformed if self.checks_delays => Some(format!(
+                "{DELIVER_AT} is no time; write epoch milliseconds, or RFC 3339 with a zone"
+            )),
+            _ => None,
         }
     }
 
@@ -345,9 +381,47 @@ mod tests {
     use super::*;
     use crate::env::disk::Disk as _;
     use crate::env::disk_memory::MemoryDisk;
-    use crate::protocol::records::BatchBuilder;
+    use crate::protocol::records::{BatchBuilder, Header};
     use std::cell::Cell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    #[test]
+    fn a_producers_delay_is_refused_if_it_is_no_time_or_outlasts_the_retention() {
+        let now = TimestampMs(1_800_000_000_000);
+        let week = LogConfig::default();
+        let for_ever = LogConfig { retention_ms: -1, ..week.clone() };
+        let ahead = |ms: i64| Some((now.0 + ms).to_string());
+        let word = |text: &str| Some(text.to_owned());
+        for (name, values, config, refusal) in [
+            (DELIVER_AT, vec![ahead(week.retention_ms - 1)], &week, None),
+            (DELIVER_AT, vec![ahead(week.retention_ms)], &week, Some("retention.ms")),
+            (DELIVER_AT, vec![ahead(week.retention_ms)], &for_ever, None),
+            (DELIVER_AT, vec![word("0")], &week, None),
+            (DELIVER_AT, vec![word("2027-01-15")], &for_ever, Some("is no time")),
+            (DELIVER_AT, vec![Some("9".repeat(500))], &for_ever, Some("is no time")),
+            (DELIVER_AT, vec![word("soon"), None], &week, None),
+            ("purlin-deliver-to", vec![word("soon")], &week, None),
+        ] {
+            let header = |value: &Option<String>| Header {
+                key: name.into(),
+                value: value.clone().map(Bytes::from),
+            };
+            for codec in [Compression::None, Compression::Lz4] {
+                let mut builder = BatchBuilder::new(codec);
+                builder.append(now, None, None, &Vec::from_iter(values.iter().map(header)));
+                builder.append(now, None, Some(b"next"), &[]);
+                let letter = Incoming::from(builder.build());
+                assert!(check(&letter, config, Origin::Client, now).is_ok());
+                match (check(&letter.with_checked_delays(), config, Origin::Client, now), refusal) {
+                    (Ok(_), None) => {}
+                    (Err(AppendError::InvalidRecord { records, .. }), Some(words)) => {
+                        assert!(records.len() == 1 && records[0].message.contains(words));
+                    }
+                    (outcome, _) => panic!("{name} {values:?}: {outcome:?}"),
+                }
+            }
+        }
+    }
 
     #[test]
     fn only_a_batch_that_expands_greatly_hands_its_worker_over() {

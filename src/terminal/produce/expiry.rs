@@ -9,15 +9,16 @@ use crate::protocol::ErrorCode;
 use crate::settings::topic::{CLEANUP_POLICY, MESSAGE_TIMESTAMP_TYPE, RETENTION_MS};
 use crate::terminal::failure::Failure;
 use crate::terminal::text::unit_mistaken_for_ms;
-use crate::types::span;
+use crate::types::retention::RetentionTime;
+use crate::types::{TimestampMs, span};
 use purlin_base::ordered::CollectTree as _;
 
 /// Kafka's default of `retention.ms`, which is assumed for a topic whose configs cannot be read.
-const USUAL_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+const USUAL_RETENTION: RetentionTime = RetentionTime { ms: 7 * 24 * 3_600_000 };
 
 /// Where the retention was found.
 #[derive(Debug, Clone, Copy)]
-enum Basis {
+pub(super) enum Basis {
     Topic,
     /// The topic is yet to be created, with the cluster's defaults.
     Defaults,
@@ -27,7 +28,7 @@ enum Basis {
 /// The age at which a topic deletes records.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Expiry {
-    retention_ms: i64,
+    retention: RetentionTime,
     basis: Basis,
 }
 
@@ -39,24 +40,22 @@ impl Expiry {
             Err(error) if !error.is_retriable() => (Configs::new(), Basis::Assumed),
             result => result?,
         };
-        let Some(retention_ms) = configs.get(RETENTION_MS.name).and_then(|ms| ms.parse().ok())
-        else {
-            return Ok(Some(Self { retention_ms: USUAL_RETENTION_MS, basis: Basis::Assumed }));
-        };
-        let has =
-            |name: &str, word: &str| configs.get(name).is_some_and(|text| text.contains(word));
-        let expires = retention_ms >= 0
-            && has(CLEANUP_POLICY.name, "delete")
-            && !has(MESSAGE_TIMESTAMP_TYPE.name, "LogAppendTime");
-        Ok(expires.then_some(Self { retention_ms, basis }))
+        if !configs.contains_key(RETENTION_MS.name) {
+            return Ok(Some(Self { retention: USUAL_RETENTION, basis: Basis::Assumed }));
+        }
+        let kind = configs.get(MESSAGE_TIMESTAMP_TYPE.name);
+        let keeps_timestamps = kind.is_none_or(|kind| kind != "LogAppendTime");
+        let retention = retention(&configs).filter(|_| keeps_timestamps);
+        Ok(retention.map(|retention| Self { retention, basis }))
     }
 
     pub(super) fn check(self, topic: &str, timestamp_ms: i64) -> Result<(), Failure> {
-        let age_ms = SystemClock.now().0.saturating_sub(timestamp_ms);
-        if timestamp_ms < 0 || age_ms <= self.retention_ms {
+        let now = SystemClock.now();
+        if !self.retention.has_expired(TimestampMs(timestamp_ms), now) {
             return Ok(());
         }
-        let (age, retention) = (span::rounded(age_ms), span::rounded(self.retention_ms));
+        let age = span::rounded(now.0 - timestamp_ms);
+        let retention = span::rounded(self.retention.ms);
         let (fate, keep) = match self.basis {
             Basis::Topic => (
                 format!("'{topic}' deletes records after {retention}"),
@@ -83,8 +82,14 @@ impl Expiry {
     }
 }
 
+/// `None` unless a topic with these configs deletes records by their age.
+pub(super) fn retention(configs: &Configs) -> Option<RetentionTime> {
+    let deletes = configs.get(CLEANUP_POLICY.name)?.contains("delete");
+    RetentionTime::of(configs.get(RETENTION_MS.name)?.parse().ok()?, deletes)
+}
+
 /// The configs that the topic has, or that it would get.
-async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, Basis), Error> {
+pub(super) async fn configs(admin: &Admin, topic: &str) -> Result<(Configs, Basis), Error> {
     match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
             match admin.configs_if_created(topic).await {

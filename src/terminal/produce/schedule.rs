@@ -1,18 +1,16 @@
 //! `--delay` and `--at`: the time before which a share group does not deliver a record.
 
+use super::expiry;
 use crate::client::Admin;
-use crate::client::admin::Resource;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::records::Header;
 use crate::settings::group::SHARE_DELAY_ENABLE;
 use crate::terminal::failure::{Failure, warn};
 use crate::terminal::text::{absolute_time, unit_mistaken_for_ms};
-use crate::types::queues::DELIVER_AT;
-use crate::types::version::MetadataVersion;
+use crate::types::delays::DELIVER_AT;
+use crate::types::retention::RetentionTime;
+use crate::types::version::Feature;
 use purlin_records::time::delay;
-
-/// No node that supports this version needs a group's config to obey a delay.
-const DELAYS_BY_DEFAULT: MetadataVersion = MetadataVersion(12);
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct Schedule {
@@ -66,21 +64,17 @@ impl Schedule {
                 format!("leave out the delay; to only set its header, use -H {DELIVER_AT}=TIME"),
             ));
         }
-        if wait_ms > 0 && admin.metadata_version().await? < DELAYS_BY_DEFAULT {
+        if wait_ms > 0 && !admin.metadata_version().await?.supports(Feature::DelaysByDefault) {
             warn(&format!(
-                "below metadata version {DELAYS_BY_DEFAULT}, nodes may run a release before 0.2.0, \
+                "below metadata version {}, nodes may run a release before 0.2.0, \
                  which delivers these records at once unless their share group has {}=true",
+                Feature::DelaysByDefault.since(),
                 SHARE_DELAY_ENABLE.name
             ));
         }
-        let configs = admin
-            .describe_configs(&Resource::Topic(topic.to_owned()), false)
-            .await
-            .unwrap_or_default();
-        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
-        let deletes = value("cleanup.policy").is_some_and(|it| it.contains("delete"));
-        match value("retention.ms").and_then(|ms| ms.parse().ok()) {
-            Some(ms) if deletes && (0..=wait_ms).contains(&ms) => Err(Failure::new(
+        let configs = expiry::configs(admin, topic).await.ok();
+        match configs.and_then(|(configs, _)| expiry::retention(&configs)) {
+            Some(kept @ RetentionTime { ms }) if kept.ends_within(wait_ms) => Err(Failure::new(
                 format!(
                     "topic '{topic}' has retention.ms={ms}, and would delete the records before their time"
                 ),

@@ -10,8 +10,9 @@ use purlin_base::protocol::records::Compression;
 #[test]
 #[ignore = "tests/tier long"]
 fn delayed_jobs_count_as_delayed_without_workers() {
-    let mut jobs = Jobs::start(1, &[], &[DELAYS]);
+    let mut jobs = Jobs::start(1, &[("retention.ms", "-1")], &[DELAYS]);
     jobs.add_delayed(0..1_000, 1_000 * HOUR_MS);
+    jobs.cluster.output("topic alter jobs -d retention.ms --yes");
     assert_eq!(jobs.member(1).poll(9), []);
     jobs.expect_finding("delayed beyond retention.ms");
     jobs.crash_and_restart();

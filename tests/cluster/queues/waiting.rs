@@ -236,8 +236,8 @@ fn idle_worker_helps(nodes: usize) {
 #[test]
 #[ignore = "tests/tier long"]
 fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
-    let mut jobs = Jobs::start(1, &[], &[ORDERED, DELAYS]);
-    let times = [("a", "2100-01-01T00:00:00+02:00"), ("a", "0"), ("b", "soon"), ("c", "0")];
+    let mut jobs = Jobs::start(1, &[("retention.ms", "-1")], &[ORDERED, DELAYS]);
+    let times = [("a", "2100-01-01T00:00:00+02:00"), ("a", "0"), ("b", "1"), ("c", "0")];
     jobs.queue.produce(batch(
         Compression::Gzip,
         times.map(|(key, at)| (key, &b"job"[..], Some(at.to_owned()))),
@@ -245,7 +245,7 @@ fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
     let mut member = jobs.member(1);
     assert_eq!(next(&mut member), [(2..4, 1)]);
     member.ack(2..4, ACCEPT);
-    jobs.expect_finding("share_delay_malformed");
+    jobs.cluster.output("topic alter jobs -d retention.ms --yes");
     jobs.expect_finding("offset 0 is delayed beyond retention.ms");
     jobs.queue.expect_metric(jobs.admin(), "delayed_records", 1);
 
@@ -259,6 +259,8 @@ fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
         ("--delay", "7d", "before their time"),
         ("--delay", "10", "its unit"),
         ("--at", "1900000000", "seconds"),
+        ("-H", "purlin-deliver-at=2100-01-01T00:00:00Z", "deleted before it is due"),
+        ("-H", "purlin-deliver-at=soon", "is no time"),
     ] {
         let said = produce(flag, value).expect_err(value);
         assert!(said.contains(cause), "{said}");

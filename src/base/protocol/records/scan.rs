@@ -4,6 +4,7 @@ use super::codec::{Unpacker, unpack_error};
 use super::varint::{ByteSource, ENDS_EARLY, read_int, read_length, read_long};
 use super::{BatchError, BatchHeader, Compression};
 use crate::limits;
+use crate::types::delays::{DELIVER_AT, Due};
 use std::io::{self, Read};
 
 /// What the scan of one record found.
@@ -21,6 +22,8 @@ pub struct RecordMeta {
     pub value_bytes: Option<usize>,
     /// How many headers it has.
     pub header_count: usize,
+    /// When a share group may deliver it.
+    pub due: Due,
 }
 
 impl RecordMeta {
@@ -109,10 +112,14 @@ fn scan(
         let key_bytes = skip_field(source, end)?;
         let value_bytes = skip_field(source, end)?;
         let header_count = read_length(source)?.ok_or(NEGATIVE_HEADERS)?;
+        let mut due = Due::AtOnce;
         // Each header takes two bytes at least, so a false count ends at the record's end.
         for _ in 0..header_count {
-            skip_field(source, end)?.ok_or(NULL_HEADER)?;
-            skip_field(source, end)?;
+            if is_delay_name(source, end)? {
+                due = read_due(source, end)?;
+            } else {
+                skip_field(source, end)?;
+            }
         }
         match source.position() {
             position if position < end => return Err(TOO_LONG),
@@ -126,6 +133,7 @@ fn scan(
             key_bytes,
             value_bytes,
             header_count,
+            due,
         });
     }
     source.finish()
@@ -135,13 +143,48 @@ pub(super) const NEGATIVE_HEADERS: BatchError =
     BatchError::Malformed("the header count is negative");
 pub(super) const NULL_HEADER: BatchError = BatchError::Malformed("a header has no key");
 
-fn skip_field(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
+/// No time is longer, not even one with the name of its zone.
+const TIME_BYTES_MAX: usize = 128;
+
+/// Reads the length of a field, which must end within its record.
+fn field_length(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
     let Some(length) = read_length(source)? else { return Ok(None) };
     if end.checked_sub(source.position()).is_none_or(|room| length > room) {
         return Err(TOO_SHORT);
     }
+    Ok(Some(length))
+}
+
+fn skip_field(source: &mut impl Source, end: usize) -> Result<Option<usize>, BatchError> {
+    let Some(length) = field_length(source, end)? else { return Ok(None) };
     source.skip(length)?;
     Ok(Some(length))
+}
+
+/// Takes a header's name, and reads only as much of it as matches [`DELIVER_AT`].
+fn is_delay_name(source: &mut impl Source, end: usize) -> Result<bool, BatchError> {
+    let length = field_length(source, end)?.ok_or(NULL_HEADER)?;
+    if length != DELIVER_AT.len() {
+        return source.skip(length).map(|()| false);
+    }
+    for (taken, expected) in (1..).zip(DELIVER_AT.bytes()) {
+        if source.byte()? != expected {
+            return source.skip(length - taken).map(|()| false);
+        }
+    }
+    Ok(true)
+}
+
+fn read_due(source: &mut impl Source, end: usize) -> Result<Due, BatchError> {
+    let Some(length) = field_length(source, end)? else { return Ok(Due::AtOnce) };
+    let mut buffer = [0; TIME_BYTES_MAX];
+    let Some(value) = buffer.get_mut(..length) else {
+        return source.skip(length).map(|()| Due::Malformed);
+    };
+    for byte in &mut *value {
+        *byte = source.byte()?;
+    }
+    Ok(Due::of(Some(value)))
 }
 
 /// Records that are not compressed.

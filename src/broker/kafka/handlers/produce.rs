@@ -45,6 +45,7 @@ use crate::protocol::records::{BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
 use crate::types::tags::{KEY_AGE_TAG, KEY_RECORDS_TAG, KNOWN_PARTITIONS_TAG};
+use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use parts::Parts;
 use redirect::Redirect;
@@ -269,6 +270,9 @@ async fn append(
     }
     if let Some(job) = target.storing.job(&batch).filter(|_| has_records) {
         batch = Box::pin(job.apply(&batch.share(), decoder)).await?.into();
+    }
+    if image.state().metadata_version().supports(Feature::DelaysByDefault) {
+        batch = batch.with_checked_delays();
     }
     // The log decompresses it, on this worker if it is small. A request may have many such batches.
     let _turn = match batch.is_slow() {

@@ -9,7 +9,7 @@ use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng::Seeded;
 use crate::protocol::records::Header;
 use crate::torture::check::share::events::{Event, Job};
-use crate::types::queues::DELIVER_AT;
+use crate::types::delays::DELIVER_AT;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
