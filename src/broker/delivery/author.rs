@@ -3,15 +3,20 @@
 //! Those follow the ACLs and the stored memberships. A token's groups stay as they were at that login.
 
 use crate::metadata::Image;
-use crate::metadata::state::configs::share::DeadLetters;
+use crate::metadata::state::State;
+use crate::metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DeadLetters};
 use crate::metadata::state::configs::validation::Validation;
 use crate::security::access::{
     Enforced, Operation, Policy, Principal, Resource, Session, TokenGroups,
 };
+use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::types::version::{Feature, MetadataVersion};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// `None` for a super user whose name was not stored.
+/// What releases before 0.2.0 stored for a super user, who may have lost that status since.
+const UNNAMED: &str = "";
+
+/// `None` where no ACL applies.
 pub(crate) struct Author(Option<Session>);
 
 impl Author {
@@ -19,8 +24,19 @@ impl Author {
         Self(Some(session.clone()))
     }
 
-    /// Letters without an author were set up while anybody could do that, so they get anybody's rights.
-    pub(super) fn anybody() -> Self {
+    /// The author of a group's letters, from the text that is stored for it.
+    pub(super) fn stored(text: Option<&str>, version: MetadataVersion) -> Self {
+        match text {
+            // Nobody could take the letters over, because no author can be stored yet.
+            None if !version.supports(Feature::Isolation) => Self(None),
+            Some(UNNAMED) if !version.supports(Feature::NamedAuthors) => Self(None),
+            None | Some(UNNAMED) => Self::anybody(),
+            Some(text) => Self::decode(text),
+        }
+    }
+
+    /// Letters without an author may have been set up by anybody, so they get anybody's rights.
+    fn anybody() -> Self {
         Self(Some(Session::new(Principal::anonymous(), Ipv4Addr::UNSPECIFIED.into(), "".into())))
     }
 
@@ -36,7 +52,7 @@ impl Author {
         serde_json::json!([address, principal.name(), groups]).to_string()
     }
 
-    pub(super) fn decode(text: &str) -> Self {
+    fn decode(text: &str) -> Self {
         let plain = || {
             let (address, user) = text.split_once(' ')?;
             Some((address.parse().ok()?, user.to_owned(), TokenGroups::default()))
@@ -89,9 +105,46 @@ impl Author {
     }
 }
 
+/// Refuses a metadata version that would block the letters of an unnamed super user.
+pub(crate) fn check_upgrade(
+    state: &State,
+    policy: &Policy,
+    wanted: MetadataVersion,
+) -> Result<(), String> {
+    let begins = |feature| wanted.supports(feature) && !state.metadata_version().supports(feature);
+    if !begins(Feature::NamedAuthors) || !policy.restricts(&Principal::anonymous()) {
+        return Ok(());
+    }
+    let mut unnamed = state.named_resources().filter_map(|group| {
+        let configs = state.named_configs(group)?;
+        let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|name| !name.trim().is_empty())?;
+        (configs.get(DEAD_LETTER_AUTHOR)? == UNNAMED).then_some((group.name(), topic))
+    });
+    let Some((group, topic)) = unnamed.next() else { return Ok(()) };
+    Err(format!(
+        "an earlier release did not store which super user set up the dead letters of group \
+         {group:?} (and of {} more groups); have a user who may write them run `purlin group alter \
+         {group} -c {DEAD_LETTER_TOPIC}={topic}`",
+        unnamed.count()
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_named_user_has_more_than_anybodys_rights_in_the_end() {
+        let name = |text, level| {
+            let session = Author::stored(text, MetadataVersion(level)).0;
+            session.map(|session| session.principal.name().to_owned())
+        };
+        assert_eq!([name(None, 8), name(Some(UNNAMED), 11)], [None, None]);
+        for anybody in [name(None, 9), name(Some(UNNAMED), 12)] {
+            assert_eq!(anybody.as_deref(), Some("ANONYMOUS"));
+        }
+        assert_eq!(name(Some("10.0.0.1 admin"), 12).as_deref(), Some("admin"));
+    }
 
     #[test]
     fn a_tokens_groups_are_stored_once_every_node_can_read_them() {

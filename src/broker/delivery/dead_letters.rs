@@ -22,7 +22,6 @@ use crate::partition::{Isolation, next_offset};
 use crate::settings::broker::NUM_PARTITIONS;
 use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::settings::topic::DEAD_LETTER_TOPIC_FLAG;
-use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::time::Duration;
@@ -228,14 +227,9 @@ impl Delivery {
         let policy = self.host.config.access_policy();
         let image = self.host.metadata.image();
         let enforced = self.host.enforced(&image);
-        let check = |author: Author| author.check(&policy, &image, enforced, config, &[source]);
-        match &config.author {
-            Some(author) => check(Author::decode(author)),
-            // Nobody could take the letters over, because no author can be stored yet.
-            None if !image.state().metadata_version().supports(Feature::Isolation) => Ok(()),
-            None => check(Author::anybody()),
-        }
-        .map_err(|cause| format!("{cause}; or set {DEAD_LETTER_TOPIC} again as a user who may"))
+        Author::stored(config.author.as_deref(), image.state().metadata_version())
+            .check(&policy, &image, enforced, config, &[source])
+            .map_err(|cause| format!("{cause}; or set {DEAD_LETTER_TOPIC} again as a user who may"))
     }
 
     async fn create_topic(&self, name: &str) -> Result<(), Failure> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::api_versions::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
+use crate::delivery::author;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::Image;
@@ -11,7 +12,7 @@ use crate::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::version::{FEATURE_NAME, Feature};
+use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
 
 /// First version with kinds of changes in place of a flag.
 const KINDS_SINCE: i16 = 1;
@@ -37,7 +38,7 @@ pub(in crate::kafka) async fn handle(
     }
     let image = broker.context.metadata.image();
     let checked =
-        request.feature_updates.iter().try_for_each(|row| check(&image, row, call.version));
+        request.feature_updates.iter().try_for_each(|row| check(broker, &image, row, call.version));
     // As in Kafka 4, any failure fails the whole request, in every version.
     let outcome = if checked.is_ok() { propose(broker, &request).await } else { checked };
     if let Err((code, message)) = outcome {
@@ -60,8 +61,8 @@ fn failed(error_code: ErrorCode, message: String) -> UpdateFeaturesResponse {
     }
 }
 
-/// Whether the change goes in the direction that its kind says.
-fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
+/// Whether the change goes in the direction that its kind says, and blocks no dead letters.
+fn check(broker: &Broker, image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
     let refuse = |code, message| Err((code, message));
     let kind = match (version >= KINDS_SINCE, asked.allow_downgrade) {
         (true, _) => asked.upgrade_type,
@@ -103,7 +104,8 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
         let message = format!("feature '{name}' is at {now}; {wanted} is no downgrade");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
-    Ok(())
+    author::check_upgrade(image.state(), &broker.policy, MetadataVersion(wanted))
+        .or_else(|message| refuse(ErrorCode::InvalidUpdateVersion, message))
 }
 
 async fn propose(broker: &Broker, request: &UpdateFeaturesRequest) -> Outcome {
