@@ -146,7 +146,7 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
     let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
     (snapshot.topics, snapshot.atomic) = (topics, atomic);
     snapshot.fit_groups();
-    session.save_lineage(&mut snapshot.topics).await?;
+    session.save_lineage(&mut snapshot.topics, taken_ms).await?;
     Ok((snapshot, has_all_partitions))
 }
 

@@ -8,22 +8,33 @@ use crate::client;
 use crate::client::bulk::{Change, Resource};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
 use crate::protocol::ErrorCode;
+use crate::types::TimestampMs;
 use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
 use crate::types::idempotency::GROWTH_CONFIG;
-use crate::types::restore::{Ancestor, HIDDEN_CONFIGS, LINEAGE_CONFIG, REPLICAS_TARGET_CONFIG};
+use crate::types::restore::{
+    Ancestor, COPY_SYNCED_CONFIG, HIDDEN_CONFIGS, LINEAGE_CONFIG, REPLICAS_TARGET_CONFIG,
+};
 
 impl Session<'_> {
     /// Adds the topics' hidden configs to their saved ones. A topic whose replication factor still grows
-    /// is saved with the factor that it grows to.
-    pub(super) async fn save_lineage(&self, topics: &mut [Topic]) -> Result<(), client::Error> {
+    /// is saved with the factor that it grows to, and a mirror's copy with the outage of its source.
+    pub(super) async fn save_lineage(
+        &self,
+        topics: &mut [Topic],
+        taken: TimestampMs,
+    ) -> Result<(), client::Error> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let keys = [&HIDDEN_CONFIGS[..], &[REPLICAS_TARGET_CONFIG]].concat();
+        let keys = [&HIDDEN_CONFIGS[..], &[REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG]].concat();
         let mut found = self.describe(Resource::Topic, &names, Some(&keys), |it| it.own).await?;
         for topic in topics {
             topic.configs.extend(found.remove(&topic.name).unwrap_or_default());
             let target = topic.configs.remove(REPLICAS_TARGET_CONFIG);
             if let Some(factor) = target.and_then(|text| text.parse().ok()) {
                 topic.replication_factor = factor;
+            }
+            let synced = topic.configs.remove(COPY_SYNCED_CONFIG);
+            if let Some(synced_ms) = synced.and_then(|text| text.parse().ok()) {
+                topic.note_outage(TimestampMs(synced_ms)..taken);
             }
         }
         Ok(())

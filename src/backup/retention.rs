@@ -14,9 +14,11 @@ use crate::settings;
 use crate::settings::topic::{CLEANUP_POLICY, REMOTE_STORAGE_ENABLE, RETENTION_MS};
 use crate::types::losses::{self, Values};
 use crate::types::pauses::{PAUSES_CONFIG, Pauses};
+use crate::types::retention::RetentionTime;
 use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TimestampMs};
 use purlin_base::ordered::CollectTree as _;
+use std::ops::Range;
 
 /// The source's defaults of the topic configs by which records can be lost, under the topics' names
 /// for them. Those of its nodes' own settings are saved with each topic instead.
@@ -49,13 +51,29 @@ fn needed_defaults(own: &Configs, source: &Configs, target: &Configs) -> Configs
     needed.map(|(config, value)| (config.clone(), value.clone())).collect_tree()
 }
 
+impl Topic {
+    /// Its pauses with one more, which covers the saved records.
+    fn pauses_with(&self, time: Range<TimestampMs>) -> Pauses {
+        let mut pauses = Pauses::of(&self.configs);
+        pauses.push(time, self.partitions.iter().map(|partition| partition.end).collect());
+        pauses
+    }
+
+    /// Makes a pause of the time that a mirror's copy has been without its source. The usual lag of a
+    /// copy is none, so that earlier releases can still restore the backup of a healthy standby.
+    pub(super) fn note_outage(&mut self, time: Range<TimestampMs>) {
+        let retention = RetentionTime::of(self.retention_ms, true);
+        if retention.is_some_and(|kept| kept.is_shortened_by(time.end.since(time.start).0)) {
+            let value = Some(self.pauses_with(time).value()).filter(|value| !value.is_empty());
+            self.configs.extend(value.map(|value| (PAUSES_CONFIG.to_owned(), value)));
+        }
+    }
+}
+
 impl Job<'_> {
     /// The topic's pauses if its restore ends `now`.
     fn pauses(&self, topic: &Topic, now: TimestampMs) -> Pauses {
-        let mut pauses = Pauses::of(&topic.configs);
-        let ends = topic.partitions.iter().map(|partition| partition.end).collect();
-        pauses.push(self.snapshot.taken_ms..now, ends);
-        pauses
+        topic.pauses_with(self.snapshot.taken_ms..now)
     }
 
     async fn keeps_pauses(&self) -> Result<bool, Error> {

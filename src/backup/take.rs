@@ -30,6 +30,8 @@ pub struct BackupOptions {
     pub without_schemas: bool,
     /// Accept that ACLs may hide topics and groups from the principal.
     pub allow_missing: bool,
+    /// Accept a snapshot that may hold a commit in only some of a transaction's partitions.
+    pub allow_partial_transactions: bool,
     /// By topic and partition, the offsets below which nothing is saved.
     pub starts: BTreeMap<String, Vec<crate::types::Offset>>,
 }
@@ -104,7 +106,7 @@ async fn backup_unboxed(
     let id = TopicId(rng::id_bytes()).to_string();
     let is_restricted = session.is_restricted().await;
     let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
-    let mut snapshot = loop {
+    let (mut snapshot, was_quiet) = loop {
         let mut plan = Snapshot {
             number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
             id: id.clone(),
@@ -127,6 +129,7 @@ async fn backup_unboxed(
                 *it = Partition::new(it.start.max(*start).min(it.end), it.end, it.read_ms);
             }
         }
+        let is_cut_quiet = plan.atomic;
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
@@ -153,7 +156,7 @@ async fn backup_unboxed(
         // recreated topics up to the partitions that read on.
         let is_uneven = passes == 1 && (copied.extended || copied.deleted);
         if passes == PASSES || !(is_uneven || snapshot.atomic != plan.atomic) {
-            break snapshot;
+            break (snapshot, is_cut_quiet && !copied.has_late_markers);
         }
         base = Some(snapshot);
     };
@@ -165,7 +168,19 @@ async fn backup_unboxed(
         let warning = "ACLs limit this principal; the snapshot holds only what it may describe";
         meter.warn(warning.to_owned());
     }
-    store.commit(&mut index, &snapshot, options.keep).await?;
+    // A doubtful snapshot is better than none, but must not replace sound ones.
+    let is_accepted = was_quiet || options.allow_partial_transactions;
+    store.commit(&mut index, &snapshot, options.keep.filter(|_| is_accepted)).await?;
+    if !is_accepted {
+        return Err(Error::refused(
+            format!(
+                "writers never paused, so snapshot {} may hold a commit in only some of a \
+                 transaction's partitions; it is saved, and no older one was deleted",
+                snapshot.number
+            ),
+            "the same command at a quieter time; or --allow-partial-transactions to accept that",
+        ));
+    }
     warn_unless_atomic(&snapshot, meter);
     if let Err(error) = store.sweep(&index).await {
         meter.warn(format!("unused files were not removed: {error}"));

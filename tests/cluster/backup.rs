@@ -632,9 +632,14 @@ fn snapshots_of_running_transactions_are_atomic_across_partitions() {
     });
     let take = |round: usize| {
         WAIT.until("more commits", || commits.load(Ordering::SeqCst) > 2 * round);
-        (commits.load(Ordering::SeqCst), report(&source, "backup", dir.path()))
+        let line = "backup --allow-partial-transactions";
+        (commits.load(Ordering::SeqCst), report(&source, line, dir.path()))
     };
     let taken: Vec<(usize, Value)> = (0..3).map(take).collect();
+    // Commits overlap every cut of a client whose requests are held back.
+    text(&source, "quota set --client-id slow request_percentage=0.1");
+    let line = "backup --keep 1 -X client.id=slow";
+    assert_refused(&source, line, dir.path(), "--allow-partial-transactions");
     writer.stop();
     for (committed_before, snapshot) in taken {
         report(&target, &format!("restore --snapshot {}", snapshot["snapshot"]), dir.path());

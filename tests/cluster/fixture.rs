@@ -7,6 +7,7 @@ mod mirror;
 mod raised;
 mod restore_point;
 mod secure;
+mod unfinalised;
 
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};

@@ -5,6 +5,7 @@ use crate::backup::format::{Snapshot, Topic};
 use crate::backup::plan::{listed, topic_marker};
 use crate::backup::{Error, Session};
 use crate::client::bulk::{Bound, Configs, Resource, offset_of};
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::{Offset, PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
@@ -96,7 +97,7 @@ async fn released(
     session: &Session<'_>,
     mut topics: Vec<Topic>,
 ) -> Result<BTreeSet<TopicId>, Error> {
-    session.save_lineage(&mut topics).await?;
+    session.save_lineage(&mut topics, SystemClock.now()).await?;
     let continued = topics.iter().filter_map(|topic| {
         let nearest = Ancestor::parse_all(topic.configs.get(LINEAGE_CONFIG)?).first()?.id;
         (nearest == topic.id).then_some(nearest)

@@ -13,6 +13,10 @@ pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 /// returns it only when asked for it, so a restored topic shows the configs of its original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
+/// When a mirror's copy last had all records of its source. It is not stored: DescribeConfigs returns
+/// it by name, so that a backup can make a pause of the time since.
+pub const COPY_SYNCED_CONFIG: &str = "purlin.mirror.synced.ms";
+
 /// The topic configs that Purlin keeps for itself, and that backups and mirrors copy. DescribeConfigs
 /// returns them only by name, and AlterConfigs leaves them as they are.
 pub const HIDDEN_CONFIGS: [&str; 4] = [

@@ -34,6 +34,9 @@ pub(in crate::cli) struct BackupArgs {
     /// Accept that ACLs may hide topics and groups from this login, and save the rest
     #[arg(long, help_heading = "What to copy")]
     allow_missing: bool,
+    /// If transactions never pause, accept that one may be saved in only some of its partitions
+    #[arg(long, help_heading = "What to copy")]
+    allow_partial_transactions: bool,
     /// Take no backup; check every byte of the existing snapshots and list them
     #[arg(long, conflicts_with_all = ["full", "keep", "max_rate", "topics"])]
     verify: bool,
@@ -192,6 +195,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
         without_access: args.transfer.without_access,
         without_schemas: args.transfer.without_schemas,
         allow_missing: args.allow_missing,
+        allow_partial_transactions: args.allow_partial_transactions,
         starts: Default::default(),
     };
     let work = async |meter: &Meter<'_>| {

@@ -420,6 +420,8 @@ impl<'a> Turn<'a> {
             ),
             without_access: true,
             allow_missing: false,
+            // These topics refuse writes, so any transaction is one of other topics.
+            allow_partial_transactions: true,
             without_schemas: self.mirror.without_schemas,
             starts,
         };

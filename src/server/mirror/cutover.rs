@@ -57,13 +57,21 @@ async fn end(task: &Task) -> Result<()> {
     });
     if !ready.is_empty() {
         groups::fit(task, &ready, false).await?;
-        pauses::record_outages(task, &ready).await?;
+    }
+    let refused = pauses::record_outages(task, &ready).await?;
+    ready.retain(|topic| !refused.contains_key(topic.name.as_str()));
+    if !ready.is_empty() {
         task.commit(Step::Open(ready.iter().map(|it| it.id).collect())).await?;
         purlin_base::info!(
             mirror = task.name,
             topics = ready.len(),
             "mirrored topics accept writes"
         );
+    }
+    if let Some((topic, cause)) = refused.first_key_value() {
+        return fail(format!(
+            "topic '{topic}' stays read-only, because its records would expire early: {cause}"
+        ));
     }
     task.topics_in(Phase::Ending).first().map_or(Ok(()), |it| {
         fail(format!("topic '{}' waits for its replicas; see purlin cluster health", it.name))

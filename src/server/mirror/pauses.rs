@@ -6,44 +6,72 @@
 use super::{Result, Task, topics};
 use crate::metadata::state::configs::ConfigResource;
 use crate::metadata::state::{
-    AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind, State, Topic,
+    AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigMap, ConfigOp, ConfigOpKind,
+    State, Topic,
 };
+use crate::settings::topic::{CLEANUP_POLICY, RETENTION_MS};
 use crate::types::TimestampMs;
 use crate::types::pauses::{PAUSES_CONFIG, Pauses};
+use crate::types::retention::RetentionTime;
 use crate::types::version::Feature;
+use std::collections::BTreeMap;
 
-/// Gives each topic that fails over a pause, from when it last had all records of its source. It has
-/// to precede the opening of the topics, and can be repeated.
-pub(super) async fn record_outages(task: &Task, ending: &[Topic]) -> Result<()> {
+/// Keeps the records of each topic that fails over for longer, by the time since it last had all
+/// records of its source. It has to precede the opening of the topics, and can be repeated.
+///
+/// Returns the topics for which that was refused, with the causes. They must not be opened.
+pub(super) async fn record_outages(
+    task: &Task,
+    ending: &[Topic],
+) -> Result<BTreeMap<String, String>> {
     let image = task.node.image();
-    let state = image.state();
     let resources =
-        Vec::from_iter(ending.iter().filter_map(|topic| outage(state, topic, task.now())));
-    if resources.is_empty() || !state.metadata_version().supports(Feature::RestoredRetention) {
-        return Ok(());
+        Vec::from_iter(ending.iter().filter_map(|topic| outage(image.state(), topic, task.now())));
+    if resources.is_empty() {
+        return Ok(BTreeMap::new());
     }
-    let command = Command::AlterConfigs(AlterConfigs { resources, validate_only: false });
-    // A refusal must not hold up a failover.
-    for (topic, cause) in topics::propose(task, command).await? {
-        purlin_base::error!(
-            mirror = task.name,
-            topic,
-            cause,
-            "the outage counts towards retention"
-        );
-    }
-    Ok(())
+    topics::propose(task, Command::AlterConfigs(AlterConfigs { resources, validate_only: false }))
+        .await
 }
 
 fn outage(state: &State, topic: &Topic, now: TimestampMs) -> Option<ConfigAlteration> {
     let link = state.mirrors().link(topic.id).filter(|link| !link.is_promoted)?;
-    let since = topic.partitions().map(|(index, _)| link.synced_at(index)).min()?;
-    let ends = topic.partitions().map(|(index, _)| link.fork(index).unwrap_or_default()).collect();
+    let since = link.topic_synced_at(topic);
     let resource = ConfigResource::Topic(topic.name.clone());
-    let mut pauses = state.configs(&resource).map(Pauses::of).unwrap_or_default();
-    pauses.push(since..now, ends);
-    let value = Some(pauses.value()).filter(|value| !value.is_empty())?;
-    let set =
-        ConfigOp { name: PAUSES_CONFIG.to_owned(), kind: ConfigOpKind::Set, value: Some(value) };
+    let configs = state.configs(&resource);
+    let (name, value) = if state.metadata_version().supports(Feature::RestoredRetention) {
+        let mut pauses = configs.map(Pauses::of).unwrap_or_default();
+        let ends = topic.partitions().map(|(index, _)| link.fork(index).unwrap_or_default());
+        pauses.push(since..now, ends.collect());
+        (PAUSES_CONFIG, Some(pauses.value()).filter(|value| !value.is_empty())?)
+    } else {
+        (RETENTION_MS.name, raised_retention(configs?, now.since(since).0)?.to_string())
+    };
+    let set = ConfigOp { name: name.to_owned(), kind: ConfigOpKind::Set, value: Some(value) };
     Some(ConfigAlteration { resource, change: ConfigChange::Incremental(vec![set]) })
+}
+
+/// Stands in for a pause where nodes may not know pauses. A copy has both configs from its source.
+/// A repeated call adds the outage again, which only keeps records for longer.
+fn raised_retention(configs: &ConfigMap, outage_ms: i64) -> Option<i64> {
+    let deletes = configs.get(CLEANUP_POLICY.name)?.contains("delete");
+    let retention = RetentionTime::of(configs.get(RETENTION_MS.name)?.parse().ok()?, deletes)?;
+    retention.is_shortened_by(outage_ms).then(|| retention.ms.saturating_add(outage_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_outage_raises_only_a_limited_retention() {
+        let raised = |policy: &str, ms: &str, outage_ms| {
+            let values = [(CLEANUP_POLICY.name, policy), (RETENTION_MS.name, ms)];
+            let configs = values.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            raised_retention(&configs.into(), outage_ms)
+        };
+        assert_eq!(raised("compact,delete", "7000", 8_000), Some(15_000));
+        assert_eq!(raised("delete", "7000", 5), None);
+        assert_eq!([raised("delete", "-1", 8_000), raised("compact", "7000", 8_000)], [None, None]);
+    }
 }

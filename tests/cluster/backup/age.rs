@@ -136,7 +136,8 @@ fn a_failover_keeps_the_records_of_a_source_that_was_lost_eight_days_ago() {
         8,
         r#"
         has_one_group() { [[ $(b group list) != *idle* ]]; }; soon has_one_group; is 1 position b g
-        m failover --keep-source; swept b; is '1 2' values b; is 1 position b g"#,
+        b cluster backup standby -t t; b cluster restore standby -t t --as again --without-groups
+        m failover --keep-source; swept b; T=again is '1 2' values b; is '1 2' values b; is 1 position b g"#,
     );
     sites.on_day(16, "soon is '' values b");
 }

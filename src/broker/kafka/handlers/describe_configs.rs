@@ -7,6 +7,7 @@ use crate::kafka::context::Context;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
 use crate::metadata::Image;
+use crate::metadata::state::Topic;
 use crate::metadata::state::configs::{
     ConfigEntry, ConfigKind, ConfigResource, ConfigSource, ConfigSynonymValue, canonical,
 };
@@ -15,9 +16,12 @@ use crate::protocol::messages::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::restore::{HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG};
+use crate::types::restore::{COPY_SYNCED_CONFIG, HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG};
 
 const OUTDATED: &str = "this node restarted without a quorum, so its configs may be outdated";
+
+/// What a backup asks of a topic beside its configs.
+const DERIVED_CONFIGS: [&str; 2] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG];
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -64,7 +68,7 @@ pub(in crate::kafka) async fn handle(
 fn is_wanted(resource: &DescribeConfigsResource, name: &Str) -> bool {
     match &resource.configuration_keys {
         Some(keys) if !keys.is_empty() => keys.contains(name),
-        _ => !HIDDEN_CONFIGS.contains(&&**name) && &**name != REPLICAS_TARGET_CONFIG,
+        _ => !HIDDEN_CONFIGS.iter().chain(&DERIVED_CONFIGS).any(|hidden| *hidden == &**name),
     }
 }
 
@@ -99,7 +103,7 @@ fn entries(
             })?;
             let mut entries =
                 image.in_force(Some(topic), context.node_id, &statics, |all| all.describe_topic());
-            entries.extend(topic.replenish_to().map(replicas_target));
+            entries.extend(replicas_target(topic).into_iter().chain(copy_synced(image, topic)));
             Ok(entries)
         }
         ConfigResource::Broker(_) => {
@@ -114,15 +118,27 @@ fn entries(
     }
 }
 
-fn replicas_target(factor: i16) -> ConfigEntry {
+fn replicas_target(topic: &Topic) -> Option<ConfigEntry> {
+    let doc = "The replication factor that the topic grows to as nodes join.";
+    Some(derived(REPLICAS_TARGET_CONFIG, topic.replenish_to()?.into(), doc))
+}
+
+fn copy_synced(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
+    let mirrors = image.state().mirrors();
+    let link = mirrors.link(topic.id).filter(|_| mirrors.is_mirrored(topic.id))?;
+    let doc = "When the copy last had all records of its source.";
+    Some(derived(COPY_SYNCED_CONFIG, link.topic_synced_at(topic).0, doc))
+}
+
+fn derived(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {
     ConfigEntry {
-        name: REPLICAS_TARGET_CONFIG,
-        value: Some(factor.to_string()),
+        name,
+        value: Some(value.to_string()),
         source: ConfigSource::Topic,
-        kind: ConfigKind::Short,
+        kind: ConfigKind::Long,
         read_only: true,
         sensitive: false,
-        doc: "The replication factor that the topic grows to as nodes join.",
+        doc,
         synonyms: Vec::new(),
     }
 }

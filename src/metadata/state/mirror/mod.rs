@@ -183,6 +183,11 @@ impl Link {
         self.checkpoints.get(&index).and_then(|known| known.synced_at).unwrap_or(self.since)
     }
 
+    /// The earliest [`Self::synced_at`] of the topic's partitions.
+    pub fn topic_synced_at(&self, topic: &Topic) -> TimestampMs {
+        topic.partitions().map(|(index, _)| self.synced_at(index)).min().unwrap_or(self.since)
+    }
+
     /// Whether the source's topic of the same name, which has this id, can be the copied one.
     pub fn is_of(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|known| may_be_same_topic(known, id))

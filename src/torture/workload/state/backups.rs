@@ -80,7 +80,7 @@ impl Run {
         let tools = &self.state.tools;
         let folder = tools.backup_folder().to_string_lossy().into_owned();
         let mut words = vec!["cluster", "backup", &folder, "--without-access", "-o", "json"];
-        words.extend(["--retry-timeout", "10"].iter().chain(flags));
+        words.extend(["--retry-timeout", "10", "--allow-partial-transactions"].iter().chain(flags));
         let began = self.now();
         let done = tools.on_cluster("backup", &words, limit).await;
         let taken = began..self.now();
