@@ -66,17 +66,32 @@ impl Client {
         self.source.as_ref().map(|source| Arc::clone(&source.store))
     }
 
+    /// Whether `change` makes a difference.
+    pub(super) fn would_change(&self, change: impl FnOnce(&mut Settings)) -> bool {
+        self.other_settings(change).is_some()
+    }
+
+    fn other_settings(&self, change: impl FnOnce(&mut Settings)) -> Option<Settings> {
+        let current = &self.source.as_ref()?.settings;
+        let mut settings = current.clone();
+        change(&mut settings);
+        (settings != *current).then_some(settings)
+    }
+
+    /// Another client, unless the new settings are the same or unusable.
+    pub(super) fn changed(&self, change: impl FnOnce(&mut Settings)) -> Option<Self> {
+        let source = self.source.as_ref()?;
+        let mut next = Self::new(&source.url, source.options, self.other_settings(change)?).ok()?;
+        // For the requests in flight.
+        next.secrets.extend(source.settings.secrets());
+        Some(next)
+    }
+
     /// Keeps the client as it is if the new settings are unusable.
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Settings)) {
         let Some(source) = &mut self.source else { return };
         source.checked = Instant::now();
-        let mut settings = source.settings.clone();
-        change(&mut settings);
-        if settings != source.settings
-            && let Ok(mut next) = Self::new(&source.url, source.options, settings)
-        {
-            // For the requests in flight.
-            next.secrets.extend(source.settings.secrets());
+        if let Some(next) = self.changed(change) {
             *self = next;
         }
     }

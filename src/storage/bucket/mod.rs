@@ -133,7 +133,8 @@ impl Bucket {
         }
     }
 
-    /// Must precede each write, because the library creates directories with the umask's mode.
+    /// Must precede each write, because the library removes a directory with its last object, and
+    /// creates it again with the umask's mode.
     async fn prepare(&self, name: &str) {
         if let Some((root, directory)) = self.private.as_ref().zip(self.directory.as_ref()) {
             root.prepare(&directory.join(name)).await;
@@ -347,37 +348,40 @@ impl Bucket {
         waits::noted(self.store().copy(&from, &to)).await.map_err(|it| self.explain(it))
     }
 
-    /// An object that is already gone is no error.
+    /// An object that is already gone is no error. Some stores that are otherwise like S3 refuse bulk
+    /// deletes, each with another status. They show by single deletes that succeed instead.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
         let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
-        let mut deleted = self.delete(keys.clone()).await;
-        if deleted.as_ref().is_err_and(lacks_bulk_delete) {
-            self.client().change(credentials::Settings::delete_singly);
-            deleted = self.delete(keys).await;
+        let is_bulk = self.client().would_change(credentials::Settings::delete_singly);
+        let mut deleted = delete(self.store(), keys.clone(), is_bulk).await;
+        if deleted.is_err() {
+            let singly = self.client().changed(credentials::Settings::delete_singly);
+            if let Some(mut singly) = singly {
+                deleted = delete(singly.store(), keys, false).await;
+                if deleted.is_ok() {
+                    self.client().change(credentials::Settings::delete_singly);
+                }
+            }
         }
         deleted.map_err(|error| self.explain(error))
     }
-
-    async fn delete(&self, keys: Vec<Key>) -> object_store::Result<()> {
-        let mut results = self.store().delete_stream(stream::iter(keys).map(Ok).boxed());
-        while let Some(result) = waits::noted(results.next()).await {
-            match result {
-                Ok(_) => {}
-                Err(error @ object_store::Error::NotFound { .. }) if !lacks_bulk_delete(&error) => {
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
 }
 
-/// As some stores do that are otherwise compatible with S3.
-fn lacks_bulk_delete(error: &object_store::Error) -> bool {
-    let text = error.to_string();
-    let statuses =
-        ["400 Bad Request", "404 Not Found", "405 Method Not Allowed", "501 Not Implemented"];
-    text.contains("?delete") && statuses.iter().any(|status| text.contains(status))
+/// A bulk delete skips missing objects, so there "not found" is about the request itself.
+async fn delete(
+    store: Arc<dyn ObjectStore>,
+    keys: Vec<Key>,
+    is_bulk: bool,
+) -> object_store::Result<()> {
+    let mut results = store.delete_stream(stream::iter(keys).map(Ok).boxed());
+    while let Some(result) = waits::noted(results.next()).await {
+        match result {
+            Ok(_) => {}
+            Err(object_store::Error::NotFound { .. }) if !is_bulk => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// As S3 does in a bucket with Object Lock.
