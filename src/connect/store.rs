@@ -121,7 +121,14 @@ pub(super) async fn write(
     if records.is_empty() {
         return Ok(());
     }
-    let producer = producer(cluster).await?;
+    write_with(&producer(cluster).await?, records).await
+}
+
+/// As [`write()`], with a producer that is used again.
+pub(super) async fn write_with(
+    producer: &Producer,
+    records: impl IntoIterator<Item = ProducerRecord>,
+) -> Result<(), Error> {
     let mut deliveries = Vec::new();
     for record in records {
         deliveries.push(producer.send(record).await?);

@@ -9,6 +9,7 @@ use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::counted;
 use crate::client::Admin;
 use crate::client::admin::QuorumInfo;
+use crate::client::cluster::TopicInfo;
 use crate::metadata::state::Reassignment;
 use crate::metadata::state::configs::DRAIN;
 use crate::metadata::state::plan::removal;
@@ -19,6 +20,7 @@ use crate::types::point::PIPELINES_TOPIC;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Rounds of planning: topics may come while the first plan is carried out.
@@ -163,12 +165,15 @@ async fn topics_with_more_replicas(
         .partitions
         .into_iter()
         .filter(|partition| partition.replicas.len() > count);
-    let is_internal = |name: &str| {
-        name == PIPELINES_TOPIC || topics.get(name).is_some_and(|topic| topic.internal)
-    };
     Ok(large
-        .map(|partition| (partition.topic.clone(), is_internal(&partition.topic)))
+        .map(|partition| (partition.topic.clone(), is_internal(&topics, &partition.topic)))
         .collect_tree())
+}
+
+/// The controller raises Purlin's own topics as nodes join, so they need no consent to follow the
+/// cluster down.
+fn is_internal(topics: &BTreeMap<String, Arc<TopicInfo>>, name: &str) -> bool {
+    name == PIPELINES_TOPIC || topics.get(name).is_some_and(|topic| topic.internal)
 }
 
 async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcome, Failure> {
@@ -320,13 +325,7 @@ async fn plan(
 ) -> Result<Plan, Failure> {
     let (layout, healing) = (layout(admin).await?, admin.healing().await);
     let topics = admin.all_topics().await?.topics;
-    // The controller raises the internal topics as nodes join, so they need no consent to follow
-    // the cluster down.
-    let may_lower = |name: &str| {
-        args.lower_replication_factor
-            || name == PIPELINES_TOPIC
-            || topics.get(name).is_some_and(|topic| topic.internal)
-    };
+    let may_lower = |name: &str| args.lower_replication_factor || is_internal(&topics, name);
     let moves =
         removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|obstacles| {
             let (cause, next) =

@@ -458,13 +458,7 @@ impl Poster<'_> {
                 dead_letters.committed(&offsets, &self.reader);
             }
             if let Some((copy, producer)) = &mut self.copy {
-                let mut deliveries = Vec::new();
-                for record in copy.update(&self.reader, offsets) {
-                    deliveries.push(producer.send(record).await?);
-                }
-                for delivery in deliveries {
-                    delivery.wait().await?;
-                }
+                store::write_with(producer, copy.update(&self.reader, offsets)).await?;
             }
         }
         report.commit_runs();
