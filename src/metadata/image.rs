@@ -229,13 +229,13 @@ impl Image {
     pub fn follows_source_start(&self, topic: &Topic) -> bool {
         self.state.mirrors().is_mirrored(topic.id)
             && (self.state.deletion_refusal(&topic.name).is_none()
-                || Planted::ProtectedCopyFollows.is_active())
+                || Mutant::ProtectedCopyFollows.is_active())
     }
 
     /// The times that do not count towards the retention of a partition's records.
     pub fn retention_pauses(&self, topic: &Topic, index: PartitionIndex) -> PartitionPauses {
         let own = self.state.configs(&ConfigResource::Topic(topic.name.clone()));
-        let own = own.filter(|_| !Planted::PausesIgnored.is_active());
+        let own = own.filter(|_| !Mutant::PausesIgnored.is_active());
         own.map(Pauses::of).unwrap_or_default().partition(index)
     }
 

@@ -9,8 +9,8 @@ use crate::env::clock::{Clock as _, SystemClock};
 use bytes::Bytes;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
-use purlin_base::types::{Offset, Sequence};
 use purlin_base::types::delays::{DELIVER_AT, Due};
+use purlin_base::types::{Offset, Sequence};
 use purlin_messages::types::redrive::{Intent, Producer};
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use super::plan::{Layout, plan_replication_factor};
 use super::response::{Refusal, RefusalKind};
 use super::{INTERNAL_TOPICS, sweep};
 use crate::types::TopicId;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::REPLICAS_TARGET_CONFIG;
 use crate::types::version::{Feature, MetadataVersion};
@@ -57,7 +57,7 @@ impl Topic {
 }
 
 fn keeps_targets(version: MetadataVersion) -> bool {
-    version.supports(Feature::GrowingReplication) && !Planted::ReachedTargetForgotten.is_active()
+    version.supports(Feature::GrowingReplication) && !Mutant::ReachedTargetForgotten.is_active()
 }
 
 /// The target of a new topic. One that its creator names is taken out of its configs.
@@ -77,7 +77,7 @@ pub(super) fn take_target(
     }
     let is_chosen =
         (new.replication_factor != -1 || !new.assignments.is_empty() || has_configured_default)
-            && !Planted::ChosenFactorGrows.is_active();
+            && !Mutant::ChosenFactorGrows.is_active();
     // The coordinators raise their own topics, by settings of their own.
     Ok((!is_chosen && !INTERNAL_TOPICS.contains(&new.name.as_str())).then_some(FACTOR_DEFAULT))
 }

@@ -17,7 +17,7 @@ use crate::env::{rng, shutdown};
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
 use crate::rpc::{self, Affiliation, Newcomer};
 use crate::types::IncarnationId;
-use crate::types::mutant::Planted;
+use crate::types::mutant::Mutant;
 use futures::future::{join, join_all};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -168,8 +168,8 @@ impl Tally {
                 without_cluster.push(other.incarnation);
             }
         }
-        (self.rivals.is_empty() || Planted::RivalFounderIgnored.is_active())
-            && (without_cluster.len() > silent || Planted::MinorityFounds.is_active())
+        (self.rivals.is_empty() || Mutant::RivalFounderIgnored.is_active())
+            && (without_cluster.len() > silent || Mutant::MinorityFounds.is_active())
     }
 }
 
