@@ -14,4 +14,4 @@ PURLIN_TEST_BINARY=${1:-${PURLIN_TEST_BINARY:-}}
 optimised_binary
 export PURLIN_UPDATES=${PURLIN_UPDATES:-10000000} PURLIN_KEYS=${PURLIN_KEYS:-100000}
 export PURLIN_KILLS=${PURLIN_KILLS:-50}
-PURLIN_TEST_TIME_LIMIT=14400 RUST_TEST_NOCAPTURE=1 tests/tier clients compaction::
+tests/tier clients compaction:: --profile soak --no-capture

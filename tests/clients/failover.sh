@@ -9,4 +9,4 @@ cd "$(dirname "$0")/../.."
 source tests/common/lib.sh
 optimised_binary
 export PURLIN_FAILOVER_ROUNDS=${1:-30} PURLIN_FAILOVER_BOUNDS=1
-PURLIN_TEST_TIME_LIMIT=14400 RUST_TEST_NOCAPTURE=1 tests/tier clients failover::
+tests/tier clients failover:: --profile soak --no-capture

@@ -15,5 +15,5 @@ export PURLIN_EVERY_COMBINATION=1
 (($#)) || set -- power_loss pause namespaces
 for name in "$@"; do
     if [[ $name == pause ]]; then tier=clients; else tier=privileged; fi
-    PURLIN_TEST_TIME_LIMIT=14400 RUST_TEST_NOCAPTURE=1 tests/tier "$tier" "$name::"
+    tests/tier "$tier" "$name::" --profile soak --no-capture
 done
