@@ -115,6 +115,9 @@ pub struct CatalogTopic {
     pub uploaded: Vec<i32>,
     /// For partitions whose tiering was turned off: the generation up to which heads are void.
     pub retired: BTreeMap<i32, u64>,
+    /// For a mirror's copy whose source is gone: when it last had all records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub synced_ms: Option<TimestampMs>,
 }
 
 impl Catalog {

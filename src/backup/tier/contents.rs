@@ -444,7 +444,7 @@ impl<'a> Contents<'a> {
         let own = &Only(Some(&configs));
         let expires = topic::CLEANUP_POLICY.has(own, "delete");
         let retention_ms = topic::RETENTION_MS.given(own);
-        Topic {
+        let mut saved = Topic {
             name: facts.name.clone(),
             id,
             replication_factor: facts.replication_factor,
@@ -453,6 +453,11 @@ impl<'a> Contents<'a> {
             delete_retention_ms: 0,
             edition,
             partitions: (0..facts.partitions).map(partition).collect(),
+        };
+        let listed = self.catalog.as_ref().and_then(|catalog| catalog.topics.get(&id.to_string()));
+        if let Some(synced) = listed.and_then(|topic| topic.synced_ms) {
+            saved.note_outage(synced..self.last_write);
         }
+        saved
     }
 }

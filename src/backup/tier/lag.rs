@@ -187,7 +187,12 @@ mod tests {
                 replication_factor: 1,
                 configs: BTreeMap::new(),
             };
-            let topic = CatalogTopic { facts, uploaded: Vec::new(), retired: BTreeMap::new() };
+            let topic = CatalogTopic {
+                facts,
+                uploaded: Vec::new(),
+                retired: BTreeMap::new(),
+                synced_ms: None,
+            };
             catalog.topics.insert(id(&name).to_string(), topic);
             let row = GroupOffset {
                 topic: name.clone(),

@@ -11,19 +11,27 @@ use crate::metadata::state::receipts::Coverage;
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::settings;
 use crate::settings::topic::CLEANUP_POLICY;
-use crate::types::NodeId;
 use crate::types::tier::TopicFacts;
+use crate::types::{NodeId, TimestampMs};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::BTreeMap;
 
+/// A copy that lags by less is left unmarked, so that its progress does not change the catalog.
+const COPY_LAG_MS_MAX: i64 = 600_000;
+
 /// Topics, configs, users, memberships, ACLs and quotas.
-pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> Catalog {
+pub(super) fn describe(
+    image: &Image,
+    node: NodeId,
+    statics: &StaticConfigs,
+    now: TimestampMs,
+) -> Catalog {
     let mut catalog = Catalog::default();
     for kind in INVENTORY {
         match kind {
             Kind::Rights => catalog.set_access(image.state().access()),
             Kind::Settings => add_settings(&mut catalog, image, node, statics),
-            Kind::Topics => catalog.topics = topics(image, node, statics),
+            Kind::Topics => catalog.topics = topics(image, node, statics, now),
             // With the rights.
             Kind::Memberships | Kind::Quotas => {}
             // The writer asks their coordinators.
@@ -45,7 +53,12 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
     catalog
 }
 
-fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<String, CatalogTopic> {
+fn topics(
+    image: &Image,
+    node: NodeId,
+    statics: &StaticConfigs,
+    now: TimestampMs,
+) -> BTreeMap<String, CatalogTopic> {
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
         let keys = settings::TOPIC.iter().filter(|it| it.protects_records());
@@ -77,7 +90,10 @@ fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<Stri
         .clone();
         let set = state.configs(&ConfigResource::Topic(it.name.clone()));
         configs.extend(set.cloned().unwrap_or_default());
-        (it.id.to_string(), topic(it, configs))
+        let link = state.mirrors().link(it.id).filter(|_| state.mirrors().is_mirrored(it.id));
+        let synced = link.map(|link| link.topic_synced_at(it));
+        let synced = synced.filter(|time| now.since(*time).0 > COPY_LAG_MS_MAX);
+        (it.id.to_string(), topic(it, configs, synced))
     });
     topics.collect_tree()
 }
@@ -102,7 +118,7 @@ fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &St
     }
 }
 
-fn topic(topic: &Topic, configs: ConfigMap) -> CatalogTopic {
+fn topic(topic: &Topic, configs: ConfigMap, synced_ms: Option<TimestampMs>) -> CatalogTopic {
     let tiers = topic.partitions().filter_map(|(it, _)| Some((it.0, topic.bounds(it).tier?)));
     let (uploaded, retired): (Vec<_>, Vec<_>) = tiers.partition(|(_, it)| it.pointer.is_some());
     CatalogTopic {
@@ -115,5 +131,6 @@ fn topic(topic: &Topic, configs: ConfigMap) -> CatalogTopic {
         },
         uploaded: uploaded.into_iter().map(|(index, _)| index).collect(),
         retired: retired.into_iter().map(|(index, tier)| (index, tier.generation)).collect_tree(),
+        synced_ms,
     }
 }

@@ -138,7 +138,7 @@ impl Writer {
         let TierSettings { url, grace_ms, sweep_interval_ms, upload_interval_ms, .. } =
             image.tier_settings(node, &services.reconciler.statics());
         let known = &self.known;
-        let mut next = describe(&image, node, &services.reconciler.statics());
+        let mut next = describe(&image, node, &services.reconciler.statics(), now);
         next.set_groups(&groups.positions, known, |it| groups.lacks(&services.coordinators, it));
         let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
