@@ -25,6 +25,8 @@ pub(super) struct Copied {
     pub(super) extended: bool,
     /// Transactions may have ended between the cut and that end.
     pub(super) has_late_markers: bool,
+    /// Transactions may have ended in what was copied.
+    pub(super) has_markers: bool,
 }
 
 /// The copy of one partition.
@@ -223,6 +225,7 @@ impl<'a> Copier<'a> {
             && selection.next > self.cut
             && self.session.cluster.topic(TRANSACTIONS_TOPIC).is_some();
         self.copied.has_late_markers |= may_hide_marker || selection.has_marker_from(self.cut);
+        self.copied.has_markers |= may_hide_marker || selection.has_marker_from(Offset::ZERO);
         let records = selection.records();
         self.saved_records += records;
         self.copied.records += records;

@@ -106,6 +106,8 @@ async fn backup_unboxed(
     let id = TopicId(rng::id_bytes()).to_string();
     let is_restricted = session.is_restricted().await;
     let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
+    // Only a commit that this run has copied can be split. What an interrupted run copied is unknown.
+    let mut has_markers = resumed;
     let (mut snapshot, was_quiet) = loop {
         let mut plan = Snapshot {
             number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
@@ -149,13 +151,14 @@ async fn backup_unboxed(
         store.prepare(&plan)?;
         let (mut snapshot, copied) = copy_all(session, store, &plan).await?;
         snapshot.atomic &= !copied.has_late_markers;
+        has_markers |= copied.has_markers;
         passes += 1;
         copied_records += copied.records;
         copied_bytes += copied.bytes;
         // The first pass may have taken hours. A new cut brings the other partitions, the groups and
         // recreated topics up to the partitions that read on.
         let is_uneven = passes == 1 && (copied.extended || copied.deleted);
-        if passes == PASSES || !(is_uneven || snapshot.atomic != plan.atomic) {
+        if passes == PASSES || !(is_uneven || (is_cut_quiet && copied.has_late_markers)) {
             break (snapshot, is_cut_quiet && !copied.has_late_markers);
         }
         base = Some(snapshot);
@@ -169,13 +172,13 @@ async fn backup_unboxed(
         meter.warn(warning.to_owned());
     }
     // A doubtful snapshot is better than none, but must not replace sound ones.
-    let is_accepted = was_quiet || options.allow_partial_transactions;
+    let is_accepted = was_quiet || !has_markers || options.allow_partial_transactions;
     store.commit(&mut index, &snapshot, options.keep.filter(|_| is_accepted)).await?;
     if !is_accepted {
         return Err(Error::refused(
             format!(
-                "writers never paused, so snapshot {} may hold a commit in only some of a \
-                 transaction's partitions; it is saved, and no older one was deleted",
+                "no moment without a commit was found, so snapshot {} may hold a commit in only some \
+                 of a transaction's partitions; it is saved, and no older one was deleted",
                 snapshot.number
             ),
             "the same command at a quieter time; or --allow-partial-transactions to accept that",
@@ -282,6 +285,7 @@ async fn copy_all(
         all.deleted |= copied.deleted;
         all.extended |= copied.extended;
         all.has_late_markers |= copied.has_late_markers;
+        all.has_markers |= copied.has_markers;
     }
     Ok((snapshot, all))
 }

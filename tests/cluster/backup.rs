@@ -640,6 +640,10 @@ fn snapshots_of_running_transactions_are_atomic_across_partitions() {
     text(&source, "quota set --client-id slow request_percentage=0.1");
     let line = "backup --keep 1 -X client.id=slow";
     assert_refused(&source, line, dir.path(), "--allow-partial-transactions");
+    // Those commits cannot be split in a topic that they do not write to.
+    text(&source, "topic create plain -p 1");
+    let apart = crate::common::scratch("backup-");
+    report(&source, "backup -t plain -X client.id=slow", apart.path());
     writer.stop();
     for (committed_before, snapshot) in taken {
         report(&target, &format!("restore --snapshot {}", snapshot["snapshot"]), dir.path());

@@ -37,18 +37,21 @@ impl Times {
     /// Whether this file is a copy of the one whose name it has, and whose first `shared_bytes` it
     /// begins with. The original's times are known only while it is open.
     pub(super) fn is_copy(self, original: Option<Self>, shared_bytes: u64) -> bool {
+        let succession = self.born_ns.zip(original.filter(|old| old.is_deleted));
+        if succession.is_some_and(|(born_ns, old)| {
+            born_ns >= old.changed_ns && self.modified_ns > old.changed_ns
+        }) {
+            return false;
+        }
         // It was moved here, or was given the time of its source.
         if !self.was_written_last() {
             return true;
         }
-        if let Some((born_ns, old)) = self.born_ns.zip(original.filter(|old| old.is_deleted)) {
-            if born_ns >= old.changed_ns && self.modified_ns > old.changed_ns {
-                return false;
-            }
-            // A write to the deleted original would hide when it was deleted.
-            if born_ns < old.changed_ns && !old.was_written_last() {
-                return true;
-            }
+        // A write to the deleted original would hide when it was deleted.
+        if succession
+            .is_some_and(|(born_ns, old)| born_ns < old.changed_ns && !old.was_written_last())
+        {
+            return true;
         }
         // A banner or a header is short. If a short file was copied after all, it is only repeated.
         shared_bytes >= FINGERPRINT_BYTES as u64
@@ -72,6 +75,7 @@ mod tests {
             ("renamed while nothing ran", file(8, 9, 10), None, Some(true)),
             ("renamed, and then appended to", file(8, 11, 11), deleted, Some(true)),
             ("created later", file(11, 11, 11), deleted, Some(false)),
+            ("created later, and given a mode", file(11, 11, 12), deleted, Some(false)),
             ("created at once, and written later", file(10, 11, 11), deleted, Some(false)),
             ("all within one tick", file(10, 10, 10), deleted, None),
             ("the time of deletion is hidden", file(11, 11, 11), written_late, None),

@@ -20,6 +20,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::records::{self, BatchHeader, Header};
 use crate::types::{ProducerEpoch, ProducerId};
 use bytes::Bytes;
+use purlin_base::types::delays::DELIVER_AT;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -213,6 +214,10 @@ impl Writer {
             record.key.iter_mut().for_each(|key| key.truncate(room / 2));
             let room = room - record.key.as_ref().map_or(0, Bytes::len);
             record.value.iter_mut().for_each(|value| value.truncate(room));
+        }
+        // The topic of dead letters could refuse the delay for which the record failed.
+        for delay in record.headers.iter_mut().filter(|header| header.key == DELIVER_AT) {
+            delay.key = "purlin.deliver-at".into();
         }
         record.headers.append(&mut notes);
         // Retention counts from now, not from when the record was first written.

@@ -1,7 +1,7 @@
 //! Finds the names by which a program may look up a row's members.
 //!
 //! Any constant string may become one, as in `has("a")`. Those that cannot are left out: the keys that
-//! the program writes, and its uses of a change event's envelope.
+//! the program writes, the strings that it compares with values, and the members of `.source`.
 
 use super::numbers::children;
 use jaq_core::load::lex::StrPart;
@@ -19,7 +19,10 @@ pub(super) fn collect(term: &mut Term<&str>, names: &mut BTreeSet<String>) {
     }
     match term {
         Term::BinOp(left, BinaryOp::Cmp(_), right)
-            if is_envelope(left) && constant(right).is_some() => {}
+            if is_value(left) && constant(right).is_some() =>
+        {
+            collect(left, names);
+        }
         Term::Obj(members) => {
             for (key, value) in members {
                 if value.is_none() || constant(key).is_none() {
@@ -32,13 +35,9 @@ pub(super) fn collect(term: &mut Term<&str>, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Whether it is `.op`, or a member of `.source`.
-fn is_envelope(term: &Term<&str>) -> bool {
-    match steps(term).as_deref() {
-        Some([only]) => only == "op",
-        Some([first, _]) => first == "source",
-        _ => false,
-    }
+/// Whether it reads a member's value. `.key` may hold a member's name, as in `with_entries`.
+fn is_value(term: &Term<&str>) -> bool {
+    steps(term).is_some_and(|path| path.last().is_some_and(|last| last != "key"))
 }
 
 /// The names in a path such as `.a.b`.
