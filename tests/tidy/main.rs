@@ -226,6 +226,10 @@ fn arrows_against_the_floors(source: &Source) -> Vec<String> {
         if !rooms().any(|name| name == first) && !scan::is_crate_of_one_module(first) {
             continue;
         }
+        // Tests of any module may draw seeded random numbers.
+        if source.test_only && starts_with(target, &["env", "rng"]) {
+            continue;
+        }
         let to = room(target, rooms()).unwrap_or(first);
         let own = to == from || to.starts_with(&format!("{from}::"));
         if !own && !allowed.contains(&to) && !allowed.contains(&first.as_str()) {
