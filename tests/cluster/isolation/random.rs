@@ -149,8 +149,7 @@ impl Tenant<'_> {
     }
 
     fn vocabulary(&self, root: &mut Client) -> Vocabulary {
-        let mut all = Vocabulary::default();
-        all.numbers = vec![
+        let numbers = vec![
             ("session_timeout_ms", vec![6000]),
             ("_ms", vec![0, 50]),
             ("acks", vec![-1, 1]),
@@ -162,6 +161,7 @@ impl Tenant<'_> {
             ("producer_id", vec![-1, 0, 1, 2, 3, 1 << 62]),
             ("", vec![0, 0, 0, 0, 0, 0, 1, 1, -1, -1, 2, 3, i32::MAX.into()]),
         ];
+        let mut all = Vocabulary { numbers, ..Vocabulary::default() };
         all.texts = vec![
             ("Config.name", self.config_names.clone()),
             ("Config.value", words(VALUES)),
