@@ -14,7 +14,7 @@ use purlin_base::env::shutdown;
 use purlin_client::internal::Address;
 use purlin_torture::torture::disk::{Cut, FileSystem, PowerDisk};
 use purlin_torture::torture::history::{self, Action, Kind, Op, Step};
-use purlin_torture::torture::{Anomaly, Bounds, Options, Target, Workload, report, run};
+use purlin_torture::torture::{Anomaly, Bounds, Extras, Options, Target, Workload, report, run};
 use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -219,7 +219,10 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
     let (trigger, stop) = shutdown::channel();
     let load = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(run(&options, stop, |step| println!("{step}")))
+        let mut tell = |step: &str| println!("{step}");
+        let extras = Extras::default();
+        let judged = runtime.expect("a runtime").block_on(run(&options, &extras, stop, &mut tell));
+        judged.map(|(verdict, _)| verdict)
     });
     for round in 1..=rounds {
         std::thread::sleep(UP);

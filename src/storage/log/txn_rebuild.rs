@@ -109,7 +109,7 @@ impl Log {
         }))
     }
 
-    /// Writes the index, after [`TxnIndexJob::run`].
+    /// Writes the index, after `TxnIndexJob::run`.
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
         let place = self.editor().unchanged_place(&job.target.0, &job.moves)?;
         job.replay_target(self.segments.extent(place))?;
