@@ -274,6 +274,8 @@ fn a_late_sink_behind_another_pipeline_stops_although_no_record_is_left() {
     ));
     well(&mut source.command("recopy"));
     pass_on();
+    // The refused run may have left its start in the group, and those records are gone by now.
+    well(&mut keyed.command("delete"));
     keyed.catch_up();
     assert_eq!(setup.copy("a"), "1a 2a 3a");
     well(&mut late.command("delete"));
