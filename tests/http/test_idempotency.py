@@ -363,13 +363,21 @@ def test_an_attempt_from_before_added_partitions_finds_its_retry(small: Cluster,
 
 
 def test_attempts_at_all_nodes_agree_while_partitions_are_added(three: Cluster, name: str) -> None:
+    def attempt(node, key):
+        # A node that has yet to learn of the new partitions answers 503, and a client repeats the request.
+        for _ in range(20):
+            response = post(node, name, SPREAD, key, input="jsonl")
+            if response.status_code != 503 or "partitions were added" not in response.text:
+                break
+        return response
+
     three.create_topic(name, 1)
     with ThreadPoolExecutor(4) as pool:
         growth = pool.submit(lambda: [three.run("topic", "alter", name, "--partitions", it) for it in range(2, 8)])
         acknowledged = []
         while not growth.done():
             key = str(len(acknowledged))
-            attempts = pool.map(lambda node, key=key: post(node, name, SPREAD, key, input="jsonl"), three.nodes)
+            attempts = pool.map(lambda node, key=key: attempt(node, key), three.nodes)
             (agreed,) = {tuple(places(it)) for it in attempts}
             acknowledged += agreed
         growth.result()
