@@ -16,7 +16,11 @@ async function find(fields) {
 async function finds(...offsets) {
   await shows('.pager', new RegExp(`^Done${offsets.length} match`))
   assert.deepEqual((await main.locator('.record td:nth-child(3)').allTextContents()).map(Number), offsets)
-  assert.deepEqual((await runShownCommand()).split('\n').filter(Boolean).map((line) => JSON.parse(line).offset), offsets)
+  // The command fails exactly if the page warns of records that made the filter fail.
+  const warnings = await main.locator('.notice', { hasText: 'made the filter fail' }).count()
+  const { status, stdout } = await runShownCommand().then((stdout) => ({ status: 0, stdout }), (error) => error)
+  assert.equal(status, warnings ? 1 : 0)
+  assert.deepEqual(stdout.split('\n').filter(Boolean).map((line) => JSON.parse(line).offset), offsets)
 }
 
 export async function search() {
