@@ -116,7 +116,9 @@ export async function schemas() {
       await open(`topics/orders/search?${query}`)
       await shows('.pager', /^Done1 match/)
       await showsRow('"grace"', '"150.00"')
-      assert.equal(JSON.parse(await runShownCommand()).value.customer, 'Hopper')
+      // The filter fails on the record that cannot be decoded, so its command prints the match and exits with 1.
+      const { status, stdout } = await runShownCommand().then((stdout) => ({ status: 0, stdout }), (error) => error)
+      assert.deepEqual([status, JSON.parse(stdout).value.customer], [query.startsWith('filter') ? 1 : 0, 'Hopper'])
     }
     await shows('.notice', '1 record could not be decoded')
     await look('search-decoded')
