@@ -14,7 +14,7 @@ use std::os::unix::fs::MetadataExt as _;
 pub(super) struct Times {
     born_ns: Option<i128>,
     modified_ns: i128,
-    /// Writing sets it, and so do renaming, deleting and setting the other times.
+    /// Writing sets it, and so do renaming, deleting, and setting the mode, the owner or the other times.
     changed_ns: i128,
     is_deleted: bool,
 }
@@ -34,6 +34,14 @@ impl Times {
         self.changed_ns == self.modified_ns
     }
 
+    /// Whether its time of modification was set, as no write can be older than the file or newer than
+    /// its last change. A later change alone proves nothing, since a new mode or owner is one too.
+    fn has_foreign_time(self) -> bool {
+        let is_older = self.born_ns.is_some_and(|born_ns| self.modified_ns < born_ns);
+        // Some file systems round a write's times down, but not the time of birth.
+        (is_older && !self.was_written_last()) || self.modified_ns > self.changed_ns
+    }
+
     /// Whether this file is a copy of the one whose name it has, and whose first `shared_bytes` it
     /// begins with. The original's times are known only while it is open.
     pub(super) fn is_copy(self, original: Option<Self>, shared_bytes: u64) -> bool {
@@ -43,8 +51,7 @@ impl Times {
         }) {
             return false;
         }
-        // It was moved here, or was given the time of its source.
-        if !self.was_written_last() {
+        if self.has_foreign_time() {
             return true;
         }
         // A write to the deleted original would hide when it was deleted.
@@ -72,7 +79,9 @@ mod tests {
         let written_late = Some(Times { is_deleted: true, ..file(1, 12, 12) });
         for (story, new, original, verdict) in [
             ("rsync -t", file(10, 5, 10), deleted, Some(true)),
-            ("renamed while nothing ran", file(8, 9, 10), None, Some(true)),
+            ("rsync -t while nothing ran", file(10, 5, 10), None, Some(true)),
+            ("rsync -t from a clock that is ahead", file(10, 15, 10), None, Some(true)),
+            ("renamed", file(8, 9, 10), deleted, Some(true)),
             ("renamed, and then appended to", file(8, 11, 11), deleted, Some(true)),
             ("created later", file(11, 11, 11), deleted, Some(false)),
             ("created later, and given a mode", file(11, 11, 12), deleted, Some(false)),
@@ -81,7 +90,9 @@ mod tests {
             ("the time of deletion is hidden", file(11, 11, 11), written_late, None),
             ("the original was moved away", file(11, 11, 11), Some(file(1, 2, 10)), None),
             ("written while nothing ran", file(10, 11, 11), None, None),
-            ("no time of birth", Times { born_ns: None, ..file(0, 11, 11) }, deleted, None),
+            ("renamed, or given a mode, while nothing ran", file(8, 9, 10), None, None),
+            ("the times of writes are rounded", file(11, 10, 10), None, None),
+            ("no time of birth", Times { born_ns: None, ..file(0, 11, 12) }, deleted, None),
         ] {
             assert_eq!(new.is_copy(original, 20), verdict.unwrap_or(false), "{story}");
             assert_eq!(new.is_copy(original, 20_000), verdict.unwrap_or(true), "{story}");

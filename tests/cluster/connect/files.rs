@@ -3,6 +3,7 @@
 use super::harness::{Scenario, Site, file_sink, topic};
 use rustix::process::Signal;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 
 pub const SCENARIOS: &[Scenario] = &[
     ("fencing", a_second_source_fences_the_first),
@@ -165,14 +166,18 @@ fn a_longer_copy_repeats_nothing(site: &Site) {
 }
 
 fn a_file_that_is_created_again_loses_nothing(site: &Site) {
+    // The file system's clock has ticks of up to 10 ms.
+    let wait_a_tick = || std::thread::sleep(std::time::Duration::from_millis(20));
     site.file_pipeline("again", "", "");
     let log = site.path("logs/app.log");
     site.write("logs/app.log", "started\n");
     site.drain("again");
-    // While nothing runs, a short start is no evidence of a copy.
+    // While nothing runs, neither a short start nor a later change of mode is evidence of a copy.
     std::fs::remove_file(&log).unwrap();
     let mut content = "started\n1\n".to_owned();
     site.write("logs/app.log", &content);
+    wait_a_tick();
+    std::fs::set_permissions(&log, std::fs::Permissions::from_mode(0o640)).unwrap();
     site.drain("again");
     let mut expected = format!("started\n{content}");
     site.expect("again", &expected);
@@ -190,8 +195,7 @@ fn a_file_that_is_created_again_loses_nothing(site: &Site) {
     // A running source knows when the file was deleted, however much the next one repeats.
     running.signal(Signal::STOP);
     std::fs::remove_file(&log).unwrap();
-    // The file system's clock has ticks of up to 10 ms.
-    std::thread::sleep(std::time::Duration::from_millis(20));
+    wait_a_tick();
     content += "2\n";
     site.write("logs/app.log", &content);
     running.signal(Signal::CONT);
