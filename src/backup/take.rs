@@ -108,7 +108,7 @@ async fn backup_unboxed(
     let (mut passes, mut copied_records, mut copied_bytes) = (0, 0, 0);
     // Only a commit that this run has copied can be split. What an interrupted run copied is unknown.
     let mut has_markers = resumed;
-    let (mut snapshot, was_quiet) = loop {
+    let mut snapshot = loop {
         let mut plan = Snapshot {
             number: index.snapshots.last().map_or(1, |last| last.number.saturating_add(1)),
             id: id.clone(),
@@ -131,7 +131,7 @@ async fn backup_unboxed(
                 *it = Partition::new(it.start.max(*start).min(it.end), it.end, it.read_ms);
             }
         }
-        let is_cut_quiet = plan.atomic;
+        // Commits that ACLs hide may have overlapped the cut.
         plan.atomic &= !is_restricted;
         if !options.without_access {
             plan.access = session.read_access().await?;
@@ -158,8 +158,8 @@ async fn backup_unboxed(
         // The first pass may have taken hours. A new cut brings the other partitions, the groups and
         // recreated topics up to the partitions that read on.
         let is_uneven = passes == 1 && (copied.extended || copied.deleted);
-        if passes == PASSES || !(is_uneven || (is_cut_quiet && copied.has_late_markers)) {
-            break (snapshot, is_cut_quiet && !copied.has_late_markers);
+        if passes == PASSES || !(is_uneven || (plan.atomic && copied.has_late_markers)) {
+            break snapshot;
         }
         base = Some(snapshot);
     };
@@ -172,23 +172,35 @@ async fn backup_unboxed(
         meter.warn(warning.to_owned());
     }
     // A doubtful snapshot is better than none, but must not replace sound ones.
-    let is_accepted = was_quiet || !has_markers || options.allow_partial_transactions;
+    let is_accepted = snapshot.atomic || !has_markers || options.allow_partial_transactions;
     store.commit(&mut index, &snapshot, options.keep.filter(|_| is_accepted)).await?;
     if !is_accepted {
-        return Err(Error::refused(
-            format!(
-                "no moment without a commit was found, so snapshot {} may hold a commit in only some \
-                 of a transaction's partitions; it is saved, and no older one was deleted",
-                snapshot.number
-            ),
-            "the same command at a quieter time; or --allow-partial-transactions to accept that",
-        ));
+        return Err(partial_transactions(&snapshot, is_restricted));
     }
     warn_unless_atomic(&snapshot, meter);
     if let Err(error) = store.sweep(&index).await {
         meter.warn(format!("unused files were not removed: {error}"));
     }
     Ok(BackupReport { summary: snapshot.summary(), copied_records, copied_bytes, resumed })
+}
+
+fn partial_transactions(snapshot: &Snapshot, is_restricted: bool) -> Error {
+    let (cause, remedy) = if is_restricted {
+        (
+            "ACLs may hide transactions from this principal",
+            "a login that may describe every topic and transactional id",
+        )
+    } else {
+        ("no moment without a commit was found", "the same command at a quieter time")
+    };
+    Error::refused(
+        format!(
+            "{cause}, so snapshot {} may hold a commit in only some of a transaction's partitions; \
+             it is saved, and no older one was deleted",
+            snapshot.number
+        ),
+        format!("{remedy}; or --allow-partial-transactions to accept that"),
+    )
 }
 
 async fn newest(

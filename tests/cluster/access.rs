@@ -156,6 +156,20 @@ fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see
             .contains("only what it may describe")
     );
     assert_eq!(saved("c")["access"], Value::Null);
+
+    // Once it copies the end of a transaction, it cannot tell whether it has all of it.
+    exits(&source, 0, "acl add -u ANONYMOUS --operation write -t open");
+    std::fs::write(dir("input"), "paid\n").expect("written");
+    let commit =
+        || exits(&source, 0, &format!("produce open --transactional-id pay {}", dir("input")));
+    let backup = format!("{backup} --without-access --allow-missing --keep 1");
+    commit();
+    let refusal = exits(&source, 1, &backup);
+    assert!(refusal.contains("ACLs may hide transactions"), "{refusal}");
+    assert!(manifest("c").exists(), "a doubtful snapshot replaces none");
+    commit();
+    exits(&source, 0, &format!("{backup} --allow-partial-transactions"));
+    assert!(!manifest("c").exists());
 }
 
 #[test]

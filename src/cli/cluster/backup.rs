@@ -34,7 +34,7 @@ pub(in crate::cli) struct BackupArgs {
     /// Accept that ACLs may hide topics and groups from this login, and save the rest
     #[arg(long, help_heading = "What to copy")]
     allow_missing: bool,
-    /// If transactions never pause, accept that one may be saved in only some of its partitions
+    /// If transactions never pause or ACLs hide them, accept that one may be saved in only some of its partitions
     #[arg(long, help_heading = "What to copy")]
     allow_partial_transactions: bool,
     /// Take no backup; check every byte of the existing snapshots and list them
