@@ -2,7 +2,7 @@
 
 use super::credentials::{CloudStore, ConnectOptions, Settings};
 use super::{BucketUrl, redacted};
-use crate::limits::bucket::KEY_FILES_CHECK_MS;
+use crate::limits::bucket::{BULK_DELETE_FAILURES_MAX, KEY_FILES_CHECK_MS};
 use object_store::ObjectStore;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,6 +12,8 @@ pub(super) struct Client {
     /// Removed from errors, because stores quote the request that they reject.
     secrets: Vec<String>,
     source: Option<Source>,
+    /// How many bulk deletes in a row have failed where single ones worked.
+    bulk_failures: u32,
 }
 
 struct Source {
@@ -24,7 +26,7 @@ struct Source {
 
 impl Client {
     pub(super) fn fixed(store: Arc<dyn ObjectStore>, secrets: Vec<String>) -> Self {
-        Self { store, secrets, source: None }
+        Self { store, secrets, source: None, bulk_failures: 0 }
     }
 
     pub(super) fn new(
@@ -41,7 +43,7 @@ impl Client {
             settings,
             checked: Instant::now(),
         };
-        Ok(Self { store, secrets, source: Some(source) })
+        Ok(Self { store, secrets, source: Some(source), bulk_failures: 0 })
     }
 
     pub(super) fn secrets(&self) -> &[String] {
@@ -66,9 +68,20 @@ impl Client {
         self.source.as_ref().map(|source| Arc::clone(&source.store))
     }
 
-    /// Whether `change` makes a difference.
-    pub(super) fn would_change(&self, change: impl FnOnce(&mut Settings)) -> bool {
-        self.other_settings(change).is_some()
+    pub(super) fn deletes_in_bulk(&self) -> bool {
+        self.other_settings(Settings::delete_singly).is_some()
+    }
+
+    pub(super) fn note_bulk_success(&mut self) {
+        self.bulk_failures = 0;
+    }
+
+    /// Notes that single deletes worked instead. A brief outage looks the same, so once proves nothing.
+    pub(super) fn note_bulk_failure(&mut self) {
+        self.bulk_failures = self.bulk_failures.saturating_add(1);
+        if self.bulk_failures >= BULK_DELETE_FAILURES_MAX {
+            self.change(Settings::delete_singly);
+        }
     }
 
     fn other_settings(&self, change: impl FnOnce(&mut Settings)) -> Option<Settings> {
@@ -84,6 +97,7 @@ impl Client {
         let mut next = Self::new(&source.url, source.options, self.other_settings(change)?).ok()?;
         // For the requests in flight.
         next.secrets.extend(source.settings.secrets());
+        next.bulk_failures = self.bulk_failures;
         Some(next)
     }
 
@@ -94,5 +108,37 @@ impl Client {
         if let Some(next) = self.changed(change) {
             *self = next;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Location;
+    use super::*;
+
+    #[test]
+    fn only_failures_in_a_row_end_bulk_deletes() {
+        let Ok(Location::Bucket(url)) = Location::parse("s3://bucket/prod".into()) else {
+            panic!("not a bucket");
+        };
+        // No request is sent.
+        let variables = [
+            ("AWS_ACCESS_KEY_ID", "key"),
+            ("AWS_SECRET_ACCESS_KEY", "secret"),
+            ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
+        ];
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let settings = Settings::read(url.provider, variables.into_iter()).unwrap();
+        let options = ConnectOptions { instance_credentials: false, retry_timeout: Duration::ZERO };
+        let mut client = Client::new(&url, options, settings).unwrap();
+
+        (1..BULK_DELETE_FAILURES_MAX).for_each(|_| client.note_bulk_failure());
+        client.note_bulk_success();
+        (1..BULK_DELETE_FAILURES_MAX).for_each(|_| client.note_bulk_failure());
+        assert!(client.deletes_in_bulk());
+        // The count outlives a change of another setting.
+        client.change(Settings::send_checksums);
+        client.note_bulk_failure();
+        assert!(!client.deletes_in_bulk());
     }
 }

@@ -351,19 +351,25 @@ impl Bucket {
     /// An object that is already gone is no error. Some stores that are otherwise like S3 refuse bulk
     /// deletes, each with another status. They show by single deletes that succeed instead.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
-        let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
-        let is_bulk = self.client().would_change(credentials::Settings::delete_singly);
-        let mut deleted = delete(self.store(), keys.clone(), is_bulk).await;
-        if deleted.is_err() {
-            let singly = self.client().changed(credentials::Settings::delete_singly);
-            if let Some(mut singly) = singly {
-                deleted = delete(singly.store(), keys, false).await;
-                if deleted.is_ok() {
-                    self.client().change(credentials::Settings::delete_singly);
-                }
-            }
+        // No request would be sent, so the success would say nothing about the store.
+        if names.is_empty() {
+            return Ok(());
         }
-        deleted.map_err(|error| self.explain(error))
+        let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
+        let is_bulk = self.client().deletes_in_bulk();
+        let Err(error) = delete(self.store(), keys.clone(), is_bulk).await else {
+            self.client().note_bulk_success();
+            return Ok(());
+        };
+        if !is_bulk {
+            return Err(self.explain(error));
+        }
+        // Another call may have changed the client to single deletes meanwhile.
+        let singly = self.client().changed(credentials::Settings::delete_singly);
+        let store = singly.map_or_else(|| self.store(), |mut singly| singly.store());
+        delete(store, keys, false).await.map_err(|error| self.explain(error))?;
+        self.client().note_bulk_failure();
+        Ok(())
     }
 }
 

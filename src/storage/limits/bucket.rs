@@ -9,6 +9,9 @@ pub(crate) const REQUEST_MS: u64 = 300_000;
 /// Longest pause between two attempts.
 pub(crate) const BACKOFF_MS_MAX: u64 = 5_000;
 
+/// After this many bulk deletes in a row have failed where single ones worked, no more are sent.
+pub(crate) const BULK_DELETE_FAILURES_MAX: u32 = 3;
+
 /// Largest file that holds a key.
 pub(crate) const SECRET_FILE_BYTES_MAX: u64 = 64 * 1024;
 
