@@ -124,10 +124,9 @@ fn replicas_target(topic: &Topic) -> Option<ConfigEntry> {
 }
 
 fn copy_synced(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
-    let mirrors = image.state().mirrors();
-    let link = mirrors.link(topic.id).filter(|_| mirrors.is_mirrored(topic.id))?;
+    let synced = image.state().mirrors().copy_synced_at(topic)?;
     let doc = "When the copy last had all records of its source.";
-    Some(derived(COPY_SYNCED_CONFIG, link.topic_synced_at(topic).0, doc))
+    Some(derived(COPY_SYNCED_CONFIG, synced.0, doc))
 }
 
 fn derived(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {

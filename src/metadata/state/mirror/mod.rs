@@ -255,6 +255,12 @@ impl Mirrors {
         self.link(topic).is_some_and(|it| it.phase != Phase::Open)
     }
 
+    /// When a copy last had all records of its source. `None` for a topic that no mirror writes.
+    pub fn copy_synced_at(&self, topic: &Topic) -> Option<TimestampMs> {
+        let link = self.link(topic.id).filter(|_| self.is_mirrored(topic.id))?;
+        Some(link.topic_synced_at(topic))
+    }
+
     /// Whether a mirror may come to create a topic of this name.
     pub fn reserves(&self, topic: &str) -> bool {
         self.by_name.values().any(|it| it.intake != Intake::Closed && it.settings.selects(topic))

@@ -90,8 +90,7 @@ fn topics(
         .clone();
         let set = state.configs(&ConfigResource::Topic(it.name.clone()));
         configs.extend(set.cloned().unwrap_or_default());
-        let link = state.mirrors().link(it.id).filter(|_| state.mirrors().is_mirrored(it.id));
-        let synced = link.map(|link| link.topic_synced_at(it));
+        let synced = state.mirrors().copy_synced_at(it);
         let synced = synced.filter(|time| now.since(*time).0 > COPY_LAG_MS_MAX);
         (it.id.to_string(), topic(it, configs, synced))
     });
