@@ -431,7 +431,11 @@ fn assert_data_resumes(release: Release) {
     cluster.wait_healthy();
     assert_eq!(cluster.json("cluster upgrade status")["finalized"], release.metadata_version);
     assert_all(&cluster);
+    // A super user set up the dead letters, and was not named. That matters only after finalising.
+    let unchecked = "dead_letters_unchecked";
+    assert!(!cluster.output("cluster health -o json").contains(unchecked));
     finalise_and_crash(&mut cluster);
+    cluster.wait_for_output(&["cluster", "health", "-o", "json"], unchecked);
     assert_all(&cluster);
     assert_pipelines_resume(&cluster, folder);
     assert_tier_resumes(&cluster, folder);

@@ -16,6 +16,16 @@ use std::net::{IpAddr, Ipv4Addr};
 /// What releases before 0.2.0 stored for a super user, who may have lost that status since.
 const UNNAMED: &str = "";
 
+/// Whether letters have only the rights of anonymous clients, by the text that is stored as their author.
+pub fn lacks_author(text: Option<&str>, version: MetadataVersion) -> bool {
+    match text {
+        // Nobody can take the letters over until an author can be stored.
+        None => version.supports(Feature::Isolation),
+        Some(UNNAMED) => version.supports(Feature::NamedAuthors),
+        Some(_) => false,
+    }
+}
+
 /// `None` where no ACL applies.
 pub(crate) struct Author(Option<Session>);
 
@@ -27,10 +37,8 @@ impl Author {
     /// The author of a group's letters, from the text that is stored for it.
     pub(super) fn stored(text: Option<&str>, version: MetadataVersion) -> Self {
         match text {
-            // Nobody could take the letters over, because no author can be stored yet.
-            None if !version.supports(Feature::Isolation) => Self(None),
-            Some(UNNAMED) if !version.supports(Feature::NamedAuthors) => Self(None),
-            None | Some(UNNAMED) => Self::anybody(),
+            _ if lacks_author(text, version) => Self::anybody(),
+            None | Some(UNNAMED) => Self(None),
             Some(text) => Self::decode(text),
         }
     }

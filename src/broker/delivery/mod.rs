@@ -40,6 +40,7 @@ mod stored;
 mod unpacked;
 mod waiters;
 
+pub use author::lacks_author;
 pub use batches::Read;
 pub(crate) use error::Error;
 pub use holds::DeadLetterTopics;

@@ -155,7 +155,7 @@ table! {
             another](../using/QUEUES.md#when-letters-cannot-be-written).",
     }
     DEAD_LETTERS_UNCHECKED = "dead_letters_unchecked", Notice {
-        meaning: "A group's dead letters were set up without ACLs, so they have only the \
+        meaning: "A group's dead letters have no known user, so they have only the \
             [rights](RIGHTS.md#dead-letters) of anonymous clients.",
         cure: "Set their topic again.",
     }

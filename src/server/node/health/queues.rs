@@ -2,13 +2,13 @@
 
 use super::super::running::Services;
 use super::partitions::listing;
+use crate::delivery::lacks_author;
 use crate::limits::delivery::SHARE_PARTITIONS_MAX;
 use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::types::findings as codes;
 use crate::types::health::{Finding, Impact};
 use crate::types::queues::{QueueFigures, REDRIVE_PREFIX};
-use crate::types::version::Feature;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut queues = services.delivery.figures();
@@ -68,9 +68,11 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
         );
         codes::SHARE_PARTITIONS_EXHAUSTED.finding(message)
     });
-    let full = full.or_else(|| services.delivery.is_crowded().then(|| {
-let message = "it leads so many share-partitions that each user may open only 1,000 more; delete unused share groups";
-codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message) }));
+    let crowded = services.delivery.is_crowded().then(|| {
+        let message = "it leads so many share-partitions that each user may open only 1,000 more; \
+                       delete unused share groups";
+        codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message)
+    });
     let unstored = services.delivery.is_store_full().then(|| {
         let message = "a coordinator cannot store more delivery state; delete unused share groups";
         codes::SHARE_STATE_FULL.finding(message)
@@ -82,22 +84,22 @@ codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message) }
     });
     of_jobs
         .into_iter()
-        .chain([full, unstored.or(unindexed), unchecked(services)])
+        .chain([full.or(crowded), unstored.or(unindexed), unchecked(services)])
         .flatten()
         .collect()
 }
 
-/// On the controller: the groups whose dead letters were set up before ACLs applied to that.
+/// On the controller: the groups whose dead letters have the rights of no known user.
 fn unchecked(services: &Services) -> Option<Finding> {
     let image = services.metadata.image();
     let applies = image.controller() == Some(services.reconciler.node)
-        && image.state().metadata_version().supports(Feature::Isolation)
         && services.reconciler.config.access_policy().is_enabled();
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
         let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|it| !it.trim().is_empty())?;
         let is_writable = image.state().mirror_refusal(topic.trim()).is_none();
-        (is_writable && !configs.contains_key(DEAD_LETTER_AUTHOR))
+        let author = configs.get(DEAD_LETTER_AUTHOR).map(String::as_str);
+        (is_writable && lacks_author(author, image.state().metadata_version()))
             .then(|| format!("{group} to {topic:?}"))
     });
     let next = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
