@@ -64,6 +64,9 @@ export async function runShownCommand(text = command()) {
   return execFileSync('bash', ['-c', await text], { env, cwd: cluster.folder, encoding: 'utf8', timeout: TIMEOUT_MS, stdio: 'pipe' })
 }
 
+/** Runs the page's command, which may fail, and returns its exit `status` and its `stdout`. */
+export const tryShownCommand = () => runShownCommand().then((stdout) => ({ status: 0, stdout }), (error) => error)
+
 export async function look(name) {
   await page.locator('main:not([data-state=loading])').waitFor()
   assert.match(await command(), /^purlin /)

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { click, cluster, logIn, look, lookNarrow, main, open, page, replaceCluster, runShownCommand, shows, showsRow, step } from './browser.mjs'
+import { click, cluster, logIn, look, lookNarrow, main, open, page, replaceCluster, runShownCommand, shows, showsRow, step, tryShownCommand } from './browser.mjs'
 import { MARKUP } from './cluster.mjs'
 
 const SUBJECT = '../<b id=injected>s</b>?a=1&b#\'"$(id) 100%'
@@ -117,7 +117,7 @@ export async function schemas() {
       await shows('.pager', /^Done1 match/)
       await showsRow('"grace"', '"150.00"')
       // The filter fails on the record that cannot be decoded, so its command prints the match and exits with 1.
-      const { status, stdout } = await runShownCommand().then((stdout) => ({ status: 0, stdout }), (error) => error)
+      const { status, stdout } = await tryShownCommand()
       assert.deepEqual([status, JSON.parse(stdout).value.customer], [query.startsWith('filter') ? 1 : 0, 'Hopper'])
     }
     await shows('.notice', '1 record could not be decoded')

@@ -1,7 +1,7 @@
 // Searches the topics of the loaded cluster.
 
 import assert from 'node:assert/strict'
-import { click, look, lookNarrow, main, open, page, runShownCommand, shows, showsRow, step } from './browser.mjs'
+import { click, look, lookNarrow, main, open, page, shows, showsRow, step, tryShownCommand } from './browser.mjs'
 import { FIRST_TIMESTAMP, MARKUP } from './cluster.mjs'
 
 /** Fills in these fields, empties the other criteria, and searches. */
@@ -18,7 +18,7 @@ async function finds(...offsets) {
   assert.deepEqual((await main.locator('.record td:nth-child(3)').allTextContents()).map(Number), offsets)
   // The command fails exactly if the page warns of records that made the filter fail.
   const warnings = await main.locator('.notice', { hasText: 'made the filter fail' }).count()
-  const { status, stdout } = await runShownCommand().then((stdout) => ({ status: 0, stdout }), (error) => error)
+  const { status, stdout } = await tryShownCommand()
   assert.equal(status, warnings ? 1 : 0)
   assert.deepEqual(stdout.split('\n').filter(Boolean).map((line) => JSON.parse(line).offset), offsets)
 }
