@@ -27,7 +27,7 @@ pub(super) fn source_defaults(snapshot: &Snapshot) -> Configs {
     let value = |(config, default): (&str, Option<&str>)| {
         let default = default?;
         let set = cluster.and_then(|saved| saved.values.get(default)).map(String::as_str);
-        let value = set.or(settings::topic(config)?.definition.default)?;
+        let value = set.or(settings::topic(config)?.default)?;
         Some((config.to_owned(), value.to_owned()))
     };
     losses::CONFIGS.into_iter().filter_map(value).collect_tree()

@@ -8,7 +8,6 @@ use crate::config::{
     NodeFlags, OWN_KEYS, Origin, Resolved, Setting, derived_from, split_listener_key,
 };
 use crate::metadata::state::configs::ConfigKind;
-use crate::metadata::state::configs::fixed_default;
 use crate::node::settings;
 use crate::settings::{Unset, broker};
 use serde::Serialize;
@@ -145,11 +144,11 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     };
     let mut rows: Vec<Row> = OWN_KEYS.into_iter().map(|key| row(key, None)).collect();
     for definition in settings::definitions() {
-        let given = values.contains_key(definition.name);
-        let mut row = row(definition.name, fixed_default(definition).as_deref());
+        let given = values.contains_key(definition.name());
+        let mut row = row(definition.name(), definition.fixed_default().as_deref());
         if definition.kind == ConfigKind::Password {
             row.value = row.value.map(|_| "(hidden)".to_owned());
-        } else if !given && follows_cluster_size(definition.name) {
+        } else if !given && follows_cluster_size(definition.name()) {
             row.value = None;
             row.source = "default (depends on the cluster's size)".to_owned();
         }

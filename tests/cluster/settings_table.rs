@@ -91,10 +91,10 @@ fn every_broker_setting_is_stored_or_refused_with_advice_as_its_verdict_says() {
         assert!(refusal.contains(instead), "{refusal}");
     }
     for row in settings::BROKER.iter().filter(|row| row.listed == Listed::Always) {
-        let Some(value) = row.definition.default.filter(|value| !value.is_empty()) else {
+        let Some(value) = row.default.filter(|value| !value.is_empty()) else {
             continue;
         };
-        let is_own = row.definition.dynamic == Dynamic::PerBroker;
+        let is_own = row.dynamic == Dynamic::PerBroker;
         let outcome = set(row.name(), value, if is_own { &["--node", "1"] } else { &[] });
         match (row.verdict(), outcome) {
             (Verdict::Refused(instead), Err(refusal)) if refusal.contains(instead) => {}

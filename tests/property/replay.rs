@@ -6,8 +6,9 @@
 use purlin_base::env::rng::Seeded;
 use purlin_base::types::*;
 use purlin_metadata::limits;
-use purlin_metadata::metadata::state::configs::{BROKER_CONFIGS, ConfigResource, TOPIC_CONFIGS};
+use purlin_metadata::metadata::state::configs::ConfigResource;
 use purlin_metadata::metadata::state::*;
+use purlin_net::settings::{BROKER, TOPIC, listed};
 
 const NOW: TimestampMs = TimestampMs(1);
 
@@ -180,11 +181,11 @@ fn exactly_the_released_configs_are_accepted() {
         "*",
     ];
     let (mut accepted, mut sum) = (0, 0u64);
-    for config in TOPIC_CONFIGS.iter().chain(BROKER_CONFIGS) {
+    for config in listed(TOPIC).chain(listed(BROKER)) {
         for value in values.into_iter().chain(config.default) {
             for resource in &resources {
                 let (mut state, mut delta) = (base.clone(), Delta::default());
-                apply(&mut state, 0, set(resource.clone(), config.name, value), &mut delta);
+                apply(&mut state, 0, set(resource.clone(), config.name(), value), &mut delta);
                 if !delta.is_empty() {
                     (accepted, sum) = (accepted + 1, sum.wrapping_add(digest(&state)));
                 }

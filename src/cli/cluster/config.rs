@@ -5,7 +5,7 @@ use crate::cli::confirm::{Confirm, assess_configs, state_all};
 use crate::cli::failure::{Failure, did_you_mean, nearest};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, ConfigEntry, Resource};
-use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind};
+use crate::metadata::state::configs::ConfigKind;
 use crate::protocol::ErrorCode;
 use crate::settings::{self, Verdict};
 use crate::types::NodeId;
@@ -174,14 +174,15 @@ struct Changed<'a> {
 async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin_to_change().await?;
     nodes(&admin, args.node).await?;
-    let definition = |key: &str| BROKER_CONFIGS.iter().find(|one| one.name == key);
+    let known = || settings::listed(settings::BROKER);
+    let definition = |key: &str| known().find(|row| row.name() == key);
     let resource = Resource::Broker(args.node.map(NodeId));
     // Brokers accept the removal of any key, so a misspelled one would pass for done.
     if let Some(ConfigChange::Delete(key)) =
         changes.iter().find(|one| definition(one.name()).is_none())
         && admin.describe_configs(&resource, false).await?.iter().all(|entry| entry.name != *key)
     {
-        return Err(unknown(key, BROKER_CONFIGS.iter().map(|one| one.name)));
+        return Err(unknown(key, known().map(|row| row.name())));
     }
     let assessment = [assess_configs(&admin, &resource, &changes).await?];
     if args.dry_run {
@@ -203,8 +204,7 @@ async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Fail
             (Some(ErrorCode::InvalidConfig), _) => {
                 let keys = changes.iter().map(ConfigChange::name);
                 let mut unknown = keys.filter(|key| definition(key).is_none());
-                let near =
-                    unknown.find_map(|key| nearest(key, BROKER_CONFIGS.iter().map(|one| one.name)));
+                let near = unknown.find_map(|key| nearest(key, known().map(|row| row.name())));
                 let near = near.map(|near| format!("; did you mean '{near}'?"));
                 Failure::new(format!("{error}{}", near.unwrap_or_default()), ALL)
             }

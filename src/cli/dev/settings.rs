@@ -3,9 +3,10 @@
 use crate::cli::failure::{Failure, warn};
 use crate::cli::units::config_value;
 use crate::client::admin::ConfigChange;
-use crate::metadata::state::configs::{BROKER_CONFIGS, belongs_to_cluster};
+use crate::metadata::state::configs::belongs_to_cluster;
 use crate::node::settings::definitions;
 use crate::settings::broker::names::GROUP_COORDINATOR_REBALANCE_PROTOCOLS as REBALANCE_PROTOCOLS;
+use crate::settings::{BROKER, Setting, listed};
 
 /// Beginnings of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Those of logins
 /// and certificates are not here, because a test of security must not pass without them.
@@ -71,21 +72,21 @@ impl Settings {
 
 fn checked(key: &str, value: &str) -> Result<String, String> {
     let value = config_value(key, value)?;
-    definitions().filter(|it| it.name == key).try_for_each(|it| it.check(&value))?;
+    definitions().filter(|row| row.name() == key).try_for_each(|it| it.check(&value))?;
     Ok(value)
 }
 
 /// Kafka takes them in any case.
 fn protocols(value: &str) -> Result<String, String> {
     let value = value.to_ascii_lowercase();
-    let mut named = BROKER_CONFIGS.iter().filter(|it| it.name == REBALANCE_PROTOCOLS);
+    let mut named = listed(BROKER).filter(|row| row.name() == REBALANCE_PROTOCOLS);
     named.try_for_each(|it| it.check_setting(&value))?;
     Ok(value)
 }
 
 /// A key that is close to one of Purlin's is a misspelling.
 fn has_no_effect(key: &str) -> bool {
-    let mut names = definitions().map(|it| it.name).chain([REBALANCE_PROTOCOLS]);
+    let mut names = definitions().map(Setting::name).chain([REBALANCE_PROTOCOLS]);
     WITHOUT_EFFECT.iter().any(|start| key.starts_with(start))
         && !names.any(|name| strsim::osa_distance(key, name) <= 2)
 }

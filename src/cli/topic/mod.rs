@@ -234,10 +234,10 @@ async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Fai
         let own = crate::settings::TOPIC.iter().filter(|it| it.listed == Listed::WhereSet);
         entries.extend(own.map(|it| ConfigEntry {
             name: it.name().to_owned(),
-            value: it.definition.default.map(str::to_owned),
+            value: it.default.map(str::to_owned),
             source: "default",
             read_only: false,
-            documentation: Some(it.definition.doc.to_owned()),
+            documentation: Some(it.doc.to_owned()),
         }));
         // The sort is stable, so the cluster's entry stays.
         entries.sort_dyn_by(|one, other| one.name.cmp(&other.name));

@@ -37,7 +37,7 @@ impl Provisions {
                 .filter(|row| matches!(row.owner, Owner::Cluster | Owner::TopicOrCluster));
             let Some(row) = row else { return true };
             let plain = units::plain_value(key, setting.value.trim());
-            match plain.and_then(|value| row.definition.check(&value).map(|()| value)) {
+            match plain.and_then(|value| row.check(&value).map(|()| value)) {
                 Ok(value) => _ = defaults.entry(key.clone()).or_insert(value),
                 Err(reason) => problems.errors.push(setting.invalid(key, reason)),
             }

@@ -94,13 +94,13 @@ pub struct Key<T, S> {
 
 impl<T: Value, S> Key<T, S> {
     pub(super) const fn new(row: &'static Setting) -> Self {
-        let kind = match row.definition.kind {
+        let kind = match row.kind {
             ConfigKind::Short | ConfigKind::Int => ConfigKind::Long,
             other => other,
         };
         assert!(kind as u8 == T::KIND as u8, "the key's type does not fit the row's kind");
-        assert!(T::IS_OPTION == row.definition.default.is_none(), "Option means no default");
-        Self { name: row.definition.name, row, types: PhantomData }
+        assert!(T::IS_OPTION == row.default.is_none(), "Option means no default");
+        Self { name: row.name, row, types: PhantomData }
     }
 
     /// The value in force.

@@ -11,7 +11,7 @@ pub mod topic;
 mod value;
 mod verdict;
 
-pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
+pub use definition::{ConfigKind, Dynamic, Synonym, Valid};
 pub use key::{ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value};
 pub use setting::{Listed, Owner, Safer, Setting, Unset};
 pub use value::{canonical, entries};
@@ -28,31 +28,9 @@ pub static BROKER: &[Setting] = broker::ROWS;
 /// Sorted by name.
 pub static TOPIC: &[Setting] = topic::ROWS;
 
-/// Every broker config, sorted by name.
-pub static BROKER_CONFIGS: &[ConfigDef] = &listed::<{ count_listed(broker::ROWS) }>(broker::ROWS);
-
-/// Every topic config, sorted by name.
-pub static TOPIC_CONFIGS: &[ConfigDef] = &listed::<{ count_listed(topic::ROWS) }>(topic::ROWS);
-
-const fn count_listed(rows: &[Setting]) -> usize {
-    let (mut count, mut at) = (0, 0);
-    while at < rows.len() {
-        count += matches!(rows[at].listed, Listed::Always) as usize;
-        at += 1;
-    }
-    count
-}
-
-const fn listed<const COUNT: usize>(rows: &[Setting]) -> [ConfigDef; COUNT] {
-    let (mut found, mut count, mut at) = ([rows[0].definition; COUNT], 0, 0);
-    while at < rows.len() {
-        if matches!(rows[at].listed, Listed::Always) {
-            found[count] = rows[at].definition;
-            count += 1;
-        }
-        at += 1;
-    }
-    found
+/// The rows that DescribeConfigs always shows.
+pub fn listed(rows: &'static [Setting]) -> impl Iterator<Item = &'static Setting> + Clone {
+    rows.iter().filter(|row| row.listed == Listed::Always)
 }
 
 pub fn find(rows: &'static [Setting], name: &str) -> Option<&'static Setting> {
@@ -81,14 +59,6 @@ pub fn reconcile(configs: &mut BTreeMap<String, String>) {
     }
 }
 
-/// The default of a broker config, apart from the cluster's size. Some are lower than Kafka's in the table.
-pub fn fixed_default(definition: &ConfigDef) -> Option<String> {
-    match broker(definition.name).map(|it| it.unset) {
-        Some(Unset::Lower(value)) => Some(value.to_string()),
-        _ => definition.default.map(str::to_owned),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,9 +76,9 @@ mod tests {
                 rows.windows(2).find(|it| it[0].name() >= it[1].name()).map(|it| it[1].name()),
                 None
             );
-            for ConfigDef { default, name, .. } in rows.iter().map(|row| row.definition) {
-                let definition = find(rows, name).expect("found").definition;
-                assert_eq!(default.and_then(|value| definition.check(value).err()), None);
+            for row in rows {
+                let found = find(rows, row.name).expect("found");
+                assert_eq!(row.default.and_then(|value| found.check(value).err()), None);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! One row of the table: a definition, and what follows from it elsewhere.
 
-use super::{ConfigDef, ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid};
+use super::{ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid};
 use crate::types::version::Feature;
 use std::borrow::Cow;
 
@@ -11,10 +11,20 @@ pub(super) const NEVER: &str = "9223372036854775807";
 pub(super) const FROM_0: Valid = Valid::AtLeast(0);
 pub(super) const FROM_1: Valid = Valid::AtLeast(1);
 
-/// A broker setting, or a config of a topic or group. Its [`ConfigDef`] is the part that DescribeConfigs shows.
+/// A broker setting, or a config of a topic or group.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
-    pub definition: ConfigDef,
+    pub(super) name: Str,
+    pub kind: ConfigKind,
+    /// Its value where nobody set one; `None` for Kafka's null.
+    pub default: Option<Str>,
+    pub valid: Valid,
+    /// For a topic config, the broker settings that give its default, most important first.
+    pub synonyms: &'static [Synonym],
+    /// For a broker setting, whether it can change while the broker runs.
+    pub dynamic: Dynamic,
+    /// What it does, for people.
+    pub doc: Str,
     pub listed: Listed,
     pub owner: Owner,
     /// What the metadata version must support to store it. An older binary would reject the command.
@@ -73,7 +83,7 @@ pub enum Listed {
 /// Who gives a broker setting its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
-    /// A node's settings, and the metadata as far as [`ConfigDef::dynamic`] allows.
+    /// A node's settings, and the metadata as far as the field `dynamic` allows.
     Node,
     /// It follows from the node's flags or its binary.
     Derived,
@@ -102,9 +112,14 @@ pub(super) const fn define(
     valid: Valid,
     doc: Str,
 ) -> Setting {
-    let dynamic = Dynamic::ClusterWide;
     Setting {
-        definition: ConfigDef { name, kind, default, valid, synonyms: &[], dynamic, doc },
+        name,
+        kind,
+        default,
+        valid,
+        synonyms: &[],
+        dynamic: Dynamic::ClusterWide,
+        doc,
         listed: Listed::Always,
         owner: Owner::Node,
         since: None,
@@ -125,21 +140,21 @@ pub(super) const fn define(
 
 /// A topic or group config that has the type and the valid values of a broker setting, and defaults to it.
 pub(super) const fn inherit(name: Str, broker: &'static Setting, doc: Str) -> Setting {
-    let ConfigDef { kind, default, valid, .. } = broker.definition;
+    let Setting { kind, default, valid, .. } = *broker;
     define(name, kind, default, valid, doc).synonyms(&broker.as_synonyms).unset(broker.unset)
 }
 
 impl Setting {
     pub(super) const fn dynamic(self, dynamic: Dynamic) -> Self {
-        Self { definition: ConfigDef { dynamic, ..self.definition }, ..self }
+        Self { dynamic, ..self }
     }
 
     pub(super) const fn valid(self, valid: Valid) -> Self {
-        Self { definition: ConfigDef { valid, ..self.definition }, ..self }
+        Self { valid, ..self }
     }
 
     pub(super) const fn synonyms(self, synonyms: &'static [Synonym]) -> Self {
-        Self { definition: ConfigDef { synonyms, ..self.definition }, ..self }
+        Self { synonyms, ..self }
     }
 
     pub(super) const fn unset(self, unset: Unset) -> Self {
@@ -202,21 +217,63 @@ impl Setting {
     }
 
     pub fn name(&self) -> &'static str {
-        self.definition.name
+        self.name
+    }
+
+    /// Says what is wrong with a value, if anything is.
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub fn check(&self, value: &str) -> Result<(), String> {
+        super::value::check(self, value)
+    }
+
+    /// Says what is wrong with a broker config among the settings of one process, if anything is:
+    /// a wrong value, or a config that a process has no say in.
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub fn check_setting(&self, value: &str) -> Result<(), String> {
+        let name = self.name;
+        match self.owner {
+            Owner::Node | Owner::Derived => {}
+            Owner::Cluster => {
+                return Err(format!(
+                    "{name} belongs to the cluster: use `purlin cluster config set`"
+                ));
+            }
+            Owner::TopicOrCluster => {
+                return Err(format!(
+                    "{name} has to be the same on every node, so it is not a setting of one: give it \
+                     to topics (`purlin topic alter TOPIC --config {name}={value}`), or to all brokers \
+                     at once (`kafka-configs --entity-type brokers --entity-default`)"
+                ));
+            }
+            Owner::Command(command) => {
+                return Err(format!("{name} is not a setting: use `{command}`"));
+            }
+        }
+        if name == super::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
+            && super::value::entries(value).all(|it| it != "classic")
+        {
+            return Err(format!(
+                "{name} cannot be '{value}': the classic protocol cannot be left out"
+            ));
+        }
+        self.check(value)
     }
 
     /// The default, apart from the cluster's size.
     pub fn fixed_default(&self) -> Option<Cow<'static, str>> {
         match self.unset {
             Unset::Lower(value) => Some(value.to_string().into()),
-            _ => self.definition.default.map(Cow::from),
+            _ => self.default.map(Cow::from),
         }
     }
 
     /// The topic config that a broker setting is the default of.
     pub fn topic_config(&self) -> Option<&'static Self> {
-        let is_default =
-            |topic: &&Self| topic.definition.synonyms.iter().any(|it| it.name == self.name());
+        let is_default = |topic: &&Self| topic.synonyms.iter().any(|it| it.name == self.name());
         super::TOPIC.iter().find(is_default)
     }
 
@@ -227,7 +284,7 @@ impl Setting {
 
     /// Whether another cluster's default for a topic config could delete records that this one keeps.
     pub fn protects_records(&self) -> bool {
-        let mut defaults = self.definition.synonyms.iter().filter_map(|it| super::broker(it.name));
+        let mut defaults = self.synonyms.iter().filter_map(|it| super::broker(it.name));
         !self.is_local && defaults.any(|it| it.safer.is_some())
     }
 

@@ -1,9 +1,9 @@
 //! Checking one value against its definition.
 
-use super::definition::{ConfigDef, ConfigKind, Valid};
+use super::{ConfigKind, Setting, Valid};
 
 /// Why a value is refused, in words for people: tools show it as it stands.
-pub(super) fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
+pub(super) fn check(definition: &Setting, value: &str) -> Result<(), String> {
     let refuse = |why: String| Err(format!("{} cannot be '{value}': {why}", definition.name));
     if definition.name == super::broker::HTTP_ALLOWED_ORIGINS.name && !entries(value).all(is_origin)
     {
@@ -155,11 +155,10 @@ pub fn entries(value: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::TOPIC_CONFIGS;
     use super::*;
 
     fn check_topic(name: &str, value: &str) -> Result<(), String> {
-        let definition = TOPIC_CONFIGS.iter().find(|d| d.name == name).expect("defined");
+        let definition = super::super::topic(name).expect("defined");
         check(definition, value)
     }
 

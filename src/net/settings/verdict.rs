@@ -68,7 +68,7 @@ pub static ABSENT: &[(&str, &str)] = &[
 impl Setting {
     /// For a broker setting.
     pub fn verdict(&self) -> Verdict {
-        match self.definition.dynamic {
+        match self.dynamic {
             Dynamic::ReadOnly => Verdict::Refused(self.instead.unwrap_or(match self.owner {
                 Owner::Derived => "the node sets it from its flags and its data directory",
                 _ if self.is_reloadable() => {

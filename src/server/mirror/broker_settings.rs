@@ -153,7 +153,7 @@ fn modernised(mut values: Values) -> Values {
 
 fn command(key: &str, value: &str) -> String {
     let pair = shell_word(format!("{key}={value}"));
-    match settings::broker(key).map(|it| it.definition.dynamic) {
+    match settings::broker(key).map(|it| it.dynamic) {
         Some(Dynamic::ClusterWide) => format!("run purlin cluster config set {pair}"),
         _ => format!(
             "put it into each node's config file and restart, or use purlin node start --set {pair}"

@@ -4,10 +4,11 @@
 //! replicas and by the controller.
 
 use crate::env::shutdown::Shutdown;
-use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, ConfigResource};
+use crate::metadata::state::configs::{ConfigKind, ConfigResource};
 use crate::metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
 use crate::metadata::{self, Delta, Image};
 use crate::settings::broker::PUBLISHED_DEFAULTS;
+use crate::settings::{BROKER, listed};
 use crate::types::{NodeId, PartitionIndex};
 use purlin_base::ordered::CollectTree as _;
 use purlin_coordinator::limits::metrics::LOGGED_CHANGES_MAX;
@@ -141,7 +142,7 @@ impl Update<'_> {
 
 /// A suffix counts too, because of `listener.name.<name>.<key>`.
 fn is_secret(key: &str) -> bool {
-    BROKER_CONFIGS.iter().any(|one| one.kind == ConfigKind::Password && key.ends_with(one.name))
+    listed(BROKER).any(|one| one.kind == ConfigKind::Password && key.ends_with(one.name()))
 }
 
 fn list(nodes: &[NodeId]) -> String {

@@ -18,7 +18,7 @@ use crate::log::replace_small;
 use crate::metadata;
 use crate::security::trust::store;
 use crate::settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
-use crate::settings::{self, ConfigDef, Listed, Owner, Setting};
+use crate::settings::{self, Owner, Setting};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -35,23 +35,22 @@ pub fn is_reloadable(key: &str) -> bool {
 /// Only `purlin dev` restricts the group protocols. Other nodes ignore that line of a `server.properties`, as
 /// every release has, because applying it would stop running groups. The controller sees a cordon only in the
 /// metadata, so that line is ignored too.
-pub fn definitions() -> impl Iterator<Item = &'static ConfigDef> {
+pub fn definitions() -> impl Iterator<Item = &'static Setting> {
     let is_given = |it: &&Setting| {
-        it.listed == Listed::Always
-            && it.owner != Owner::Derived
+        it.owner != Owner::Derived
             && ![
                 GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name,
                 settings::broker::CORDONED_LOG_DIRS.name,
             ]
             .contains(&it.name())
     };
-    settings::BROKER.iter().filter(is_given).map(|it| &it.definition)
+    settings::listed(settings::BROKER).filter(is_given)
 }
 
 pub(super) fn with_known_keys<T>(work: impl FnOnce(KnownBrokerKeys<'_>) -> T) -> T {
-    let names: Vec<&str> = definitions().map(|definition| definition.name).collect();
+    let names: Vec<&str> = definitions().map(Setting::name).collect();
     let check = |name: &str, value: &str| {
-        let definition = definitions().find(|definition| definition.name == name);
+        let definition = definitions().find(|definition| definition.name() == name);
         definition.map_or(Ok(()), |definition| definition.check_setting(value))
     };
     work(KnownBrokerKeys { names: &names, check: &check })

@@ -2,9 +2,10 @@
 
 use super::{json_lines, well_text};
 use crate::common::purlin;
-use purlin_metadata::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, Valid};
-use purlin_metadata::metadata::state::configs::{fixed_default, named::Named};
-use purlin_net::settings::{ABSENT, Listed, TOPIC, Verdict, verdict};
+use purlin_metadata::metadata::state::configs::named::Named;
+use purlin_net::settings::{
+    ABSENT, BROKER, Dynamic, Listed, Setting, TOPIC, Valid, Verdict, listed, verdict,
+};
 
 const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
 
@@ -44,7 +45,7 @@ fn reference() -> String {
     commands(&[], &common, &mut text);
     broker_settings(&mut text);
     let of_users = TOPIC.iter().filter(|it| it.listed != Listed::Internal);
-    settings("Topic", of_users.map(|it| &it.definition), &mut text);
+    settings("Topic", of_users, &mut text);
     settings("Group", Named::Group(String::new()).definitions(&Default::default()), &mut text);
     text
 }
@@ -95,8 +96,8 @@ fn broker_settings(text: &mut String) {
          | Key | Values | Default | Changed by | Config API | Description |\n|---|---|---|---|---|---|\n",
     );
     let rows = json_lines(&well_text(purlin().args(["config", "show", "--all", "-o", "jsonl"])));
-    for definition in BROKER_CONFIGS {
-        let row = rows.iter().find(|row| row["key"] == definition.name);
+    for definition in listed(BROKER) {
+        let row = rows.iter().find(|row| row["key"] == definition.name());
         let per_node = match definition.default {
             Some(value) => definition.check_setting(value).is_ok(),
             None => !definition
@@ -116,7 +117,7 @@ fn broker_settings(text: &mut String) {
         let follows_size =
             row.is_some_and(|row| row["value"].is_null()) && definition.default.is_some();
         let default = if follows_size { "by cluster size".to_owned() } else { default(definition) };
-        let outcome = match verdict(definition.name).expect("a row") {
+        let outcome = match verdict(definition.name()).expect("a row") {
             Verdict::Works => "works",
             Verdict::Ignored => "ignored",
             Verdict::Refused(_) => "refused",
@@ -132,7 +133,7 @@ fn broker_settings(text: &mut String) {
     }
 }
 
-fn settings(title: &str, definitions: impl Iterator<Item = &'static ConfigDef>, text: &mut String) {
+fn settings(title: &str, definitions: impl Iterator<Item = &'static Setting>, text: &mut String) {
     text.push_str(&format!(
         "\n## {title} settings\n\n\
          | Key | Values | Default | Broker default | Description |\n|---|---|---|---|---|\n",
@@ -140,7 +141,7 @@ fn settings(title: &str, definitions: impl Iterator<Item = &'static ConfigDef>, 
     for definition in definitions {
         let synonyms: Vec<String> =
             definition.synonyms.iter().map(|one| format!("`{}`", one.name)).collect();
-        let default = match definition.name {
+        let default = match definition.name() {
             "min.insync.replicas" => "by replica count".to_owned(),
             _ => default(definition),
         };
@@ -148,16 +149,17 @@ fn settings(title: &str, definitions: impl Iterator<Item = &'static ConfigDef>, 
     }
 }
 
-fn push_row(text: &mut String, definition: &ConfigDef, default: &str, extra: &str) {
-    let (name, doc) = (definition.name, definition.doc.replace('|', "\\|").replace("__", "\\_\\_"));
+fn push_row(text: &mut String, definition: &Setting, default: &str, extra: &str) {
+    let (name, doc) =
+        (definition.name(), definition.doc.replace('|', "\\|").replace("__", "\\_\\_"));
     text.push_str(&format!(
         "| `{name}` | {} | {default} | {extra} | {doc} |\n",
         values(definition)
     ));
 }
 
-fn default(definition: &ConfigDef) -> String {
-    match fixed_default(definition).as_deref() {
+fn default(definition: &Setting) -> String {
+    match definition.fixed_default().as_deref() {
         None | Some("") => "none".to_owned(),
         Some("9223372036854775807" | "2147483647" | "1.7976931348623157E308") => {
             "maximum".to_owned()
@@ -166,7 +168,7 @@ fn default(definition: &ConfigDef) -> String {
     }
 }
 
-fn values(definition: &ConfigDef) -> String {
+fn values(definition: &Setting) -> String {
     let kind = format!("{:?}", definition.kind).to_lowercase();
     match definition.valid {
         Valid::AtLeast(least) => format!("{kind} ≥ {least}"),

@@ -12,7 +12,7 @@ use crate::settings::broker::{
 };
 use crate::settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
 use crate::settings::{
-    self, ConfigDef, ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits,
+    self, ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits,
 };
 use crate::types::restore::HIDDEN_CONFIGS;
 use crate::types::version::Feature;
@@ -130,7 +130,7 @@ pub(in super::super) fn changed(
     change: &ConfigChange,
 ) -> Result<ConfigMap, Refusal> {
     let version = state.metadata_version();
-    let next = merged(current, change, |name| Ok(&setting(resource, name)?.definition))?;
+    let next = merged(current, change, |name| setting(resource, name))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
@@ -184,7 +184,7 @@ fn check_stays_compacted(
 pub(super) fn merged(
     current: &ConfigMap,
     change: &ConfigChange,
-    definition: impl Fn(&str) -> Result<&'static ConfigDef, Refusal>,
+    definition: impl Fn(&str) -> Result<&'static Setting, Refusal>,
 ) -> Result<ConfigMap, Refusal> {
     check_keys(change)?;
     let mut next = match change {
@@ -237,7 +237,7 @@ fn check_keys(change: &ConfigChange) -> Result<(), Refusal> {
 }
 
 fn apply_op(
-    definition: impl Fn(&str) -> Result<&'static ConfigDef, Refusal>,
+    definition: impl Fn(&str) -> Result<&'static Setting, Refusal>,
     configs: &mut ConfigMap,
     op: &ConfigOp,
 ) -> Result<(), Refusal> {
@@ -305,7 +305,7 @@ fn check_changeable(resource: &ConfigResource, name: &str) -> Result<(), Refusal
 }
 
 fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), Refusal> {
-    let Setting { definition, owner, .. } = setting(resource, name)?;
+    let definition = setting(resource, name)?;
     if text.len() > CONFIG_VALUE_BYTES_MAX {
         return Err(Refusal::new(
             RefusalKind::InvalidConfig,
@@ -318,10 +318,10 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
         (ConfigResource::BrokerDefault, Dynamic::PerBroker) => {
             return refuse(format!("{name} is set for each broker, not for all at once"));
         }
-        (ConfigResource::Broker(_), _) if *owner == Owner::Cluster => {
+        (ConfigResource::Broker(_), _) if definition.owner == Owner::Cluster => {
             return refuse(format!("{name} is set for all brokers at once"));
         }
-        (ConfigResource::Broker(_), _) if *owner == Owner::TopicOrCluster => {
+        (ConfigResource::Broker(_), _) if definition.owner == Owner::TopicOrCluster => {
             return refuse(format!(
                 "{name} must be the same on every broker: set it for a topic, or for all brokers \
                  at once"

@@ -37,7 +37,7 @@ struct Compared {
 static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
     let compared = |it: &'static Setting| {
         let topic = it.topic_config();
-        let is_dynamic = it.definition.dynamic != Dynamic::ReadOnly;
+        let is_dynamic = it.dynamic != Dynamic::ReadOnly;
         Some(Compared { name: it.name(), safer: it.safer?, topic, is_dynamic })
     };
     settings::BROKER.iter().filter_map(compared).collect()
@@ -99,8 +99,7 @@ pub struct Difference {
 /// The broker configs that [`COMPARED`] can come from, in all their units.
 fn keys() -> impl Iterator<Item = &'static str> {
     COMPARED.iter().flat_map(|it| {
-        let synonyms =
-            it.topic.into_iter().flat_map(|topic| topic.definition.synonyms).map(|one| one.name);
+        let synonyms = it.topic.into_iter().flat_map(|topic| topic.synonyms).map(|one| one.name);
         synonyms.chain(it.topic.is_none().then_some(it.name))
     })
 }
@@ -113,8 +112,7 @@ fn encode(statics: &StaticConfigs) -> String {
 /// What a node publishes. A vote is stated even at its default, to tell it from none.
 fn own_text(statics: &StaticConfigs) -> String {
     let unstated = COMPARED.iter().filter(|it| it.is_vote() && !statics.0.contains_key(it.name));
-    let votes =
-        unstated.filter_map(|it| Some(format!("{}={}", it.name, it.topic?.definition.default?)));
+    let votes = unstated.filter_map(|it| Some(format!("{}={}", it.name, it.topic?.default?)));
     let given = Some(encode(statics)).filter(|text| !text.is_empty());
     given.into_iter().chain(votes).collect::<Vec<_>>().join(";")
 }

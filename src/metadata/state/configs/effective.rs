@@ -6,9 +6,7 @@ use crate::limits;
 use crate::settings::broker::{
     MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP, MAX_CONNECTIONS_PER_IP_OVERRIDES,
 };
-use crate::settings::{
-    self, ConfigDef, ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset,
-};
+use crate::settings::{self, ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset};
 use core::net::IpAddr;
 use purlin_base::ordered::SortDyn as _;
 use std::borrow::Cow;
@@ -90,13 +88,13 @@ impl<'a> ConfigLayers<'a> {
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
         let describe = |row: &Setting| {
             let own = self.own(row).map(|value| synonym(row, value, ConfigSource::Topic));
-            let behind = row.definition.synonyms.iter().filter_map(|it| settings::broker(it.name));
+            let behind = row.synonyms.iter().filter_map(|it| settings::broker(it.name));
             let mut synonyms = Vec::from_iter(own);
             synonyms.extend(behind.flat_map(|it| self.broker_synonyms(it, self.replicas)));
             // Values of a more general layer count only where the more special ones are
             // silent about every synonym; within a layer the first synonym wins.
             synonyms.sort_dyn_by_key(|it| it.source);
-            entry(&row.definition, self.topic_value_and_source(row), synonyms)
+            entry(row, self.topic_value_and_source(row), synonyms)
         };
         let is_shown = |row: &&Setting| row.listed == Listed::Always || self.own(row).is_some();
         settings::TOPIC.iter().filter(is_shown).map(describe).collect()
@@ -108,9 +106,9 @@ impl<'a> ConfigLayers<'a> {
         let describe = |row: &Setting| {
             let synonyms = self.broker_synonyms(row, self.brokers);
             let first = synonyms.first().map(|it| (it.value.clone(), it.source));
-            entry(&row.definition, first.unwrap_or((None, ConfigSource::Default)), synonyms)
+            entry(row, first.unwrap_or((None, ConfigSource::Default)), synonyms)
         };
-        settings::BROKER.iter().filter(|row| row.listed == Listed::Always).map(describe).collect()
+        settings::listed(settings::BROKER).map(describe).collect()
     }
 
     /// The value of one broker config: `num.partitions`, `default.replication.factor`,
@@ -181,7 +179,7 @@ impl<'a> ConfigLayers<'a> {
     /// What the broker's configs set for a topic or group config.
     pub(super) fn inherited(&self, row: &Setting) -> Option<(Cow<'a, str>, ConfigSource)> {
         for (map, source) in self.broker_layers(row.name()) {
-            for synonym in row.definition.synonyms {
+            for synonym in row.synonyms {
                 let Some(value) = map.and_then(|map| map.get(synonym.name)) else { continue };
                 if synonym.scale == 1 {
                     return Some((value.into(), source));
@@ -243,7 +241,7 @@ fn synonym(row: &Setting, value: &str, source: ConfigSource) -> ConfigSynonymVal
 }
 
 fn entry(
-    definition: &ConfigDef,
+    definition: &Setting,
     (value, source): (Option<String>, ConfigSource),
     mut synonyms: Vec<ConfigSynonymValue>,
 ) -> ConfigEntry {
@@ -252,7 +250,7 @@ fn entry(
         synonyms.iter_mut().for_each(|synonym| synonym.value = None);
     }
     ConfigEntry {
-        name: definition.name,
+        name: definition.name(),
         value: if sensitive { None } else { value },
         source,
         kind: definition.kind,

@@ -20,10 +20,7 @@ pub mod validation;
 
 pub(super) use change::{alter, changed, set, store};
 
-pub use crate::settings::{
-    BROKER_CONFIGS, ConfigDef, ConfigKind, Dynamic, Synonym, TOPIC_CONFIGS, Valid, canonical,
-    fixed_default,
-};
+pub use crate::settings::{ConfigKind, Dynamic, Synonym, Valid, canonical};
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
 pub use shared::{SharedConfig, belongs_to_cluster};
 pub use topic::TopicConfig;

@@ -11,7 +11,7 @@ use super::effective::ConfigLayers;
 use super::group_layers::GroupLayers;
 use super::{change, share};
 use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
-use crate::settings::{self, ConfigDef, ConfigKind, Listed, Setting, group};
+use crate::settings::{self, ConfigKind, Listed, Setting, group};
 use crate::types::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -60,11 +60,11 @@ impl Named {
     }
 
     /// The configs to list, given those that are set.
-    pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static ConfigDef> {
+    pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static Setting> {
         let (listed, mut internal): (Vec<&Setting>, _) =
             self.rows().iter().partition(|row| row.listed == Listed::Always);
         internal.retain(|row| set.contains_key(row.name()));
-        listed.into_iter().chain(internal).map(|row| &row.definition)
+        listed.into_iter().chain(internal)
     }
 
     /// The key of its record in snapshots and in the state store.
@@ -91,8 +91,8 @@ impl Named {
         }
     }
 
-    fn definition(&self, name: &str) -> Option<&'static ConfigDef> {
-        settings::find(self.rows(), name).map(|row| &row.definition)
+    fn definition(&self, name: &str) -> Option<&'static Setting> {
+        settings::find(self.rows(), name)
     }
 }
 

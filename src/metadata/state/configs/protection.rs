@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn the_rule_of_losses_agrees_with_the_table_of_settings() {
         for (name, default) in losses::CONFIGS {
-            let first = settings::topic(name).expect(name).definition.synonyms.first();
+            let first = settings::topic(name).expect(name).synonyms.first();
             assert_eq!(first.map(|synonym| synonym.name), default, "{name}");
         }
         assert_eq!(DELETION_PROTECTION.name, crate::types::risks::PROTECTION_CONFIG);

@@ -1,10 +1,10 @@
 //! Changing and describing configs.
 
 use super::super::configs::{
-    BROKER_CONFIGS, ConfigLayers, ConfigResource, ConfigSource, StaticConfigs, TOPIC_CONFIGS,
-    TopicConfig,
+    ConfigLayers, ConfigResource, ConfigSource, StaticConfigs, TopicConfig,
 };
 use super::*;
+use crate::settings::{BROKER, TOPIC, listed};
 use crate::types::TopicName;
 
 fn topic(name: &str) -> ConfigResource {
@@ -145,16 +145,16 @@ fn a_resource_named_twice_is_refused_and_validating_changes_nothing() {
 
 #[test]
 fn definitions_are_sorted_valid_and_their_synonyms_exist() {
-    for definitions in [TOPIC_CONFIGS, BROKER_CONFIGS] {
-        assert!(definitions.windows(2).all(|pair| pair[0].name < pair[1].name));
-        for definition in definitions {
-            assert!(definition.doc.ends_with('.'), "{}", definition.name);
+    for rows in [TOPIC, BROKER] {
+        assert!(rows.windows(2).all(|pair| pair[0].name() < pair[1].name()));
+        for definition in listed(rows) {
+            assert!(definition.doc.ends_with('.'), "{}", definition.name());
             for synonym in definition.synonyms {
                 assert!(
-                    BROKER_CONFIGS.iter().any(|broker| broker.name == synonym.name),
+                    listed(BROKER).any(|broker| broker.name() == synonym.name),
                     "{} stands behind {} and is not defined",
                     synonym.name,
-                    definition.name
+                    definition.name()
                 );
             }
         }
@@ -162,9 +162,8 @@ fn definitions_are_sorted_valid_and_their_synonyms_exist() {
     // Every default is a value that could be set.
     let mut script = super::versions::upgraded();
     script.topic("t", 1, 1, &[]);
-    let ops: Vec<ConfigOp> = TOPIC_CONFIGS
-        .iter()
-        .map(|d| op(d.name, ConfigOpKind::Set, d.default.expect("topic configs have defaults")))
+    let ops: Vec<ConfigOp> = listed(TOPIC)
+        .map(|d| op(d.name(), ConfigOpKind::Set, d.default.expect("topic configs have defaults")))
         .collect();
     assert_eq!(incremental(&mut script, topic("t"), &ops), Ok(()));
 }
@@ -189,7 +188,7 @@ fn trap_9_describe_sources_and_no_fake_keys() {
         brokers: 3,
     };
     let entries = layers.describe_topic();
-    assert_eq!(entries.len(), TOPIC_CONFIGS.len(), "every config, defaults included");
+    assert_eq!(entries.len(), listed(TOPIC).count(), "every config, defaults included");
     let find = |name: &str| entries.iter().find(|entry| entry.name == name).expect("listed");
     let shown = |name: &str| (find(name).value.clone().unwrap_or_default(), find(name).source);
     assert_eq!(shown("retention.ms"), ("1".into(), ConfigSource::Topic));
@@ -247,7 +246,7 @@ fn trap_9_describe_broker_configs_that_tools_read() {
 #[test]
 fn what_all_must_agree_on_is_no_setting_of_one_process() {
     let check = |name: &str, value: &str| {
-        let definition = BROKER_CONFIGS.iter().find(|definition| definition.name == name);
+        let definition = listed(BROKER).find(|definition| definition.name() == name);
         definition.expect("defined").check_setting(value)
     };
     for name in ["min.insync.replicas", "unclean.leader.election.enable", "write.caching"] {

@@ -17,8 +17,7 @@ fn start_beside(dir: &Path, variables: &str, files: &[&Path]) -> Resolved {
     let files = KafkaFiles(files.iter().map(|path| path.to_path_buf()).collect());
     let rows = settings::BROKER.iter().filter(|row| row.owner != Owner::Derived);
     let names: Vec<&str> = rows.map(|row| row.name()).collect();
-    let check =
-        |name: &str, value: &str| settings::broker(name).unwrap().definition.check_setting(value);
+    let check = |name: &str, value: &str| settings::broker(name).unwrap().check_setting(value);
     let known = KnownBrokerKeys { names: &names, check: &check };
     let variables = variables.split_whitespace().map(|pair| pair.split_once('=').unwrap());
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));

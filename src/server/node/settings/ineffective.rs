@@ -4,11 +4,10 @@ use super::definitions;
 use crate::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
 use crate::limits;
 use crate::limits::login::JWKS_REFRESH_MS_MIN;
-use crate::metadata::state::configs::TOPIC_CONFIGS;
 use crate::security::login::{Location, Protocol};
 use crate::security::tls::ClientAuth;
-use crate::settings::BROKER;
 use crate::settings::broker::names;
+use crate::settings::{BROKER, TOPIC, listed};
 
 fn is_unused(key: &str) -> bool {
     crate::settings::broker(key).is_some_and(|it| it.is_unused)
@@ -143,7 +142,7 @@ impl<'a> Check<'a> {
     /// As in Kafka, `log.retention.ms` overrides `log.retention.hours` from any source.
     fn shadowed(&mut self) {
         let settings = &self.resolved.settings;
-        for definition in TOPIC_CONFIGS {
+        for definition in listed(TOPIC) {
             let mut given =
                 definition.synonyms.iter().filter_map(|one| settings.get_key_value(one.name));
             let Some((winner, used)) = given.next() else { continue };
@@ -160,7 +159,8 @@ impl<'a> Check<'a> {
 
     fn numbers(&mut self, config: &NodeConfig) {
         let given = |key| config.broker.get(key)?.parse::<i64>().ok();
-        let default = |key| definitions().find(|it| it.name == key)?.default?.parse::<i64>().ok();
+        let default =
+            |key| definitions().find(|row| row.name() == key)?.default?.parse::<i64>().ok();
         let pairs = BROKER.iter().flat_map(|row| row.ceilings.0.iter().map(move |it| (row, it)));
         for (row, ceiling) in pairs {
             let (small, large, effect) = (row.name(), ceiling.name(), row.ceilings.1);

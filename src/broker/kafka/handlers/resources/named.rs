@@ -5,12 +5,13 @@ use crate::kafka::context::Context;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::{self, Named};
-use crate::metadata::state::configs::{ConfigDef, ConfigSource, canonical};
+use crate::metadata::state::configs::{ConfigSource, canonical};
 use crate::metadata::state::{ConfigChange, ConfigMap, RefusalKind};
 use crate::protocol::Str;
 use crate::protocol::messages::describe_configs::{
     DescribeConfigsResourceResult, DescribeConfigsSynonym,
 };
+use crate::settings::Setting;
 
 /// Kafka's numbers for the sources of these configs.
 const SOURCE_CLIENT_METRICS: i8 = 7;
@@ -31,7 +32,7 @@ pub(in super::super) fn describe(
         if matches!(resource, Named::Group(_)) { SOURCE_GROUP } else { SOURCE_CLIENT_METRICS };
     let statics = context.statics();
     let broker = image.config_layers(None, context.node_id, &statics).describe_broker();
-    let row = |definition: &'static ConfigDef| {
+    let row = |definition: &'static Setting| {
         let synonym = |name, value: Option<&str>, source| DescribeConfigsSynonym {
             name: Str::from_static(name),
             value: value.map(|value| Str::from(canonical(definition.kind, value))),
@@ -39,17 +40,17 @@ pub(in super::super) fn describe(
             ..Default::default()
         };
         let value =
-            set.get(definition.name).map(|value| synonym(definition.name, Some(value), own));
+            set.get(definition.name()).map(|value| synonym(definition.name(), Some(value), own));
         let inherited = broker
             .iter()
             .filter(|entry| definition.synonyms.iter().any(|synonym| synonym.name == entry.name))
             .flat_map(|entry| &entry.synonyms)
             .map(|layer| synonym(layer.name, layer.value.as_deref(), layer.source as i8));
         let synonyms: Vec<_> = value.into_iter().chain(inherited).collect();
-        let default = synonym(definition.name, definition.default, ConfigSource::Default as i8);
+        let default = synonym(definition.name(), definition.default, ConfigSource::Default as i8);
         let in_force = synonyms.first().cloned().unwrap_or(default);
         DescribeConfigsResourceResult {
-            name: Str::from_static(definition.name),
+            name: Str::from_static(definition.name()),
             value: in_force.value,
             config_source: in_force.source,
             synonyms,
