@@ -28,8 +28,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How soon a round notices a shutdown, or the end of the source.
+/// How soon a round notices a shutdown.
 const SLICE: Duration = Duration::from_millis(100);
+
+/// With `--exit-at-end`: how soon it notices the end of the source.
+const END_SLICE: Duration = Duration::from_millis(10);
 
 /// The longest round of a sink that takes several writes for one commit.
 const ROUND_MAX: Duration = Duration::from_secs(1);
@@ -203,8 +206,14 @@ impl Export<'_> {
                 due = due.max(Instant::now() + interval / 2);
             }
             Box::pin(self.steer()).await?;
-            self.gather(&mut input, due).await.map_err(|error| self.doubt(error))?;
-            if !self.follows_claims(&self.reader.positions(), &input) {
+            let gathered = self.gather(&mut input, due).await;
+            let follows_claims = self.follows_claims(&self.reader.positions(), &input);
+            match gathered {
+                // The group's offset may be out of range. Any other cause shows again after the claim.
+                Err(Error::Fatal(_)) if !follows_claims => {}
+                result => result.map_err(|error| self.doubt(error))?,
+            }
+            if !follows_claims {
                 input.clear();
                 self.commit().await?;
                 self.claim().await?;
@@ -224,7 +233,10 @@ impl Export<'_> {
                 }
             }
             result?;
-            if self.reader.tend().await? && is_checked {
+            // A topic without records is at its end at once, but only a claim tells if some were missed.
+            let has_claimed = !self.claims.is_empty()
+                || opened.elapsed() >= Duration::from_millis(limits::GROUP_SETTLE_MS);
+            if self.reader.tend().await? && is_checked && has_claimed {
                 self.commit().await?;
                 self.upkeep(None).await?;
                 break;
@@ -237,8 +249,10 @@ impl Export<'_> {
     async fn gather(&mut self, input: &mut VecDeque<Record>, due: Instant) -> Result<(), Error> {
         let end = if self.sink.wants_commit() { due } else { due.min(Instant::now() + ROUND_MAX) };
         let mut free = limits::WRITE_BYTES;
+        let slice = if self.attempt.runner.options.exit_at_end { END_SLICE } else { SLICE };
         while free > 0 {
-            let (slice_end, known) = (end.min(Instant::now() + SLICE), input.len());
+            let slice_end = end.min(Instant::now() + slice);
+            let known = input.len();
             let is_revoking = self.reader.gather(input, free, slice_end).await?;
             if is_revoking
                 || !(slice_end..end).contains(&Instant::now())

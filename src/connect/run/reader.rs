@@ -18,6 +18,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// With `--exit-at-end`: how long a broker holds a fetch that finds nothing. The records are there
+/// already, and the pipeline's other fetches queue behind it on the same connection.
+const END_FETCH_WAIT_MS: u64 = 10;
+
 /// An offset for each topic and partition.
 pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
 
@@ -79,12 +83,15 @@ impl Reader {
                 starts.extend(found.into_iter().map(|(index, at)| ((name.clone(), index), at)));
             }
         }
-        let consumer = ConsumerOptions {
+        let mut consumer = ConsumerOptions {
             fetch_bytes_max: limits::FETCH_BYTES,
             patience_ms: limits::CLIENT_RETRY_MS,
             reset: source.skips_deleted.then_some(StartAt::Earliest),
             ..ConsumerOptions::default()
         };
+        if exit_at_end {
+            consumer.fetch_wait_ms_max = END_FETCH_WAIT_MS;
+        }
         let input = if mode == Mode::Alone {
             let mut consumer = Consumer::new(cluster.clone(), consumer);
             for name in &source.topics {
