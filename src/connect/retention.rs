@@ -12,6 +12,7 @@ use crate::client::Cluster;
 use crate::client::admin::{ConfigEntry, NewTopic};
 use crate::types::pauses::{PAUSES_CONFIG, Pauses};
 use crate::types::{Offset, PartitionIndex, TimestampMs};
+use purlin_base::types::retention::RetentionTime;
 use std::sync::Arc;
 
 /// A limit that never applies. Topics spell it -1.
@@ -72,6 +73,11 @@ impl Retention {
             bytes: limit("retention.bytes")?,
             compaction: compaction.collect(),
         })
+    }
+
+    /// `None` if records do not expire by their age.
+    pub(super) fn time(&self) -> Option<RetentionTime> {
+        RetentionTime::of(self.ms.value, self.ms.value != UNLIMITED)
     }
 }
 

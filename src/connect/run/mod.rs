@@ -10,6 +10,7 @@ mod ahead;
 mod bad_records;
 mod copy;
 mod dead_letters;
+mod delays;
 pub(super) mod expired;
 mod export;
 mod forks;

@@ -1,6 +1,6 @@
 //! Writes records and dead letters to topics, in transactions.
 
-use super::{Attempt, best_effort, stop_at};
+use super::{Attempt, best_effort, delays, stop_at};
 use crate::client::partitioner::Partitioner;
 use crate::client::{
     Cluster, GroupOffsets, ProducerOptions, ProducerRecord, TransactionOptions,
@@ -346,6 +346,10 @@ impl<'a> Targets<'a> {
     async fn admit(&mut self, cluster: &Arc<Cluster>, records: &mut [Record]) -> Result<(), Error> {
         if self.counted_at.elapsed() >= RECOUNT_GAP {
             Box::pin(self.recount(cluster)).await;
+        }
+        // Only the records of a topic have such headers, and those go to one topic.
+        if let Some(topic) = &self.fixed {
+            Box::pin(delays::reject(cluster, &topic.name, records)).await?;
         }
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {
             let topic = match self.topic_of(record) {

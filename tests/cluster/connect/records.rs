@@ -11,6 +11,7 @@ pub const SCENARIOS: &[Scenario] = &[
     ("text", text_in_and_out),
     ("stop", a_bad_record_stops_every_kind_of_pipeline),
     ("rejected", what_the_topic_would_reject_is_a_dead_letter),
+    ("delay", a_delay_that_the_topic_would_refuse_is_a_bad_record),
     ("expansion", a_large_split_is_written_in_parts),
 ];
 
@@ -164,6 +165,25 @@ fn what_the_topic_would_reject_is_a_dead_letter(site: &Site) {
     let [keyless, large] = headers.lines().collect::<Vec<_>>()[..] else { panic!("{headers}") };
     assert!(keyless.contains("has no key"), "{keyless}");
     assert!(large.contains("max.message.bytes") && large.contains("purlin.truncated"), "{large}");
+}
+
+fn a_delay_that_the_topic_would_refuse_is_a_bad_record(site: &Site) {
+    site.output("topic create delayed --config retention.ms=-1");
+    site.output("topic create delayed-out");
+    site.output("topic create delayed-bad");
+    site.produce("delayed --delay 1h", "near\n");
+    site.produce("delayed --delay 30d", "far\n");
+    site.produce("delayed", "plain\n");
+    between_topics(site, "delayed", "");
+    let causes = ["delayed-0 at offset 1", "retention.ms", "[dead_letter]"];
+    site.fails("connect run delayed.toml -e", 1, &causes);
+    site.expect("delayed-out", "near\n");
+    between_topics(site, "delayed", "[dead_letter]\ntopic = 'delayed-bad'");
+    site.drain("delayed");
+    site.expect("delayed-out", "near\nplain\n");
+    // The topic of dead letters would refuse the header under its own name.
+    let letter = String::from_utf8(site.consume("delayed-bad", "%s %h")).unwrap();
+    assert!(letter.starts_with("far purlin.deliver-at="), "{letter}");
 }
 
 fn a_large_split_is_written_in_parts(site: &Site) {

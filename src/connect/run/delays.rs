@@ -1,0 +1,92 @@
+//! Finds the copied records that a leader would refuse for their `purlin-deliver-at`.
+//!
+//! A leader refuses the whole transaction, and so no record could be named or set aside.
+
+use crate::client::{Admin, Cluster};
+use crate::connect::error::Error;
+use crate::connect::record::Record;
+use crate::connect::retention::Retention;
+use crate::connect::topics;
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::types::TimestampMs;
+use crate::types::version::Feature;
+use purlin_base::types::delays::{DELIVER_AT, Due};
+use purlin_base::types::retention::RetentionTime;
+use std::sync::Arc;
+
+/// Sets the fault of the records that `topic` would refuse.
+pub(super) async fn reject(
+    cluster: &Arc<Cluster>,
+    topic: &str,
+    records: &mut [Record],
+) -> Result<(), Error> {
+    let now = SystemClock.now();
+    // Most records pass in any topic, and need no request.
+    let strictest = RetentionTime::of(0, true);
+    if records.iter().all(|record| fault(record, topic, strictest, now).is_none()) {
+        return Ok(());
+    }
+    // The version and the retention may both have changed since the attempt began.
+    let version = Admin::new(cluster.clone()).metadata_version().await?;
+    if !version.supports(Feature::DelaysByDefault) {
+        return Ok(());
+    }
+    let retention = topics::find(cluster, topic).await?.and_then(|found| found.retention);
+    let retention = retention.as_ref().and_then(Retention::time);
+    for record in records.iter_mut().filter(|record| record.fault.is_none()) {
+        record.fault = fault(record, topic, retention, now).map(Into::into);
+    }
+    Ok(())
+}
+
+fn fault(
+    record: &Record,
+    topic: &str,
+    retention: Option<RetentionTime>,
+    now: TimestampMs,
+) -> Option<String> {
+    let header = record.headers.iter().rfind(|header| header.key == DELIVER_AT)?;
+    match Due::of(header.value.as_deref()) {
+        Due::AtOnce => None,
+        Due::Malformed => {
+            Some(format!("its header {DELIVER_AT} is no time, which topic {topic} refuses"))
+        }
+        Due::At(time) => {
+            let delay_ms = time.0.saturating_sub(now.0);
+            let RetentionTime { ms } = retention.filter(|kept| kept.ends_within(delay_ms))?;
+            Some(format!(
+                "its header {DELIVER_AT} is {delay_ms} ms ahead, so topic {topic} would delete it \
+                 before it is due; raise that topic's retention.ms, which is {ms}"
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::record::Origin;
+    use crate::protocol::records::Header;
+
+    #[test]
+    fn the_last_header_must_be_a_time_within_the_retention() {
+        for (values, retention_ms, is_bad) in [
+            (&["soon"][..], -1, true),
+            (&["soon", "150"], 100, false),
+            (&["200"], 100, true),
+            (&["200"], -1, false),
+            (&["50"], 0, false),
+            (&[], 0, false),
+        ] {
+            let mut record = Record::new(None, None, Origin::Table { table: "t".into(), lsn: 1 });
+            for value in values {
+                record
+                    .headers
+                    .push(Header { key: DELIVER_AT.into(), value: Some((*value).into()) });
+            }
+            let found =
+                fault(&record, "t", RetentionTime::of(retention_ms, true), TimestampMs(100));
+            assert_eq!(found.is_some(), is_bad, "{values:?} with {retention_ms}");
+        }
+    }
+}
