@@ -326,3 +326,24 @@ def test_a_tombstone_whose_key_has_its_schema_in_a_header_is_not_lost(sink: Sink
     sink.send([{"id": "a"}, None], key="\x02a", headers=[{"key": "__key_schema_id", "value": "\x01" + "g" * 16}])
     refusal = sink.run(status=1)
     assert "offset 1" in refusal and "set key = true" in refusal
+
+
+def test_a_deletion_stops_the_pipeline_if_its_key_may_have_another_spelling(sink: Sink) -> None:
+    def send(*changes: tuple[str, int, str]) -> None:
+        records = ({"key": json.dumps({"id": key}), "value": json.dumps(event(op, at, id=key))} for op, at, key in changes)
+        sink.cluster.produce(sink.name, records)
+
+    columns = UPSERT + 'columns = { id = "decimal(10,2)" }\n'
+    sink.create_topic(3)
+    sink.configure(columns)
+    send(("c", 1, "1"), ("c", 2, "2.5"), ("d", 3, "1"))
+    sink.run()
+    # The insertion of the new spelling overtakes the deletion of the old one.
+    send(("c", 4, "2.50"))
+    sink.run()
+    send(("d", 4, "2.5"))
+    assert "respelled_keys" in sink.run(1)
+    assert sink.ids() == [2.5]
+    sink.configure(columns + 'respelled_keys = "continue"')
+    sink.run()
+    assert sink.ids() == []

@@ -1,6 +1,8 @@
 //! How a source table has changed, so that a copy which still has the old columns can tell.
 
-use super::{ALTERATION_HEADER, ColumnType, Description, SUPERSEDED_HEADER, SourceColumn};
+use super::{
+    ALTERATION_HEADER, ColumnType, Description, GONE_HEADER, SUPERSEDED_HEADER, SourceColumn,
+};
 use crate::connect::events::{Action, Event, Object};
 use crate::connect::record::Record;
 use crate::limits::postgres::FORMER_COLUMNS_MAX;
@@ -65,15 +67,19 @@ impl Alteration {
         header(record).is_some()
     }
 
-    /// The JSON of the alteration that a record tells of, also if it is a superseded one.
+    /// The JSON of the alteration that a record tells of, also if it is no part of a copy.
     pub(in crate::connect) fn told_by(record: &Record) -> Option<&[u8]> {
-        let superseded = record.headers.iter().find(|header| header.key == SUPERSEDED_HEADER);
-        header(record).or_else(|| superseded?.value.as_deref())
+        let is_telling =
+            |header: &&Header| header.key == SUPERSEDED_HEADER || header.key == GONE_HEADER;
+        header(record).or_else(|| record.headers.iter().find(is_telling)?.value.as_deref())
     }
 
-    /// The mark of a superseded event that lacks the columns in `gone`.
-    pub(in crate::connect) fn superseding_header(gone: BTreeMap<String, Option<String>>) -> Header {
-        Header { key: SUPERSEDED_HEADER.into(), ..Self { gone, ..Self::default() }.to_header(None) }
+    /// The header `key` of an event that lacks the columns in `gone`.
+    pub(in crate::connect) fn gone_header(
+        key: &'static str,
+        gone: BTreeMap<String, Option<String>>,
+    ) -> Header {
+        Header { key: key.into(), ..Self { gone, ..Self::default() }.to_header(None) }
     }
 
     /// The header that tells sinks of this, and of the `table` as it is now.

@@ -6,14 +6,17 @@
 //! - Events between the alteration and the copy have `SUPERSEDED_HEADER`, and are left out.
 //! - The truncation and the copy's rows have an [`Alteration`], at which a sink adapts or stops.
 //! - They also have a `Repetition`, by which a sink that only adds rows leaves them out.
+//! - Where no copy follows, the rows have `GONE_HEADER`, at which only transforms stop.
 //! - A registered schema holds the [`Description`] of the table that its events come from.
 
 mod alteration;
 mod description;
+mod neighbour;
 mod repetition;
 
 pub use alteration::{Alteration, Retyping};
 pub use description::{ColumnType, Description, SourceColumn};
+pub(super) use neighbour::Neighbour;
 pub(super) use repetition::{COPY_HEADER, Repetition, copy_of};
 
 /// The header with an [`Alteration`], as JSON.
@@ -21,3 +24,6 @@ pub(super) const ALTERATION_HEADER: &str = "purlin.altered";
 
 /// The header of an event whose table is certain to be copied again.
 pub(super) const SUPERSEDED_HEADER: &str = "purlin.superseded";
+
+/// The header with the names that a row has lost in an alteration after which no copy was made.
+pub(super) const GONE_HEADER: &str = "purlin.gone";

@@ -36,6 +36,8 @@ pub struct Dialect {
     connect_json: Option<bool>,
     flattened_deletes: Option<bool>,
     unchanged_values: UnchangedValues,
+    /// Whether the user accepts that the spellings of one key may overtake each other.
+    pub accepts_respelled_keys: bool,
 }
 
 impl Dialect {
@@ -46,7 +48,15 @@ impl Dialect {
         if is_keyed {
             // The sink takes an unchanged value from the old row.
             let unchanged_values = UnchangedValues::Write;
-            return Ok(Self { connect_json, flattened_deletes, unchanged_values });
+            let choice =
+                settings.choice("respelled_keys", &[("stop", false), ("continue", true)])?;
+            let accepts_respelled_keys = choice.unwrap_or(false);
+            return Ok(Self {
+                connect_json,
+                flattened_deletes,
+                unchanged_values,
+                accepts_respelled_keys,
+            });
         }
         if flattened_deletes == Some(true) {
             return Err(settings.invalid("flattened_deletes", "needs mode = \"upsert\""));
@@ -57,7 +67,12 @@ impl Dialect {
             ("write", UnchangedValues::Write),
         ];
         let unchanged_values = settings.choice("unchanged_values", &choices)?.unwrap_or_default();
-        Ok(Self { connect_json, flattened_deletes: Some(false), unchanged_values })
+        Ok(Self {
+            connect_json,
+            flattened_deletes: Some(false),
+            unchanged_values,
+            ..Self::default()
+        })
     }
 
     /// Whether a plain row stands for its deletion. `None` if it is no flattened event.
@@ -94,7 +109,7 @@ impl DialectStep {
 
     /// A missing setting is no fault of one record, so it makes no dead letter.
     pub(in crate::connect) fn apply(&mut self, records: &mut [Record]) -> Result<(), Error> {
-        let Dialect { connect_json, flattened_deletes, unchanged_values } = self.dialect;
+        let Dialect { connect_json, flattened_deletes, unchanged_values, .. } = self.dialect;
         for record in records.iter_mut().filter(|record| record.fault.is_none()) {
             if connect_json == Some(true) {
                 self.unwrapper.unwrap_record(record);

@@ -6,6 +6,7 @@
 mod dialect;
 mod log_position;
 mod object;
+mod scales;
 mod sequence;
 mod stand_in;
 mod tombstones;
@@ -15,12 +16,13 @@ mod wrapper;
 pub use dialect::{DELETED, Dialect};
 pub(super) use dialect::{DialectStep, PROPOSE_DELETES};
 pub use object::{Object, Text, string};
+pub use scales::Scales;
 pub(super) use sequence::{Sequence, sequence_of};
 pub use stand_in::{REMEDY, StandIns};
 pub use tombstones::Tombstones;
 pub use truncations::{Arrival, Truncations, advance_truncations};
 pub(super) use truncations::{
-    is_raw_truncation_copy, is_truncation_copy, keep_place, truncation_key,
+    is_raw_truncation_copy, is_transformed, is_truncation_copy, keep_place, truncation_key,
 };
 
 use super::record::Record;

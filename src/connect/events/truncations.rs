@@ -217,6 +217,11 @@ pub(in crate::connect) fn keep_place(record: &mut Record) {
     }
 }
 
+/// Whether a transform has replaced the value of an event.
+pub(in crate::connect) fn is_transformed(record: &Record) -> bool {
+    Order::in_header(record).is_some()
+}
+
 /// Moves each of Debezium's truncations before the later events of its table in one write. `key`
 /// gives an item's table and arrival.
 pub fn advance_truncations<'a, T>(items: &mut [T], key: impl Fn(&T) -> (usize, &Arrival<'a>)) {

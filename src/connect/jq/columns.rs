@@ -60,6 +60,7 @@ fn stop(record: &Record, old: &str, new: Option<&str>) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connect::columns::GONE_HEADER;
     use crate::connect::record::Origin;
     use crate::jq::program::member_names;
 
@@ -67,7 +68,7 @@ mod tests {
         let gone = [("price", Some("cost")), ("name", None), ("t", None)];
         let gone = gone.map(|(old, new)| (old.to_owned(), new.map(str::to_owned)));
         let mut record = Record::new(None, None, Origin::Table { table: "t".into(), lsn: 1 });
-        record.headers.push(Alteration::superseding_header(gone.into()));
+        record.headers.push(Alteration::gone_header(GONE_HEADER, gone.into()));
         let may_be_absent = may_be_absent.iter().map(|name| (*name).to_owned()).collect();
         NamedColumns { named: member_names(code), may_be_absent }
             .check([&record].into_iter())

@@ -1,7 +1,7 @@
 //! Tables, columns and types, as the server's catalog describes them.
 
 use super::database::OrCannot;
-use super::values::Format;
+use super::values::{Format, Kind, numeric_size};
 use crate::connect::error::Error;
 use crate::connect::settings::Settings;
 use crate::limits::postgres as limits;
@@ -64,9 +64,19 @@ impl Column {
             "timestamp without time zone",
             "timestamp with time zone",
         ];
-        // A declared scale or length gives all values one form.
+        // A declared scale or length gives all values one form, but `1 day` stays apart from `24:00:00`.
         self.is_loosely_collated
+            || self.format.kind == Kind::Interval
             || (self.modifier.is_none() && !CANONICAL.contains(&self.type_sql.as_str()))
+    }
+
+    /// The scale of a column that stores 1.0 and 1.00 alike. It is 0 for integers and floats.
+    pub(super) fn fixed_scale(&self) -> Option<i32> {
+        match self.format.kind {
+            Kind::Decimal => self.modifier.map(|modifier| numeric_size(modifier).1),
+            Kind::Number => Some(0),
+            _ => None,
+        }
     }
 }
 

@@ -7,16 +7,16 @@ use super::ahead::ReadAhead;
 use super::reader::{self, LogStarts};
 use crate::client::Cluster;
 use crate::connect::captures::{self, Capture};
-use crate::connect::columns::{Repetition, copy_of};
+use crate::connect::columns::{Neighbour, Repetition, copy_of};
 use crate::connect::error::Error;
-use crate::connect::events::{is_raw_truncation_copy, sequence_of, table_of};
+use crate::connect::events::{is_raw_truncation_copy, is_transformed, sequence_of, table_of};
 use crate::connect::pipeline::{Pipeline, Route, is_name_char};
 use crate::connect::record::{Origin, Record};
 use crate::connect::reload::{self, Beginning, Reload};
 use crate::connect::store::{self, View};
 use crate::limits::postgres::KNOWN_TABLES_MAX;
 use crate::types::Offset;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,6 +28,8 @@ const NAMED_TABLES_MAX: usize = 10;
 struct Survey {
     /// By table and partition, the truncation's offset and the name of its copy.
     tables: BTreeMap<String, BTreeMap<i32, (Offset, Option<String>)>>,
+    /// By table, another one that its last truncation shows to be in the topic.
+    neighbours: BTreeMap<String, Option<String>>,
 }
 
 impl Survey {
@@ -47,7 +49,18 @@ impl Survey {
             && is_raw_truncation_copy(record)
         {
             truncations.insert(partition, (Offset(offset), copy.map(str::to_owned)));
+            // A filter may leave a table out for good. No more can be asked there than a copy of all.
+            let neighbour = Neighbour::of(record)
+                .filter(|neighbour| !(neighbour.all_copied && is_transformed(record)));
+            self.neighbours.insert(table.to_owned(), neighbour.map(|neighbour| neighbour.table));
         }
+    }
+
+    /// The tables that the records belong to, or name.
+    fn all_tables(&self) -> Vec<String> {
+        let mut tables: BTreeSet<&String> = BTreeSet::new();
+        tables.extend(self.tables.keys().chain(self.neighbours.values().flatten()));
+        tables.into_iter().cloned().collect()
     }
 
     /// Returns the table's last truncation, if each partition that has lost records still has that.
@@ -98,7 +111,7 @@ pub(super) async fn find_reload(
     }
     // The events of a table that is no longer captured must not stop the sink, as no copy would follow.
     let wanted = match captures.is_empty() {
-        true => Vec::from_iter(survey.tables.keys().cloned()),
+        true => survey.all_tables(),
         false => Vec::from_iter(captures.iter().map(|capture| capture.table.clone())),
     };
     let (mut tables, mut missing) = (BTreeMap::new(), Vec::new());
@@ -198,9 +211,11 @@ fn request(captures: &[Capture]) -> String {
     };
     let commands = Vec::from_iter(captures.chunk_by(|a, b| a.pipeline == b.pipeline).map(command));
     match commands.is_empty() {
-        true => "run `purlin connect recopy NAME` for the pipeline that captures it, let that \
-                 pipeline send the rows"
-            .to_owned(),
+        true => {
+            "run `purlin connect recopy NAME`, without --table, for the pipeline that captures \
+                 it, let that pipeline send the rows"
+                .to_owned()
+        }
         false => format!("run {}, let that pipeline send the rows", commands.join(" and ")),
     }
 }

@@ -35,6 +35,20 @@ impl Setup {
         Pipeline::sink(self.broker.bootstrap(), &["a"], &self.server.url("copy"), settings)
     }
 
+    /// A pipeline between two topics, named after the second.
+    fn relay(&self, from: &str, to: &str, more: &str) -> Pipeline {
+        let text = format!(
+            "name = '{to}'\n[source]\ntype = 'topic'\ntopic = '{from}'\n\
+             [sink]\ntype = 'topic'\ntopic = '{to}'\n{more}"
+        );
+        Pipeline::new(self.broker.bootstrap(), &text)
+    }
+
+    fn expire(&self, topic: &str) {
+        let words = ["topic", "delete-records", topic, "--before", "latest", "--yes"];
+        well(&mut purlin(&self.broker, &words));
+    }
+
     fn copy(&self, table: &str) -> String {
         self.server
             .sql("copy", &format!("SELECT string_agg(id || v, ' ' ORDER BY id) FROM {table}"))
@@ -189,6 +203,17 @@ fn a_transform_that_names_a_renamed_column_stops_before_it_writes_a_null() {
     assert_mentions(&sink("").failure("run"), cause);
     sink("absent_columns = ['v']").catch_up();
     assert_eq!(setup.copy("a"), "1a 2a 3w");
+
+    // No copy follows an ignored alteration, so ordinary rows have to tell of it.
+    let ignoring =
+        |row: &str| setup.source(&format!("table = 'a'\non_alter = 'ignore'\n{}", transform(row)));
+    setup.server.sql("shop", "ALTER TABLE a RENAME w TO x; INSERT INTO a VALUES (4, 'x')");
+    let failure = ignoring("{id, v: .w}").failure("run");
+    assert_mentions(&failure, "column w of table public.a, which was renamed to x");
+    ignoring("{id, v: .x}").catch_up();
+    assert_mentions(&sink("").failure("run"), "column v of table public.a, which was renamed to x");
+    sink("absent_columns = ['v']").catch_up();
+    assert_eq!(setup.copy("a"), "1a 2a 3w 4x");
 }
 
 #[test]
@@ -198,7 +223,9 @@ fn a_table_that_has_left_a_wide_publication_is_copied_again() {
     let narrow = "ALTER TABLE b RENAME TO c; CREATE TABLE b (id int PRIMARY KEY, v \"char\");";
     let sql = |script: &str| setup.server.sql("shop", script);
     sql(&format!("{narrow} INSERT INTO b TABLE a; CREATE PUBLICATION wide FOR ALL TABLES"));
-    let source = setup.source("tables = ['a', 'b']\npublication = 'wide'");
+    let with =
+        |more: &str| setup.source(&format!("tables = ['a', 'b']\npublication = 'wide'\n{more}"));
+    let source = with("");
     let sink = setup.sink("tables = ['a', 'b']");
     let each = |script: &str| sql(&["a", "b"].map(|table| script.replace('#', table)).join(";"));
     let expect = |rows: &str, truncations: usize| {
@@ -224,6 +251,15 @@ fn a_table_that_has_left_a_wide_publication_is_copied_again() {
     );
     expect("5n", 6);
 
+    // Only the user knows that the options have kept their values.
+    sql("ALTER PUBLICATION wide SET (publish = 'insert, update, delete, truncate')");
+    assert_mentions(
+        &with("snapshot = false").failure("run"),
+        "run once with on_alter = \"ignore\"",
+    );
+    with("snapshot = false\non_alter = 'ignore'").catch_up();
+    expect("5n", 6);
+
     sql(
         "DROP PUBLICATION wide; CREATE PUBLICATION wide FOR TABLES IN SCHEMA public; CREATE SCHEMA away",
     );
@@ -238,23 +274,14 @@ fn a_table_that_has_left_a_wide_publication_is_copied_again() {
 fn a_late_sink_behind_another_pipeline_stops_although_no_record_is_left() {
     let setup = Setup::new("1");
     let bootstrap = setup.broker.bootstrap();
-    let relay = |from: &str, to: &str| {
-        let text = format!(
-            "name = '{to}'\n[source]\ntype = 'topic'\ntopic = '{from}'\n\
-             [sink]\ntype = 'topic'\ntopic = '{to}'"
-        );
-        Pipeline::new(bootstrap, &text)
-    };
+    let relay = |from: &str, to: &str| setup.relay(from, to, "");
     let source = setup.source("table = 'a'");
     let pass_on = || {
         source.catch_up();
         relay("a", "relayed").catch_up();
     };
     pass_on();
-    well(&mut purlin(
-        &setup.broker,
-        &["topic", "delete-records", "relayed", "--before", "latest", "--yes"],
-    ));
+    setup.expire("relayed");
     let keyed = Pipeline::sink(bootstrap, &["relayed"], &setup.server.url("copy"), "table = 'a'");
     assert_mentions(&keyed.failure("run"), "all records of topic relayed were deleted");
 
@@ -268,16 +295,46 @@ fn a_late_sink_behind_another_pipeline_stops_although_no_record_is_left() {
     pass_on();
     assert_mentions(&late.failure("run"), "had lost the first records of table public.a");
 
-    well(&mut purlin(
-        &setup.broker,
-        &["topic", "delete-records", "relayed", "--before", "latest", "--yes"],
-    ));
+    setup.expire("relayed");
     well(&mut source.command("recopy"));
     pass_on();
-    // The refused run may have left its start in the group, and those records are gone by now.
-    well(&mut keyed.command("delete"));
+    // The refused run has left its start in the group, and those records are gone by now.
     keyed.catch_up();
     assert_eq!(setup.copy("a"), "1a 2a 3a");
     well(&mut late.command("delete"));
     late.catch_up();
+}
+
+#[test]
+fn a_late_sink_behind_another_pipeline_misses_no_table_of_a_shared_topic() {
+    let setup = Setup::new("1");
+    let source = setup.source("tables = ['a', 'b']");
+    let pass_on = || {
+        source.catch_up();
+        setup.relay("a", "both", "").catch_up();
+        setup.relay("a", "one", "[transform]\njq = 'select(.source.table == \"a\")'").catch_up();
+    };
+    let sink = |topic: &str| {
+        let url = setup.server.url("copy");
+        Pipeline::sink(setup.broker.bootstrap(), &[topic], &url, "tables = ['a', 'b']")
+    };
+    pass_on();
+    setup.expire("both");
+    setup.expire("one");
+    well(source.command("recopy").args(["--table", "a"]));
+    pass_on();
+    assert_mentions(
+        &sink("both").failure("run"),
+        "no longer has the first records of table public.b",
+    );
+
+    well(&mut source.command("recopy"));
+    pass_on();
+    // No copy could bring the table that the filter leaves out.
+    sink("one").catch_up();
+    assert_eq!([setup.copy("a"), setup.copy("b")], ["1a 2a", ""]);
+    well(&mut sink("one").command("delete"));
+    setup.server.sql("copy", "TRUNCATE a");
+    sink("both").catch_up();
+    assert_eq!([setup.copy("a"), setup.copy("b")], ["1a 2a", "1b 2b"]);
 }

@@ -223,7 +223,8 @@ fn a_key_in_another_spelling_stops_the_sink_unless_its_deletion_has_arrived() {
         "copy",
         "CREATE EXTENSION citext;
          CREATE COLLATION loose (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
-         CREATE TABLE t (n numeric, c citext, l varchar(5) COLLATE loose, PRIMARY KEY (n, c, l))",
+         CREATE TABLE t (n numeric, c citext, l varchar(5) COLLATE loose, PRIMARY KEY (n, c, l));
+         CREATE TABLE fixed (n numeric(10,2) PRIMARY KEY)",
     );
     let topic = Topic::create(broker.bootstrap(), "t", &["-p", "3"]);
     let sink = |more: &str| {
@@ -252,4 +253,26 @@ fn a_key_in_another_spelling_stops_the_sink_unless_its_deletion_has_arrived() {
     assert_eq!(server.sql("copy", "TABLE t"), "1.00|A|A");
     sink("respelled_keys = 'continue'").catch_up();
     assert_eq!(server.sql("copy", "TABLE t"), "");
+
+    // This table stores all spellings alike, so only the scales of the keys tell.
+    let topic = Topic::create(broker.bootstrap(), "fixed", &["-p", "3"]);
+    let sink =
+        Pipeline::sink(broker.bootstrap(), &["fixed"], &server.url("copy"), "table = 'fixed'");
+    let send = |changes: &[(&str, &str)]| {
+        let line = |(op, n): &(&str, &str)| {
+            let row = json!({"n": n});
+            let event =
+                json!({"op": op, "source": {"table": "fixed"}, "before": row, "after": row});
+            format!("{row}\t{event}")
+        };
+        let lines = Vec::from_iter(changes.iter().map(line));
+        topic.produce(&Vec::from_iter(lines.iter().map(String::as_str)));
+    };
+    send(&[("c", "1"), ("c", "2.5"), ("d", "1")]);
+    sink.catch_up();
+    send(&[("c", "2.50")]);
+    sink.catch_up();
+    send(&[("d", "2.5")]);
+    assert_mentions(&sink.failure("run"), "spells key column n with several scales");
+    assert_eq!(server.sql("copy", "TABLE fixed"), "2.50");
 }

@@ -4,7 +4,7 @@
 
 use super::debezium::Producer;
 use crate::connect::events::{
-    self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Place, StandIns,
+    self, Arrival, DELETED, Dialect, Event, Key, Name, Object, Place, Scales, StandIns,
 };
 use crate::connect::postgres::catalog::{Table, list};
 use crate::connect::postgres::values::Documents;
@@ -82,6 +82,8 @@ pub(super) struct Change<'a> {
     /// Whether a row whose key is equal, but spelled differently, may belong to a change that has
     /// overtaken this one in another partition.
     pub(super) needs_spelling: bool,
+    /// What shows the same where the table does not keep the spelling.
+    pub(super) scales: Scales,
 }
 
 /// Turns the deletion and the insertion that make up a change of key into an update, where a
@@ -201,6 +203,7 @@ impl Decoder {
             is_followed_by_rows: event.as_ref().is_some_and(Event::is_followed_by_rows),
             has_other_key: false,
             needs_spelling: false,
+            scales: Scales::default(),
         };
         let has_key = matches!(action, Action::Upsert | Action::Delete);
         let keyless_event = event.as_ref().filter(|event| {

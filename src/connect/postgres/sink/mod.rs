@@ -17,7 +17,7 @@ use crate::connect::connector::{
     Advance, Bookmark, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use crate::connect::error::Error;
-use crate::connect::events::{self, Dialect};
+use crate::connect::events::{self, Dialect, Scales};
 use crate::connect::record::Record;
 use crate::connect::run::sample;
 use crate::connect::settings::Settings;
@@ -47,8 +47,6 @@ pub(super) struct Connector {
     truncate_where: Option<String>,
     /// Whether the user accepts that rows which row-level security hides stay as they are.
     skips_hidden_rows: bool,
-    /// Whether the user accepts that the spellings of one key may overtake each other.
-    accepts_respelled_keys: bool,
 }
 
 impl Connector {
@@ -65,9 +63,6 @@ impl Connector {
             triggers: settings.boolean("triggers")?.unwrap_or(false),
             skips_hidden_rows: settings
                 .choice("hidden_rows", &[("stop", false), ("skip", true)])?
-                .unwrap_or(false),
-            accepts_respelled_keys: settings
-                .choice("respelled_keys", &[("stop", false), ("continue", true)])?
                 .unwrap_or(false),
             tables: catalog::table_names(settings)?,
             database: Database::parse(settings)?,
@@ -357,11 +352,18 @@ impl Writer {
             change.is_replicated |= follows_event && records[change.record].value.is_none();
             follows_event = change.is_replicated;
             // Each spelling has its own partition. Only a deletion lets one replace another.
-            change.needs_spelling = change.is_replicated
-                && records[change.record].has_siblings
-                && self.settings.deletes
-                && !self.settings.accepts_respelled_keys
+            let record = &records[change.record];
+            let is_guarded = self.settings.deletes && !self.settings.dialect.accepts_respelled_keys;
+            change.needs_spelling = is_guarded
+                && change.is_replicated
+                && record.has_siblings
                 && table.key_columns().any(Column::has_spellings);
+            if is_guarded && (change.is_replicated || change.action == Action::Delete) {
+                let columns = table.key_columns();
+                let fixed =
+                    columns.filter_map(|column| Some((&*column.name, column.fixed_scale()?)));
+                change.scales = Scales::of(record, fixed);
+            }
         }
         let is_at_risk = |change: &Change<'_>| change.is_replicated && bypass.is_checked(change);
         if changes.iter().any(is_at_risk) {

@@ -7,6 +7,7 @@ use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
 use tokio_postgres::Client;
+use tokio_postgres::types::Type;
 
 /// Fails unless the role can read and update every row of the tables, and with `deletes` also delete it.
 pub(super) async fn require_all_rows(
@@ -28,8 +29,9 @@ pub(super) async fn require_all_rows(
         ) IS NOT TRUE END
         LIMIT 1";
     let oids: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-    let row = client.query_opt(QUERY, &[&oids, &deletes]).await.or_cannot("read the policies")?;
-    let Some(row) = row else { return Ok(()) };
+    // Each batch runs this, and given types save the round trip that prepares it.
+    let rows = client.query_typed(QUERY, &[(&oids, Type::OID_ARRAY), (&deletes, Type::BOOL)]).await;
+    let Some(row) = rows.or_cannot("read the policies")?.pop() else { return Ok(()) };
     let table: &str = row.get(0);
     let command: &str = row.get(1);
     Err(Error::Fatal(format!(

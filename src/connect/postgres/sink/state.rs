@@ -3,7 +3,7 @@
 use super::changes::{Action, Change};
 use crate::connect::connector::{Advance, Basis, Bookmark, Partition, StoredTopics};
 use crate::connect::error::Error;
-use crate::connect::events::{Tombstones, Truncations, advance_truncations};
+use crate::connect::events::{Scales, Tombstones, Truncations, advance_truncations};
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
 use crate::connect::record::{Origin, Record};
@@ -318,12 +318,18 @@ impl State {
             DO UPDATE SET commit_lsn = excluded.commit_lsn, change = excluded.change";
         let mut rejected = Vec::new();
         let needs_marks = |change: &Change<'_>| {
-            change.arrival.needs_order() || change.has_other_key || change.action == Action::Delete
+            change.arrival.needs_order()
+                || change.has_other_key
+                || change.action == Action::Delete
+                || !change.scales.is_empty()
         };
         if !changes.iter().any(needs_marks) {
             return Ok(rejected);
         }
-        if changes.iter().any(|change| change.action == Action::Truncate) {
+        // Another instance may be writing the key in another spelling, which its marks tell afterwards.
+        let concerns_others =
+            |change: &Change<'_>| change.action == Action::Truncate || change.scales.is_padded();
+        if changes.iter().any(concerns_others) {
             client.execute(LOCK, &[&self.pipeline]).await?;
         } else {
             client.execute(&self.share_truncations, &[&self.pipeline]).await?;
@@ -360,7 +366,10 @@ pub(super) fn admit(
 ) -> Result<bool, String> {
     let tombstones = || Tombstones::new(table.key_columns().map(|column| &*column.name));
     if record.value.is_none() {
-        return Ok(marks.admit(&change.arrival)? && tombstones().admit(marks, record)?);
+        if !(marks.admit(&change.arrival)? && tombstones().admit(marks, record)?) {
+            return Ok(false);
+        }
+        return change.scales.admit_deletion(marks).map(|()| true);
     }
     if matches!(change.action, Action::Delete | Action::Move) {
         tombstones().note_deletion(marks, record);
@@ -368,6 +377,14 @@ pub(super) fn admit(
     let is_admitted = marks.admit(&change.arrival)?;
     if change.has_other_key {
         tombstones().note_other_key(marks, record);
+    }
+    if is_admitted {
+        match change.action {
+            Action::Upsert => change.scales.note_row(marks, record),
+            Action::Delete | Action::Move => change.scales.admit_deletion(marks)?,
+            Action::Truncate => Scales::note_truncation(marks, record),
+            Action::Insert | Action::Replace => {}
+        }
     }
     Ok(is_admitted)
 }

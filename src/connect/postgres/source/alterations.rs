@@ -7,7 +7,7 @@ use super::definition::Definition;
 use super::doubts::{Changes, Doubts};
 use super::position::Lsn;
 use super::witness::Write;
-use crate::connect::columns::Alteration;
+use crate::connect::columns::{Alteration, Description};
 use crate::connect::connector::{PositionChanges, Positions};
 use crate::connect::error::Error;
 use pg_walstream::ColumnInfo;
@@ -36,6 +36,9 @@ struct Entry {
     history: Alteration,
     /// Whether an alteration has ever made a new copy necessary.
     was_altered: bool,
+    /// Whether one was ignored since the last copy began.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_ignored: bool,
     is_stale: bool,
     #[serde(default, skip_serializing_if = "Doubts::is_blank")]
     doubts: Doubts,
@@ -92,6 +95,19 @@ impl Alterations {
         self.0.get(label).filter(|entry| entry.was_altered).map(|entry| &entry.history)
     }
 
+    /// The former names that rows with these `columns` lack, if no copy may have told of them.
+    pub(super) fn untold_names(
+        &self,
+        label: &str,
+        columns: &Description,
+    ) -> BTreeMap<String, Option<String>> {
+        let entry = self.0.get(label).filter(|entry| entry.has_ignored || !entry.was_altered);
+        let mut gone = entry.map(|entry| entry.history.gone.clone()).unwrap_or_default();
+        // Changes from before the alteration still have them.
+        gone.retain(|name, _| columns.column(name).is_none());
+        gone
+    }
+
     fn entry(&mut self, label: &str) -> Option<&mut Entry> {
         Arc::make_mut(&mut self.0).get_mut(label).map(Arc::make_mut)
     }
@@ -103,6 +119,7 @@ impl Alterations {
         if let Some(entry) = self.entry(label) {
             entry.was_altered |= is_altered || entry.is_stale;
             entry.is_stale = false;
+            entry.has_ignored = false;
             let has_new_columns = !now.has_columns_of(&entry.definition);
             entry.adopt(now, None);
             if has_new_columns {
@@ -114,6 +131,7 @@ impl Alterations {
             definition: now.clone(),
             history: Alteration::default(),
             was_altered: false,
+            has_ignored: false,
             is_stale: false,
             doubts: Doubts::default(),
             copy: None,
@@ -208,8 +226,10 @@ impl Alterations {
     ) -> Result<Option<String>, Error> {
         let known = self.0.get(label).filter(|entry| !entry.is_stale && entry.definition != *now);
         let Some(cause) = known.map(|entry| entry.alteration(now)) else { return Ok(None) };
+        let is_altered = cause.is_some();
         let cause = cause.map(|cause| self.judge(label, &cause, policy)).transpose()?.flatten();
         if let Some(entry) = self.entry(label).filter(|entry| !entry.is_stale) {
+            entry.has_ignored |= is_altered;
             entry.adopt(now, horizon);
         }
         Ok(cause)

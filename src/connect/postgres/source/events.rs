@@ -2,7 +2,7 @@
 
 use super::position::{Lsn, Sequence};
 use crate::connect::columns::{
-    Alteration, COPY_HEADER, Description, Repetition, SUPERSEDED_HEADER,
+    Alteration, COPY_HEADER, Description, GONE_HEADER, Neighbour, Repetition, SUPERSEDED_HEADER,
 };
 use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER, truncation_key};
 use crate::connect::postgres::values::{self, Format, Kind};
@@ -35,6 +35,7 @@ pub(super) struct Layout {
     /// Further headers for rows, and for truncations.
     row_note: Option<Header>,
     truncation_note: Option<Header>,
+    neighbour: Option<Header>,
     repetition: Option<Repetition>,
     copy: Option<Header>,
 }
@@ -81,6 +82,7 @@ impl Layout {
             schema_id: None,
             row_note: None,
             truncation_note: None,
+            neighbour: None,
             repetition: None,
             copy: None,
         }
@@ -99,8 +101,20 @@ impl Layout {
     /// Has superseded rows tell which names they lack, because sinks that only add rows get them.
     pub(super) fn announce_gone(&mut self, gone: BTreeMap<String, Option<String>>) {
         if !gone.is_empty() {
-            self.row_note = Some(Alteration::superseding_header(gone));
+            self.row_note = Some(Alteration::gone_header(SUPERSEDED_HEADER, gone));
         }
+    }
+
+    /// Has rows tell which names they lack after an ignored alteration, unless they tell more already.
+    pub(super) fn announce_ignored(&mut self, gone: BTreeMap<String, Option<String>>) {
+        if !gone.is_empty() {
+            self.row_note.get_or_insert_with(|| Alteration::gone_header(GONE_HEADER, gone));
+        }
+    }
+
+    /// Has truncations name another table of their topic.
+    pub(super) fn set_neighbour(&mut self, neighbour: Option<Neighbour>) {
+        self.neighbour = neighbour.as_ref().map(Neighbour::to_header);
     }
 
     /// Says whether the next events belong to a copy, and hold no new change.
@@ -233,6 +247,7 @@ struct Span {
     origin: Origin,
     header: Header,
     note: Option<Header>,
+    neighbour: Option<Header>,
     unchanged: Option<Bytes>,
     is_truncate: bool,
     repetition: Option<Repetition>,
@@ -320,6 +335,7 @@ impl Events {
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
             header: layout.header.clone(),
             note: if op == 't' { &layout.truncation_note } else { &layout.row_note }.clone(),
+            neighbour: layout.neighbour.as_ref().filter(|_| op == 't').cloned(),
             is_truncate: op == 't',
             repetition: layout.repetition,
             copy: layout.copy.clone(),
@@ -338,6 +354,7 @@ impl Events {
             origin,
             header,
             note: last.note.clone(),
+            neighbour: None,
             copy: last.copy.clone(),
             unchanged: None,
             ..*last
@@ -378,6 +395,7 @@ impl Events {
             record.headers.extend(span.note);
             record.headers.extend(span.repetition.map(Repetition::to_header));
             record.headers.extend(span.copy);
+            record.headers.extend(span.neighbour);
             record.broadcast = span.is_truncate;
             record
         };

@@ -49,7 +49,7 @@ use digest::Salt;
 use events::{Events, Identity};
 use omissions::Omissions;
 use pg_walstream::ColumnData;
-use position::{Copying, Known, Lsn, Position};
+use position::{Copying, Gap, Known, Lsn, Position};
 use probe::Probe;
 use purlin_base::ordered::SortDyn as _;
 use replication::Feed;
@@ -263,18 +263,31 @@ impl Connector {
                 continue;
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
-            let has_rejoined =
-                !is_renamed && known.is_some_and(|known| member.has_gap_since(known));
+            let mut gap = known.filter(|_| !is_renamed).and_then(|known| member.gap_since(known));
+            if gap == Some(Gap::Options) && self.on_alter() == OnAlter::Ignore {
+                purlin_base::warn!(
+                    "table {label}: the publication's options were set; its copies lack any changes \
+                     that those have omitted"
+                );
+                gap = None;
+            }
             if !published.iter().flatten().any(|oid| *oid == table.oid)
-                || (has_rejoined && !self.snapshot)
+                || (gap == Some(Gap::Absence) && !self.snapshot)
             {
                 return Err(Error::Fatal(format!(
-                    "table {label} was removed from the publication, or the publication's options \
-                     were set, so changes may be missing; to copy it again, add it back if it is \
-                     missing there, and run with `snapshot = true`"
+                    "table {label} was removed from the publication, or the publication omits some \
+                     kinds of changes, so those may be missing; to copy the table again, publish all \
+                     its changes, and run with `snapshot = true`"
                 )));
             }
-            if is_renamed || has_rejoined {
+            if gap == Some(Gap::Options) && !self.snapshot {
+                return Err(Error::Fatal(format!(
+                    "the publication's options were set, so changes of table {label} may be missing; \
+                     to copy it again, run with `snapshot = true`; if the options have published all \
+                     changes throughout, run once with on_alter = \"ignore\""
+                )));
+            }
+            if is_renamed || gap.is_some() {
                 let cause =
                     if is_renamed { "was renamed" } else { "may have left the publication" };
                 purlin_base::warn!(table = ?label, "a table {cause}, and starts anew");
@@ -298,6 +311,7 @@ impl Connector {
             subjects: Subjects::new(context, tables.len()).filter(|_| self.schemas),
             tables,
             unnamed,
+            sharing_topic: if context.has_topic_per_table { Vec::new() } else { labels.clone() },
             tombstones: self.tombstones,
             on_alter: self.on_alter(),
             keeps_detached_rows: self.keeps_detached_rows,

@@ -94,14 +94,26 @@ pub(super) struct Terms {
 }
 
 impl Known {
-    /// Whether the publication may have omitted changes of the table since `earlier`.
-    pub(super) fn has_gap_since(self, earlier: Self) -> bool {
-        let has_new_terms = self.terms.zip(earlier.terms).is_some_and(|(now, before)| {
-            now.schema != before.schema
-                || (now.options != before.options && now.owner == before.owner)
-        });
-        self.membership != earlier.membership || has_new_terms
+    /// Why the publication may have omitted changes of the table since `earlier`.
+    pub(super) fn gap_since(self, earlier: Self) -> Option<Gap> {
+        if self.membership != earlier.membership {
+            return Some(Gap::Absence);
+        }
+        let (now, before) = self.terms.zip(earlier.terms)?;
+        if now.schema != before.schema {
+            return Some(Gap::Absence);
+        }
+        (now.options != before.options && now.owner == before.owner).then_some(Gap::Options)
     }
+}
+
+/// A reason to doubt that a publication has sent all changes of a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gap {
+    /// The table has left it for a while.
+    Absence,
+    /// Its options were set. Nothing tells whether they ever had other values.
+    Options,
 }
 
 /// A change's place in the stream. Its own LSN would not do: the rows of one `COPY` share theirs.

@@ -6,7 +6,7 @@ use super::digest::Salt;
 use super::events::{Identity, Layout};
 use super::position::{Lsn, Position};
 use super::subjects::Subjects;
-use crate::connect::columns::Description;
+use crate::connect::columns::{Description, Neighbour};
 use crate::connect::error::Error;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::{Connection, OrCannot};
@@ -24,6 +24,8 @@ pub(super) struct Scope {
     /// The ordinary tables that are published with their schema or database. `SET UNLOGGED` takes them
     /// out of the publication, and only their files show that, so each is examined like a partition.
     pub(super) unnamed: Vec<u32>,
+    /// The names of all tables, unless each has its own topic.
+    pub(super) sharing_topic: Vec<String>,
     pub(super) tombstones: bool,
     pub(super) on_alter: OnAlter,
     /// `None` until the user has chosen.
@@ -138,9 +140,18 @@ impl Scope {
         }
         if position.alterations.is_stale(label) {
             layout.supersede();
-        } else if let Some(past) = position.alterations.history(label) {
+            return Ok(());
+        }
+        let untold = position.alterations.untold_names(label, &table);
+        if let Some(past) = position.alterations.history(label) {
             layout.announce(past, (!self.transforms).then_some(table), is_copy);
         }
+        layout.announce_ignored(untold);
         Ok(())
+    }
+
+    /// The table that the truncations of the table `label` name.
+    pub(super) fn neighbour(&self, label: &str, all_copied: bool) -> Option<Neighbour> {
+        Neighbour::among(&self.sharing_topic, label, all_copied)
     }
 }

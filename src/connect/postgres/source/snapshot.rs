@@ -144,6 +144,8 @@ impl Snapshot {
                     position.alterations.name_copy(&label, self.stamp.sequence.commit);
                 }
                 scan.layout.set_copy(position.alterations.copy(&label));
+                let all_copied = self.definitions.len() == scope.tables.len();
+                scan.layout.set_neighbour(scope.neighbour(&label, all_copied));
                 let description = definition.description();
                 scope.describe(&mut scan.layout, &label, description, position, true).await?;
                 if replaces_rows {

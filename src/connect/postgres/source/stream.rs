@@ -368,6 +368,7 @@ impl Relation {
         let order = definition.map(Definition::key_names).unwrap_or_default();
         description.key.sort_dyn_by_key(|name| order.iter().position(|part| part == name));
         let mut layout = Layout::new(&scope.identity, schema, name, fields);
+        layout.set_neighbour(scope.neighbour(&label, false));
         scope.describe(&mut layout, &label, description, position, false).await?;
         if let Some(definition) = definition.filter(|_| is_stale) {
             layout.announce_gone(definition.gone_from(&columns, &table));

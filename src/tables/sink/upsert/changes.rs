@@ -3,9 +3,10 @@
 use super::message::{Members, Message, join, members_of};
 use crate::rows::Row;
 use crate::sink::mapper::{Format, Mapper};
+use crate::types::Type;
 use bytes::Bytes;
 use purlin_connect::connect::events::{
-    Action, DELETED, Object, Place, REMEDY, Tombstones, Truncations, advance_truncations,
+    Action, DELETED, Object, Place, REMEDY, Scales, Tombstones, Truncations, advance_truncations,
 };
 use purlin_connect::connect::{KeyHistory, Origin, Record, WriteError};
 use serde::{Deserialize, Serialize};
@@ -179,8 +180,12 @@ impl<'a> Batch<'a> {
             return Ok(());
         }
         match message.action {
-            Action::Truncate => self.own.truncate(record.origin.clone()),
+            Action::Truncate => {
+                Scales::note_truncation(&mut self.own.state.truncations, record);
+                self.own.truncate(record.origin.clone());
+            }
             Action::Delete => {
+                self.scales(record).admit_deletion(&self.own.state.truncations)?;
                 let hash = self.mapper.key_hash(
                     record,
                     &join(&message.members(record, self.format.key_columns())?),
@@ -193,12 +198,29 @@ impl<'a> Batch<'a> {
                     self.tombstones.note_deletion(&mut self.own.state.truncations, record);
                 }
             }
-            Action::Upsert => self.upsert(record, message)?,
+            Action::Upsert => {
+                self.upsert(record, message)?;
+                if message.source_table.is_some() || message.is_flattened {
+                    self.scales(record).note_row(&mut self.own.state.truncations, record);
+                }
+            }
         }
         if let Some(name) = &message.source_table {
             self.own.state.source.get_or_insert_with(|| name.to_string());
         }
         Ok(())
+    }
+
+    fn scales(&self, record: &Record) -> Scales {
+        if self.mapper.options().dialect.accepts_respelled_keys {
+            return Scales::default();
+        }
+        let fixed = self.format.key_columns().iter().filter_map(|field| match field.kind {
+            Type::Int | Type::Long => Some((&*field.name, 0)),
+            Type::Decimal { scale, .. } => Some((&*field.name, scale.into())),
+            _ => None,
+        });
+        Scales::of(record, fixed)
     }
 
     fn base(&self, hash: u128) -> Option<Base> {

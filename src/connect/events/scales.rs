@@ -1,0 +1,167 @@
+//! Refuses a deletion that may have been overtaken by its key in another spelling. Pure.
+//!
+//! The `numeric` keys 1.0 and 1.00 are equal, but have different partitions. A column with a fixed scale
+//! stores both alike, so its row does not tell whose it is. The sink therefore notes the scales of the
+//! keys that it writes. No key has two spellings while all have one scale, or none ends with a zero.
+
+use super::{Key, Truncations};
+use crate::connect::record::Record;
+
+/// Larger scales count as this one, so that each has a bit in a mark.
+const SCALE_MAX: usize = 62;
+
+/// The numbers in one record's key whose spelling the sink's columns do not keep.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Scales(Vec<Number>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Number {
+    column: String,
+    /// Begins the keys of the column's marks. Each partition has one, with a bit for each scale of its
+    /// padded numbers, and another for each scale of the others.
+    marks: String,
+    /// The digits after the point.
+    scale: usize,
+    /// The same without the zeros at the end.
+    least_scale: usize,
+}
+
+impl Scales {
+    /// `columns` has the name and the scale of each key column that normalises numbers.
+    pub fn of<'a>(record: &Record, columns: impl Iterator<Item = (&'a str, i32)>) -> Self {
+        let mut columns = columns.peekable();
+        let may_be_overtaken = record.has_siblings && columns.peek().is_some();
+        let Some(key) = record.topic_key().filter(|_| may_be_overtaken) else {
+            return Self::default();
+        };
+        let key = Key::parse(key);
+        let numbers = columns.filter_map(|(name, stored_scale)| {
+            // A source sends a type with several spellings as a string.
+            let text = match &key {
+                Key::Columns(members) => members.string(name)?,
+                Key::Single(text) => text.clone(),
+                Key::Binary => return None,
+            };
+            let (whole, fraction) = text.split_once('.').unwrap_or((&*text, ""));
+            let mut digits = whole.trim_start_matches('-').bytes().chain(fraction.bytes());
+            // The user changes the column's scale together with the source's, which voids the marks.
+            let column = crc32c::crc32c(name.as_bytes());
+            digits.all(|byte| byte.is_ascii_digit()).then(|| Number {
+                column: name.to_owned(),
+                marks: format!("{}/{column}.{stored_scale}", prefix(record)),
+                scale: fraction.len().min(SCALE_MAX),
+                least_scale: fraction.trim_end_matches('0').len().min(SCALE_MAX),
+            })
+        });
+        Self(numbers.collect())
+    }
+
+    pub(in crate::connect) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a number ends with a zero after its point. Of two spellings, at least one does.
+    pub(in crate::connect) fn is_padded(&self) -> bool {
+        self.0.iter().any(|number| number.least_scale < number.scale)
+    }
+
+    /// Notes that the record's row is written.
+    pub fn note_row(&self, marks: &mut Truncations, row: &Record) {
+        let Some((_, partition)) = row.origin.partition() else { return };
+        for number in &self.0 {
+            let (padded, bare) =
+                marks.0.entry(format!("{}/{partition}", number.marks)).or_default();
+            if number.least_scale < number.scale {
+                *padded |= 1 << number.scale;
+            } else {
+                *bare |= 1 << number.scale;
+            }
+        }
+    }
+
+    /// Fails if the row that the record deletes may have been written under another spelling.
+    pub fn admit_deletion(&self, marks: &Truncations) -> Result<(), String> {
+        let is_ambiguous = |number: &&Number| {
+            marks.latest(&number.marks).any(|(_, (padded, bare))| {
+                let longer = padded & (u64::MAX << (number.least_scale + 1));
+                let shortest = bare.cast_unsigned() & (1 << number.least_scale);
+                (longer | shortest) & !(1 << number.scale) != 0
+            })
+        };
+        let Some(Number { column, .. }) = self.0.iter().find(is_ambiguous) else { return Ok(()) };
+        Err(format!(
+            "the topic spells key column {column} with several scales, as in 1.0 and 1.00, and the \
+             table stores those alike, so this deletion could remove a newer row from another \
+             partition; load a new table whose column is `numeric` without a scale, or `string` in \
+             Iceberg; if the source never changes only the spelling of a key, set respelled_keys = \
+             \"continue\" in [sink]"
+        ))
+    }
+
+    /// Forgets the rows that a truncation removes.
+    pub fn note_truncation(marks: &mut Truncations, truncation: &Record) {
+        let prefix = format!("{}/", prefix(truncation));
+        // The PostgreSQL sink stores changed marks, but deletes none.
+        for (_, mark) in marks.0.iter_mut().filter(|(key, _)| key.starts_with(&prefix)) {
+            *mark = (0, 0);
+        }
+    }
+}
+
+fn prefix(record: &Record) -> String {
+    format!("{}/scales", record.origin.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::record::Origin;
+
+    fn record(partition: i32, id: &str) -> Record {
+        let origin = Origin::Topic { topic: "t".into(), partition, offset: 0 };
+        let key = format!(r#"{{"id":"{id}"}}"#);
+        Record { has_siblings: true, ..Record::new(Some(key.into()), None, origin) }
+    }
+
+    fn scales(record: &Record) -> Scales {
+        Scales::of(record, [("id", 2)].into_iter())
+    }
+
+    fn marks_after(rows: &[&str]) -> Truncations {
+        let mut marks = Truncations::default();
+        for (partition, id) in (0..).zip(rows) {
+            let row = record(partition, id);
+            scales(&row).note_row(&mut marks, &row);
+        }
+        marks
+    }
+
+    #[test]
+    fn a_deletion_is_refused_only_if_another_spelling_may_have_been_written() {
+        for (rows, deleted, is_admitted) in [
+            (&["1.0", "1.00"][..], "1.0", false),
+            (&["1.0", "1.00"], "1.00", false),
+            (&["1"], "1.0", false),
+            (&["-2.50"], "-2.5", false),
+            (&["1", "20", "2.5", "3.75"], "2.5", true),
+            (&["1.00", "2.50", "3.75"], "2.50", true),
+            (&["1.00", "2.50", "3.75"], "1.00", true),
+            (&["1", "2.50"], "3.75", true),
+            (&["1.0", "NaN"], "NaN", true),
+        ] {
+            let result = scales(&record(0, deleted)).admit_deletion(&marks_after(rows));
+            assert_eq!(result.is_ok(), is_admitted, "{deleted} after {rows:?}");
+        }
+    }
+
+    #[test]
+    fn one_partition_a_new_scale_and_a_truncation_leave_no_doubt() {
+        let mut marks = marks_after(&["1.0", "1.00"]);
+        let deletion = record(0, "1.0");
+        let alone = Record { has_siblings: false, ..deletion.clone() };
+        assert_eq!(scales(&alone).admit_deletion(&marks), Ok(()));
+        assert_eq!(Scales::of(&deletion, [("id", 3)].into_iter()).admit_deletion(&marks), Ok(()));
+        Scales::note_truncation(&mut marks, &deletion);
+        assert_eq!(scales(&deletion).admit_deletion(&marks), Ok(()));
+    }
+}
