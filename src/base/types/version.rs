@@ -151,6 +151,8 @@ pub enum Feature {
     DelaysByDefault,
     /// Dead letters have the rights of a named user, also if a super user set them up.
     NamedAuthors,
+    /// A log with corrupt ranges records how far its leader epochs are proven.
+    ProvenEpochs,
 }
 
 impl Feature {
@@ -205,7 +207,7 @@ impl Feature {
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
             Self::GroupPrincipals | Self::DeletionProtection => 11,
             Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
-            Self::ProtectedCopies => 12,
+            Self::ProtectedCopies | Self::ProvenEpochs => 12,
             Self::AllowedHosts | Self::DelaysByDefault | Self::NamedAuthors => 12,
             Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
         })

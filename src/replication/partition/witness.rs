@@ -78,21 +78,19 @@ impl Witness {
     }
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
-    /// epoch than the follower's follows the range, and may have begun anywhere in it.
+    /// epoch than the follower's follows the range, and no file proves where it began.
     pub(super) fn hidden_epoch(&self, log: &Log, claim: &FetchClaim) -> Option<Offset> {
-        if !self.was_damaged
-            || !claim.last_epoch.is_known()
-            || Mutant::HiddenEpochIgnored.is_active()
-        {
+        if !claim.last_epoch.is_known() || Mutant::HiddenEpochIgnored.is_active() {
             return None;
         }
         let newer = log.first_epoch_after(claim.last_epoch).filter(|at| self.was_recovered(*at))?;
+        let proven = log.ledger().epochs_proven_upto();
         // The first epoch is taken to begin at the log start, also if a hole lies there.
-        let hole = log.holes().find(|hole| {
+        let hole = log.holes().filter(|hole| hole.upto > proven).find(|hole| {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
         });
-        let from =
-            hole.map(|hole| hole.from).or(log.ledger().reported().filter(|at| *at < newer))?;
+        let reported = log.ledger().reported().filter(|at| *at < newer && newer > proven);
+        let from = hole.map(|hole| hole.from).or(reported)?;
         (claim.end > from).then_some(from)
     }
 }

@@ -1,7 +1,7 @@
 //! `damaged-from`: a log's record of its damage.
 //!
 //! The first row is the lowest damaged offset, and all that the first release reads. Further rows
-//! name the ranges whose bounds are known.
+//! name the ranges whose bounds are known, and say how far the leader epochs are proven.
 //!
 //! Invariant: after a successful [`Ledger::save`], the file says what the ledger does, unless the
 //! disk is full.
@@ -15,6 +15,8 @@ use super::files;
 use super::shared::Shared;
 use crate::env::disk::Disk;
 use crate::types::Offset;
+use crate::types::mutant::Mutant;
+use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
@@ -22,10 +24,14 @@ use std::path::Path;
 /// The file's name.
 pub(super) const FILE: &str = "damaged-from";
 
+/// How far the leader epochs are proven if no corrupt range has hidden any.
+const ALL: Offset = Offset(i64::MAX);
+
 #[derive(Debug)]
 pub struct Ledger {
     known: Content,
     saved: Content,
+    epochs_proven_upto: Offset,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,6 +42,8 @@ struct Content {
     holes: BTreeMap<Offset, Offset>,
     /// What recovery truncated or found missing at the end.
     missing: Option<Damage>,
+    /// Recovery writes its guesses to the epoch checkpoint too, so only this tells them from facts.
+    epochs_proven_upto: Option<Offset>,
 }
 
 impl Ledger {
@@ -46,11 +54,16 @@ impl Ledger {
             parsed.unwrap_or(Content { reported: Some(Offset::ZERO), ..Content::default() })
         };
         let known = shared.read_derived(disk, &dir.join(FILE))?.map(parse).unwrap_or_default();
-        Ok(Self { saved: known.clone(), known })
+        let may_have_guessed = !known.is_empty() && !Mutant::GuessedEpochsTrusted.is_active();
+        let epochs_proven_upto =
+            if may_have_guessed { known.epochs_proven_upto.unwrap_or(Offset::ZERO) } else { ALL };
+        Ok(Self { saved: known.clone(), known, epochs_proven_upto })
     }
 
     /// Brings the file up to date. On a full disk that is left to the next call.
     pub(super) fn save(&mut self, dir: &LogDir) -> Result<(), Error> {
+        let has_row = !self.is_empty() && dir.supports(Feature::ProvenEpochs);
+        self.known.epochs_proven_upto = has_row.then_some(self.epochs_proven_upto);
         if self.known == self.saved {
             return Ok(());
         }
@@ -70,7 +83,25 @@ impl Ledger {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.known == Content::default()
+        self.known.is_empty()
+    }
+
+    /// Below this offset, the log knows the leader epoch of every record, also of a corrupt one.
+    pub fn epochs_proven_upto(&self) -> Offset {
+        self.epochs_proven_upto
+    }
+
+    /// Notes that a corrupt range at or above `from` may hide the start of an epoch.
+    pub(super) fn doubt_epochs_from(&mut self, from: Offset) {
+        self.epochs_proven_upto = self.epochs_proven_upto.min(from);
+    }
+
+    /// Takes the outcome of a recovery. If no corruption lies between `upto` and the log's `end`,
+    /// the batches there have shown their epochs, and so will all that are appended.
+    pub(super) fn prove_epochs(&mut self, upto: Offset, end: Offset) {
+        let has_guess = self.known.holes.values().any(|hole_end| *hole_end > upto)
+            || (self.known.reported.is_some() && upto < end);
+        self.epochs_proven_upto = if has_guess { upto } else { ALL };
     }
 
     /// Whether a report of corruption at `offset` would add nothing.
@@ -146,6 +177,10 @@ impl Ledger {
 }
 
 impl Content {
+    fn is_empty(&self) -> bool {
+        self.reported.is_none() && self.holes.is_empty() && self.missing.is_none()
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let rows = parse_rows(text)?;
         let (lowest, ranges) = rows.split_first()?;
@@ -160,6 +195,7 @@ impl Content {
             let (from, upto) = (offset(from)?, offset(upto)?);
             match label {
                 "reported" => found.reported = Some(from),
+                "epochs" => found.epochs_proven_upto = Some(upto),
                 "hole" => _ = found.holes.insert(from, upto),
                 "missing" => found.missing = Some(Damage { from, upto, kind: DamageKind::Corrupt }),
                 _ => found.missing = Some(Damage { from, upto, kind: DamageKind::Suspect }),
@@ -176,10 +212,11 @@ impl Content {
         ranges.extend(self.missing.map(|Damage { from, upto, kind }| {
             (if kind == DamageKind::Corrupt { "missing" } else { "suspect" }, from, upto)
         }));
+        let lowest = ranges.iter().map(|range| range.1).chain(self.reported).min()?;
+        ranges.extend(self.epochs_proven_upto.map(|upto| ("epochs", Offset::ZERO, upto)));
         if !ranges.is_empty() {
             ranges.extend(self.reported.map(|offset| ("reported", offset, offset)));
         }
-        let lowest = ranges.iter().map(|range| range.1).min().or(self.reported)?;
         let rows = ranges.into_iter().map(|(label, from, upto)| {
             let row = format!("{label} {from} {upto}");
             format!("{row} {:08x}", crc32c::crc32c(row.as_bytes()))

@@ -189,6 +189,7 @@ impl Recovery {
             self.rebuild_unvouched()?;
         }
         self.settle_start()?;
+        self.prove_epochs(&starts);
         self.log.segments.active().load_for_writing()?;
         self.remove_stray_snapshots()?;
         let Self { mut log, hints, mut report, .. } = self;

@@ -132,6 +132,13 @@ impl Recovery {
             let mut indexed = Indexed::default();
             let observe = |item: &Item| {
                 epochs.observe(segment.base(), item);
+                if let Item::Hole(hole) = item
+                    && hole.has_placeholder
+                    && self.log.damage.hole_at(hole.offsets.start).is_none()
+                {
+                    // The ledger was lost, and with it the record of what an earlier start guessed.
+                    self.log.damage.doubt_epochs_from(hole.offsets.start);
+                }
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
                     let read = whole_steps(*position, position + header.total_bytes() as u64);

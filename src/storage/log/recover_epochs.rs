@@ -48,7 +48,11 @@ impl Recovery {
         // it does after the crash: look at the batches in front of what it says.
         let known_from = parsed.first_start().map_or(upto, |first| first.min(upto));
         let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO)?;
-        let is_complete = verified_upto.is_some() && known_from <= self.log.segments.start();
+        let has_first = known_from <= self.log.segments.start();
+        let is_complete = verified_upto.is_some() && has_first;
+        let proof = vouched.filter(|_| agrees && has_first);
+        let proven_upto = proof.map_or(Offset::ZERO, |durable| durable.recovery_point);
+        self.log.damage.doubt_epochs_from(proven_upto);
         for (place, segment) in self.log.segments.iter().enumerate() {
             if is_complete || segment.base() >= known_from {
                 break;
@@ -89,6 +93,22 @@ impl Recovery {
         self.report.rebuilt_files += usize::from(!self.log.epochs.is_empty());
         self.log.epochs.continue_with(&parsed);
         Ok(upto)
+    }
+
+    /// Decides how far the epochs are proven, once all holes are known. Beyond the checkpoint, an
+    /// epoch is proven by the recorded start of the very next one. After a skipped number it is not,
+    /// because that epoch may have lost both its batches and its entry.
+    pub(super) fn prove_epochs(&mut self, starts: &Starts) {
+        let log = &mut self.log;
+        let mut upto = log.damage.epochs_proven_upto().max(log.segments.start());
+        for &[(epoch, start), (next, end)] in log.epochs_with_records().array_windows() {
+            let has_begun = start < upto || (start == upto && starts.get(&start) == Some(&epoch));
+            if has_begun && next == epoch.next() && starts.get(&end) == Some(&next) {
+                upto = upto.max(end);
+            }
+        }
+        let upto = log.departs_at.map_or(upto, |departure| departure.min(upto));
+        log.damage.prove_epochs(upto, log.segments.end());
     }
 
     pub(super) fn epoch_reader(

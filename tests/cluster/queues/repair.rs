@@ -95,10 +95,8 @@ fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_
         let read = |path| fs::read(path).expect("a segment");
         let mut files: Vec<_> = paths.iter().map(read).collect();
         files.sort_by_key(Vec::len);
-        // The last shared batch stays intact: repair can stall if a leader has it corrupt, before a tail of its own.
-        let last = BatchIter::new(&files[1]).map_while(Result::ok).count() as i32 - 1;
         for (id, path) in ids.iter().zip(paths) {
-            corrupt(&path, |number| number % 3 == id % 3 && number < last);
+            corrupt(&path, |number| number % 3 == id % 3);
             intact.push((path, files[1].clone()));
         }
     }

@@ -239,6 +239,40 @@ fn a_leader_keeps_a_damaged_tail_that_may_be_the_only_copy_of_committed_records(
 }
 
 #[test]
+fn followers_repair_a_corrupt_batch_before_an_epoch_that_only_the_leader_has() {
+    // A checkpoint proves where any epoch begins, and `epoch-starts` where the very next one does.
+    for (epoch, has_checkpoint) in [(5, true), (4, false)] {
+        for (starts, elr) in [(1, None), (2, None), (1, Some(TWO))] {
+            println!("epoch {epoch}, {starts} starts, eligible: {elr:?}");
+            let mut trio = filled();
+            trio.elect(ONE, epoch, &ALL);
+            trio.produce(ONE, "mine").expect("taken");
+            trio.flush(ONE);
+            if has_checkpoint {
+                trio.partition(ONE).advance_recovery_point();
+            }
+            flip(&mut trio, ONE, 3, 11 * 72 + 68);
+            for id in ALL.repeat(starts) {
+                trio.node(id).running = None;
+                trio.start(id);
+            }
+            assert_eq!(trio.partition(ONE).damaged_from(), Some(Offset(53)));
+            trio.elr = elr.into_iter().collect();
+            trio.elect(ONE, 7, &[ONE]);
+            trio.settle();
+            assert_eq!(repair(&trio, ONE), 1);
+            assert_eq!(trio.proposals(ONE), [[ONE, TWO]]);
+            trio.elr.clear();
+            trio.elect(ONE, 7, &ALL);
+            trio.settle();
+            for id in ALL {
+                assert_eq!(trio.values(id)[53..], ["3-17", "mine"]);
+            }
+        }
+    }
+}
+
+#[test]
 fn a_leader_that_cannot_write_its_repair_yields() {
     let mut trio = filled();
     flip(&mut trio, ONE, 0, 140);

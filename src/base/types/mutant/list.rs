@@ -302,6 +302,8 @@ mutants! {
     SoleWitnessLeads,
     /// A leader accepts a follower's log although a corrupt range may hide where they diverge.
     HiddenEpochIgnored,
+    /// The leader epochs that one start has guessed for a corrupt range count as proven at the next.
+    GuessedEpochsTrusted,
     /// A leader commits records of an older epoch without recording that in the metadata.
     OldEpochCommitted,
     /// After a cold start, voters elect a controller without hearing the other nodes.

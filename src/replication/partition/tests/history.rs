@@ -276,41 +276,61 @@ async fn a_tombstone_deletes_although_a_checkpoint_says_that_it_already_has() {
     assert!(fixture.has_tombstone().await);
 }
 
+/// The disk after a crash, with a batch in each of `epochs` and no checkpoint. The second is corrupt.
+fn with_second_batch_corrupt(epochs: [i32; 3]) -> MemoryDisk {
+    let fixture = Fixture::at(MemoryDisk::new(), None, MetadataVersion::LATEST);
+    fixture.follow(2, 6);
+    let batches = (0..).zip(epochs).map(|(offset, epoch)| stamped(offset, epoch));
+    fixture.copy(6, &Vec::from_iter(batches), 0);
+    let disk = fixture.disk.fork();
+    let segment = Path::new("/d/t-0/00000000000000000000.log");
+    disk.flip_bit(segment, 2 * stamped(0, 3).len() as u64 - 3, 0);
+    disk
+}
+
+/// Whether the replica on `disk`, once it leads, responds to a follower with this log.
+fn serves(disk: MemoryDisk, last_epoch: i32, end: i64) -> bool {
+    let fixture = Fixture::at(disk, None, MetadataVersion::LATEST);
+    fixture.lead_with_peer(7, &[ME]);
+    let claim = FetchClaim {
+        follower: PEER,
+        broker_epoch: BrokerEpoch(2),
+        leader_epoch: LeaderEpoch(7),
+        end: Offset(end),
+        last_epoch: LeaderEpoch(last_epoch),
+    };
+    let fetch = ReplicaFetch {
+        claim,
+        flushed: claim.end,
+        log_start: Offset::ZERO,
+        bytes_max: 1_000,
+        at_least_one: true,
+        fresh: true,
+    };
+    fixture.partition.fetch_as_replica(&fetch).is_ok()
+}
+
 #[test]
 fn a_hole_at_the_start_of_an_epoch_confirms_no_follower() {
-    let serves = |last_epoch, end| {
-        let fixture = Fixture::at(MemoryDisk::new(), None, MetadataVersion::LATEST);
-        fixture.follow(2, 5);
-        fixture.copy(5, &[stamped(0, 3), stamped(1, 5), stamped(2, 5)], 0);
-        fixture.flusher.flush_waiting();
-        let disk = fixture.disk.fork();
-        disk.flip_bit(
-            Path::new("/d/t-0/00000000000000000000.log"),
-            2 * stamped(0, 3).len() as u64 - 3,
-            0,
-        );
-        let fixture = Fixture::at(disk, None, MetadataVersion::LATEST);
-        fixture.lead_with_peer(7, &[ME]);
-        let (last_epoch, end) = (LeaderEpoch(last_epoch), Offset(end));
-        let claim = FetchClaim {
-            follower: PEER,
-            broker_epoch: BrokerEpoch(2),
-            leader_epoch: LeaderEpoch(7),
-            end,
-            last_epoch,
-        };
-        let fetch = ReplicaFetch {
-            claim,
-            flushed: end,
-            log_start: Offset::ZERO,
-            bytes_max: 1_000,
-            at_least_one: true,
-            fresh: true,
-        };
-        fixture.partition.fetch_as_replica(&fetch).is_ok()
-    };
-    assert!(serves(5, 3));
-    assert!(!serves(3, 2), "its record at offset 1 was never committed");
-    assert!(!serves(4, 2), "a whole epoch may lie in the hole");
-    assert!(Mutant::HiddenEpochIgnored.with(|| serves(3, 2)));
+    let disk = with_second_batch_corrupt;
+    assert!(serves(disk([3, 5, 5]), 5, 3));
+    assert!(!serves(disk([3, 5, 5]), 3, 2), "its record at offset 1 was never committed");
+    assert!(!serves(disk([3, 5, 5]), 4, 2), "a whole epoch may lie in the hole");
+    assert!(!serves(disk([3, 4, 5]), 3, 2), "a whole epoch does lie in the hole");
+    assert!(!serves(disk([4, 5, 5]), 4, 2), "the next epoch began in the hole");
+    assert!(serves(disk([4, 4, 5]), 4, 2), "the next epoch is on record as beginning after it");
+    assert!(Mutant::HiddenEpochIgnored.with(|| serves(disk([3, 5, 5]), 3, 2)));
+}
+
+#[test]
+fn a_restart_does_not_prove_the_epochs_that_recovery_has_guessed() {
+    let restarted =
+        |version| Fixture::at(with_second_batch_corrupt([3, 5, 5]), None, version).disk.fork();
+    for version in [MetadataVersion(11), MetadataVersion::LATEST] {
+        assert!(!serves(restarted(version), 3, 2), "{version}");
+        assert!(Mutant::GuessedEpochsTrusted.with(|| serves(restarted(version), 3, 2)));
+        let disk = restarted(version);
+        disk.remove_file(Path::new("/d/t-0/damaged-from")).expect("removed");
+        assert!(!serves(disk, 3, 2), "{version}, without the record of the corruption");
+    }
 }

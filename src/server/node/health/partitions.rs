@@ -66,8 +66,8 @@ pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<F
     };
     let in_wal = quarantined.iter().filter(|file| file.log == WAL_DIR);
     // A leader takes no filler from a follower, and leadership moves when its node stops.
-    let repair = "if it stays, no replica has a good copy: on each replica's node in turn, stop it, \
-                  run `purlin log repair --data-dir DIR --apply`, and start it";
+    let repair = "if it stays, no replica has a copy that can be verified: on each replica's node in \
+                  turn, stop it, run `purlin log repair --data-dir DIR --apply`, and start it";
     let clear = "`purlin log export --data-dir DIR` prints what this node kept of them, and \
                  `purlin partition acknowledge-loss TOPIC:N` clears this";
     let all = [
