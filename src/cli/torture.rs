@@ -5,13 +5,13 @@ use super::failure::Failure;
 use super::interrupt::Interrupts;
 use super::progress::note;
 use super::topic::tell;
-use crate::client::Address;
+use crate::client::{Address, Security};
 use crate::env::shutdown::{self, Trigger};
 use crate::env::{rng, spawn};
 use crate::node;
 use crate::torture::{
-    Bounds, Chore, Error, Extras, FaultKind, FileSystem, Options, Own, ProxyKind, Routine,
-    Scenario, Target, Verdict, Who, Workload, check, history, network, page, report,
+    Bounds, Chore, Error, FaultKind, FileSystem, Options, Own, ProxyKind, Routine, Scenario,
+    Target, Verdict, Who, Workload, check, history, network, page, report,
 };
 use crate::types::text::shell_word;
 use clap::ValueEnum as _;
@@ -304,7 +304,6 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         }
     }
     let options = args.options(faults, seed)?;
-    let extras = args.extras(&options.target, seed)?;
     note(&format!("again: {}", options.again));
     let (verdict, rare_states) = block_on(async {
         let mut interrupts = Interrupts::listen()?;
@@ -321,7 +320,7 @@ fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
         let mut tell = |step: &str| {
             note(&format!("{:>5.1} s  {step}", begun.elapsed().as_secs_f64()));
         };
-        let running = crate::torture::run(&options, &extras, stop, &mut tell);
+        let running = crate::torture::run(&options, stop, &mut tell);
         tokio::select! {
             verdict = running => verdict.map_err(|error| match error {
                 Error::Occupied(_) => Failure::Usage(error.to_string()),
@@ -488,13 +487,9 @@ impl TortureArgs {
         }))
     }
 
-    fn has_state(&self) -> bool {
-        self.workload.iter().any(|name| name == STATE)
-    }
-
     /// The flag that a composed fault needs, unless it is given.
     fn missing_flag(&self, scenario: Scenario) -> Option<String> {
-        scenario.missing_flag(self.tiered, self.has_state())
+        scenario.missing_flag(self.tiered, self.has_workload(STATE))
     }
 
     /// The usual faults that a run did not have, for whatever reason: it says nothing about them.
@@ -543,26 +538,33 @@ impl TortureArgs {
         Ok(faults)
     }
 
-    fn extras(&self, target: &Target, seed: u64) -> Result<Extras, Failure> {
-        let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
-        let has_state = self.has_state();
-        if self.mirror && !has_state {
+    fn has_workload(&self, wanted: &str) -> bool {
+        self.workload.iter().any(|name| name == wanted)
+    }
+
+    /// Refuses flags that this kind of cluster, or this machine, cannot follow.
+    fn check_setup(&self) -> Result<(), Failure> {
+        if self.mirror && !self.has_workload(STATE) {
             return Err(Failure::Usage(format!("--mirror needs --workload {STATE}")));
         }
-        let has_share = self.workload.iter().any(|name| name == SHARE);
-        let has_pipelined = self.workload.iter().any(|name| name == PIPELINED);
-        let Target::Own(own) = target else {
-            if has_state || has_share {
-                let name = if has_state { STATE } else { SHARE };
-                let text = format!("the workload {name} needs its own nodes; leave --cluster out");
-                return Err(Failure::Usage(text));
-            }
-            let security = self.client.load()?.security;
-            return Ok(Extras { has_txn, has_pipelined, security, ..Extras::default() });
-        };
-        if !self.client.client_setting.is_empty() {
+        let own_only = [STATE, SHARE].into_iter().find(|name| self.has_workload(name));
+        if let Some(name) = own_only.filter(|_| self.cluster.is_some()) {
+            let text = format!("the workload {name} needs its own nodes; leave --cluster out");
+            return Err(Failure::Usage(text));
+        }
+        if self.cluster.is_none() && !self.client.client_setting.is_empty() {
             return Err(Failure::Usage("-X applies only with --cluster".to_owned()));
         }
+        if let Some(proxy) = self.proxy.filter(|proxy| proxy.program().is_none()) {
+            let text = format!("--proxy needs {} on the PATH; install its package", proxy.name());
+            return Err(Failure::Usage(text));
+        }
+        Ok(())
+    }
+
+    /// The composed faults of the run.
+    fn scenarios(&self, own: &Own, seed: u64) -> Result<Vec<Scenario>, Failure> {
+        let has_state = self.has_workload(STATE);
         let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
         let mut scenarios = Scenario::value_variants().to_vec();
         scenarios.retain(|scenario| {
@@ -590,31 +592,7 @@ impl TortureArgs {
             let text = "composed faults choose their own nodes; leave --target out";
             return Err(Failure::Usage(text.to_owned()));
         }
-        let resolve = |path: &PathBuf| {
-            path.canonicalize()
-                .map_err(|error| Failure::Usage(format!("--binary {}: {error}", path.display())))
-        };
-        if let Some(proxy) = self.proxy.filter(|proxy| proxy.program().is_none()) {
-            let text = format!("--proxy needs {} on the PATH; install its package", proxy.name());
-            return Err(Failure::Usage(text));
-        }
-        let routine = self.routine();
-        let rotates = routine.as_ref().is_some_and(|it| it.chores.contains(&Chore::Certificates));
-        Ok(Extras {
-            scenarios: self.possible(scenarios, Scenario::name, lacks)?,
-            has_txn: has_txn && routine.is_none(),
-            has_share: has_share || self.http && routine.is_some(),
-            has_http: self.http,
-            proxy: self.proxy,
-            routine,
-            has_state,
-            has_pipelined,
-            binary: self.binary.as_ref().map(resolve).transpose()?,
-            is_secure: self.secure || rotates,
-            is_tiered: self.tiered,
-            is_mirrored: self.mirror,
-            ..Extras::default()
-        })
+        self.possible(scenarios, Scenario::name, lacks)
     }
 
     fn options(&self, faults: Vec<FaultKind>, seed: u64) -> Result<Options, Failure> {
@@ -650,10 +628,35 @@ impl TortureArgs {
                 (Target::Own(own), faults)
             }
         };
+        self.check_setup()?;
+        let (scenarios, security) = match &target {
+            Target::Own(own) => (self.scenarios(own, seed)?, Security::default()),
+            Target::Standing(_) => (Vec::new(), self.client.load()?.security),
+        };
+        let resolve = |path: &PathBuf| {
+            path.canonicalize()
+                .map_err(|error| Failure::Usage(format!("--binary {}: {error}", path.display())))
+        };
+        let routine = self.routine();
+        let rotates =
+            routine.as_ref().is_some_and(|routine| routine.chores.contains(&Chore::Certificates));
         let folder = self.dir.clone().unwrap_or_else(|| free_folder(seed));
         Ok(Options {
-            faults,
             target,
+            binary: self.binary.as_ref().map(resolve).transpose()?,
+            security,
+            is_secure: self.secure || rotates,
+            is_tiered: self.tiered,
+            is_mirrored: self.mirror,
+            has_txn: (self.workload.is_empty() || self.has_workload(TXN)) && routine.is_none(),
+            has_pipelined: self.has_workload(PIPELINED),
+            has_state: self.has_workload(STATE),
+            has_share: self.has_workload(SHARE) || self.http && routine.is_some(),
+            has_http: self.http,
+            proxy: self.proxy,
+            faults,
+            scenarios,
+            routine,
             whom: match self.target.as_slice() {
                 [] => Who::ALL.to_vec(),
                 some => some.to_vec(),

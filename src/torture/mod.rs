@@ -130,12 +130,38 @@ pub struct Own {
 pub struct Options {
     /// Against what.
     pub target: Target,
+    /// The program that the nodes run, instead of this one.
+    pub binary: Option<PathBuf>,
+    /// How clients connect to a standing cluster.
+    pub security: crate::client::Security,
+    /// Whether the run's own cluster is secure.
+    pub is_secure: bool,
+    /// Whether the run's own cluster has a bucket, and tiers its topics.
+    pub is_tiered: bool,
+    /// A second cluster mirrors the workload `state`.
+    pub is_mirrored: bool,
     /// What clients do.
     pub workloads: Vec<Workload>,
+    /// Whether the workload `txn` runs, beside [`Options::workloads`].
+    pub has_txn: bool,
+    /// The same for the workload `pipelined`.
+    pub has_pipelined: bool,
+    /// Whether the workload `state` runs too. It needs a cluster of the run's own.
+    pub has_state: bool,
+    /// The same for the workload `share`.
+    pub has_share: bool,
+    /// Whether the run's own nodes have an HTTP port, with writers, readers and workers.
+    pub has_http: bool,
+    /// The proxy through which half of their requests go.
+    pub proxy: Option<ProxyKind>,
     /// What goes wrong: only what [`FaultKind::lacks`] nothing.
     pub faults: Vec<FaultKind>,
     /// For whom.
     pub whom: Vec<Who>,
+    /// Composed faults, beside [`Options::faults`].
+    pub scenarios: Vec<Scenario>,
+    /// Planned work with its own applications, instead of faults and workloads.
+    pub routine: Option<Routine>,
     /// How long, without the end.
     pub time: Duration,
     /// How long a fault lasts, about.
@@ -154,37 +180,6 @@ pub struct Options {
     pub again: String,
     /// What the cluster is held to.
     pub bounds: Bounds,
-}
-
-/// Options that only the command line offers.
-#[derive(Debug, Clone, Default)]
-pub struct Extras {
-    /// Composed faults, beside [`Options::faults`].
-    pub scenarios: Vec<Scenario>,
-    /// Planned work with its own applications, instead of faults and workloads.
-    pub routine: Option<Routine>,
-    /// Whether the workload `txn` runs, beside [`Options::workloads`].
-    pub has_txn: bool,
-    /// The same for the workload `pipelined`.
-    pub has_pipelined: bool,
-    /// Whether the workload `state` runs too. It needs a cluster of the run's own.
-    pub has_state: bool,
-    /// The same for the workload `share`.
-    pub has_share: bool,
-    /// Whether the run's own nodes have an HTTP port, with writers, readers and workers.
-    pub has_http: bool,
-    /// The proxy through which half of their requests go.
-    pub proxy: Option<ProxyKind>,
-    /// The program that the nodes run, instead of this one.
-    pub binary: Option<PathBuf>,
-    /// How clients connect to a standing cluster.
-    pub security: crate::client::Security,
-    /// Whether the run's own cluster is secure.
-    pub is_secure: bool,
-    /// Whether the run's own cluster has a bucket, and tiers its topics.
-    pub is_tiered: bool,
-    /// A second cluster mirrors the workload `state`.
-    pub is_mirrored: bool,
 }
 
 /// Settings of the nodes of a run: members of groups that fall silent are missed, logs compacted and the
@@ -210,28 +205,26 @@ fn clock_library() -> Option<PathBuf> {
 /// When there is nothing to judge. What is wrong with the cluster is in the verdict.
 pub fn run<'a>(
     options: &'a Options,
-    extras: &'a Extras,
     stop: Shutdown,
     tell: &'a mut dyn FnMut(&str),
 ) -> LocalBoxFuture<'a, Result<(Verdict, String), Error>> {
-    Box::pin(run_unboxed(options, extras, stop, tell))
+    Box::pin(run_unboxed(options, stop, tell))
 }
 
 async fn run_unboxed(
     options: &Options,
-    extras: &Extras,
     stop: Shutdown,
     mut tell: impl FnMut(&str),
 ) -> Result<(Verdict, String), Error> {
     check_room(&options.folder)?;
     let recorder = Arc::new(Recorder::new());
     let cpu_probe = CpuProbe::start(Arc::clone(&recorder)).map_err(SiteError::from)?;
-    let (mut site, mut security) = (None, extras.security.clone());
+    let (mut site, mut security) = (None, options.security.clone());
     let bootstrap = match &options.target {
         Target::Own(own) => {
             make_room(options)?;
             tell(&format!("starting {} nodes", own.nodes));
-            let started = Site::start(site_plan(options, extras, own, &recorder)?).await?;
+            let started = Site::start(site_plan(options, own, &recorder)?).await?;
             let addresses = started.addresses();
             security = started.prepare_clients().map_err(SiteError::from)?;
             site = Some(started);
@@ -239,26 +232,26 @@ async fn run_unboxed(
         }
         Target::Standing(addresses) => addresses.clone(),
     };
-    let state = site.as_ref().filter(|_| extras.has_state).map(|site| {
+    let state = site.as_ref().filter(|_| options.has_state).map(|site| {
         let swarm = Swarm::draw(options.seed);
         tell(&swarm.describe());
-        State::new(swarm, tools(options, site, extras.is_mirrored))
+        State::new(swarm, tools(options, site, options.is_mirrored))
     });
-    let share = extras.has_share.then(|| Share::draw(options.seed));
+    let share = options.has_share.then(|| Share::draw(options.seed));
     share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
-    let tiering = extras.is_tiered.then(|| Tiering::draw(options.seed));
+    let tiering = options.is_tiered.then(|| Tiering::draw(options.seed));
     tiering.iter().for_each(|tiering| tell(&format!("{tiering:?}")));
     let client = |site: &Site| http::Client::new(site.http_urls(), site.proxy_url(), &security);
     let load = Load {
-        http: site.as_ref().filter(|_| extras.has_http).map(client).map(Http::new),
+        http: site.as_ref().filter(|_| options.has_http).map(client).map(Http::new),
         tiering,
         state,
         share,
         workloads: options.workloads.clone(),
-        is_routine: extras.routine.is_some(),
-        has_txn: extras.has_txn,
-        damages_last_replica: extras.scenarios.contains(&Scenario::TailCorrupt),
-        has_pipelined: extras.has_pipelined,
+        is_routine: options.routine.is_some(),
+        has_txn: options.has_txn,
+        damages_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
+        has_pipelined: options.has_pipelined,
         rate: options.rate,
         clients: options.clients,
         librdkafka: options.librdkafka,
@@ -288,15 +281,15 @@ async fn run_unboxed(
     let mut nemesis = site.map(|site| {
         let plan = nemesis::Plan {
             kinds: options.faults.clone(),
-            scenarios: extras.scenarios.clone(),
-            routine: extras.routine.clone().map(|routine| (routine, tools(options, &site, false))),
+            scenarios: options.scenarios.clone(),
+            routine: options.routine.clone().map(|routine| (routine, tools(options, &site, false))),
             whom: options.whom.clone(),
             interval: options.interval,
             stop: stop.clone(),
         };
         Nemesis::new(site, world.clone(), options.seed, plan)
     });
-    recorder.annotate(&Note::Setup(setup(options, extras, &world)));
+    recorder.annotate(&Note::Setup(setup(options, &world)));
     let note = |name, begins| recorder.fault(name, format!("seed {}", options.seed), begins);
     note(check::RUN, true);
     if !is_standing {
@@ -389,47 +382,46 @@ fn make_room(options: &Options) -> Result<(), Error> {
 
 fn site_plan(
     options: &Options,
-    extras: &Extras,
     own: &Own,
     recorder: &Arc<Recorder>,
 ) -> Result<site::Plan, SiteError> {
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
-        || extras.scenarios.iter().any(|scenario| scenario.needs_clocks());
+        || options.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
     let usual =
-        IMPATIENT.iter().filter(|_| extras.routine.is_none()).map(|setting| (*setting).to_owned());
-    let of_state = extras.has_state.then(|| Swarm::draw(options.seed).node_settings());
-    let of_share = share::NODE_SETTINGS.iter().filter(|_| extras.has_share);
+        IMPATIENT.iter().filter(|_| options.routine.is_none()).map(|setting| (*setting).to_owned());
+    let of_state = options.has_state.then(|| Swarm::draw(options.seed).node_settings());
+    let of_share = share::NODE_SETTINGS.iter().filter(|_| options.has_share);
     let usual = usual.chain(of_share.map(|setting| (*setting).to_owned()));
-    let has_canary = extras.scenarios.iter().any(|scenario| scenario.has_canary());
+    let has_canary = options.scenarios.iter().any(|scenario| scenario.has_canary());
     let of_canary = workload::canary::NODE_SETTINGS.iter().filter(|_| has_canary);
     let usual = usual.chain(of_canary.map(|setting| (*setting).to_owned()));
-    let of_tiers = extras.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
+    let of_tiers = options.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
     let usual = usual.chain(of_tiers.into_iter().flatten());
     let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
     let mutant = own.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
     // The workloads are too light to count as streams. Another binary may not know the variable.
-    let alternates = options.seed % 2 == 1 && own.mutant.is_none() && extras.binary.is_none();
+    let alternates = options.seed % 2 == 1 && own.mutant.is_none() && options.binary.is_none();
     let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
     let routes = alternates.then(|| (variable.to_owned(), "1".to_owned()));
     Ok(site::Plan {
-        binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
-        is_direct: extras.routine.is_some(),
-        are_peers_direct: extras.routine.as_ref().is_some_and(|routine| !routine.has_lag()),
-        has_http: extras.has_http,
-        proxy: extras.proxy,
-        has_bucket: extras.is_tiered,
-        has_delays: extras.scenarios.contains(&Scenario::Latency),
+        binary: options.binary.clone().map_or_else(std::env::current_exe, Ok)?,
+        is_direct: options.routine.is_some(),
+        are_peers_direct: options.routine.as_ref().is_some_and(|routine| !routine.has_lag()),
+        has_http: options.has_http,
+        proxy: options.proxy,
+        has_bucket: options.is_tiered,
+        has_delays: options.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),
         nodes: own.nodes,
         settings: settings.flat_map(|one| ["--set".to_owned(), one]).collect(),
         variables: mutant.chain(routes).collect(),
-        secrets: extras.is_secure.then(site::Secrets::generate),
+        secrets: options.is_secure.then(site::Secrets::generate),
         is_apart: own.is_apart,
         // Inside of namespaces only: elsewhere a mount would outlive a run that is killed.
         has_disks: own.is_apart
             && (own.file_system.is_some()
-                || extras.scenarios.iter().any(|scenario| scenario.needs_disks())
+                || options.scenarios.iter().any(|scenario| scenario.needs_disks())
                 || options.faults.iter().any(|fault| fault.needs_disks())),
         file_system: own.file_system,
         clock_library,
@@ -561,10 +553,10 @@ fn write_history(folder: &Path, ops: &[Op]) -> io::Result<()> {
     edn.flush()
 }
 
-fn setup(options: &Options, extras: &Extras, world: &World) -> Setup {
+fn setup(options: &Options, world: &World) -> Setup {
     let faults = options.faults.iter().map(|fault| fault.name());
-    let faults = faults.chain(extras.scenarios.iter().map(|scenario| scenario.name()));
-    let chores = extras.routine.iter().flat_map(|routine| &routine.chores);
+    let faults = faults.chain(options.scenarios.iter().map(|scenario| scenario.name()));
+    let chores = options.routine.iter().flat_map(|routine| &routine.chores);
     let mut setup = Setup {
         command: options.again.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -572,7 +564,7 @@ fn setup(options: &Options, extras: &Extras, world: &World) -> Setup {
         workloads: world.workload_names(),
         topics: world.layout(),
         is_standing: matches!(options.target, Target::Standing(_)),
-        is_routine: extras.routine.is_some(),
+        is_routine: options.routine.is_some(),
         selected: faults.map(str::to_owned).chain(chores.map(|chore| chore.name())).collect(),
         ..Setup::default()
     };
@@ -581,7 +573,7 @@ fn setup(options: &Options, extras: &Extras, world: &World) -> Setup {
     {
         let kinds = FaultKind::ALL.iter().map(|kind| (kind.name(), kind.lacks(own)));
         let scenarios = Scenario::value_variants().iter().map(|scenario| {
-            let flag = scenario.missing_flag(extras.is_tiered, extras.has_state);
+            let flag = scenario.missing_flag(options.is_tiered, options.has_state);
             (scenario.name(), scenario.lacks(own).or(flag))
         });
         let all = kinds.chain(scenarios);

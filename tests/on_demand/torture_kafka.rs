@@ -11,10 +11,10 @@ use crate::common::shell::{Guard, run_well};
 use crate::common::wait::Wait;
 use crate::common::{Place, binary, scratch, setting, tools};
 use purlin_base::env::shutdown;
-use purlin_client::internal::Address;
+use purlin_client::internal::{Address, Security};
 use purlin_torture::torture::disk::{Cut, FileSystem, PowerDisk};
 use purlin_torture::torture::history::{self, Action, Kind, Op, Step};
-use purlin_torture::torture::{Anomaly, Bounds, Extras, Options, Target, Workload, report, run};
+use purlin_torture::torture::{Anomaly, Bounds, Options, Target, Workload, report, run};
 use std::collections::BTreeSet;
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -203,9 +203,22 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
     let addresses = ports.iter().map(|port| Address::new("127.0.0.1", *port)).collect();
     let options = Options {
         target: Target::Standing(addresses),
+        binary: None,
+        security: Security::default(),
+        is_secure: false,
+        is_tiered: false,
+        is_mirrored: false,
         workloads: vec![Workload::Queue],
+        has_txn: false,
+        has_pipelined: false,
+        has_state: false,
+        has_share: false,
+        has_http: false,
+        proxy: None,
         faults: Vec::new(),
         whom: Vec::new(),
+        scenarios: Vec::new(),
+        routine: None,
         time: LOAD_MAX,
         interval: Duration::from_secs(1),
         rate: setting("PURLIN_RATE", 1_000),
@@ -220,8 +233,7 @@ fn cut_power(broker: Broker, above: Option<FileSystem>) -> Option<usize> {
     let load = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let mut tell = |step: &str| println!("{step}");
-        let extras = Extras::default();
-        let judged = runtime.expect("a runtime").block_on(run(&options, &extras, stop, &mut tell));
+        let judged = runtime.expect("a runtime").block_on(run(&options, stop, &mut tell));
         judged.map(|(verdict, _)| verdict)
     });
     for round in 1..=rounds {
