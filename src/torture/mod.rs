@@ -51,6 +51,7 @@ pub use workload::Workload;
 use crate::client::{Address, Error as ClientError};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::shutdown::Shutdown;
+use crate::settings::broker::DEFAULT_REPLICATION_FACTOR;
 use crate::types::NodeId;
 use clap::ValueEnum as _;
 use cpu_probe::CpuProbe;
@@ -249,6 +250,7 @@ async fn run_unboxed(
         share,
         workloads: options.workloads.clone(),
         is_routine: options.routine.is_some(),
+        has_unchosen_factor: options.routine.is_some() && !sets_default_factor(&options.target),
         has_txn: options.has_txn,
         damages_last_replica: options.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: options.has_pipelined,
@@ -324,6 +326,11 @@ async fn run_unboxed(
         None => tell(&format!("the topics {}-… are left for you to look at", world.name())),
     }
     Ok((verdict, check::rare_states(&ops)))
+}
+
+fn sets_default_factor(target: &Target) -> bool {
+    let sets = |setting: &String| setting.starts_with(DEFAULT_REPLICATION_FACTOR.name);
+    matches!(target, Target::Own(own) if own.settings.iter().any(sets))
 }
 
 fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {

@@ -52,6 +52,8 @@ pub(in crate::torture) enum Event {
     Finding { node: i64, code: String, message: String },
     /// A node logged a warning or an error.
     Logged { file: String, message: String },
+    /// A topic keeps another number of replicas than is due.
+    Factor { topic: String, is_chosen: bool, found: usize, due: usize },
     /// The operator could not finish a chore.
     Stuck(String),
 }
@@ -231,6 +233,12 @@ impl<'a> Judge<'a> {
                     self.report("stall", &role, ops, &text);
                 }
             }
+            Event::Factor { topic, is_chosen, found, due } => {
+                let who = if is_chosen { "the operator" } else { "nobody" };
+                let text =
+                    format!("{topic}, whose factor {who} chose, has {found} replicas, not {due}");
+                self.report("factor", &topic, ops, &text);
+            }
             Event::Stuck(text) => self.report("stuck", &text, ops, &text),
             Event::Error { .. } | Event::PassedOn { .. } | Event::Finding { .. } => {}
         }
@@ -400,6 +408,13 @@ mod tests {
         let error = |retriable| Event::Error { role: "r".into(), retriable, text: "t".into() };
         assert!(fails(&error(false)) && !fails(&error(true)));
         assert!(fails(&Event::Stuck("refused again".into())));
+    }
+
+    #[test]
+    fn a_factor_that_stays_wrong_fails() {
+        let factor = Event::Factor { topic: "t".into(), is_chosen: false, found: 1, due: 3 };
+        let expected = "factor in the setup: t, whose factor nobody chose, has 1 replicas, not 3";
+        assert_eq!(findings(vec![(0, mark(&factor))]), [expected]);
     }
 
     #[test]

@@ -6,7 +6,6 @@ use crate::torture::site::Node;
 use crate::torture::workload::applications::Applications;
 use clap::ValueEnum;
 use futures::FutureExt as _;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -143,21 +142,6 @@ impl Operator<'_> {
         self.command(&format!("partition reassign {topic} --to {ids}")).await.map(drop)
     }
 
-    /// Gives each topic of `pairs` its replication factor again. Chores change it, and so does advice.
-    pub(super) async fn restore_pairs(&mut self) -> Result<(), Halt> {
-        let replicas = self.lane_replicas().await?;
-        let mut changed = BTreeMap::new();
-        for lane in self.world.lanes() {
-            if replicas.get(&lane.key).is_some_and(|ids| ids.len() != lane.pair.factor) {
-                changed.insert(self.world.place(lane.key).0, lane.pair.factor);
-            }
-        }
-        for (topic, factor) in changed {
-            self.command(&format!("topic alter {topic} --replication-factor {factor}")).await?;
-        }
-        Ok(())
-    }
-
     async fn restart_in_turn(&mut self) -> Result<(), Halt> {
         for number in self.shuffled() {
             self.stop(&[number]).await?;
@@ -279,10 +263,12 @@ impl Operator<'_> {
                 break;
             }
         }
+        let fewest = self.site.nodes.len();
         while self.site.nodes.len() < size {
             self.add().await?;
         }
-        self.command("topic alter --all --replication-factor 3").await.map(drop)
+        self.expect_factors(fewest).await?;
+        self.raise_other_factors().await
     }
 
     async fn move_replicas(&mut self) -> Result<(), Halt> {

@@ -88,7 +88,9 @@ impl Operator<'_> {
 
     /// Moves one topic to a single node, which takes its partitions from the other leaders.
     async fn move_with_lag(&mut self, until: Instant) -> Result<(), Halt> {
-        let pairs = self.world.pair_topics();
+        let mut pairs = self.world.pair_topics();
+        // The move chooses a replication factor.
+        pairs.retain(|(_, pair)| self.world.is_chosen(*pair));
         let (topic, _) = self.pick(pairs);
         let target = self.random_ids(1);
         self.insist(&format!("partition reassign {topic} --to {target}"), until).await?;

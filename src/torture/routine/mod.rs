@@ -8,6 +8,7 @@
 
 mod advice;
 mod chores;
+mod factors;
 mod lag;
 mod promises;
 mod watch;
@@ -149,6 +150,7 @@ impl<'a> Operator<'a> {
         applications.start();
         self.expect(Service::Full);
         self.settle().await?;
+        self.expect_factors(self.site.nodes.len()).await?;
         let mut deck = Vec::new();
         for round in 0_usize.. {
             let is_owed = self.routine.must_do_all && round < self.routine.chores.len();

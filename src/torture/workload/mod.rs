@@ -66,6 +66,7 @@ use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use crate::types::NodeId;
+use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -113,12 +114,14 @@ pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
     /// Whether the workload `txn` runs beside those.
     pub(super) has_txn: bool,
-    /// Whether this is a routine run, whose topics keep their defaults.
-    pub(super) is_routine: bool,
-    /// Whether a fault damages the node that was in sync last.
-    pub(super) damages_last_replica: bool,
     /// The same for `pipelined`.
     pub(super) has_pipelined: bool,
+    /// Whether this is a routine run, whose topics keep their defaults.
+    pub(super) is_routine: bool,
+    /// Whether one of them has a replication factor that nobody chose, and that follows the cluster.
+    pub(super) has_unchosen_factor: bool,
+    /// Whether a fault damages the node that was in sync last.
+    pub(super) damages_last_replica: bool,
     /// Set if the workload `state` runs too.
     pub(super) state: Option<Arc<state::State>>,
     /// Set if the workload `share` runs too.
@@ -206,7 +209,12 @@ impl World {
                 world.load.workloads.retain(|workload| *workload != Workload::Groups);
             }
         }
-        if let Err(error) = world.make_topics(&Admin::new(cluster)).await {
+        let admin = Admin::new(cluster);
+        if world.load.has_unchosen_factor {
+            let version = admin.metadata_version().await?;
+            world.load.has_unchosen_factor = version.supports(Feature::GrowingReplication);
+        }
+        if let Err(error) = world.make_topics(&admin).await {
             world.delete_topics().await;
             return Err(error);
         }

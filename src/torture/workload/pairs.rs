@@ -22,8 +22,11 @@ const PAIRS: [Pair; 5] = [
     Pair { factor: 2, insync_min: 1 },
     Pair { factor: 2, insync_min: 2 },
     Pair { factor: 3, insync_min: 1 },
-    Pair { factor: 3, insync_min: 3 },
+    UNCHOSEN,
 ];
+
+/// The topic of this pair is created without a replication factor, and nobody ever chooses one for it.
+const UNCHOSEN: Pair = Pair { factor: 3, insync_min: 3 };
 
 /// How many replicas a write waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +53,21 @@ impl World {
         self.numbered_pairs().map(|(number, pair)| (self.topic(number), pair)).collect()
     }
 
+    /// Whether the topic of this pair keeps a lowered replication factor when nodes join.
+    pub(in crate::torture) fn is_chosen(&self, pair: Pair) -> bool {
+        pair != UNCHOSEN || !self.load.has_unchosen_factor
+    }
+
+    /// The run's topics that have no pair, such as those of the applications and the queues.
+    pub(in crate::torture) async fn other_topics(&self) -> Result<Vec<String>, Error> {
+        let all = Admin::new(self.patient_cluster().await?).all_topics().await?;
+        let pairs = self.pair_topics();
+        let is_other = |name: &String| {
+            name.starts_with(&self.name) && pairs.iter().all(|(paired, _)| paired != name)
+        };
+        Ok(all.topics.keys().map(ToString::to_string).filter(is_other).collect())
+    }
+
     pub(in crate::torture) fn lanes(&self) -> Vec<Lane> {
         let partitions = self.load.partitions;
         let of_topic = |(number, pair): (u32, Pair)| {
@@ -72,7 +90,9 @@ impl World {
             let topic = NewTopic {
                 name,
                 partitions: i32::try_from(self.load.partitions).ok(),
-                replication_factor: i16::try_from(pair.factor).ok(),
+                replication_factor: i16::try_from(pair.factor)
+                    .ok()
+                    .filter(|_| self.is_chosen(pair)),
                 configs: vec![config],
             };
             admin.create_topic(&topic, false).await?;
