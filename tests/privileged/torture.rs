@@ -18,7 +18,9 @@ fn torture(folder: &Path, words: &[&str]) -> (i32, String) {
     let _alone = ONE_AT_A_TIME.lock();
     let mut command = purlin();
     command.arg("torture").args(words).arg("--dir").arg(folder);
-    command.args(["--seed", &crate::seed::get(1).to_string()]);
+    if !words.contains(&"--seed") {
+        command.args(["--seed", &crate::seed::get(1).to_string()]);
+    }
     let output = run(&mut command, LIMIT).unwrap_or_else(|error| panic!("{error}"));
     (output.code, output.all())
 }
@@ -35,6 +37,16 @@ fn three_nodes_in(folder: &Path, seconds: u64, flags: &str) -> (i32, String) {
 
 fn three_nodes(seconds: u64, flags: &str) -> (i32, String) {
     three_nodes_in(&scratch("torture-").path().join("run"), seconds, flags)
+}
+
+/// Whether the summary counts this rare state at least once.
+fn has_reached(said: &str, state: &str) -> bool {
+    said.contains(&format!("  {state}\n")) && !said.contains(&format!(" 0  {state}\n"))
+}
+
+/// Whether the seed gave the workload `state` this feature.
+fn has_drawn(said: &str, feature: &str) -> bool {
+    said.lines().any(|line| line.contains("  state: [") && line.contains(feature))
 }
 
 #[test]
@@ -165,22 +177,30 @@ fn a_secure_cluster_relays_around_broken_links() {
 
 #[test]
 fn every_replica_shows_one_history_after_an_old_copy_returns() {
-    let (code, said) = three_nodes(6, "--workload state --faults live-rollback --interval 2");
+    // This seed draws every feature.
+    let seed = crate::seed::get(5);
+    let flags = format!("--workload state --faults live-rollback --interval 2 --seed {seed}");
+    let (code, said) = three_nodes(6, &flags);
     assert!(code == 0 && said.contains("faults: live-rollback"), "{said}");
-    assert!(said.contains("rare states reached:") && !said.contains(" 0  audit passed"), "{said}");
+    assert!(has_reached(&said, "audit passed"), "{said}");
+    let has_aged = has_reached(&said, "restored records outlasted their retention")
+        || has_reached(&said, "restored records expired");
+    assert_eq!(has_aged, has_drawn(&said, "Backups"), "{said}");
 }
 
 #[test]
 fn a_mirror_holds_the_same_history() {
     let (code, said) = three_nodes(6, "--mirror --workload state --faults kill --interval 3");
     assert!(code == 0 && said.contains("1  standby promoted"), "{said}");
+    let has_kept = has_reached(&said, "protected copy kept deleted records");
+    assert_eq!(has_kept, has_drawn(&said, "DeleteRecords"), "{said}");
 }
 
 #[test]
 fn tiered_topics_stay_writable_and_whole_through_a_bucket_fault() {
     let (code, said) = three_nodes(5, "--tiered --workload state --faults bucket");
     assert!(code == 0 && said.contains("faults: bucket"), "{said}");
-    for state in ["  remote records read\n", "  uploads caught up\n"] {
-        assert!(said.contains(state) && !said.contains(&format!(" 0{state}")), "{said}");
+    for state in ["remote records read", "uploads caught up"] {
+        assert!(has_reached(&said, state), "{said}");
     }
 }

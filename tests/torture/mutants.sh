@@ -15,6 +15,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 # The bug, what clients do, what goes wrong, for whom, on how many nodes.
+# `mirror` stands for `state` with a mirror. A routine run has its chore in place of the workload.
 bugs='
 AckBeforeFlush              queue      power                  all            3
 FollowerCountedBeforeFlush  queue      power                  all            3
@@ -51,6 +52,10 @@ DeadLetterRepeated          share      kill                   one            1
 EvictedBeforeUpload         state      bucket                 -              1
 RemoteAbortsDropped         state      bucket                 -              1
 LiveObjectsSwept            state      bucket                 -              1
+PausesIgnored               state      kill                   one            1
+ProtectedCopyFollows        mirror     kill                   one            1
+ChosenFactorGrows           configs    routine                -              3
+ReachedTargetForgotten      shrink     routine                -              3
 '
 
 # Looks for one bug. Leaves its row of the table.
@@ -59,10 +64,13 @@ look_for() {
     # Composed faults choose their own nodes.
     [[ $whom == - ]] || aim=(--target "$whom")
     [[ $faults != *bucket* ]] || aim+=(--tiered)
+    local load=(--workload "$workload" --rate 2000)
+    [[ $workload != mirror ]] || load=(--workload state --mirror --rate 2000)
+    [[ $faults != routine ]] || load=(--chores "$workload" --rate 200)
     for ((try = 1; try <= tries; try++)); do
         dir=$work/$bug-$try status=0
-        "$binary" torture --mutant "$bug" --workload "$workload" --faults "$faults" "${aim[@]}" \
-            --time "$time" --interval 2 --nodes "$nodes" --rate 2000 --seed "$try" --dir "$dir" \
+        "$binary" torture --mutant "$bug" "${load[@]}" --faults "$faults" "${aim[@]}" \
+            --time "$time" --interval 2 --nodes "$nodes" --seed "$try" --dir "$dir" \
             >"$dir.out" 2>"$dir.err" || status=$?
         if ((status == 1)); then
             found=$(sed -nE 's/^([A-Za-z0-9-]+): [0-9]+, first after .*/\1/p' "$dir.out" | paste -sd' ')

@@ -1,5 +1,5 @@
-//! The entries of the workload `state`. [`crate::torture::history::Action`] cannot grow, so each
-//! is a mark whose text is JSON. Times are milliseconds since the start of the run.
+//! The entries of the workload `state`. Each is a mark whose text is JSON. Times are milliseconds
+//! since the start of the run.
 
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +96,15 @@ pub(in crate::torture) enum Event {
     Starts {
         place: Place,
         offset: i64,
+    },
+    /// The log start of a restored topic or a protected copy, as the model's `CopyStart` defines it.
+    CopyStarts {
+        observer: String,
+        place: Place,
+        offset: i64,
+        follows_until: i64,
+        retention_ms: Option<i64>,
+        paused_ms: i64,
     },
     OffsetSent {
         id: u64,

@@ -3,6 +3,7 @@
 use super::events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED};
 use super::{Anomaly, Verdict, share};
 use crate::torture::history::{Action, Op};
+use crate::torture::model::copies::CopyStart;
 use crate::torture::model::tier::{Seek, TierRead};
 use crate::torture::model::{
     Commit, Kind, Model, OffsetRead, Outcome, Partition, Policy, Reach, Seen, View, Write,
@@ -11,7 +12,7 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Rare states that are listed even if a run never reaches them.
-const EXPECTED: [&str; 20] = [
+const EXPECTED: [&str; 21] = [
     "aborted records skipped",
     "audit passed",
     "backup interrupted",
@@ -26,6 +27,7 @@ const EXPECTED: [&str; 20] = [
     "records deleted",
     "replica moved away and back",
     "restore aborted a transaction",
+    "restored records outlasted their retention",
     "snapshot restored",
     "tombstone expired",
     "topic recreated",
@@ -118,6 +120,7 @@ struct Replay {
     uncommitted: Vec<View>,
     tier_reads: Vec<TierRead>,
     seeks: Vec<Seek>,
+    copies: Vec<CopyStart>,
     /// The entry and the source of each observer.
     observers: BTreeMap<String, (u64, Source)>,
     /// The entries, readings and later records of snapshots that claim whole transactions.
@@ -169,6 +172,26 @@ impl Replay {
             }
             Event::Starts { place, offset } => {
                 model.start_reported(&partition(&place), offset, now);
+            }
+            Event::CopyStarts {
+                observer,
+                place,
+                offset,
+                follows_until,
+                retention_ms,
+                paused_ms,
+            } => {
+                // Its findings are counted with those of the backups, apart from the source's.
+                let observer = self.observer(op, &observer, Source::Backup);
+                self.copies.push(CopyStart {
+                    observer,
+                    partition: partition(&place),
+                    start: offset,
+                    at: now,
+                    follows_until,
+                    retention: retention_ms,
+                    paused: paused_ms,
+                });
             }
             Event::OffsetSent { id, group, place, offset, transaction } => {
                 let partition = partition(&place);
@@ -263,6 +286,7 @@ impl Replay {
         }
         let mut all = self.model.verdict();
         all.extend(self.uncommitted.iter().filter_map(|view| self.model.judge_uncommitted(view)));
+        all.extend(self.copies.iter().filter_map(|copy| self.model.judge_copy(copy)));
         all.extend(self.seeks.iter().filter_map(Seek::judge));
         for (index, read) in self.tier_reads.iter().enumerate() {
             all.extend(self.model.judge_tier(read, &self.tier_reads[..index]));

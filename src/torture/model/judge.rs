@@ -89,8 +89,7 @@ impl Model {
         let present: BTreeSet<i64> = view.records.iter().map(|seen| seen.offset).collect_tree();
         let latest = latest_by_key(&view.records);
         let excused = self.compactable(ledger, view);
-        let deletions = ledger.deletions.iter().filter(|(_, sent)| *sent <= view.ended);
-        let deleted = deletions.map(|(offset, _)| *offset).max().unwrap_or(0);
+        let deleted = ledger.deleted_below(view.ended);
         let judge = |offset: i64, entry: &Entry| {
             let write = &entry.write;
             let aged_from =

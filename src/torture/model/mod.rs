@@ -8,6 +8,7 @@
 //! The model imports only `std`, so it shares no code with the log. The simulation includes it by
 //! path.
 
+pub mod copies;
 mod facts;
 mod groups;
 mod judge;
@@ -45,6 +46,14 @@ struct Ledger {
     starts: Vec<(i64, Time)>,
     /// Acknowledgements that contradict an earlier fact.
     conflicts: Vec<String>,
+}
+
+impl Ledger {
+    /// The highest offset below which a client had asked to delete by this time.
+    fn deleted_below(&self, time: Time) -> i64 {
+        let deletions = self.deletions.iter().filter(|(_, sent)| *sent <= time);
+        deletions.map(|(offset, _)| *offset).max().unwrap_or(0)
+    }
 }
 
 #[derive(Debug)]

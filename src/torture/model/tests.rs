@@ -1,5 +1,6 @@
 //! Each anomaly is planted once, beside the nearest history that is allowed.
 
+use super::copies::CopyStart;
 use super::tier::{Seek, TierRead};
 use super::*;
 
@@ -220,6 +221,44 @@ fn no_record_ages_during_a_pause() {
     let model = acknowledged(policy, &[a, b]);
     assert_eq!(judged(&model, at(79, trimmed.clone())), [Kind::DeletedEarly]);
     assert_eq!(judged(&model, at(80, trimmed)), []);
+}
+
+/// A copy that starts after the first record at time 100, and has followed no deletion since time 5.
+fn copy() -> CopyStart {
+    CopyStart {
+        observer: "copy".to_owned(),
+        partition: partition(0),
+        start: 1,
+        at: 100,
+        follows_until: 5,
+        retention: None,
+        paused: 0,
+    }
+}
+
+#[test]
+fn a_protected_copy_follows_only_earlier_deletions() {
+    let judge = |sent, copy: CopyStart| {
+        let mut model = acknowledged(Policy::default(), &[write(0, 0), write(1, 1)]);
+        model.deletion_sent(&partition(0), 1, sent);
+        model.judge_copy(&copy).map(|anomaly| anomaly.kind)
+    };
+    assert_eq!(judge(6, copy()), Some(Kind::DeletedEarly));
+    assert_eq!(judge(6, CopyStart { start: 0, ..copy() }), None);
+    assert_eq!(judge(5, copy()), None);
+    assert_eq!(judge(5, CopyStart { start: 0, ..copy() }), None);
+    assert_eq!(judge(5, CopyStart { start: 2, ..copy() }), Some(Kind::DeletedEarly));
+}
+
+#[test]
+fn restored_records_expire_later_by_their_time_in_the_backup() {
+    let judge = |write, paused| {
+        let copy = CopyStart { retention: Some(70), paused, ..copy() };
+        acknowledged(Policy::default(), &[write]).judge_copy(&copy).map(|anomaly| anomaly.kind)
+    };
+    assert_eq!(judge(write(0, 0), 30), None);
+    assert_eq!(judge(write(0, 0), 31), Some(Kind::DeletedEarly));
+    assert_eq!(judge(within(9, 0), 31), None, "its transaction is not known to be committed");
 }
 
 #[test]

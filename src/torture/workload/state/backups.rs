@@ -1,6 +1,7 @@
 //! Takes backups under load, restores each snapshot into a new node, and reads it there.
 
 use super::super::{cluster_options, share};
+use super::expiry;
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{Role, Run, Topic};
@@ -89,10 +90,10 @@ impl Run {
             self.reached("backup was incremental");
         }
         let number = report["snapshot"].as_u64().unwrap_or_default();
+        let mut settings = vec![expiry::NODE_SETTING];
         // By default, a node rejects the short locks of the restored share groups.
-        let settings: &[&str] =
-            if self.world.load.share.is_some() { &[share::SHORT_LOCKS] } else { &[] };
-        let (_node, address) = match tools.start_target(settings).await {
+        settings.extend(self.world.load.share.is_some().then_some(share::SHORT_LOCKS));
+        let (_node, address) = match tools.start_target(&settings).await {
             Ok(target) => target,
             Err(error) => {
                 let what = format!("snapshot {number} was not restored: {error}");
@@ -107,9 +108,10 @@ impl Run {
             // The new node has no bucket.
             words.extend(["-c", "remote.storage.enable=false"]);
         }
+        let pause = self.let_backup_age(taken.end).await;
         let done = tools.run("restore", &words).await;
         let result = match (done.code, connect_to_target(address).await) {
-            (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken).await,
+            (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken, &pause).await,
             (Some(0), Err(error)) => Err(error.into()),
             _ => Err(done.said().into()),
         };
@@ -128,6 +130,7 @@ impl Run {
         cluster: Arc<Cluster>,
         number: u64,
         taken: &Range<i64>,
+        pause: &Range<i64>,
     ) -> Result<(), Failure> {
         let path = self.state.tools.backup_folder().join(format!("snapshots/{number:06}"));
         let text = fs::read_to_string(path)?;
@@ -136,11 +139,11 @@ impl Run {
         self.read_restored_topics(&cluster, &manifest, &observer, taken).await?;
         // A backup does not wait for the offsets of a transaction that is committing.
         let groups: Vec<_> = self.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
-        let admin = Admin::new(cluster);
+        let admin = Admin::new(Arc::clone(&cluster));
         for group in groups {
             self.read_group(&admin, &group, Some((observer.as_str(), taken))).await?;
         }
-        Ok(())
+        self.watch_expiry(&cluster, &observer, pause).await
     }
 
     pub(super) async fn read_restored_topics(

@@ -5,8 +5,10 @@
 
 mod backups;
 mod commands;
+mod expiry;
 mod operator;
 mod points;
+mod protection;
 mod readers;
 mod scan;
 mod standby;
@@ -35,6 +37,9 @@ use tokio::task::JoinHandle;
 
 /// Of each topic.
 const PARTITIONS: i32 = 2;
+
+/// The history's clock and the wall clock are rounded differently.
+const ROUNDING_MS: i64 = 10;
 
 /// `retention.ms` of the topic whose records expire.
 const RETENTION_MS: i64 = 15_000;
@@ -170,8 +175,7 @@ impl Run {
             self.note(&Event::Created {
                 place: topic.place(index),
                 delete_retention_ms: role.is_compacted().then_some(delete_retention_ms),
-                // The history's clock and the wall clock are rounded differently.
-                retention_ms: (role == Role::Expiring).then_some(RETENTION_MS - 10),
+                retention_ms: (role == Role::Expiring).then_some(RETENTION_MS - ROUNDING_MS),
             });
         }
         self.known().topics.insert(role, topic);

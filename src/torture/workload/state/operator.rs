@@ -40,16 +40,22 @@ impl Run {
     pub(in crate::torture) async fn delete_records(&self, chance: &mut Seeded) -> bool {
         let mut are_deleted = true;
         for topic in [Role::Log, Role::Mixed].into_iter().filter_map(|role| self.topic(role)) {
-            are_deleted &= self.delete_from(&topic, chance).await.is_ok();
+            let count = |held: u64| held / 2 - chance.below(held / 2 + 1);
+            are_deleted &= self.delete_from(&topic, count).await.is_ok();
         }
         are_deleted
     }
 
-    async fn delete_from(&self, topic: &Topic, chance: &mut Seeded) -> Result<(), Error> {
+    /// `count` says how many of the offsets that the first partition holds are deleted.
+    pub(super) async fn delete_from(
+        &self,
+        topic: &Topic,
+        count: impl FnOnce(u64) -> u64,
+    ) -> Result<(), Error> {
         let (cluster, place) = (self.world.cluster("torture-state").await?, topic.place(0));
         let bounds = bounds(&cluster, &place).await?;
-        let half = (bounds.end - bounds.start).max(0).unsigned_abs() / 2;
-        let offset = bounds.start + (half - chance.below(half + 1)).cast_signed();
+        let held = (bounds.end - bounds.start).max(0).unsigned_abs();
+        let offset = bounds.start + count(held).cast_signed();
         self.note(&Event::Deleting { place: place.clone(), offset });
         let before = BTreeMap::of([(place.index, Offset(offset))]);
         for outcome in Admin::new(cluster).delete_records(&topic.name, &before).await.into_values()

@@ -8,11 +8,12 @@ use super::commands::Tools;
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{PARTITIONS, Run};
-use crate::client::{Address, Admin};
+use crate::client::{Address, Admin, Cluster, Error};
 use crate::torture::check::{BAD_MIRROR, Event, Reading, Source};
 use crate::torture::nemesis::Running;
 use crate::torture::workload::patiently;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const NODES: u64 = 3;
@@ -22,9 +23,15 @@ pub(super) struct Standby {
     tools: Tools,
     settings: Vec<String>,
     nodes: BTreeMap<u64, (Running, [Address; 2])>,
+    /// Since when all its nodes have known that the copy of the unlimited topic is protected.
+    pub(super) protected_since: Option<i64>,
 }
 
 impl Standby {
+    pub(super) async fn connect(&self) -> Result<Arc<Cluster>, Error> {
+        connect_to_target(self.nodes[&0].1[0].clone()).await
+    }
+
     /// Kills the node if it runs. It returns on new ports.
     async fn start(&mut self, number: u64) -> Result<(), Failure> {
         let (has_run, name) = (self.nodes.remove(&number).is_some(), format!("standby-{number}"));
@@ -62,7 +69,7 @@ impl Standby {
         }
     }
 
-    async fn mirror_until(
+    pub(super) async fn mirror_until(
         &self,
         verb: &str,
         flags: &[&str],
@@ -78,6 +85,7 @@ impl Run {
             tools: self.state.tools.clone(),
             settings: self.state.swarm.node_settings(),
             nodes: BTreeMap::new(),
+            protected_since: None,
         };
         if let Err(error) = self.disturb(&mut standby).await {
             return self.world.recorder.fault(BAD_MIRROR, error.to_string(), true);
@@ -103,10 +111,18 @@ impl Run {
         );
         let soon = || Instant::now() + Duration::from_secs(120);
         standby.mirror_until("create", &flags, soon()).await?;
+        self.protect(standby, soon()).await?;
         let mut chance = self.chance();
         while self.rest(3_000 + chance.below(6_000)).await {
             // Faults may keep a replica from being read.
             let _ = self.read_standby(standby, Source::Follower).await;
+            let _ = self.read_protected(standby).await;
+            if chance.chance(25) {
+                match standby.protected_since {
+                    Some(_) => self.lift_protection(standby, soon()).await?,
+                    None => self.protect(standby, soon()).await?,
+                }
+            }
             if chance.chance(70) {
                 standby.start(chance.below(NODES)).await?;
                 self.reached("standby node killed");
@@ -123,14 +139,15 @@ impl Run {
     pub(super) async fn promote_standby(&self, within: Duration) {
         let standby = self.known().standby.take();
         let promote = async {
-            let (standby, until) =
-                (standby.ok_or("the standby did not start")?, Instant::now() + within);
+            let mut standby = standby.ok_or("the standby did not start")?;
+            self.end_protection(&mut standby, Instant::now() + within).await?;
+            let until = Instant::now() + within;
             // Faults give the first cluster's nodes other settings.
             standby.mirror_until("promote", &["--waive", "setting:*"], until).await?;
             standby.mirror("verify", &[]).await?;
             let read = || self.read_standby(&standby, Source::Final);
             patiently(until, Duration::from_millis(200), read).await?;
-            let admin = Admin::new(connect_to_target(standby.nodes[&0].1[0].clone()).await?);
+            let admin = Admin::new(standby.connect().await?);
             for group in self.groups() {
                 self.read_group(&admin, &group, Some(("the standby", &(self.now()..self.now()))))
                     .await?;
@@ -144,7 +161,7 @@ impl Run {
     }
 
     async fn read_standby(&self, standby: &Standby, source: Source) -> Result<(), Failure> {
-        let cluster = connect_to_target(standby.nodes[&0].1[0].clone()).await?;
+        let cluster = standby.connect().await?;
         // A compacted copy is only promised to be whole once it has caught up, and has been compared.
         for topic in self
             .lasting_topics()

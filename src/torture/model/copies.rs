@@ -1,0 +1,50 @@
+//! The rule for copies that delete by themselves: a restored topic, and a mirror's protected copy.
+//!
+//! Neither follows what clients delete at the source, so only a record's age lets the log start pass
+//! it. This is judged once all facts and views are known.
+
+use super::{Anomaly, Kind, Model, Partition, Time};
+
+/// The log start of such a copy.
+#[derive(Debug, Clone)]
+pub struct CopyStart {
+    pub observer: String,
+    /// The source's partition.
+    pub partition: Partition,
+    pub start: i64,
+    /// When it had been read.
+    pub at: Time,
+    /// The copy may follow the deletions that clients sent until this time.
+    pub follows_until: Time,
+    /// The copy's `retention.ms`, if finite.
+    pub retention: Option<Time>,
+    /// A time that does not count towards retention, because every record spent it in a backup.
+    pub paused: Time,
+}
+
+impl Model {
+    /// Finds a committed record that the copy has deleted before it expired.
+    pub fn judge_copy(&self, copy: &CopyStart) -> Option<Anomaly> {
+        let ledger = self.partitions.get(&copy.partition)?;
+        let deleted = ledger.deleted_below(copy.follows_until).min(copy.start);
+        ledger.offsets.range(deleted..copy.start).find_map(|(offset, id)| {
+            let write = ledger.writes.get(id)?.write;
+            self.committed_since(write.transaction)?;
+            let age = copy.at - write.timestamp - copy.paused;
+            let kept = match copy.retention {
+                Some(retention) if age >= retention => return None,
+                Some(retention) => format!("whose age without the pause is {age} of {retention}"),
+                None => "which it must keep".to_owned(),
+            };
+            Some(Anomaly {
+                kind: Kind::DeletedEarly,
+                observer: copy.observer.clone(),
+                partition: copy.partition.clone(),
+                detail: format!(
+                    "it starts at {}, after write {id} at offset {offset}, {kept}",
+                    copy.start
+                ),
+            })
+        })
+    }
+}

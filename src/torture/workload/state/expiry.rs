@@ -1,0 +1,82 @@
+//! The time in a backup must not count towards retention.
+//!
+//! A restored topic gets a retention by which all its records are due, if that time counted. The model
+//! then judges how far its log start moves.
+
+use super::backups::Failure;
+use super::readers::bounds;
+use super::scan::Replica;
+use super::{ROUNDING_MS, Role, Run, Topic};
+use crate::client::admin::{ConfigChange, Resource};
+use crate::client::{Admin, Cluster};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::settings::topic::RETENTION_MS;
+use crate::torture::check::Event;
+use crate::torture::workload::REST;
+use crate::types::version::Feature;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// A setting of the node that a backup is restored into, so that it applies retention within [`WATCH`].
+pub(super) const NODE_SETTING: &str = "log.retention.check.interval.ms=100";
+
+/// The shortest time between a backup and its restore. A wrong expiry shows only within that time.
+const PAUSE_MS_MIN: i64 = 1_500;
+
+/// How long the log start is watched.
+const WATCH: Duration = Duration::from_millis(700);
+
+impl Run {
+    /// Waits until a backup that ended at this time is old enough. Returns its time so far.
+    pub(super) async fn let_backup_age(&self, ended: i64) -> Range<i64> {
+        let left_ms = u64::try_from(ended + PAUSE_MS_MIN - self.now()).unwrap_or(0);
+        sleep(Duration::from_millis(left_ms)).await;
+        ended..self.now()
+    }
+
+    /// `pause` lies between the end of the backup and the start of its restore into `cluster`.
+    pub(super) async fn watch_expiry(
+        &self,
+        cluster: &Arc<Cluster>,
+        observer: &str,
+        pause: &Range<i64>,
+    ) -> Result<(), Failure> {
+        let admin = Admin::new(Arc::clone(cluster));
+        if !admin.metadata_version().await?.supports(Feature::RestoredRetention) {
+            return Ok(());
+        }
+        let original = self.topic(Role::Log).ok_or("the unlimited topic does not exist")?;
+        let place = original.place(0);
+        let id = cluster.require_topic(&original.name).await?.id;
+        let topic = Topic { id, is_tiered: false, ..original };
+        let node = cluster.leader(&topic.name, 0).ok_or("it has no leader")?.0;
+        let mut held = bounds(cluster, &place).await?;
+        let scan = Replica::on(cluster, node, &topic, 0).await?.scan(&held).await?;
+        let Some(&(last, newest)) = scan.timestamps.last() else { return Ok(()) };
+        let retention_ms = SystemClock.now().0 - newest;
+        let change = ConfigChange::Set(RETENTION_MS.name.to_owned(), retention_ms.to_string());
+        admin.alter_configs(&Resource::Topic(topic.name), &[change], false).await?;
+        let until = Instant::now() + WATCH;
+        while Instant::now() < until {
+            sleep(REST).await;
+            let before = std::mem::replace(&mut held, bounds(cluster, &place).await?);
+            if held.start > before.start {
+                self.reached("restored records expired");
+                self.note(&Event::CopyStarts {
+                    observer: observer.to_owned(),
+                    place: place.clone(),
+                    offset: held.start,
+                    follows_until: pause.start,
+                    retention_ms: Some(retention_ms - ROUNDING_MS),
+                    paused_ms: pause.end - pause.start,
+                });
+            }
+        }
+        if held.start <= last {
+            self.reached("restored records outlasted their retention");
+        }
+        Ok(())
+    }
+}

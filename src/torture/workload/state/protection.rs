@@ -1,0 +1,147 @@
+//! Protects the standby's copy of the unlimited topic for a part of the run. Meanwhile the copy must
+//! keep what clients delete at the source, and afterwards it must follow the source again.
+
+use super::backups::Failure;
+use super::readers::bounds;
+use super::standby::Standby;
+use super::{Feature, Role, Run};
+use crate::client::admin::{ConfigChange, Resource};
+use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
+use crate::client::{Admin, Cluster};
+use crate::settings::topic::DELETION_PROTECTION;
+use crate::torture::check::{Event, Place};
+use crate::torture::workload::{REST, patiently};
+use crate::types::version;
+use std::time::{Duration, Instant};
+
+/// How much later than another copy's leader this one's may follow a deletion.
+const FOLLOWS_WITHIN: Duration = Duration::from_millis(500);
+
+impl Run {
+    /// The partition whose records clients delete.
+    fn deleted_place(&self, role: Role) -> Result<Place, Failure> {
+        Ok(self.topic(role).ok_or("the topic does not exist")?.place(0))
+    }
+
+    /// Does nothing in a run without deletions, or with nodes of an earlier release.
+    pub(super) async fn protect(
+        &self,
+        standby: &mut Standby,
+        until: Instant,
+    ) -> Result<(), Failure> {
+        if standby.protected_since.is_some() || !self.has(Feature::DeleteRecords) {
+            return Ok(());
+        }
+        let place = self.deleted_place(Role::Log)?;
+        let attempt = || async {
+            let cluster = standby.connect().await?;
+            let admin = Admin::new(cluster.clone());
+            if !admin.metadata_version().await?.supports(version::Feature::ProtectedCopies) {
+                return Ok(false);
+            }
+            // An empty copy begins wherever its source does.
+            if bounds(&cluster, &place).await?.is_empty() {
+                return Err(format!("the standby has no record of {}", place.topic).into());
+            }
+            set_protection(&admin, &place.topic, true).await?;
+            expect_protection_everywhere(&cluster, &place.topic).await?;
+            Ok::<_, Failure>(true)
+        };
+        if patiently(until, REST, attempt).await? {
+            standby.protected_since = Some(self.now());
+        }
+        Ok(())
+    }
+
+    pub(super) async fn lift_protection(
+        &self,
+        standby: &mut Standby,
+        until: Instant,
+    ) -> Result<(), Failure> {
+        standby.protected_since = None;
+        let topic = self.name(Role::Log);
+        let lift =
+            || async { set_protection(&Admin::new(standby.connect().await?), &topic, false).await };
+        patiently(until, REST, lift).await?;
+        // A protected copy stops if its source deletes beyond its end.
+        standby.mirror_until("resume", &[], until).await
+    }
+
+    /// Gives the model the log start of the copy, if it is protected.
+    pub(super) async fn read_protected(&self, standby: &Standby) -> Result<(), Failure> {
+        let Some(follows_until) = standby.protected_since else { return Ok(()) };
+        let place = self.deleted_place(Role::Log)?;
+        let start = bounds(&*standby.connect().await?, &place).await?.start;
+        self.note(&Event::CopyStarts {
+            observer: "the protected copy".to_owned(),
+            place: place.clone(),
+            offset: start,
+            follows_until,
+            retention_ms: None,
+            paused_ms: 0,
+        });
+        if start < self.source_start(&place).await? {
+            self.reached("protected copy kept deleted records");
+        }
+        Ok(())
+    }
+
+    /// After the load: deletes once more beside the protection, and lifts it for the promotion.
+    pub(super) async fn end_protection(
+        &self,
+        standby: &mut Standby,
+        until: Instant,
+    ) -> Result<(), Failure> {
+        self.protect(standby, until).await?;
+        if standby.protected_since.is_none() {
+            return Ok(());
+        }
+        for topic in [Role::Log, Role::Mixed].map(|role| self.topic(role)).into_iter().flatten() {
+            patiently(until, REST, || self.delete_from(&topic, third)).await?;
+        }
+        // The other topic is not protected, so it shows when the standby has heard of the deletions.
+        patiently(until, REST, || self.expect_followed(standby, Role::Mixed)).await?;
+        tokio::time::sleep(FOLLOWS_WITHIN).await;
+        patiently(until, REST, || self.read_protected(standby)).await?;
+        self.lift_protection(standby, until).await?;
+        patiently(until, REST, || self.expect_followed(standby, Role::Log)).await
+    }
+
+    async fn source_start(&self, place: &Place) -> Result<i64, Failure> {
+        Ok(bounds(&*self.world.cluster("torture-state").await?, place).await?.start)
+    }
+
+    async fn expect_followed(&self, standby: &Standby, role: Role) -> Result<(), Failure> {
+        let place = self.deleted_place(role)?;
+        let wanted = self.source_start(&place).await?;
+        let start = bounds(&*standby.connect().await?, &place).await?.start;
+        if start < wanted {
+            let topic = place.topic;
+            return Err(format!("the copy of {topic} starts at {start}, not at {wanted}").into());
+        }
+        Ok(())
+    }
+}
+
+/// At least one offset, while most records remain for the comparison after the promotion.
+fn third(held: u64) -> u64 {
+    held.div_ceil(3)
+}
+
+async fn set_protection(admin: &Admin, topic: &str, is_protected: bool) -> Result<(), Failure> {
+    let change = ConfigChange::Set(DELETION_PROTECTION.name.to_owned(), is_protected.to_string());
+    Ok(admin.alter_configs(&Resource::Topic(topic.to_owned()), &[change], false).await?)
+}
+
+/// A node that has not heard of the protection yet may still follow a deletion.
+async fn expect_protection_everywhere(cluster: &Cluster, topic: &str) -> Result<(), Failure> {
+    let request = describe_configs(TOPIC_RESOURCE, &[topic], Some(&[DELETION_PROTECTION.name]));
+    for node in cluster.snapshot().brokers.into_keys() {
+        let response = cluster.broker(node).await?.call(&request).await?;
+        let config = response.results.first().and_then(|result| result.configs.first());
+        if config.and_then(|config| config.value.as_deref()) != Some("true") {
+            return Err(format!("node {node} of the standby does not protect {topic}").into());
+        }
+    }
+    Ok(())
+}
