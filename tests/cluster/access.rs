@@ -144,7 +144,7 @@ fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see
     exits(
         &source,
         0,
-        "acl add -u ANONYMOUS --operation read,describe-configs -t open -t __consumer_offsets",
+        "acl add -u ANONYMOUS --operation read,write,describe-configs -t open -t __consumer_offsets",
     );
     exits(&source, 0, "acl add -u alice --operation describe -t *");
     exits(&source, 0, "acl add -u ANONYMOUS --operation describe,describe-configs --cluster");
@@ -158,7 +158,6 @@ fn a_backup_keeps_users_acls_and_quotas_and_omits_what_its_principal_may_not_see
     assert_eq!(saved("c")["access"], Value::Null);
 
     // Once it copies the end of a transaction, it cannot tell whether it has all of it.
-    exits(&source, 0, "acl add -u ANONYMOUS --operation write -t open");
     std::fs::write(dir("input"), "paid\n").expect("written");
     let commit =
         || exits(&source, 0, &format!("produce open --transactional-id pay {}", dir("input")));

@@ -32,25 +32,21 @@ fn a_store_like_googles_needs_no_batches() {
 #[ignore = "tests/tier long"]
 fn a_store_like_s3_gets_bulk_deletes_after_one_failure_and_can_do_without() {
     let site = Site::with_topic(1, &[1]);
-    site.write(0..9);
-    site.wait_tiered(9);
-    let deletes_records = |request: &Request| request.is_bulk && request.key.ends_with(".data");
+    // Each upload deletes the head before it.
+    let deletes_head = |request: &Request| request.is_bulk && request.key.contains("/heads/");
     let is_first = AtomicBool::new(true);
     let fails =
-        move |request: &Request| deletes_records(request) && is_first.swap(false, Ordering::SeqCst);
+        move |request: &Request| deletes_head(request) && is_first.swap(false, Ordering::SeqCst);
     let failed = site.when(fails, Action::Status(404));
-    site.cluster.output("topic delete-records t --before 9");
+    for offsets in [0..6, 6..9] {
+        site.write(offsets.clone());
+        site.wait_tiered(offsets.end);
+    }
     failed.wait_for(1);
-    eventually("single deletes", || site.objects(".data").is_empty().then_some(()));
 
-    let served = site.when(deletes_records, Action::Serve);
-    site.write(9..18);
-    site.wait_tiered(18);
-    site.cluster.output("topic delete-records t --before 18");
+    let served = site.when(deletes_head, Action::Serve);
+    site.cluster.output("topic delete-records t --before 3");
     served.wait_for(1);
-
-    site.write(18..27);
-    site.wait_tiered(27);
     site.when(|request| request.is_bulk, Action::Status(404));
     site.cluster.output("topic delete t");
     eventually("an empty tier", || site.stored().is_empty().then_some(()));
