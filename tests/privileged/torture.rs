@@ -177,8 +177,8 @@ fn a_secure_cluster_relays_around_broken_links() {
 
 #[test]
 fn every_replica_shows_one_history_after_an_old_copy_returns() {
-    // This seed draws every feature.
-    let seed = crate::seed::get(5);
+    // This seed draws every feature, and the shortest waits.
+    let seed = crate::seed::get(35);
     let flags = format!("--workload state --faults live-rollback --interval 2 --seed {seed}");
     let (code, said) = three_nodes(6, &flags);
     assert!(code == 0 && said.contains("faults: live-rollback"), "{said}");
