@@ -90,7 +90,13 @@ impl Witness {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
         });
         let reported = log.ledger().reported().filter(|at| *at < newer && newer > proven);
-        let from = hole.map(|hole| hole.from).or(reported)?;
+        let mut from = hole.map(|hole| hole.from).or(reported)?;
+        // Holes end at a segment's end, so one corrupt range can be several.
+        while let Some(earlier) =
+            log.holes().find(|hole| hole.upto == from && from > proven.max(hole.from))
+        {
+            from = earlier.from;
+        }
         (claim.end > from).then_some(from)
     }
 }

@@ -86,6 +86,11 @@ impl Ledger {
         self.known.is_empty()
     }
 
+    /// False if a full disk has refused the last save.
+    pub(super) fn is_saved(&self) -> bool {
+        self.known == self.saved
+    }
+
     /// Below this offset, the log knows the leader epoch of every record, also of a corrupt one.
     pub fn epochs_proven_upto(&self) -> Offset {
         self.epochs_proven_upto
@@ -94,6 +99,14 @@ impl Ledger {
     /// Notes that a corrupt range at or above `from` may hide the start of an epoch.
     pub(super) fn doubt_epochs_from(&mut self, from: Offset) {
         self.epochs_proven_upto = self.epochs_proven_upto.min(from);
+    }
+
+    /// Notes a hole that has its placeholder. If it is unknown, the file was lost, and with it the
+    /// record of what an earlier start guessed.
+    pub(super) fn meet_placeholder(&mut self, hole: &Range<Offset>, log_start: Offset) {
+        if hole.end > log_start && self.hole_at(hole.start).is_none() {
+            self.doubt_epochs_from(hole.start);
+        }
     }
 
     /// Takes the outcome of a recovery. If no corruption lies between `upto` and the log's `end`,

@@ -81,6 +81,10 @@ impl Log {
         // A log without records has nothing to recover, and its first file would cost two syncs.
         let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
         let is_due = self.epochs.dirty && !is_unused;
+        // Guessed epochs may be written only after the record that they are guesses.
+        if is_due && !self.damage.is_saved() {
+            return Ok(None);
+        }
         let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
         let resume = self.next_resume();
         if epochs.is_none() && resume.is_none() {

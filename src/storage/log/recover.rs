@@ -121,6 +121,7 @@ impl Recovery {
         let interval = u64::from(self.log.config.index_interval_bytes);
         let mut survey = Survey::starting_at(self.log.segments[first].base());
         let mut leftovers = Vec::new();
+        let log_start = self.log.segments.start();
         for place in first..self.log.segments.len() {
             let end = self.evidence.end(self.log.segments.get(place + 1).map(Segment::base));
             let segment = &mut self.log.segments[place];
@@ -134,10 +135,8 @@ impl Recovery {
                 epochs.observe(segment.base(), item);
                 if let Item::Hole(hole) = item
                     && hole.has_placeholder
-                    && self.log.damage.hole_at(hole.offsets.start).is_none()
                 {
-                    // The ledger was lost, and with it the record of what an earlier start guessed.
-                    self.log.damage.doubt_epochs_from(hole.offsets.start);
+                    self.log.damage.meet_placeholder(&hole.offsets, log_start);
                 }
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);

@@ -75,11 +75,14 @@ impl Recovery {
                     // It may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.log.segments.start());
-                        if self.log.dir.key.is_some()
-                            && from < hole.offsets.end.min(known_from)
-                            && !self.log.damage.knows(from)
-                        {
+                        if self.log.dir.key.is_none() || from >= hole.offsets.end.min(known_from) {
+                            continue;
+                        }
+                        if !self.log.damage.knows(from) {
                             self.log.damage.report(from);
+                        } else if next.is_some() && self.log.damage.hole_at(from).is_none() {
+                            // The report ends with the first hole, but the doubt must outlast this one too.
+                            self.log.damage.add_hole(hole.offsets.start, hole.offsets.end);
                         }
                     }
                 }

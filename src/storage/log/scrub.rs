@@ -211,6 +211,9 @@ impl Log {
         let base = job.extent.base;
         for hole in &job.holes {
             if !hole.offsets.is_empty() {
+                if hole.has_placeholder {
+                    self.damage.meet_placeholder(&hole.offsets, self.segments.start());
+                }
                 self.editor().isolate(base, hole, Reason::Corrupt)?;
             } else if job.next().is_some() && !job.files.bad_blocks.overlaps(&hole.bytes) {
                 self.editor().trim_hole(base, hole)?;

@@ -348,3 +348,31 @@ fn a_reset_to_the_base_of_an_empty_last_segment_keeps_later_records() {
     drop(log);
     assert_eq!(open(&room).log_end_offset(), Offset(4));
 }
+
+#[test]
+fn a_scrub_that_meets_a_forgotten_hole_doubts_the_epochs_from_there() {
+    let proven_after_scrub = |loses_ledger: bool| {
+        let mut room = room(2000);
+        let mut log = open(&room);
+        for _ in 0..40 {
+            append(&mut log, plain(1));
+        }
+        checkpoint(&mut room, &mut log);
+        room.disk.flip_bit(&log_file(0), 2 * plain(1).len() as u64 - 3, 0);
+        log.scrub_all().expect("scrub");
+        checkpoint(&mut room, &mut log);
+        drop(log);
+        if loses_ledger {
+            room.disk.remove_file(&dir().join("damaged-from")).expect("removed");
+        }
+        let mut log = open(&room);
+        let at_start = log.ledger().epochs_proven_upto();
+        log.scrub_all().expect("scrub");
+        [at_start, log.ledger().epochs_proven_upto()]
+    };
+    let [at_start, after_scrub] = proven_after_scrub(true);
+    assert!(at_start > Offset(2), "the start does not read that segment");
+    assert_eq!(after_scrub, Offset(1));
+    let [at_start, after_scrub] = proven_after_scrub(false);
+    assert_eq!(after_scrub, at_start);
+}
