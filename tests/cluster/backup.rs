@@ -164,6 +164,7 @@ fn chunk_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
     let (mut source, dir) = (Cluster::start(3), scratch("backup-"));
     source.create_topic("t", 4, 3, &[("min.insync.replicas", "2")]);

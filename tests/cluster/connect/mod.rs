@@ -62,6 +62,7 @@ fn a_linked_log_loses_nothing_through_rotation_in_a_broker_outage() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_are_transformed_or_rejected() {
     scenarios(node().bootstrap(), records::SCENARIOS);
 }

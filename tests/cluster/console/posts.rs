@@ -48,6 +48,7 @@ fn children(node: &Node) -> usize {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_search_finds_each_committed_match_once_and_stays_within_its_bounds() {
     const FIRST_MS: i64 = 1_700_000_000_000;
     let mut node = Node::init(&["--set", "transaction.state.log.num.partitions=1"]);

@@ -57,6 +57,7 @@ fn run_pipeline(site: &Site, dir: &Path, source: &str, sink: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_pipeline_whose_output_was_not_uploaded_skips_nothing() {
     let (mut site, dir) = (Site::start(1, "purlin.remote.upload.interval.ms"), scratch("points-"));
     site.cluster.create_topic("out", 1, 1, &TIERED);

@@ -87,6 +87,7 @@ fn wait_until_first_is_gone(client: &mut Client, topic: &Topic) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_unconfirmed_letter_is_not_repeated_whatever_happens_to_its_topic() {
     let site = Site::start();
     let case = |configs: &[(&str, &str)]| Case::new(site.client(), site.admin(), configs);

@@ -298,6 +298,7 @@ async fn scenario_34_a_clock_an_hour_off_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "tests/tier long"]
 async fn calls_that_are_lost_late_or_made_twice_do_no_harm() {
     const NAME: &str = "calls_that_are_lost_late_or_made_twice";
     for seed in seeds(2) {

@@ -33,6 +33,7 @@ fn openrafts_storage_suite_passes_in_memory() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn openrafts_storage_suite_passes_on_a_real_disk() {
     Suite::test_all(Builder { real: true }).expect("the suite passes");
 }
