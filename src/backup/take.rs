@@ -188,7 +188,7 @@ fn partial_transactions(snapshot: &Snapshot, is_restricted: bool) -> Error {
     let (cause, remedy) = if is_restricted {
         (
             "ACLs may hide transactions from this principal",
-            "a login that may describe every topic and transactional id",
+            "a login that may describe every transactional id, and every topic and its configs",
         )
     } else {
         ("no moment without a commit was found", "the same command at a quieter time")

@@ -235,7 +235,8 @@ impl Export<'_> {
             result?;
             // A topic without records is at its end at once, but only a claim tells if some were missed.
             let has_claimed = !self.claims.is_empty()
-                || opened.elapsed() >= Duration::from_millis(limits::GROUP_SETTLE_MS);
+                || (self.reader.epoch().is_some()
+                    && opened.elapsed() >= Duration::from_millis(limits::GROUP_SETTLE_MS));
             if self.reader.tend().await? && is_checked && has_claimed {
                 self.commit().await?;
                 self.upkeep(None).await?;

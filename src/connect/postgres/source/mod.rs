@@ -264,7 +264,7 @@ impl Connector {
             }
             let is_renamed = known.is_none_or(|known| known.table != table.oid);
             let mut gap = known.filter(|_| !is_renamed).and_then(|known| member.gap_since(known));
-            if gap == Some(Gap::Options) && self.on_alter() == OnAlter::Ignore {
+            if gap == Some(Gap::Options) && !self.snapshot && self.on_alter() == OnAlter::Ignore {
                 purlin_base::warn!(
                     "table {label}: the publication's options were set; its copies lack any changes \
                      that those have omitted"

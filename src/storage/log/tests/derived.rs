@@ -358,12 +358,12 @@ fn a_scrub_that_meets_a_forgotten_hole_doubts_the_epochs_from_there() {
             append(&mut log, plain(1));
         }
         checkpoint(&mut room, &mut log);
-        room.disk.flip_bit(&log_file(0), 2 * plain(1).len() as u64 - 3, 0);
+        room.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
         log.scrub_all().expect("scrub");
         checkpoint(&mut room, &mut log);
         drop(log);
         if loses_ledger {
-            room.disk.remove_file(&dir().join("damaged-from")).expect("removed");
+            room.disk.remove_file(&Path::new(DIR).join("damaged-from")).expect("removed");
         }
         let mut log = open(&room);
         let at_start = log.ledger().epochs_proven_upto();
