@@ -41,7 +41,7 @@ pub(super) fn visit(state: &State, each: &mut impl FnMut(Vec<u8>, Vec<u8>)) {
     });
 }
 
-/// `Delta` is public and exhaustive, so it cannot name these records.
+/// Adds the changes of these records, which `Delta` does not track.
 pub(super) fn changes(before: &State, after: &State, out: &mut Vec<RecordChange>) {
     if Arc::ptr_eq(&before.access, &after.access) {
         return;

@@ -1,7 +1,7 @@
 //! The payload of a Raft entry: a released [`Command`], or an [`Extension`] of a later version.
 //!
-//! `Command` is public and exhaustive, so it cannot grow. A `Proposal` encodes it byte for byte as
-//! before, and puts extensions under one variant index that `Command` does not use.
+//! Stored entries fix both encodings: a `Proposal` encodes a `Command` byte for byte as that type does,
+//! and puts extensions under one variant index that `Command` does not use.
 
 use super::bounds::{self, AdvanceBounds};
 use super::bucket;

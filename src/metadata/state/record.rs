@@ -365,7 +365,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(feature_key(name), of(before), of(after));
         }
     }
-    // `Delta` is public and exhaustive, so it cannot name these.
+    // `Delta` does not track these records.
     if !before.named_configs.ptr_eq(&after.named_configs) {
         let added = after.named_resources().filter(|name| before.named_configs(name).is_none());
         for resource in before.named_resources().chain(added) {
@@ -379,7 +379,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         let of = |state: &State| value(Some(&state.producer_id_next));
         push(producer_ids_key(), of(before), of(after));
     }
-    // `Delta` cannot name this record: it is public and exhaustive.
+    // `Delta` does not track this record.
     if !Arc::ptr_eq(&before.rebalancing, &after.rebalancing) {
         push(
             rebalancing_key(),

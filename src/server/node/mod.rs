@@ -113,15 +113,11 @@ pub fn holds_node(data_dir: &std::path::Path) -> Result<bool, Error> {
 
 /// Starts a node, says `ready …` on stdout once it serves, and blocks until SIGTERM or SIGINT; then
 /// stops cleanly, also while it still waits for its quorum. What `purlin node init` and `purlin node start` do.
+/// Calls `launched` within the control runtime, before the node waits for its quorum.
 ///
 /// # Errors
 /// As [`start`] and [`RunningNode::wait`].
-pub fn run(config: NodeConfig) -> Result<(), Error> {
-    run_with(config, secure::Options::default(), Seeding::default(), |_| {})
-}
-
-/// Calls `launched` within the control runtime, before the node waits for its quorum.
-fn run_with(
+fn run(
     config: NodeConfig,
     security: secure::Options,
     seeding: Seeding,

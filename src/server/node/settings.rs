@@ -183,7 +183,7 @@ pub fn serve(
     let (data_dir, running) = (config.data_dir.clone(), config.values());
     let root = data_dir.clone();
     let seeds = config.seeds.clone();
-    super::run_with(config, security, seeding, move |parts| {
+    super::run(config, security, seeding, move |parts| {
         if is_join && mode == StartMode::Start {
             parts.broker.seeds.expect_to_join(seeds);
         }

@@ -1,4 +1,4 @@
-//! The API versions that the released request types cannot encode.
+//! The newest versions of some APIs.
 
 use std::ops::RangeInclusive;
 
