@@ -75,3 +75,24 @@ fn connect_imports_each_line_once() {
     let _alone = alone();
     connect::copy_through_kills();
 }
+
+#[test]
+fn the_comparison_of_word_counts_sees_loss_duplicates_disorder_and_strays() {
+    use crate::common::pipeline::{difference, word_counts};
+
+    let expected = word_counts(20);
+    assert_eq!(difference(&expected, &expected), None);
+    let faults: [fn(&mut Vec<String>); 3] = [
+        |values| drop(values.pop()),
+        |values| values.push(values[0].clone()),
+        |values| values.swap(0, 1),
+    ];
+    for fault in faults {
+        let mut found = expected.clone();
+        fault(found.get_mut("ridge").expect("a common word"));
+        assert!(difference(&expected, &found).is_some_and(|text| text.contains("ridge")));
+    }
+    let mut found = expected.clone();
+    found.insert("stray".to_owned(), vec!["1".to_owned()]);
+    assert!(difference(&expected, &found).is_some());
+}
