@@ -155,7 +155,7 @@ pub struct Launch {
     pub seeding: Seeding,
 }
 
-/// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP.
+/// Runs a node until SIGTERM or SIGINT, and reloads its settings on SIGHUP.
 pub fn serve(
     mode: StartMode,
     flags: NodeFlags,
