@@ -25,7 +25,7 @@ fn codec_of(client: Client) -> &'static str {
 
 /// Idempotent producers: nothing is lost, nothing is there twice, and the order is kept.
 pub fn every_client_goes_on_while_a_node_is_killed() {
-    let count = setting("PURLIN_CONFORMANCE_RECORDS", 6_000);
+    let count = setting("PURLIN_CONFORMANCE_RECORDS", 40_000);
     let count = usize::try_from(count).expect("fits");
     let seed = crate::seed::get(20_261_122);
     println!("PURLIN_TEST_SEED={seed} PURLIN_CONFORMANCE_RECORDS={count}");

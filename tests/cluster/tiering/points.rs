@@ -617,6 +617,8 @@ fn points_go_on_while_large_topics_upload_over_a_slow_link() {
     assert_eq!(restored.cluster.output("consume small -g readers -e -q"), "second\n");
     assert!(report["warnings"].to_string().contains("still uploading a backlog"), "{report}");
 
+    // The history shares the quota, and may have used all of it so far.
+    Wait::up_to(2 * LIMIT).until("a part of the table", || !site.objects("/points/").is_empty());
     let begun = site.objects("/points/");
     site.cluster.output(&format!("cluster config set {QUOTA}=1000000000"));
     eventually("a point with all", || {
@@ -631,7 +633,10 @@ fn points_go_on_while_large_topics_upload_over_a_slow_link() {
     // The topic snapshot was neither begun again, nor swept as an orphan.
     assert_eq!(site.stored().len(), 2 * LINES);
     let kept = site.s3.objects();
-    assert!(!begun.is_empty() && begun.iter().all(|(name, _)| kept.contains_key(name)));
+    assert!(!begun.is_empty());
+    for (name, _) in &begun {
+        assert!(kept.contains_key(name), "{name} was deleted");
+    }
 }
 
 #[test]
