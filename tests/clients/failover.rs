@@ -176,8 +176,10 @@ fn print_table(rounds: &BTreeMap<Kind, Vec<Round>>) -> Vec<String> {
     missed
 }
 
+// CI has this in `three_nodes_lose_nothing_when_each_is_killed_in_turn` and
+// `a_rolling_restart_rebalances_no_group_more_than_once_a_restart`.
 #[test]
-fn nothing_is_lost_whichever_node_goes() {
+fn soak_nothing_is_lost_whichever_node_goes() {
     let rounds = setting("PURLIN_FAILOVER_ROUNDS", 1);
     let has_bounds = setting("PURLIN_FAILOVER_BOUNDS", 0) == 1;
     let mut cluster = Cluster::start(3);

@@ -42,8 +42,10 @@ fn plan() -> Plan {
     Plan { rate: RATE, value_bytes: 150, settings, ..Plan::new(TOPIC, PARTITIONS) }
 }
 
+// CI has this in `nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once` and
+// `the_last_value_of_every_key_survives_kill_nine_while_cleaning`.
 #[test]
-fn what_was_acknowledged_survives_kill_nine_once_and_in_order() {
+fn soak_what_was_acknowledged_survives_kill_nine_once_and_in_order() {
     let kills = setting("PURLIN_KILLS", 6);
     let count = setting("PURLIN_KILL_RECORDS", 60_000);
     let seed = crate::seed::get(1);

@@ -6,8 +6,9 @@ use crate::common::wire::{TestNode, batch, fetch_request, row_of};
 use purlin_base::protocol::ErrorCode;
 use std::net::TcpStream;
 
+// CI has this in `five_thousand_idle_connections_cost_little_and_stop_nobody` and `half_frames_hold_no_memory`.
 #[test]
-fn idle_connections_by_the_thousand_and_slow_ones_among_them() {
+fn soak_idle_connections_by_the_thousand_and_slow_ones_among_them() {
     const IDLE: usize = 5_000;
     let node = TestNode::start(&[]);
     let mut honest = node.client();

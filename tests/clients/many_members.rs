@@ -329,8 +329,9 @@ async fn live(cluster: &Cluster, groups: usize, protocol: Protocol) {
     assert_eq!(ids.len(), groups * MEMBERS, "each member has an id of its own");
 }
 
+// CI has this in `every_client_consumes_through_coordinator_kills`.
 #[test]
-fn groups_of_fifty_members_become_whole_and_stay_so() {
+fn soak_groups_of_fifty_members_become_whole_and_stay_so() {
     let groups = usize::try_from(setting("PURLIN_GROUPS", 4)).expect("a count");
     let mut cluster = Cluster::start(3);
     cluster.create_topic(TOPIC, PARTITIONS, 3, &[]);

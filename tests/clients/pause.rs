@@ -133,8 +133,10 @@ fn a_leader_that_was_paused_commits_nothing_and_follows() {
 /// About as long as a session: sometimes others have taken over, sometimes not yet, and logs of the
 /// metadata differ by an entry. Two voters once refused each other their votes for a minute then,
 /// and hundreds of terms: the one with the shorter log kept beginning new ones.
+// CI has this in `a_candidate_skips_terms_unless_it_goes_on_from_its_own` and
+// `a_leader_that_was_paused_commits_nothing_and_follows`.
 #[test]
-fn short_pauses_leave_the_group_with_a_controller() {
+fn soak_short_pauses_leave_the_group_with_a_controller() {
     let rounds: u64 = setting("PURLIN_PAUSE_SHORT_ROUNDS", 8);
     let mut cluster = Cluster::start(3);
     // Leaderships that move are entries of the metadata.

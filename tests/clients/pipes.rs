@@ -164,8 +164,9 @@ fn a_reader_that_leaves_ends_consume_without_a_complaint() {
 }
 
 /// `topic list -o json` is JSON, whole and with the topic in it.
+// CI has this in `topics_are_created_listed_described_altered_and_deleted`.
 #[test]
-fn topic_list_is_json() {
+fn soak_topic_list_is_json() {
     let node = Node::init(&[]);
     let created = command(&node, &["topic", "create", "orders", "--partitions", "3"])
         .output()

@@ -163,9 +163,12 @@ fn chunk_files(dir: &Path) -> Vec<PathBuf> {
     files.map(|file| file.path()).collect()
 }
 
+// CI has this in `group_offsets_stay_within_the_saved_records`,
+// `a_backup_in_a_bucket_follows_a_failover_and_keeps_a_compacted_transactional_table` and
+// `every_replica_shows_one_history_after_an_old_copy_returns`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
+fn soak_a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
     let (mut source, dir) = (Cluster::start(3), scratch("backup-"));
     source.create_topic("t", 4, 3, &[("min.insync.replicas", "2")]);
     let bootstrap = source.bootstrap();
@@ -226,9 +229,11 @@ fn a_backup_under_load_restores_identically_and_its_group_skips_nothing() {
     assert!(parse(&fast).contains_key(&(0, ends[&0].1.0)), "the group skipped a new record");
 }
 
+// CI has this in `only_chunks_that_still_fit_the_log_are_inherited`, `both_commands_resume_after_kill_nine` and
+// `a_backup_in_a_bucket_survives_a_kill_and_an_outage_and_restores_records_groups_and_schemas`.
 #[test]
 #[ignore = "tests/tier long"]
-fn increments_follow_every_change_and_restore_durably_on_more_nodes() {
+fn soak_increments_follow_every_change_and_restore_durably_on_more_nodes() {
     let source = Cluster::start_with(1, &["--set", "log.cleaner.backoff.ms=20"]);
     let dir = scratch("backup-");
     set_cluster_config(&source, "message.max.bytes", "2000000");
@@ -727,9 +732,12 @@ fn keys_that_are_updated_and_compacted_during_a_backup_are_restored() {
     assert_same_table(&source, &target);
 }
 
+// CI has this in `a_gap_is_harmless_only_if_no_tombstone_can_have_expired_in_it`,
+// `keys_that_are_updated_and_compacted_during_a_backup_are_restored` and
+// `an_abort_marker_that_expires_between_snapshots_still_hides_its_records`.
 #[test]
 #[ignore = "tests/tier long"]
-fn keys_whose_tombstones_expire_during_a_backup_stay_deleted() {
+fn soak_keys_whose_tombstones_expire_during_a_backup_stay_deleted() {
     let (source, target, dir) = (compacting(1, "0"), Cluster::start(1), scratch("backup-"));
     produce(&source, "t -K : --batch-bytes 2000", numbered(0..2_000));
     overtaken_backup(&source, dir.path(), 1, || {

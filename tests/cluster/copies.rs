@@ -128,9 +128,11 @@ fn staging_copies_stay_out_while_production_restarts_and_become_their_own_cluste
     assert!(!logs.contains("this is cluster"), "staging has called production:\n{logs}");
 }
 
+// CI has this in `one_process_owns_an_id_however_often_copies_restart` and
+// `a_secure_copy_is_barred_until_the_move_is_confirmed_or_it_has_the_stored_address`.
 #[test]
 #[ignore = "tests/tier long"]
-fn nodes_that_swap_addresses_and_an_old_image_of_a_dead_one_start_unaided() {
+fn soak_nodes_that_swap_addresses_and_an_old_image_of_a_dead_one_start_unaided() {
     let home = scratch("moves-");
     let dirs: Vec<PathBuf> = (1..=3).map(|id| home.path().join(format!("node-{id}"))).collect();
     let places = dirs.iter().map(|dir| Place::loopback(dir)).collect();

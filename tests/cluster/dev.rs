@@ -176,9 +176,11 @@ fn a_short_command_meets_faults_and_an_idle_one_is_warned() {
 }
 
 /// The consumer can be removed a second time only if it has joined again.
+// CI has this in `chaos_revokes_partitions_and_takes_them_away_in_both_protocols` and
+// `a_rebalance_counts_once_for_each_assignment_that_it_disturbs`.
 #[test]
 #[ignore = "tests/tier long"]
-fn chaos_removes_a_consumer_from_its_group() {
+fn soak_chaos_removes_a_consumer_from_its_group() {
     let said = run(r#"
         purlin dev -n 1 --chaos --seed 1 --set offsets.topic.num.partitions=1 --topic t:1 -- bash -ec '
             purlin consume t -g g -q --connect-timeout 30 >records & consumer=$!

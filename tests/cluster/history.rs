@@ -84,9 +84,11 @@ fn replicas(cluster: &Cluster) -> Vec<i32> {
     cluster.view().expect("a view")[&("t".to_owned(), 0)].replicas.clone()
 }
 
+// CI has this in `a_log_that_ends_below_the_horizon_is_copied_afresh_from_each_leader` and
+// `every_replica_shows_one_history_after_an_old_copy_returns`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_copy_from_before_an_expired_tombstone_is_copied_afresh() {
+fn soak_a_copy_from_before_an_expired_tombstone_is_copied_afresh() {
     let (mut cluster, replicas) = compacted();
     let copy = back_up(&mut cluster, replicas[0]);
     expire_tombstone(&mut cluster, &replicas);

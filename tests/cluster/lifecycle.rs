@@ -214,9 +214,11 @@ fn strays_are_set_aside_and_deleted_topics_stay_deleted() {
     says(&node, "set aside");
 }
 
+// CI has this in `trap_2_recreate_delete_and_recreate_under_same_name` and
+// `checkpoints_of_a_deleted_topic_do_not_count_for_a_new_one_of_its_name`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_topic_made_anew_under_an_old_name_is_empty_and_served() {
+fn soak_a_topic_made_anew_under_an_old_name_is_empty_and_served() {
     let mut node = Node::init(&[]);
     for _ in 0..5 {
         topic(&node, "create", "again", &["--partitions", "2"]);

@@ -60,9 +60,11 @@ fn advice_names_the_cluster_that_the_command_chose() {
         .run(&format!("fails 'add -b {address}' b mirror pause absent"));
 }
 
+// CI has this in `a_rewritten_log_is_contiguous_and_has_no_open_transaction` and
+// `several_mirrors_pass_the_shared_scenarios`.
 #[test]
 #[ignore = "tests/tier long"]
-fn s02_a_log_start_above_32_bits_survives_a_restart() {
+fn soak_s02_a_log_start_above_32_bits_survives_a_restart() {
     let (pair, [_source, mut target]) = single_nodes();
     let [mut client, _] = pair.clients();
     let topic = client.create_named("t", 1, &[("purlin.restore", "far")]);
@@ -252,9 +254,11 @@ fn s06_members_of_groups_without_offsets_are_told_to_rejoin() {
     assert_eq!(client.call(&request, 1).error_code, ErrorCode::UnknownMemberId);
 }
 
+// CI has this in `a_copy_never_continues_another_history`, `several_mirrors_pass_the_shared_scenarios` and
+// `a_mirror_holds_the_same_history`.
 #[test]
 #[ignore = "tests/tier long"]
-fn s12_s13_replicas_copy_afresh_and_stop_together() {
+fn soak_s12_s13_replicas_copy_afresh_and_stop_together() {
     let (mut source, mut target) = (Broker::Purlin(node(&[])), Cluster::start_with(3, &SMALL));
     mirror::s12_no_deleted_key_returns(&Pair::new(source.bootstrap(), &target.bootstrap(), "keys"));
     let pair = Pair::new(source.bootstrap(), &target.bootstrap(), "t");

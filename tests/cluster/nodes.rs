@@ -89,9 +89,12 @@ fn three_nodes_become_a_cluster_that_says_what_a_kill_costs() {
     wait_for("health", &cluster, || cluster.command(&["cluster", "health"]).ok());
 }
 
+// CI has this in `a_join_that_is_interrupted_goes_on_as_the_same_directory_and_node`,
+// `a_directory_keeps_its_id_and_the_next_one_gets_the_next` and
+// `seeds_that_are_none_are_named_with_what_is_wrong`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
+fn soak_a_join_that_is_killed_at_any_moment_goes_on_as_the_same_node() {
     let first = Node::init(&[]);
     let seed = first.ready().rpc.clone();
     let folder = scratch("join-");
@@ -246,9 +249,12 @@ fn seeds_of_another_cluster_do_not_take_over_a_node() {
     assert!(text.contains("purlin node start"), "{text}");
 }
 
+// CI has this in `a_foreign_or_gutted_directory_is_refused`,
+// `an_id_of_another_directory_is_refused_with_the_way_out` and
+// `a_first_node_on_a_new_disk_waits_for_its_seeds_and_joins_their_cluster`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out() {
+fn soak_a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 3, 3, &[]);
     let seed = cluster.nodes()[0].ready().rpc.clone();
@@ -273,9 +279,11 @@ fn a_node_that_lost_its_disk_gets_a_new_id_or_is_refused_with_the_way_out() {
     assert_eq!(fresh.ready().node, "4", "a new disk is a new node");
 }
 
+// CI has this in `one_process_owns_an_id_however_often_copies_restart` and
+// `a_copy_that_advertises_its_originals_addresses_never_sends_clients_there`.
 #[test]
 #[ignore = "tests/tier long"]
-fn two_processes_with_one_id_never_both_serve() {
+fn soak_two_processes_with_one_id_never_both_serve() {
     let mut cluster = Cluster::start(2);
     let folder = scratch("copy-");
     let copy = folder.path().join("copy");
@@ -293,9 +301,12 @@ fn two_processes_with_one_id_never_both_serve() {
     assert_eq!(moved.ready().node, "2");
 }
 
+// CI has this in `a_stopping_node_stays_only_to_direct_connected_producers`,
+// `a_node_is_made_once_and_started_again_as_itself` and
+// `a_drained_node_leads_nothing_until_the_drain_is_undone`.
 #[test]
 #[ignore = "tests/tier long"]
-fn sigterm_hands_leaderships_over_and_ends_with_zero() {
+fn soak_sigterm_hands_leaderships_over_and_ends_with_zero() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 12, 3, &[]);
     let status = cluster.node(2).terminate();
@@ -401,9 +412,11 @@ fn more_replicas_come_with_one_command_once_nodes_have_joined() {
     assert_eq!(row.expect("listed")["replication_factor"], 3);
 }
 
+// CI has this in `scenario_33_a_dead_data_directory_loses_its_leaderships_while_its_heartbeats_live` and
+// `scenario_33_a_leader_whose_disk_fails_hands_over`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_leader_whose_disk_dies_while_its_heartbeats_live_is_replaced() {
+fn soak_a_leader_whose_disk_dies_while_its_heartbeats_live_is_replaced() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 1, 3, &[("segment.bytes", "1048576")]);
     let leader = cluster.view().expect("an answer")[&("orders".to_owned(), 0)].leader;
@@ -435,9 +448,11 @@ fn a_leader_whose_disk_dies_while_its_heartbeats_live_is_replaced() {
 }
 
 /// What cannot be opened at first and can be soon after costs no restart. Found by `purlin torture`.
+// CI has this in `a_replica_that_opens_at_the_second_try_may_be_in_sync_again` and
+// `creating_a_topic_does_not_wait_for_a_log_that_cannot_open`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_replica_that_opens_at_the_second_try_is_in_sync_again() {
+fn soak_a_replica_that_opens_at_the_second_try_is_in_sync_again() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 1, 3, &[]);
     let leader = cluster.view().expect("an answer")[&("orders".to_owned(), 0)].leader;

@@ -67,9 +67,10 @@ fn total(cluster: &Cluster, name: &str) -> i64 {
 }
 
 /// Users name these targets in `PURLIN_LOG` and in logger configs.
+// CI has this in `a_target_is_the_module_path_below_purlin` and `one_node_counts_and_logs_what_clients_do`.
 #[test]
 #[ignore = "tests/tier long"]
-fn log_targets_are_paths_below_purlin() {
+fn soak_log_targets_are_paths_below_purlin() {
     let cluster = Cluster::start_with(1, &["--log-format", "json"]);
     let node = &cluster.nodes()[0];
     cluster.output("topic create t");

@@ -54,9 +54,11 @@ fn a_new_leader_gives_a_pipelining_producer_no_reason_to_change_its_epoch() {
     becomes_leader_after(2);
 }
 
+// CI has this in `batches_behind_a_rejected_one_wait_for_its_retry` and
+// `a_new_leader_gives_a_pipelining_producer_no_reason_to_change_its_epoch`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_new_leader_takes_a_new_producers_batches_in_order() {
+fn soak_a_new_leader_takes_a_new_producers_batches_in_order() {
     becomes_leader_after(0);
 }
 

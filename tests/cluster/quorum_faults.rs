@@ -204,9 +204,10 @@ fn a_longer_election_timeout_delays_failover() {
     assert!(began.elapsed() > Duration::from_millis(1_500));
 }
 
+// CI has this in `a_stalled_request_holds_only_what_it_has_sent` and `half_frames_hold_no_memory`.
 #[test]
 #[ignore = "tests/tier long"]
-fn stalled_large_requests_do_not_hold_up_other_clients() {
+fn soak_stalled_large_requests_do_not_hold_up_other_clients() {
     let cluster = Cluster::start(1);
     cluster.create_topic("orders", 1, 1, &[]);
     let node = &cluster.nodes()[0];

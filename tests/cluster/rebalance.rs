@@ -138,9 +138,12 @@ fn leaders(view: &View, topic: &str, nodes: i32) -> Vec<usize> {
     (1..=nodes).map(on).collect()
 }
 
+// CI has this in `a_join_starts_a_rebalance_and_nodes_that_joined_an_empty_cluster_do_not`,
+// `raising_the_replication_factor_spreads_leaders_without_a_rebalance` and
+// `a_dead_voter_of_five_is_replaced_so_a_second_may_crash_and_it_is_used_again_on_its_return`.
 #[test]
 #[ignore = "tests/tier long"]
-fn growing_from_one_node_to_three_to_five_under_load_evens_leaders_and_loses_nothing() {
+fn soak_growing_from_one_node_to_three_to_five_under_load_evens_leaders_and_loses_nothing() {
     let mut grown = Growing::start(1, &[]);
     grown.cluster.create_topic("orders", 12, 1, &[]);
     grown.cluster.create_topic("single", 7, 1, &[]);
@@ -235,9 +238,12 @@ fn a_node_is_removed_while_a_rebalance_moves_replicas_off_it() {
     assert_eq!(grown.count("t"), 600);
 }
 
+// CI has this in `explicit_assignments_are_pinned_until_they_are_released`,
+// `a_node_drained_after_planning_gets_nothing`, `large_partitions_are_exchanged_for_small_ones` and
+// `a_node_is_removed_while_a_rebalance_moves_replicas_off_it`.
 #[test]
 #[ignore = "tests/tier long"]
-fn assigned_replicas_stay_put_a_drained_node_gets_nothing_and_bytes_are_evened() {
+fn soak_assigned_replicas_stay_put_a_drained_node_gets_nothing_and_bytes_are_evened() {
     let grown = Growing::start(3, &[]);
     grown.cluster.create_topic("t", 4, 1, &[]);
     grown.assign("t", &[&[1], &[1], &[2], &[2]]);
@@ -256,9 +262,11 @@ fn assigned_replicas_stay_put_a_drained_node_gets_nothing_and_bytes_are_evened()
     assert_eq!(grown.count("t"), 1_000);
 }
 
+// CI has this in `only_progress_on_the_backlog_is_charged` and
+// `a_rate_slows_only_listed_replicas_while_there_are_any_and_health_names_it`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_follower_catches_up_with_a_topic_that_is_faster_than_the_throttle() {
+fn soak_a_follower_catches_up_with_a_topic_that_is_faster_than_the_throttle() {
     let throttle = ["--set", "follower.replication.throttled.rate=1000000"];
     let mut grown = Growing::start(1, &[MANUAL, throttle].concat());
     grown.cluster.create_topic("fast", 1, 1, &[]);

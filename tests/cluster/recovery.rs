@@ -116,9 +116,11 @@ fn assert_nothing_lost(cluster: &mut Cluster) {
     assert!(!cluster.logs().contains("panicked"), "{}", cluster.logs());
 }
 
+// CI has this in `no_storage_fault_of_the_leader_loses_a_record` and
+// `a_corrupt_write_ahead_log_is_reported_and_a_peer_repairs_the_records`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
+fn soak_a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
     let mut cluster = cluster(3);
     write(&cluster.bootstrap(), 100..1_000);
     let deadline = Wait::up_to(LIMIT).every_ms(50).start();
@@ -141,9 +143,11 @@ fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
     assert_nothing_lost(&mut cluster);
 }
 
+// CI has this in `a_bad_copy_never_wins_whichever_node_has_it_and_whenever_it_returns` and
+// `a_restored_voter_and_a_lagging_one_wait_for_the_third`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_last_node_to_stop_is_rolled_back_and_the_only_complete_one_returns_late() {
+fn soak_the_last_node_to_stop_is_rolled_back_and_the_only_complete_one_returns_late() {
     let mut cluster = cluster(3);
     let copy = back_up(&mut cluster, 3);
     write(&cluster.bootstrap(), 100..500);
@@ -170,9 +174,11 @@ fn wipe_last_leader(cluster: &mut Cluster) -> (i32, i32) {
     (replicas[0], replicas[1])
 }
 
+// CI has this in `a_replica_that_lost_records_waits_for_its_peer_or_an_operator` and
+// `an_operator_ends_the_wait_with_an_unclean_election`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_intact_replica_leads_when_the_last_leader_lost_its_directory() {
+fn soak_the_intact_replica_leads_when_the_last_leader_lost_its_directory() {
     let mut cluster = cluster(2);
     let (intact, wiped) = wipe_last_leader(&mut cluster);
     cluster.restart(wiped);

@@ -52,9 +52,11 @@ fn a_restore_keeps_each_default_that_protects_records() {
     assert_eq!(times(&target), times(&source));
 }
 
+// CI has this in `a_node_that_lacks_any_deleting_setting_applies_the_same_value` and
+// `a_restore_keeps_each_default_that_protects_records`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_node_that_lacks_the_others_settings_applies_the_same_configs() {
+fn soak_a_node_that_lacks_the_others_settings_applies_the_same_configs() {
     let (given, dir) = (deleting(), scratch("settings-"));
     let given = Vec::from_iter(given.iter().map(String::as_str));
     let mut cluster = expiry::start(dir.path(), &[&given, &given, &[]], None);

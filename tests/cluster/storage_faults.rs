@@ -113,9 +113,12 @@ fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
     cluster.node(1).wait_for_no_code("records_unreadable");
 }
 
+// CI has this in `a_bad_block_that_the_scrub_finds_is_repaired_from_a_peer`,
+// `replicas_with_different_holes_repair_each_other` and
+// `a_repair_follows_a_throttle_that_is_set_for_the_cluster`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
+fn soak_the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("t", 1, 3, &[]);
     produce(&cluster, 0..6);

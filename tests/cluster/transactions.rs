@@ -432,9 +432,11 @@ fn a_hanging_transaction_is_found_and_aborted() {
     });
 }
 
+// CI has this in `scenario_16_a_transaction_survives_its_coordinator_and_leader` and
+// `transactions_stay_atomic_through_kills_and_partitions`.
 #[test]
 #[ignore = "tests/tier long"]
-fn an_open_transaction_commits_after_its_coordinator_is_killed() {
+fn soak_an_open_transaction_commits_after_its_coordinator_is_killed() {
     let mut cluster = Cluster::start(3);
     block_on(async {
         let topic = Topic::create(&cluster.bootstrap(), "t").await;

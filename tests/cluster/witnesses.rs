@@ -100,9 +100,11 @@ fn with_lost_record() -> Cluster {
     cluster
 }
 
+// CI has this in `a_damaged_sole_witness_waits_for_another_however_long` and
+// `an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_sole_witness_with_a_flipped_bit_in_its_last_write_waits_also_after_another_crash() {
+fn soak_a_sole_witness_with_a_flipped_bit_in_its_last_write_waits_also_after_another_crash() {
     let mut cluster = with_lost_record();
     assert!(wal_files(cluster.node(1)).any(|path| flip(&path, "last-record")));
     restart_without_node_2(&mut cluster);
@@ -142,9 +144,11 @@ fn an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged() {
     assert_eq!(export(&["--all"]), exported);
 }
 
+// CI has this in `two_eligible_reports_wait_briefly_for_the_rest` and
+// `an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged`.
 #[test]
 #[ignore = "tests/tier long"]
-fn two_nodes_that_crashed_with_a_third_confirm_each_other() {
+fn soak_two_nodes_that_crashed_with_a_third_confirm_each_other() {
     let mut cluster = Cluster::start(3);
     cluster.fill_with("t", &[1, 2, 3], "common\n");
     // Frozen, it is as silent as a host without power.
@@ -174,9 +178,11 @@ fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_nod
     roll_back(cluster.with(Node::start_at(place, &["join", "--seed", &seed], vec![])), &copy);
 }
 
+// CI has this in `clean_stops_end_only_the_waits_that_rest_on_silence` and
+// `voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_node`.
 #[test]
 #[ignore = "tests/tier long"]
-fn voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
+fn soak_voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
     let folder = scratch("witnesses-");
     let start = |name: &str, how: &[&str]| {
         Node::start_at(

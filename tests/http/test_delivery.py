@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse
 
 import pytest
+from marks import soak
 from proxies import Proxy
 from purlin_cluster import Cluster, Node, eventually
 from test_confluent_reading import Instance
@@ -83,7 +84,7 @@ def test_two_threads_that_poll_one_instance_get_each_record_once(single: Cluster
     consumer.call("DELETE", "")
 
 
-@pytest.mark.parametrize("is_forwarded", [False, True])
+@pytest.mark.parametrize("is_forwarded", [soak(False), True])
 def test_the_records_of_a_cut_response_come_again(three: Cluster, name: str, is_forwarded: bool) -> None:
     consumer, node = reader(three, name, is_forwarded)
     fill(three, name)
@@ -126,7 +127,7 @@ def test_a_commit_during_a_slow_response_neither_takes_nor_repeats_its_records(s
     consumer.call("DELETE", "")
 
 
-@pytest.mark.parametrize("program", ["nginx", "haproxy"])
+@pytest.mark.parametrize("program", ["nginx", soak("haproxy")])
 def test_complete_responses_count_behind_a_proxy(single: Cluster, name: str, program: str) -> None:
     consumer, _ = reader(single, name)
     for _ in range(3):
@@ -139,7 +140,7 @@ def test_complete_responses_count_behind_a_proxy(single: Cluster, name: str, pro
     consumer.call("DELETE", "")
 
 
-@pytest.mark.parametrize("named", ["", "&consumer=worker"])
+@pytest.mark.parametrize("named", [soak(""), "&consumer=worker"])
 def test_the_jobs_of_a_cut_response_come_again_uncounted(three: Cluster, name: str, named: str) -> None:
     queue = Queue(three, name)
     fill(three, name)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from marks import soak
 from confluent_kafka.admin import AdminClient, ConfigResource
 from purlin_cluster import ADMIN_PASSWORD, Cluster, Node, eventually
 from writing import places, post, refusal, register, stored, values
@@ -332,6 +333,9 @@ def test_a_retry_keeps_its_partitions_in_every_copy_of_a_grown_topic(
         assert len(values(cluster, name)) == sum(map(len, first))
 
 
+# CI has this in `test_a_retry_keeps_its_partitions_in_every_copy_of_a_grown_topic` and
+# `test_a_retry_after_a_mirrors_failover_is_stored_once`.
+@pytest.mark.soak
 def test_a_failover_just_after_added_partitions_repeats_nothing(name: str, tmp_path: Path) -> None:
     with Cluster(tmp_path / "source") as source, Cluster(tmp_path / "copy") as copy:
         source.create_topic(name, 2)
@@ -362,6 +366,9 @@ def test_an_attempt_from_before_added_partitions_finds_its_retry(small: Cluster,
     assert sorted(values(small, name)) == sorted(places(retry))
 
 
+# CI has this in `test_an_attempt_from_before_added_partitions_finds_its_retry` and
+# `test_one_key_is_one_record_at_all_nodes_and_after_a_crash`.
+@pytest.mark.soak
 def test_attempts_at_all_nodes_agree_while_partitions_are_added(three: Cluster, name: str) -> None:
     def attempt(node, key):
         # A node that has yet to learn of the new partitions answers 503, and a client repeats the request.
@@ -384,7 +391,7 @@ def test_attempts_at_all_nodes_agree_while_partitions_are_added(three: Cluster, 
     assert sorted(values(three, name)) == sorted(acknowledged)
 
 
-@pytest.mark.parametrize(("before", "after"), [(500, 300), (500, 900), (500, 100_000), (100_000, 500)])
+@pytest.mark.parametrize(("before", "after"), [soak(500, 300), soak(500, 900), (500, 100_000), (100_000, 500)])
 def test_a_retry_may_divide_its_records_differently(single: Cluster, name: str, before: int, after: int) -> None:
     single.create_topic(name, 1, {"max.message.bytes": before})
     lines = [f"{number:050}" for number in range(40)]
@@ -478,7 +485,7 @@ def test_a_flood_of_keys_costs_only_new_keys_of_its_partition(small: Cluster, na
     eventually(lambda: "idempotency keys" not in small.run("cluster", "health").stdout)
 
 
-@pytest.mark.parametrize("posted", [5, pytest.param(3_500, marks=pytest.mark.full)])
+@pytest.mark.parametrize("posted", [soak(5), pytest.param(3_500, marks=pytest.mark.full)])
 def test_thousands_of_requests_to_60_partitions_fit_the_least_budget(tmp_path: Path, posted: int) -> None:
     body = "".join(f'{{"key":"k{n}","value":"{n}"}}\n' for n in range(400))
     with Cluster(tmp_path, settings={"purlin.memory.bytes": BUDGET}) as cluster:

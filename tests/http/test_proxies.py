@@ -5,6 +5,7 @@ import ssl
 
 import httpx
 import pytest
+from marks import soak
 from httpx_sse import connect_sse
 from proxies import PROXIES, Proxy
 from purlin_cluster import ADMIN_PASSWORD, eventually
@@ -18,7 +19,7 @@ def client_of(proxy, **options):
     return httpx.Client(base_url=proxy.url, timeout=30, trust_env=False, **options)
 
 
-@pytest.mark.parametrize("defaults", [False, True], ids=["manual", "defaults"])
+@pytest.mark.parametrize("defaults", [False, soak(True)], ids=["manual", "defaults"])
 def test_a_stream_gets_each_record_at_once(single, program, defaults):
     path = f"/v1/topics/{single.create_topic(f'proxy-stream-{program}-{defaults}')}/records"
     with Proxy(program, single, defaults) as proxy, client_of(proxy) as client, connect_sse(client, "GET", path) as stream:

@@ -15,6 +15,7 @@ from typing import Any
 
 import httpx
 import pytest
+from marks import soak
 from confluent_kafka import Producer
 from pages import section
 from purlin_cluster import BINARY, Cluster, Node, eventually
@@ -94,7 +95,7 @@ def brisk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.parametrize("how", ["kill", "stop"])
+@pytest.mark.parametrize("how", ["kill", soak("stop")])
 def test_a_receipt_outlives_the_node_that_served_and_led(three: Cluster, name: str, how: str) -> None:
     plain = Queue(three, f"{name}_plain", partitions=3)
     ordered = Queue(three, name, ORDERED)

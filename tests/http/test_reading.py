@@ -350,6 +350,9 @@ def test_scenario_06_an_older_copy_of_the_disk(tmp_path: Path, name: str) -> Non
         assert [cause(get(node, name, after=it)) for it in cursors[1:]] == ["truncated", "rolled_back"]
 
 
+# CI has this in `test_a_stream_ends_with_its_rights_or_its_user` and
+# `test_a_ticket_ends_with_the_password_and_its_stream_with_the_user`.
+@pytest.mark.soak
 def test_a_stream_ends_with_its_rights_or_login(secure: Cluster, name: str) -> None:
     secure.create_topic(name, 2)
     secure.run("user", "create", name, "--password-file", "-", input="the-password-of-a-reader")
@@ -369,6 +372,8 @@ def test_a_stream_ends_with_its_rights_or_login(secure: Cluster, name: str) -> N
             assert client.get(address, headers=EVENTS).status_code == status
 
 
+# CI has this in `test_counting_the_last_records_is_a_read_like_any_other` and `test_quotas_are_charged_to_the_caller`.
+@pytest.mark.soak
 def test_a_quota_holds_back_pages(secure: Cluster, name: str) -> None:
     secure.produce(secure.create_topic(name), [{"value": "x" * 100_000}], "--compression", "none")
     secure.run("user", "create", name, "--password-file", "-", input="the-password-of-a-reader")

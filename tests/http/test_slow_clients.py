@@ -14,6 +14,7 @@ from contextlib import closing
 from http.client import HTTPConnection, HTTPResponse
 
 import pytest
+from marks import soak
 from purlin_cgroup import MemoryGroup
 from purlin_cluster import ADMIN_PASSWORD, Cluster, Node, eventually
 from writing import CLIENT, places, post, values
@@ -101,6 +102,9 @@ def test_a_slow_reader_of_a_huge_record_holds_up_no_other(single: Cluster, name:
         assert read + len(response.read()) > 9_000_000
 
 
+# CI has this in `test_200_slow_clients_finish_in_a_cgroup_of_256_mib` and
+# `test_compressed_uploads_of_modest_size_do_not_displace_each_other`.
+@pytest.mark.soak
 def test_three_compressed_uploads_over_8_s_all_succeed(medium: Cluster, name: str) -> None:
     path = f"/v1/topics/{medium.create_topic(name, configs=LARGE)}/records"
     bodies = [random.Random(seed).randbytes(2_000_000) for seed in range(3)]
@@ -112,7 +116,7 @@ def test_three_compressed_uploads_over_8_s_all_succeed(medium: Cluster, name: st
 
 
 @pytest.mark.parametrize(("count", "size", "seconds"), [
-    (100, 10_000, 5), pytest.param(100, 10_000, 60, marks=pytest.mark.full), pytest.param(1, 900_000, 60, marks=pytest.mark.full),
+    soak(100, 10_000, 5), pytest.param(100, 10_000, 60, marks=pytest.mark.full), pytest.param(1, 900_000, 60, marks=pytest.mark.full),
 ])
 def test_60_readers_at_50_kb_a_second_all_finish(medium: Cluster, name: str, count: int, size: int, seconds: int) -> None:
     fill(medium, name, count, size)

@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from marks import soak
 from purlin_cluster import BINARY
 
 RARE_STATES = ["HTTP request abandoned", "partitions added", "read slowly", "v2 poll abandoned"]
@@ -24,6 +25,6 @@ def test_behind_haproxy_no_abandoned_request_loses_a_record(tmp_path: Path) -> N
     assert not re.search("^not checked.*unhandled", said, re.MULTILINE), said
 
 
-@pytest.mark.parametrize("program", ["nginx", pytest.param("haproxy", marks=pytest.mark.full)])
+@pytest.mark.parametrize("program", [soak("nginx"), pytest.param("haproxy", marks=pytest.mark.full)])
 def test_behind_a_proxy_no_kill_loses_a_record(tmp_path: Path, program: str) -> None:
     torture(tmp_path, f"--proxy {program} --nodes 3 --faults kill --time 6 --interval 2")

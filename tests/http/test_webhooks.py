@@ -188,7 +188,7 @@ def test_a_hanging_request_holds_back_only_its_key(hook: Hook) -> None:
     assert hook.offset() == 33
 
 
-@pytest.mark.parametrize("cause", ["500 Internal Server Error", "timed out"])
+@pytest.mark.parametrize("cause", ["500 Internal Server Error", soak("timed out")])
 def test_stuck_records_hold_back_only_their_keys(hook: Hook, cause: str) -> None:
     keys, hang = "ABCDEFGHIJKLMNOPQRST", 90 * (cause == "timed out")
     hook.respond = lambda post: 200 if post.body[0] not in keys or hook.released.wait(hang) else 500
@@ -208,7 +208,7 @@ def test_stuck_records_hold_back_only_their_keys(hook: Hook, cause: str) -> None
         assert pipeline.end() == 0
 
 
-@pytest.mark.parametrize("status", [soak(401), 503, 429])
+@pytest.mark.parametrize("status", [soak(401), soak(503), 429])
 def test_an_outage_gets_few_requests_and_makes_few_dead_letters(hook: Hook, status: int) -> None:
     hook.respond, hook.headers = lambda _: 200 if hook.released.is_set() else status, {429: {"Retry-After": "1"}}
     hook.configure("concurrency = 4\nattempts = 3", dead_letters=True)
@@ -295,6 +295,9 @@ def test_a_full_buffer_stops_only_the_partition_of_the_stuck_record(hook: Hook) 
     assert sorted(hook.accepted("b")) == large and hook.accepted("a") == ["a0"]
 
 
+# CI has this in `test_a_full_buffer_stops_only_the_partition_of_the_stuck_record` and
+# `test_a_second_instance_and_a_clean_stop_repeat_nothing`.
+@pytest.mark.soak
 def test_a_backlog_beyond_the_buffer_arrives_once_and_in_order_through_a_stop(hook: Hook) -> None:
     hook.cluster.create_topic(hook.name, partitions=3)
     hook.configure("[transform]\njq = 'select(.n % 3 > 0) | .key + (.n | tostring) + (\" \" * 100000)'\noutput = 'text'")
@@ -330,7 +333,7 @@ def test_a_receiver_that_refuses_everything_is_reported_until_it_accepts_a_recor
         eventually(lambda: "bad records:" not in hook.described() and not gauge(metrics, "consecutive_bad_records"))
 
 
-@pytest.mark.parametrize("status", [400, 500])
+@pytest.mark.parametrize("status", [400, soak(500)])
 def test_a_run_of_bad_records_pauses_until_the_receiver_recovers_also_after_a_restart(hook: Hook, status: int) -> None:
     hook.respond = lambda _: 200 if hook.released.is_set() else status
     hook.configure("attempts = 1" * (status == 500), dead_letters=True, run_max=5)

@@ -123,8 +123,10 @@ fn direct_writes_resume_after_overlayfs_on_btrfs_was_full() {
 
 /// A follower that has no room leaves the ISR, costs nobody an acknowledgement, and comes back by
 /// itself once there is room.
+// CI has this in `a_node_whose_disk_is_full_steps_aside_and_rejoins` and
+// `the_cleaner_frees_a_disk_that_a_compacted_topic_has_filled`.
 #[test]
-fn a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
+fn soak_a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
     let folder = scratch("full-");
     // A file system of its own, seen by that process alone, with a ballast to be taken away.
     let mount = "mount -t tmpfs -o size=160m none \"$0\" && \

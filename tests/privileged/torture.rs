@@ -136,8 +136,10 @@ fn wrong_uses_say_what_is_right_and_are_no_verdict() {
     assert!(std::fs::exists(folder("full/node-1")).expect("known"));
 }
 
+// CI has this in `a_stall_is_found_at_either_end_of_the_window`,
+// `a_node_whose_syncs_hang_steps_aside_and_rejoins` and `a_known_bug_is_found`.
 #[test]
-fn a_leader_that_keeps_its_hung_disk_is_found() {
+fn soak_a_leader_that_keeps_its_hung_disk_is_found() {
     let (code, said) =
         three_nodes(5, "--mutant BadDiskKeepsLeading --faults disk-hang --workload queue");
     let stall = said.lines().find(|line| line.contains("ms during disk-hang"));
@@ -157,14 +159,17 @@ fn transactions_stay_atomic_through_kills_and_partitions() {
     }
 }
 
+// CI has this in `a_torn_transaction_is_named_so` and `a_known_bug_is_found`.
 #[test]
-fn a_torn_commit_is_found() {
+fn soak_a_torn_commit_is_found() {
     let (code, said) = three_nodes(5, "--mutant CommitTorn --workload txn --faults none");
     assert!(code == 1 && said.contains("torn transaction"), "{said}");
 }
 
+// CI has this in `clients_leave_a_node_that_is_isolated_or_accepts_no_peers` and
+// `kcat_and_java_leave_an_isolated_node_for_the_majority`.
 #[test]
-fn an_isolated_minority_misleads_and_strands_no_client() {
+fn soak_an_isolated_minority_misleads_and_strands_no_client() {
     let (code, said) = three_nodes(3, "--faults isolated-minority --workload queue");
     assert!(code == 0 && said.contains("faults: isolated-minority"), "{said}");
 }

@@ -158,6 +158,9 @@ def test_a_new_key_stops_a_table_that_has_rows_of_another_source(shop):
     assert ids() == list(range(1, 19))
 
 
+# CI has this in `test_a_transform_does_not_hide_a_renamed_column` and
+# `test_declared_columns_follow_every_alteration_with_their_own_advice`.
+@pytest.mark.soak
 def test_a_renamed_column_stops_a_table_with_declared_columns(shop):
     shop.create(["stock"])
     shop.add_sink("lake", f'type = "iceberg"\nurl = "{shop.folder.as_uri()}/stock"\nmode = "upsert"\n{KEY}\n{COLUMNS}')
@@ -187,6 +190,8 @@ def test_a_new_copy_between_two_alterations_is_told_of_the_second(shop):
     shop.assert_mirrored()
 
 
+# CI has this in `test_described_tables_follow_every_alteration_unaided` and `test_copies_equal_their_source`.
+@pytest.mark.soak
 def test_running_pipelines_follow_alterations(shop):
     shop.create(["stock"], "schemas = true")
     shop.add_lake()
@@ -422,7 +427,7 @@ def encoded_events(shop: Shop) -> str:
     return f'[encode]\nsubject = "{shop.name}-event"'
 
 
-@pytest.mark.parametrize("settings", ["", "schemas = true", "encoded"])
+@pytest.mark.parametrize("settings", [soak(""), soak("schemas = true"), "encoded"])
 def test_rows_in_an_added_partition_wait_for_an_earlier_truncation(shop, settings):
     settings = encoded_events(shop) if settings == "encoded" else settings
     shop.create(["stock"], settings)
@@ -497,7 +502,7 @@ def test_repeated_rows_in_a_compacted_topic_need_a_decision(shop):
     assert_logged(shop, range(1, 11))
 
 
-@pytest.mark.parametrize("key", ["PRIMARY KEY", ""])
+@pytest.mark.parametrize("key", ["PRIMARY KEY", soak("")])
 def test_an_interrupted_new_copy_hides_no_change_from_a_sink_that_only_adds_rows(shop, key):
     count = 1500
     shop.create(["stock"], script=f"""CREATE TABLE {{t}} (id int {key}, note text); ALTER TABLE {{t}} REPLICA IDENTITY FULL;

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from marks import soak
 from postgres import Postgres
 from sinks import Sink
 
@@ -26,7 +27,7 @@ def configure(sink: Sink, end: str, more: str) -> None:
     sink.file.write_text(f'name = "{sink.name}"\ncommit_interval = "1s"\n[source]\ntype = "topic"\ntopic = "{sink.name}"\n[sink]\n{end}\n{more}')
 
 
-@pytest.mark.parametrize("kind", ["iceberg", "postgres"])
+@pytest.mark.parametrize("kind", [soak("iceberg"), "postgres"])
 def test_a_keyed_copy_stops_before_a_long_run_and_delivers_it_once_corrected(sink: Sink, postgres: Postgres, kind: str) -> None:
     if kind == "postgres":
         postgres.sql(f"CREATE TABLE {sink.name} (id bigint PRIMARY KEY, n bigint)")
@@ -61,7 +62,7 @@ def test_a_keyed_copy_counts_a_run_across_restarts_and_takes_a_higher_limit(sink
     assert dead(sink) == 101
 
 
-@pytest.mark.parametrize("kind", ["parquet", "file", "topic"])
+@pytest.mark.parametrize("kind", ["parquet", soak("file"), soak("topic")])
 def test_other_sinks_warn_and_stop_only_at_a_limit_that_is_set(sink: Sink, kind: str) -> None:
     end = {
         "parquet": f'type = "parquet"\nurl = "{sink.path.as_uri()}"\n{COLUMNS}',

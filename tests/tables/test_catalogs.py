@@ -209,7 +209,7 @@ def test_headers_reach_no_other_server_and_no_message(lake: Lake) -> None:
         assert "[redacted] is barred" in check(lake, status=1)
 
 
-@pytest.mark.parametrize("refused", ["claim", "rows", "upserts"])
+@pytest.mark.parametrize("refused", ["claim", soak("rows"), "upserts"])
 def test_a_refused_commit_stops_the_run_and_leaves_no_files(lake: Lake, refused: str) -> None:
     def refuse(request: Request) -> Response:
         is_refused = (b"add-snapshot" if refused == "claim" else b"added-records") in request.body
@@ -248,7 +248,7 @@ def test_a_denied_commit_is_retried_and_leaves_no_files(lake: Lake, status: int)
     assert lake.ids() == [0]
 
 
-@pytest.mark.parametrize("status", [409, 429, 504, "late"])
+@pytest.mark.parametrize("status", [409, soak(429), soak(504), "late"])
 def test_a_commit_keeps_only_the_files_of_the_attempt_that_won(lake: Lake, status: int | str) -> None:
     commits = []
 
@@ -270,7 +270,7 @@ def test_a_commit_keeps_only_the_files_of_the_attempt_that_won(lake: Lake, statu
     lake.assert_exact()
 
 
-@pytest.mark.parametrize("case", ["once", "throttled", "denied", "committed", "late"])
+@pytest.mark.parametrize("case", [soak("once"), "throttled", soak("denied"), "committed", "late"])
 def test_a_refusal_that_proves_nothing_deletes_nothing(lake: Lake, case: str) -> None:
     commits = []
 

@@ -5,11 +5,12 @@ from datetime import date
 from decimal import Decimal
 
 import pytest
+from marks import soak
 from postgres import Postgres
 from sinks import ID, Sink
 
 
-@pytest.mark.parametrize("kind", ["iceberg", "parquet", "postgres"])
+@pytest.mark.parametrize("kind", ["iceberg", soak("parquet"), "postgres"])
 def test_a_sample_without_a_good_row_fails(sink: Sink, postgres: Postgres, kind: str) -> None:
     def configure(more: str = "") -> None:
         more += f'\n[dead_letter]\ntopic = "{sink.name}-bad"'

@@ -11,7 +11,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 from lakes import SHORT_HISTORY, Lake, places
-from marks import full
+from marks import full, soak
 from purlin_cluster import eventually
 from pyarrow import parquet
 from pyiceberg.types import StringType
@@ -33,7 +33,7 @@ def is_commit(request: Request) -> bool:
 
 
 @places("bucket", full("seaweed"), full("reference"))
-@pytest.mark.parametrize("requests", ["writes", full("all")])
+@pytest.mark.parametrize("requests", [soak("writes"), full("all")])
 def test_a_kill_at_each_request(lake: Lake, requests: str) -> None:
     left, lock, victim = 0, threading.Lock(), None
 
@@ -72,7 +72,7 @@ def test_an_interrupted_claim_leaves_no_orphan(lake: Lake) -> None:
     lake.assert_exact()
 
 
-@places("bucket", "seaweed", full("reference"))
+@places("bucket", soak("seaweed"), full("reference"))
 def test_lost_responses(lake: Lake) -> None:
     seen, losses = set(), itertools.cycle([None, Response(503), Response(504)])
 
@@ -93,7 +93,7 @@ def test_lost_responses(lake: Lake) -> None:
 
 @pytest.mark.parametrize(
     ("lake", "held", "versions"),
-    [("bucket", "commit", 4), ("bucket", "hint", 4), ("seaweed", "commit", 1), full("reference", "commit", 1),
+    [("bucket", "commit", 4), soak("bucket", "hint", 4), soak("seaweed", "commit", 1), full("reference", "commit", 1),
      full("bucket", "commit", 200), full("bucket", "hint", 200)],
     indirect=["lake"],
 )
@@ -144,7 +144,7 @@ def test_an_outage_does_not_undo_a_takeover(lake: Lake) -> None:
 
 
 @places("bucket")
-@pytest.mark.parametrize("refused", ["data", "commit"])
+@pytest.mark.parametrize("refused", [soak("data"), "commit"])
 def test_a_merge_that_the_store_refuses_stops_no_rows(lake: Lake, refused: str) -> None:
     def refuse(request: Request) -> Response:
         if refused == "data":
@@ -165,6 +165,8 @@ def test_a_merge_that_the_store_refuses_stops_no_rows(lake: Lake, refused: str) 
     assert lake.ids() == list(range(11))
 
 
+# CI has this in `no_row_is_lost_or_repeated` and `test_another_writer_commits_while_changes_are_pending`.
+@pytest.mark.soak
 @places("seaweed")
 def test_a_merge_that_another_engine_overtakes_leaves_no_files(lake: Lake) -> None:
     has_deleted = threading.Event()

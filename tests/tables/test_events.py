@@ -167,7 +167,7 @@ def test_flattened_deletes_are_followed(keyed: Keyed) -> None:
     assert keyed.rows("id, v") == ["2|old"]
 
 
-@pytest.mark.parametrize("kind", ["iceberg", "parquet"])
+@pytest.mark.parametrize("kind", ["iceberg", soak("parquet")])
 def test_a_table_that_adds_rows_stops_at_a_wrapper(sink: Sink, kind: str) -> None:
     sink.create_topic()
     sink.send([{"schema": {"type": "struct", "fields": []}, "payload": {"id": 1}}])

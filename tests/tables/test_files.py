@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from marks import soak
 from purlin_cluster import Process, eventually
 from pyarrow import parquet
 from servers import Proxy, Response
@@ -93,7 +94,7 @@ def test_bounds_follow_the_rules_of_the_older_order(sink: Sink, older: OlderRead
     assert older.ids(Path(files[0].file_path.removeprefix("file://")), above=2.0, only="polars") == [0], "NaN is its greatest"
 
 
-@pytest.mark.parametrize(("asked", "codec"), [("snappy", "SNAPPY"), ("GZIP", "GZIP"), ("lz4", "LZ4"), ("uncompressed", "UNCOMPRESSED")])
+@pytest.mark.parametrize(("asked", "codec"), [("snappy", "SNAPPY"), soak("GZIP", "GZIP"), ("lz4", "LZ4"), soak("uncompressed", "UNCOMPRESSED")])
 def test_the_codec_of_the_table_is_obeyed(sink: Sink, older: OlderReaders, asked: str, codec: str) -> None:
     sink.create_topic()
     sink.configure(UPSERTS + f'properties = {{ "write.parquet.compression-codec" = "{asked}", "write.parquet.compression-level" = 3 }}')

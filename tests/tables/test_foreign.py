@@ -7,6 +7,7 @@ from email.utils import formatdate
 
 import pyarrow as pa
 import pytest
+from marks import soak
 from lakes import Lake, places
 from pyiceberg.partitioning import PartitionSpec
 from pyiceberg.schema import Schema
@@ -37,7 +38,7 @@ def shift(sink: Sink, days: int) -> None:
 
 @pytest.mark.filterwarnings("ignore:Delete operation did not match")
 @pytest.mark.parametrize(("properties", "setting", "stays"), [
-    ({}, "", True), ({}, "expire_history = true", False), ({AGE: str(DAY_MS)}, "", False), ({AGE: str(DAY_MS)}, "expire_history = false", True),
+    ({}, "", True), soak({}, "expire_history = true", False), ({AGE: str(DAY_MS)}, "", False), ({AGE: str(DAY_MS)}, "expire_history = false", True),
 ], ids=["default", "asked", "limited", "overruled"])
 def test_history_stays_unless_the_user_asks(sink: Sink, properties: dict[str, str], setting: str, stays: bool) -> None:
     create_foreign(sink, properties | {"write.metadata.previous-versions-max": "1"})
@@ -104,7 +105,7 @@ def test_history_outlasts_a_clock_that_jumps_ahead_in_a_local_directory(sink: Si
     assert not history & {it.snapshot_id for it in sink.table().snapshots()}
 
 
-@pytest.mark.parametrize("has_schema", [False, True])
+@pytest.mark.parametrize("has_schema", [soak(False), True])
 def test_a_dropped_column_stays_dropped(sink: Sink, has_schema: bool) -> None:
     def run(id: int) -> str:
         sink.send([{"id": id, "mail": "secret", "place": {"city": "c", "street": "secret"}}], *flags)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 from lakes import SHORT_HISTORY, Lake, places
-from marks import full
+from marks import full, soak
 from purlin_cluster import eventually
 from sinks import DAY_MS, METRICS, metrics
 
@@ -80,7 +80,7 @@ def test_ten_thousand_commits(lake: Lake) -> None:
 @places("directory")
 @pytest.mark.parametrize(
     ("settings", "snapshots"),
-    [("", 4), (SHORT_HISTORY.replace('"2"', '"auto"', 1), 4), (SHORT_HISTORY, 2),
+    [soak("", 4), (SHORT_HISTORY.replace('"2"', '"auto"', 1), 4), (SHORT_HISTORY, 2),
      (SHORT_HISTORY + "maintain = false", 4), (SHORT_HISTORY.replace("{", '{ "gc.enabled" = "false",'), 4)],
     ids=["default", "auto", "short", "unmaintained", "no-gc"],
 )

@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 
 import pytest
+from marks import soak
 from sinks import DAY_MS, Sink
 
 MIB = 2**20
@@ -27,7 +28,7 @@ def peak_of_run(sink: Sink) -> int:
 
 @pytest.mark.parametrize(("days", "columns", "rows", "padding"), [
     (100, 1, 2000, 0),
-    (2, 500, 50, 0),
+    soak(2, 500, 50, 0),
     pytest.param(1000, 1, 100_000, 6000, marks=pytest.mark.full),
     pytest.param(1, 1, 100_000, 6000, marks=pytest.mark.full),
     pytest.param(1000, 500, 30_000, 0, marks=pytest.mark.full),

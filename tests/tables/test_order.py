@@ -6,6 +6,7 @@ import sys
 import time
 
 import pytest
+from marks import soak
 from confluent_kafka import Producer
 from purlin_cluster import ROOT, Cluster, Process, eventually, free_port
 from sinks import Sink
@@ -110,6 +111,8 @@ def grow_twice(table, configs=None):
     table.write(range(820, 830), 3, timestamp=1_000)
 
 
+# CI has this in `test_backups_and_mirrors_keep_the_ends` and `test_a_table_for_each_topic_keeps_the_order`.
+@pytest.mark.soak
 def test_a_table_is_made_from_a_topic_that_has_grown(sink, copies):
     table = Table(sink)
     grow_twice(table)
@@ -182,6 +185,8 @@ def test_a_pipeline_takes_up_the_added_partitions_of_its_sink(sink):
         eventually(lambda: partitions_in_use() == {0, 1})
 
 
+# CI has this in `test_instances_wait_for_each_other` and `recorded_ends_outrank_time_which_orders_a_stale_producer`.
+@pytest.mark.soak
 def test_a_producer_goes_on_with_the_former_count(sink, copies):
     table = Table(sink)
     sink.create_topic(3)
@@ -203,6 +208,8 @@ def test_without_the_ends_events_are_ordered_by_their_sequence(sink, copies):
     assert_follow(copies, table)
 
 
+# CI has this in `without_recorded_ends_only_events_are_ordered` and `test_without_the_ends_events_are_ordered_by_their_sequence`.
+@pytest.mark.soak
 def test_an_event_that_arrives_after_a_later_one_is_dropped(sink, copies):
     table = Table(sink, has_events=True)
     sink.create_topic(2)
@@ -289,6 +296,8 @@ def test_instances_wait_for_each_other(sink, postgres):
     assert (copy.rows(), postgres.sql(f"SELECT count(*) FROM {name}_back").strip()) == (table.rows, "0")
 
 
+# CI has this in `neither_retention_nor_a_short_copy_makes_a_sink_wait` and `test_a_table_for_each_topic_keeps_the_order`.
+@pytest.mark.soak
 def test_retention_has_passed_the_ends(sink, copies):
     table = Table(sink)
     sink.create_topic(2)
@@ -396,7 +405,7 @@ def test_a_topic_that_has_grown_cannot_rebuild_a_table_once_tombstones_are_gone(
     assert_follow([copy], table)
 
 
-@pytest.mark.parametrize("start", ["latest", "2001-01-01T00:00:00Z"])
+@pytest.mark.parametrize("start", [soak("latest"), "2001-01-01T00:00:00Z"])
 def test_every_sink_can_start_late(sink, postgres, tmp_path, start):
     sinks = [sink_of_kind(sink, kind, postgres) for kind in ("iceberg", "parquet", "postgres", "file")]
     port, secret = free_port(), {"HOOK_SECRET": f"whsec_{base64.b64encode(bytes(32)).decode()}"}

@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from marks import soak
 from purlin_cluster import eventually
 from pyarrow import BufferReader, parquet
 from servers import Proxy, Request, Response, Seaweed
@@ -74,7 +75,7 @@ def test_pyarrow_reads_the_directory(sink: Sink) -> None:
     assert sink.select("zip") == [("007",)]
 
 
-@pytest.mark.parametrize("has_schema", [False, True])
+@pytest.mark.parametrize("has_schema", [soak(False), True])
 def test_a_new_column_can_name_the_partitions(sink: Sink, has_schema: bool) -> None:
     def run(fields: dict[str, str], by: str, status: int = 0) -> str:
         columns = "[decode]" if has_schema else "[sink.columns]\n" + "".join(f'{name} = "{kind}"\n' for name, kind in fields.items())
@@ -89,6 +90,9 @@ def test_a_new_column_can_name_the_partitions(sink: Sink, has_schema: bool) -> N
     assert len(list(sink.path.glob("shop_value=*/*.parquet"))) == 2
 
 
+# CI has this in `no_row_is_lost_or_repeated`, `test_a_kill_between_the_commit_and_the_copy` and
+# `test_the_offsets_go_inside_if_the_rights_end_at_the_folder`.
+@pytest.mark.soak
 def test_a_kill_after_each_write_to_a_bucket(sink: Sink, seaweed: Seaweed) -> None:
     def ids() -> list[int]:
         files = (parquet.ParquetFile(BufferReader(seaweed.read(it))) for it in seaweed.urls(url) if it.endswith(".parquet"))

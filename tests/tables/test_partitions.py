@@ -63,6 +63,8 @@ def test_routine_partitioning_copies_nothing(shop):
     assert shop.truncations("stock") == 5
 
 
+# CI has this in `test_routine_partitioning_copies_nothing`.
+@pytest.mark.soak
 def test_many_partitions_are_attached_and_reloaded_without_a_copy(shop):
     create_partitioned(shop, 'on_alter = "stop"')
     attach = "CREATE TABLE p{0} (LIKE stock INCLUDING ALL); ALTER TABLE stock ATTACH PARTITION p{0} FOR VALUES FROM ({0}) TO ({0} + 10);"
@@ -80,6 +82,8 @@ def test_a_partition_whose_rows_were_copied_by_hand_is_followed_afterwards(shop)
     assert "partition loaded was truncated" in shop.run("capture", 1).stderr
 
 
+# CI has this in `test_routine_partitioning_copies_nothing` and `test_a_running_source_follows_truncated_partitions`.
+@pytest.mark.soak
 def test_a_running_source_copies_nothing_for_new_partitions_under_asynchronous_commits(shop):
     create_partitioned(shop, 'on_alter = "stop"')
     with shop.spawn("capture") as capture, shop.source.transaction():
@@ -139,6 +143,9 @@ def test_the_rows_of_an_attached_partition_reach_every_sink_once(shop):
         assert ids_by_table(rows) == dict.fromkeys(ATTACHMENTS, [1, 11, 21, 22, 23])
 
 
+# CI has this in `test_the_rows_of_an_attached_partition_reach_every_sink_once` and
+# `test_a_writer_that_began_before_the_load_stops_sinks_that_only_add_rows`.
+@pytest.mark.soak
 def test_the_rows_of_a_loader_that_began_after_the_attachment_reach_every_sink_once(shop):
     create_partitioned(shop)
     with shop.source.transaction() as attaching:
@@ -169,7 +176,7 @@ def appended(shop: Shop) -> list:
     return shop.readers.load(shop.folder / "tables/log").scan().to_arrow().to_pylist()
 
 
-@pytest.mark.parametrize(("way", "doubtful"), [(CREATE + LOAD + ATTACH, [21, 22, 23]), (f"BEGIN; {CREATE} {saved(LOAD)} {ATTACH} COMMIT;", [21, 22])], ids=["apart", "savepoint"])
+@pytest.mark.parametrize(("way", "doubtful"), [(CREATE + LOAD + ATTACH, [21, 22, 23]), soak(f"BEGIN; {CREATE} {saved(LOAD)} {ATTACH} COMMIT;", [21, 22])], ids=["apart", "savepoint"])
 def test_a_writer_that_began_before_the_load_stops_sinks_that_only_add_rows(shop, way, doubtful):
     create_partitioned(shop)
     with shop.source.transaction() as older:
@@ -242,7 +249,7 @@ def test_an_empty_partition_that_is_loaded_while_detached_reaches_every_sink_onc
     assert "writes repeated rows" in shop.run("mirror", None).stderr
 
 
-@pytest.mark.parametrize("is_abandoned", [False, True])
+@pytest.mark.parametrize("is_abandoned", [False, soak(True)])
 def test_an_interrupted_copy_of_an_attached_partition_adds_its_rows_once_or_stops(shop, is_abandoned):
     shop.create(["stock"], script=KEYLESS)
     shop.source.sql("""CREATE TABLE loaded (LIKE stock); ALTER TABLE loaded REPLICA IDENTITY FULL;
@@ -279,7 +286,7 @@ def test_the_rows_of_a_partition_that_has_left_can_leave_the_copies(shop):
     assert_logged(shop, [1, 23, 50])
 
 
-@pytest.mark.parametrize(("choice", "ids"), [("delete", [1]), ("keep", [1, 11])])
+@pytest.mark.parametrize(("choice", "ids"), [soak("delete", [1]), ("keep", [1, 11])])
 def test_a_dropped_partition_with_rows_stops_the_source_until_the_user_chooses(shop, choice, ids):
     create_partitioned(shop, "")
     for script in (PARTITION, "DROP TABLE loaded", TEENS):
@@ -292,6 +299,9 @@ def test_a_dropped_partition_with_rows_stops_the_source_until_the_user_chooses(s
     assert sorted(row["id"] for row in shop.rows(shop.copy, "stock")) == ids
 
 
+# CI has this in `test_an_unlogged_partition_stops_the_source_until_its_rows_can_follow` and
+# `test_a_running_source_follows_truncated_partitions`.
+@pytest.mark.soak
 def test_a_running_source_stops_at_a_new_unlogged_partition(shop):
     create_partitioned(shop)
     with shop.spawn("capture") as capture:
@@ -383,7 +393,7 @@ def test_a_table_without_a_key_or_an_index_is_copied_only_after_a_truncation_in_
         shop.assert_mirrored()
 
 
-@pytest.mark.parametrize("note", ["text", "varchar(9)"], ids=["toast", "short"])
+@pytest.mark.parametrize("note", ["text", soak("varchar(9)")], ids=["toast", "short"])
 def test_a_change_of_type_puts_no_row_of_a_partition_in_doubt(shop, note):
     shop.create(["stock"], script=f"CREATE TABLE {{t}} (id int PRIMARY KEY, note {note}) PARTITION BY RANGE (id);")
     add_logs(shop)
@@ -408,6 +418,8 @@ def test_rebuilt_indexes_put_no_row_of_a_partition_in_doubt(shop):
     assert_logged(shop, [1, 21, 22])
 
 
+# CI has this in `only_a_truncation_of_the_whole_table_explains_a_new_file` and `test_a_truncated_partition_leaves_the_copies`.
+@pytest.mark.soak
 def test_an_older_transaction_truncates_a_partition_after_the_whole_table(shop):
     create_partitioned(shop)
     with shop.source.transaction() as older:

@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from marks import soak
 from purlin_cluster import eventually
 from shops import Shop, add_logs, assert_logged, interrupt_copy
 
@@ -122,7 +123,7 @@ def test_a_keyed_sink_of_another_connectors_expired_events_stops(shop):
     assert "send a new snapshot" in shop.run("mirror", 1).stderr
 
 
-@pytest.mark.parametrize("way", ["advice", "delete", "rename", "delete_topic"])
+@pytest.mark.parametrize("way", ["advice", soak("delete"), "rename", "delete_topic"])
 def test_rows_that_are_deleted_while_the_slot_is_lost_leave_the_copies(shop, way):
     shop.create(["stock"])
     shop.add_mirror()
@@ -157,6 +158,9 @@ def test_rows_that_are_deleted_while_the_slot_is_lost_leave_the_copies(shop, way
         assert "doubtful_rows" in shop.run("log", 1).stderr
 
 
+# CI has this in `test_a_running_source_fills_a_topic_that_was_created_again` and
+# `test_rows_that_are_deleted_while_the_slot_is_lost_leave_the_copies`.
+@pytest.mark.soak
 def test_a_table_is_copied_again_after_its_topic_was_deleted(shop):
     shop.create(["stock"])
     shop.cluster.run("topic", "delete", shop.topic("stock"), "--yes")
@@ -254,7 +258,7 @@ def test_an_interrupted_copy_of_a_table_without_a_key_adds_no_row_twice(shop):
     assert shop.truncations("stock") == 0
 
 
-@pytest.mark.parametrize("is_repeat", [False, True], ids=["first", "later"])
+@pytest.mark.parametrize("is_repeat", [soak(False), True], ids=["first", "later"])
 def test_a_table_without_a_key_changes_while_its_copy_is_interrupted(shop, is_repeat):
     interrupt_first_copy(shop)
     if is_repeat:

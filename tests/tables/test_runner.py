@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from marks import soak
 from purlin_cluster import ROOT, eventually
 from sinks import DAY_MS, ID, METRICS, Sink, follow_page, metrics
 
@@ -34,6 +35,8 @@ def test_from_a_csv_file_to_sql(sink: Sink, tmp_path: Path, monkeypatch: pytest.
     assert words(sink.cluster.run("connect", "describe", "sales-lake").stdout) == words(description)
 
 
+# CI has this in `test_csv_gets_its_types` and `an_empty_cell_is_null_unless_its_column_has_an_empty_value`.
+@pytest.mark.soak
 def test_the_cells_of_a_csv_file_get_their_types(sink: Sink) -> None:
     sink.create_topic()
     sink.configure('columns = { id = "long", total = "decimal(20,2)", paid = "boolean", day = "date", note = "string" }')
@@ -94,7 +97,7 @@ def test_waiting_rows_outlive_their_topic(sink: Sink) -> None:
         eventually(lambda: sink.ids() == [1])
 
 
-@pytest.mark.parametrize("kind", ["iceberg", "file"])
+@pytest.mark.parametrize("kind", ["iceberg", soak("file")])
 def test_an_outage_repeats_no_dead_letter(sink: Sink, kind: str) -> None:
     sink.create_topic()
     settings = ID if kind == "iceberg" else "[transform]\njq = '.id |= tonumber'\n"

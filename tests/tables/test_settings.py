@@ -4,6 +4,7 @@ import re
 from decimal import Decimal
 
 import pytest
+from marks import soak
 from purlin_cluster import eventually
 from sinks import ID, Sink
 
@@ -85,7 +86,7 @@ def test_a_subject_types_the_results_of_jq(sink: Sink) -> None:
     assert sink.select("total") == [(Decimal("9.50"),)]
 
 
-@pytest.mark.parametrize("kind", ["iceberg", "parquet"])
+@pytest.mark.parametrize("kind", ["iceberg", soak("parquet")])
 def test_a_running_pipeline_follows_its_subject(sink: Sink, kind: str) -> None:
     sink.create_topic()
     _, subject = sink.register({"id": "long"})

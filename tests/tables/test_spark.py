@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from marks import soak
 from servers import installed
 from sinks import ID, Sink
 
@@ -38,7 +39,7 @@ def test_a_new_table_keeps_the_other_name(sink: Sink) -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "rows"), [('partition_by = ["_partition"]\n', [(1, 1), (2, 0), (2, 1)]), (UPSERT, [(1, 1), (2, 0)])],
+    ("settings", "rows"), [('partition_by = ["_partition"]\n', [(1, 1), (2, 0), (2, 1)]), soak(UPSERT, [(1, 1), (2, 0)])],
     ids=["append", "upsert"],
 )
 def test_a_renamed_column_keeps_its_values(sink: Sink, settings: str, rows: list[tuple[int, int]]) -> None:

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from marks import soak
 from confluent_kafka import Producer
 from postgres import Postgres
 from purlin_cluster import Cluster, eventually
@@ -156,7 +157,7 @@ def test_the_offsets_of_an_earlier_postgres_sink_continue(sink: Sink, postgres: 
     assert ids() == [0, 1, 2, 3] and "leader_epoch" in postgres.sql("TABLE purlin_offsets")
 
 
-@pytest.mark.parametrize("kind", ["parquet", "iceberg"])
+@pytest.mark.parametrize("kind", [soak("parquet"), "iceberg"])
 def test_offsets_follow_the_topic(sink: Sink, kind: str, tmp_path: Path) -> None:
     cluster, backup = sink.cluster, tmp_path / "backup"
     sink.create_topic()
@@ -185,6 +186,8 @@ def test_offsets_follow_the_topic(sink: Sink, kind: str, tmp_path: Path) -> None
     assert sink.ids() == [0, 1, 2, 3, 4, 5, 5]
 
 
+# CI has this in `test_sinks_that_are_ahead_of_a_mirror_continue_at_the_fork` and `test_a_long_pause_alone_stops_nothing`.
+@pytest.mark.soak
 def test_a_pipeline_moves_to_a_mirror_where_the_topic_is_compacted(sink: Sink, tmp_path: Path) -> None:
     sink.create_topic()
     sink.configure()
@@ -276,6 +279,9 @@ def test_a_user_with_few_rights_reads_a_tiered_topic(sink: Sink, tmp_path: Path)
         assert sink.ids() == [0, 1]
 
 
+# CI has this in `an_election_is_checked_but_only_a_cut_over_is_stored`,
+# `tables_end_identical_through_kills_of_pipelines_brokers_and_databases` and `test_rows_wait_for_the_interval_but_not_at_sigterm`.
+@pytest.mark.soak
 def test_a_broker_dies_while_rows_wait_for_their_commit(sink: Sink, tmp_path: Path) -> None:
     with Cluster(tmp_path / "three", nodes=3, http=False) as cluster:
         sink.cluster = cluster

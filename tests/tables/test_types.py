@@ -268,7 +268,7 @@ def test_versions_share_a_table_until_one_is_incompatible(sink: Sink, source: st
 
 
 @pytest.mark.parametrize("count", [1000, pytest.param(100_000, marks=pytest.mark.full)])
-@pytest.mark.parametrize("source", ["avro", "json", soak("declared"), soak("protobuf")])
+@pytest.mark.parametrize("source", ["avro", soak("json"), soak("declared"), soak("protobuf")])
 def test_one_bad_value_makes_one_dead_letter(sink: Sink, source: str, count: int) -> None:
     kinds, bad, settings = {
         "declared": (("long", "list<long>"), 9.5, ""),

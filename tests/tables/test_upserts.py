@@ -79,7 +79,7 @@ def test_the_table_equals_the_database(sink: Sink, postgres: Postgres, tmp_path:
     sink.cluster.run("connect", "delete", capture)
 
 
-@pytest.mark.parametrize("partitions", [3, 2])
+@pytest.mark.parametrize("partitions", [soak(3), 2])
 def test_a_truncation_keeps_its_order_through_a_pipeline_between_topics(sink: Sink, postgres: Postgres, tmp_path: Path, partitions: int) -> None:
     raw, table = sink.cluster.create_topic(f"{sink.name}-raw", partitions), f"relayed{partitions}"
     sources = {"capture": (f'type = "postgres"\nurl = "{postgres.url}"\ntable = "{table}"', raw), "relay": (f'type = "topic"\ntopic = "{raw}"', sink.name)}
@@ -183,6 +183,8 @@ def test_random_changes_and_kills_leave_few_files(sink: Sink, rounds: int) -> No
     assert 3 * sum(it.record_count for it in deletes) < sum(it.record_count for it in data)
 
 
+# CI has this in `test_truncated_rows_stay_out_whichever_partition_lags` and `only_what_precedes_a_truncation_is_dropped`.
+@pytest.mark.soak
 def test_a_truncation_applies_once_and_drops_earlier_events(sink: Sink) -> None:
     sink.create_topic(2)
     sink.configure(NOTES)

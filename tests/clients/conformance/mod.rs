@@ -45,8 +45,10 @@ fn every_client_reads_what_every_client_wrote_and_kafka_dump_log_reads_the_files
     dump::kafka_dump_log_reads_every_file(&broker);
 }
 
+// CI has this in `kafkas_tools_do_on_three_nodes_what_they_do_on_kafka` and
+// `the_command_line_tools_of_apache_kafka_work_on_a_cluster`.
 #[test]
-fn the_command_line_tools_of_apache_kafka_work() {
+fn soak_the_command_line_tools_of_apache_kafka_work() {
     let _shared = beside_others();
     let broker = crate::common::broker::Broker::start();
     tools::topics(&broker);
@@ -73,8 +75,10 @@ fn every_client_gets_the_right_records_from_a_response_that_meets_corruption() {
     padding::every_client_reads_past_corruption();
 }
 
+// CI has this in `every_client_gets_the_right_records_from_a_response_that_meets_corruption` and
+// `a_stream_never_continues_into_records_that_replace_truncated_ones`.
 #[test]
-fn every_client_gets_the_right_records_from_a_response_that_meets_a_truncation() {
+fn soak_every_client_gets_the_right_records_from_a_response_that_meets_a_truncation() {
     let _alone = alone();
     padding::every_client_reads_past_a_truncation();
 }

@@ -87,8 +87,9 @@ fn five_thousand_idle_connections_cost_little_and_stop_nobody() {
     scene.close();
 }
 
+// CI has this in `garbage_ends_its_own_connection_only` and `random_and_damaged_frames_stay_within_the_bound`.
 #[test]
-fn garbage_gets_an_error_or_a_closed_connection() {
+fn soak_garbage_gets_an_error_or_a_closed_connection() {
     let mut chance = seeded();
     let mut scene = Scene::open();
     for _ in 0..300 {
@@ -145,8 +146,9 @@ fn half_frames_hold_no_memory() {
     scene.close();
 }
 
+// CI has this in `a_length_of_two_gib_and_other_lengths`.
 #[test]
-fn impossible_lengths_close_the_connection() {
+fn soak_impossible_lengths_close_the_connection() {
     let mut scene = Scene::open();
     for length in [i32::MAX, i32::MIN, -1, 100 * 1024 * 1024 + 1, 0, 1, 7] {
         let mut stream = connect(scene.address());
@@ -169,8 +171,9 @@ fn impossible_lengths_close_the_connection() {
     scene.close();
 }
 
+// CI has this in `counts_of_int_max_in_every_api_and_version`.
 #[test]
-fn counts_that_promise_more_than_there_is_are_refused() {
+fn soak_counts_that_promise_more_than_there_is_are_refused() {
     let mut scene = Scene::open();
     for key in [0_i16, 1, 2, 3, 10, 18, 19, 20, 21, 22, 23, 32, 33, 35, 37, 44, 60, 61, 75] {
         for version in 0..=18_i16 {
@@ -198,8 +201,10 @@ fn counts_that_promise_more_than_there_is_are_refused() {
     scene.close();
 }
 
+// CI has this in `trap_1_framing_unknown_key_bad_version_undecodable_body` and
+// `trap_1_versions_api_versions_above_our_max`.
 #[test]
-fn unknown_apis_and_versions_are_refused() {
+fn soak_unknown_apis_and_versions_are_refused() {
     let mut scene = Scene::open();
     for (key, version) in
         [(999, 0), (-1, 0), (3, 99), (3, -1), (0, 99), (1, 99), (7, 0), (i16::MAX, i16::MAX)]
@@ -227,8 +232,9 @@ fn unknown_apis_and_versions_are_refused() {
     scene.close();
 }
 
+// CI has this in `wrong_checksums_and_flipped_bits_in_a_batch`.
 #[test]
-fn a_wrong_checksum_is_refused_and_nothing_is_stored() {
+fn soak_a_wrong_checksum_is_refused_and_nothing_is_stored() {
     let mut scene = Scene::open();
     let good = wire::batch(b"203.0.113.9 - - \"GET / HTTP/1.1\" 200 512");
     for at in [17, 21, 30, 60, good.len() - 1] {
@@ -246,8 +252,9 @@ fn a_wrong_checksum_is_refused_and_nothing_is_stored() {
     scene.close();
 }
 
+// CI has this in `a_compression_bomb_is_refused_or_stored_without_unpacking_it_whole` and `bombs_do_not_go_off`.
 #[test]
-fn a_decompression_bomb_is_not_unpacked_into_memory() {
+fn soak_a_decompression_bomb_is_not_unpacked_into_memory() {
     let mut scene = Scene::open();
     // 512 MiB of zeros in half a megabyte of gzip, said to be one record.
     let bomb = wire::gzip_bomb(512 * 1024 * 1024);
@@ -260,8 +267,9 @@ fn a_decompression_bomb_is_not_unpacked_into_memory() {
     scene.close();
 }
 
+// CI has this in `a_flood_of_requests_without_reading_answers_is_held_back`.
 #[test]
-fn clients_that_do_not_read_are_bounded() {
+fn soak_clients_that_do_not_read_are_bounded() {
     let mut scene = Scene::open();
     let ask = request(3, 1, 9, &(-1_i32).to_be_bytes());
     let mut deaf = Vec::new();

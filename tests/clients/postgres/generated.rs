@@ -209,8 +209,11 @@ fn mirror(broker: &Broker, server: &Postgres, seed: u64) -> bool {
     output.code == 0
 }
 
+// CI has this in `cascades_give_an_equal_copy_with_and_without_the_privilege`,
+// `triggers_fire_for_plain_rows_but_not_for_change_events` and
+// `tables_end_identical_through_kills_of_pipelines_brokers_and_databases`.
 #[test]
-fn a_copy_of_a_random_schema_ends_equal_or_its_sink_says_why_not() {
+fn soak_a_copy_of_a_random_schema_ends_equal_or_its_sink_says_why_not() {
     let (broker, server) = (Broker::start(), Postgres::start());
     server.sql("postgres", "CREATE ROLE writer LOGIN; CREATE DATABASE limited OWNER writer");
     let seeds = crate::seed::range(0..setting("PURLIN_SCHEMAS", size(2, 6)));

@@ -244,8 +244,10 @@ fn a_truncation_applies_once_whatever_the_order_of_partitions() {
     mirror_with_a_truncation(&Broker::start());
 }
 
+// CI has this in `a_truncation_applies_once_whatever_the_order_of_partitions` and
+// `pipelines_run_against_apache_kafka`.
 #[test]
-fn a_table_is_mirrored_through_apache_kafka() {
+fn soak_a_table_is_mirrored_through_apache_kafka() {
     mirror_with_a_truncation(&apache_kafka_with(""));
 }
 

@@ -192,8 +192,9 @@ fn a_transaction_that_a_late_batch_has_joined_cannot_commit() {
     assert_eq!(scene.read(), "");
 }
 
+// CI has this in `a_late_end_or_add_closes_its_connection_and_changes_nothing`.
 #[test]
-fn a_late_end_does_not_tear_the_next_transaction() {
+fn soak_a_late_end_does_not_tear_the_next_transaction() {
     for commit in [false, true] {
         let scene = Scene::new();
         scene.write("first");

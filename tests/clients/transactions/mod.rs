@@ -30,8 +30,9 @@ fn kill_nodes(pipeline: &mut harness::Pipeline, group: &str) {
     pipeline.kill_node("group coordinator", pipeline.site.coordinator(&[group.to_owned()]));
 }
 
+// CI has this in `librdkafka_copies_each_record_once` and `a_streams_group_counts_each_word_once`.
 #[test]
-fn java_copies_each_record_once() {
+fn soak_java_copies_each_record_once() {
     let _alone = alone();
     copiers::copy_through_kills(copiers::java, Role::TransactionCoordinator);
 }

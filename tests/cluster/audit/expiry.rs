@@ -134,9 +134,12 @@ fn a_node_that_joins_with_a_shorter_default_retention_deletes_nothing() {
     assert!(!cluster.output("cluster health").contains("settings differ"));
 }
 
+// CI has this in `every_node_applies_the_value_that_keeps_more`,
+// `a_node_that_joins_with_a_shorter_default_retention_deletes_nothing` and
+// `the_default_of_a_removed_node_stays_until_it_is_unset`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_default_that_keeps_more_applies_while_its_node_is_down_and_after_a_start() {
+fn soak_the_default_that_keeps_more_applies_while_its_node_is_down_and_after_a_start() {
     let dir = scratch("defaults-");
     let small = "log.retention.bytes=1";
     let mut cluster = start(dir.path(), &[&[small], &[small], &[KEEP]], None);
@@ -251,9 +254,11 @@ fn a_node_with_a_wrong_clock_expires_nothing_and_says_so() {
     await_retention(&mut cluster, 3, "retention.ms=1000");
 }
 
+// CI has this in `one_wrong_clock_makes_no_stamp_early_and_stops_no_retention` and
+// `a_node_with_a_wrong_clock_expires_nothing_and_says_so`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_node_that_boots_a_month_behind_stamps_nothing_that_expires_early() {
+fn soak_a_node_that_boots_a_month_behind_stamps_nothing_that_expires_early() {
     let dir = scratch("clock-");
     let clock = ShiftedClock::new(dir.path());
     let mut cluster = start(dir.path(), &[&[], &[], &[]], Some((&clock, &[1][..])));
@@ -275,9 +280,12 @@ fn a_node_that_boots_a_month_behind_stamps_nothing_that_expires_early() {
     assert_eq!(cluster.output("consume stamped -g g --offset earliest -e -q"), "");
 }
 
+// CI has this in `a_clock_that_may_be_ahead_times_no_transaction_out`,
+// `one_wrong_clock_makes_no_stamp_early_and_stops_no_retention` and
+// `a_stamp_from_a_fast_peers_clock_does_not_hold_retention_up`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_node_that_boots_a_day_ahead_aborts_no_transaction_and_stops_no_retention() {
+fn soak_a_node_that_boots_a_day_ahead_aborts_no_transaction_and_stops_no_retention() {
     let dir = scratch("clock-");
     let clock = ShiftedClock::new(dir.path());
     let few = ["transaction.state.log.num.partitions=3"];
@@ -312,9 +320,11 @@ fn a_clock_jump_that_no_node_can_confirm_is_reported() {
     cluster.node(2).wait_for_no_code("clock_unverified");
 }
 
+// CI has this in `one_wrong_clock_makes_no_stamp_early_and_stops_no_retention` and
+// `a_stamp_from_a_fast_peers_clock_does_not_hold_retention_up`.
 #[test]
 #[ignore = "tests/tier long"]
-fn retention_goes_on_under_a_leader_whose_clock_is_off() {
+fn soak_retention_goes_on_under_a_leader_whose_clock_is_off() {
     for nodes in [3, 2] {
         let dir = scratch("clock-");
         let clock = ShiftedClock::new(dir.path());

@@ -120,9 +120,11 @@ fn a_delayed_marker_does_not_end_the_next_transaction_of_a_version_1_producer() 
     assert_eq!(read, "committed\nlast\n");
 }
 
+// CI has this in `write_caching_commits_a_marker_only_once_the_isr_has_flushed_it` and
+// `write_caching_loses_no_committed_marker`.
 #[test]
 #[ignore = "tests/tier long"]
-fn with_write_caching_all_replicas_sync_a_marker_at_once() {
+fn soak_with_write_caching_all_replicas_sync_a_marker_at_once() {
     // A periodic flush must not come to the rescue.
     let rare = "--set=log.flush.offset.checkpoint.interval.ms=3600000";
     let mut cluster =

@@ -181,9 +181,12 @@ fn the_background_audit_heals_a_minority_and_discards_nothing_without_a_majority
     eventually("the new copy", || holds("two-0", "honest").then_some(()));
 }
 
+// CI has this in `the_key_digest_ignores_compaction_and_memory_but_no_visible_change`,
+// `every_replica_shows_one_history_after_an_old_copy_returns` and
+// `an_open_transaction_below_the_log_start_raises_no_false_alarm`.
 #[test]
 #[ignore = "tests/tier long"]
-fn compaction_retention_and_transactions_raise_no_false_alarm() {
+fn soak_compaction_retention_and_transactions_raise_no_false_alarm() {
     let often = ["--set=log.cleaner.backoff.ms=10", "--set=log.retention.check.interval.ms=50"];
     let mut cluster = Cluster::start_with(3, &[FEW_PARTITIONS, LONG_SESSION, often[0], often[1]]);
     cluster.output("cluster config set purlin.audit.interval.ms=0");

@@ -51,9 +51,10 @@ fn everything_that_was_acknowledged_is_read_by_every_group() {
     assert!(!topics.contains("bench-"), "its topic is gone: {topics}");
 }
 
+// CI has this in `whoever_never_answers_again_was_silent_to_the_end` and `a_refusal_is_no_fast_answer`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_cluster_that_dies_leaves_results_that_say_so() {
+fn soak_a_cluster_that_dies_leaves_results_that_say_so() {
     let mut broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
     let words = ["--rate", "200", "--time", "20", "--warm-up", "0", "--timeout", "3"];
@@ -71,9 +72,11 @@ fn a_cluster_that_dies_leaves_results_that_say_so() {
 }
 
 /// Without the moments at which records were due, only those that were under way would have waited.
+// CI has this in `what_was_due_before_a_pause_is_charged_with_it` and
+// `everything_that_was_acknowledged_is_read_by_every_group`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_broker_that_stands_still_is_charged_with_all_that_waited() {
+fn soak_a_broker_that_stands_still_is_charged_with_all_that_waited() {
     let broker = Broker::start();
     let scratch = crate::common::scratch("bench-");
     let words = ["--rate", "200", "--time", "6", "--warm-up", "0", "--groups", "0"];

@@ -72,9 +72,11 @@ fn a_filter_sees_every_field_and_failures_are_counted() {
 }
 
 /// A record is rejected without jq where possible, but never by a filter with a definition.
+// CI has this in `jq_neither_matches_nor_fails_on_a_rejected_record` and
+// `a_filter_sees_every_field_and_failures_are_counted`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_shortcut_has_the_same_outcome_as_jq() {
+fn soak_a_shortcut_has_the_same_outcome_as_jq() {
     let values = [
         r#"{"a":7}"#,
         r#" { "b" : [1, {"a": 7}], "a" : 8 } "#,

@@ -136,9 +136,11 @@ fn an_interrupt_ends_a_member_whose_broker_is_gone() {
 }
 
 /// Whoever reads from the latest record on wants all that comes, also where it comes first.
+// CI has this in `what_was_made_after_the_member_joined_is_read_from_its_beginning` and
+// `a_group_goes_on_where_it_was`.
 #[test]
 #[ignore = "tests/tier long"]
-fn partitions_that_come_later_are_read_from_their_beginning() {
+fn soak_partitions_that_come_later_are_read_from_their_beginning() {
     let broker = Broker::start();
     create(&broker, "grows", 1);
     fed(purlin(&broker, &["produce", "grows"]), b"old\n");
@@ -156,9 +158,11 @@ fn partitions_that_come_later_are_read_from_their_beginning() {
     assert_eq!(read, (0..100).collect());
 }
 
+// CI has this in `members_that_are_silent_or_slow_are_put_out`, `reading_to_the_end_waits_for_what_others_have`
+// and `a_group_goes_on_where_it_was`.
 #[test]
 #[ignore = "tests/tier long"]
-fn members_share_and_take_over_from_one_that_was_killed() {
+fn soak_members_share_and_take_over_from_one_that_was_killed() {
     // With the usual 45 s nothing else would happen for most of this test.
     let session = ["--set", "group.consumer.session.timeout.ms=8000"];
     let heartbeats = ["--set", "group.consumer.heartbeat.interval.ms=1000"];

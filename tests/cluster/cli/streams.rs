@@ -84,9 +84,11 @@ fn a_pipe_that_is_closed_early_is_no_failure() {
     }
 }
 
+// CI has this in `chaos_follows_its_seed_and_loses_nothing` and
+// `a_refused_batch_and_those_behind_it_go_again_in_order`.
 #[test]
 #[ignore = "tests/tier long"]
-fn produce_goes_on_through_a_kill_of_the_broker_once_and_in_order() {
+fn soak_produce_goes_on_through_a_kill_of_the_broker_once_and_in_order() {
     let mut broker = Broker::start();
     create(&broker, "steady", 1);
     let mut command = purlin(&broker, &["produce", "steady", "--linger", "2", "-q"]);

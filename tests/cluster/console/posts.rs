@@ -386,9 +386,10 @@ fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
     }
 }
 
+// CI has this in `actionsWithoutSecurity` of tests/console.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_setting_turns_actions_on_without_a_login() {
+fn soak_the_setting_turns_actions_on_without_a_login() {
     let node = Node::init(&["--set", "purlin.console.actions.enable=true"]);
     let topic = json!({ "topic": "t" });
     assert_eq!(post_locally(&node, "actions/create-topic", &topic).0, 200);

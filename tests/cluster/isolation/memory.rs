@@ -81,9 +81,10 @@ fn read_all(node: &Node, topic: &Topic) {
     }
 }
 
+// CI has this in `pools_follow_the_budget_and_stalled_holders_yield`.
 #[test]
 #[ignore = "tests/tier long"]
-fn frozen_consumers_do_not_hold_up_another() {
+fn soak_frozen_consumers_do_not_hold_up_another() {
     let node = Node::init(&[]);
     let topic = backlog(&mut connect(node.bootstrap()), 1);
     let _frozen = frozen_readers(node.bootstrap(), &topic, 8);

@@ -13,9 +13,12 @@ fn start(nodes: usize, settings: &str) -> Cluster {
     Cluster::start_with(nodes, &Vec::from_iter(settings.split(' ').flat_map(|it| ["--set", it])))
 }
 
+// CI has this in `a_long_background_audit_gives_way_to_the_cleaner`,
+// `an_audit_and_the_cleaner_exclude_each_other_until_the_session_expires` and
+// `the_background_audit_heals_a_minority_and_discards_nothing_without_a_majority`.
 #[test]
 #[ignore = "tests/tier long"]
-fn compaction_and_a_slow_audit_both_keep_up_with_a_busy_topic() {
+fn soak_compaction_and_a_slow_audit_both_keep_up_with_a_busy_topic() {
     let mut cluster = start(
         2,
         "purlin.audit.interval.ms=100 purlin.audit.bytes.per.second=10000 log.cleaner.backoff.ms=500",

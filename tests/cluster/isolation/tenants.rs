@@ -219,9 +219,11 @@ fn her_mistakes_are_warnings_and_stop_no_backup() {
     site.run(&format!("cluster backup {}", site.folder.path().join("backup").display()));
 }
 
+// CI has this in `a_newcomer_goes_before_the_backlog_of_others_and_a_cancelled_wait_holds_nothing` and
+// `a_search_finds_each_committed_match_once_and_stays_within_its_bounds`.
 #[test]
 #[ignore = "tests/tier long"]
-fn her_slow_searches_leave_the_administrator_a_turn() {
+fn soak_her_slow_searches_leave_the_administrator_a_turn() {
     let site = Site::start(&[]);
     site.feed("produce eve-t --create", &"1\n".repeat(200));
     let search = |user: &str, filter: &str| {

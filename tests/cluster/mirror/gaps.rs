@@ -13,9 +13,11 @@ pub(super) const REGISTRY: &str = "--schema-registry=127.0.0.1:0";
 pub(super) const AUTHORIZER: [&str; 2] =
     ["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"];
 
+// CI has this in `a_gap_counts_within_its_topics_until_it_is_waived`,
+// `several_mirrors_pass_the_shared_scenarios` and `s34_success_means_that_every_difference_was_waived`.
 #[test]
 #[ignore = "tests/tier long"]
-fn s25_a_topic_in_the_way_is_replaced_or_waived() {
+fn soak_s25_a_topic_in_the_way_is_replaced_or_waived() {
     let (pair, [_source, target]) = single_nodes();
     pair.run(r#"
         for topic in t t2; do a topic create $topic; b topic create $topic; done; a topic create t3; put a 0; mirror
@@ -110,9 +112,11 @@ fn memberships_follow_the_source_and_come_back_with_a_failback() {
         is 'eve@admins ann@devs own@devs' members a"#);
 }
 
+// CI has this in `evicted_records_count_with_the_mean_size_of_the_known_ones`,
+// `only_a_stricter_value_that_someone_chose_is_a_gap` and `several_mirrors_pass_the_shared_scenarios`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_dry_run_names_a_laxer_setting_and_counts_what_only_the_bucket_has() {
+fn soak_a_dry_run_names_a_laxer_setting_and_counts_what_only_the_bucket_has() {
     let bucket = scratch("mirror-");
     let url = format!("--set=purlin.remote.url=file://{}", bucket.path().display());
     let uploads = "--set=purlin.remote.upload.interval.ms=100";
@@ -145,9 +149,11 @@ fn s28_closed_groups_are_named_and_the_others_follow() {
         fails 'groups: .*Describe on the source cluster' m promote; says 'warning: setting:authorizer' m promote --waive groups; is 0 echo $code"#);
 }
 
+// CI has this in `a_steady_producer_writes_again_within_the_wait` and
+// `several_mirrors_pass_the_shared_scenarios`.
 #[test]
 #[ignore = "tests/tier long"]
-fn s29_a_promotion_notices_a_producer_that_writes_rarely() {
+fn soak_s29_a_promotion_notices_a_producer_that_writes_rarely() {
     let (pair, _nodes) = single_nodes();
     pair.run(
         r#"
@@ -162,9 +168,11 @@ fn s29_a_promotion_notices_a_producer_that_writes_rarely() {
     );
 }
 
+// CI has this in `only_a_stricter_value_that_someone_chose_is_a_gap` and
+// `s34_success_means_that_every_difference_was_waived`.
 #[test]
 #[ignore = "tests/tier long"]
-fn s30_stricter_broker_settings_are_named_with_their_commands() {
+fn soak_s30_stricter_broker_settings_are_named_with_their_commands() {
     let lax =
         ["--set=transaction.max.timeout.ms=3600000", "--set=allow.everyone.if.no.acl.found=true"];
     let nodes = [node(&[AUTHORIZER, lax].concat()), node(&AUTHORIZER)];

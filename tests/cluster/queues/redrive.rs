@@ -97,9 +97,11 @@ fn letters_around_a_refused_one_go_back_once_at_either_isolation_level() {
     assert_eq!(redrive(&jobs, ""), Value::Null);
 }
 
+// CI has this in `a_redrive_repeats_a_job_without_any_one_of_its_defences` and
+// `an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_after`.
 #[test]
 #[ignore = "tests/tier long"]
-fn killed_and_concurrent_runs_send_each_letter_once() {
+fn soak_killed_and_concurrent_runs_send_each_letter_once() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     let keys = Vec::from_iter((0..3_000).map(|key| key.to_string()));
     jobs.queue.produce(batch(Compression::Lz4, keys.iter().map(|key| (&**key, &b"job"[..], None))));
@@ -127,9 +129,11 @@ fn announce(jobs: &Jobs, end: i64, letters: &str) -> impl Fn(usize) -> Bytes + u
     crate::common::redrive::announce(&jobs.cluster.bootstrap(), "workers", "jobs", end, letters)
 }
 
+// CI has this in `a_redrive_repeats_a_job_without_any_one_of_its_defences` and
+// `a_late_batch_that_was_skipped_whole_is_fenced`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
+fn soak_a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
     jobs.add("valid", b"job");
@@ -144,9 +148,11 @@ fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
     assert_eq!(Vec::from_iter(jobs.records(3).into_iter().filter_map(|it| it.key)), ["valid", "t"]);
 }
 
+// CI has this in `a_redrive_repeats_a_job_without_any_one_of_its_defences` and
+// `an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_after`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_late_batch_that_beats_its_shorter_version_counts_whole() {
+fn soak_a_late_batch_that_beats_its_shorter_version_counts_whole() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
     jobs.add("valid", b"job");
@@ -251,9 +257,11 @@ fn a_redrive_follows_backwards_too_and_is_promoted_with_its_queue() {
     );
 }
 
+// CI has this in `a_redrive_repeats_a_job_without_any_one_of_its_defences` and
+// `a_copy_of_the_cluster_sends_an_interrupted_batch_only_if_it_lacks_it`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_backup_during_a_run_repeats_no_letter() {
+fn soak_a_backup_during_a_run_repeats_no_letter() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.queue.fill(60, 100);
     jobs.reject(6_000);

@@ -109,9 +109,11 @@ fn jobs_go_on_behind_a_failing_key() {
     jobs.queue.expect_metric(jobs.admin(), "behind_key_records", 39_999);
 }
 
+// CI has this in `a_letter_that_is_not_written_holds_back_neither_the_window_nor_its_key` and
+// `a_record_waits_until_the_topic_can_take_its_letter`.
 #[test]
 #[ignore = "tests/tier long"]
-fn jobs_go_on_behind_letters_that_cannot_be_written() {
+fn soak_jobs_go_on_behind_letters_that_cannot_be_written() {
     let mut jobs = Jobs::start(1, &[], &[("errors.deadletterqueue.topic.name", "dlq.later")]);
     jobs.queue.fill(20, 1_000);
     Jobs::work(&mut jobs.member(1), 20_000, REJECT);
@@ -126,9 +128,12 @@ fn jobs_go_on_behind_letters_that_cannot_be_written() {
     assert_eq!(jobs.cluster.output("consume dlq.later -e -q -f .").len(), 20_000);
 }
 
+// CI has this in `a_record_backs_off_while_later_ones_pass_the_window`,
+// `a_large_state_is_packed_and_a_change_to_it_stays_small` and
+// `finished_ranges_are_saved_and_loaded_into_another_group`.
 #[test]
 #[ignore = "tests/tier long"]
-fn jobs_go_on_behind_many_in_back_off_which_survive_a_crash_and_a_restore() {
+fn soak_jobs_go_on_behind_many_in_back_off_which_survive_a_crash_and_a_restore() {
     let mut jobs = Jobs::start(1, &[], &[LONG_BACKOFF]);
     jobs.queue.fill(70, 1_000);
     let mut member = jobs.member(1);
@@ -274,9 +279,11 @@ fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
     assert!(now().0 >= due);
 }
 
+// CI has this in `a_record_that_the_log_has_lost_is_finished_unless_it_is_locked` and
+// `a_waiting_job_that_compaction_or_retention_removes_gets_a_letter_and_is_counted`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_delayed_job_that_compaction_removes_frees_its_key() {
+fn soak_a_delayed_job_that_compaction_removes_frees_its_key() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED, DELAYS]);
     jobs.queue.produce(batch(
         Compression::None,
@@ -288,9 +295,11 @@ fn a_delayed_job_that_compaction_removes_frees_its_key() {
     assert_eq!(next(&mut member), [(1..2, 1)]);
 }
 
+// CI has this in `scenario_16_a_released_batch_that_compaction_removes_is_archived` and
+// `a_record_that_the_log_has_lost_is_finished_unless_it_is_locked`.
 #[test]
 #[ignore = "tests/tier long"]
-fn jobs_that_compaction_removes_from_a_batch_are_not_delivered() {
+fn soak_jobs_that_compaction_removes_from_a_batch_are_not_delivered() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED]);
     jobs.queue.produce(keyed(Compression::Lz4, &["k", "other", "k", "k", "k"]));
     let mut member = jobs.member(1);

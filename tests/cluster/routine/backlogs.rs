@@ -77,9 +77,11 @@ fn an_election_gives_up_while_the_successor_is_behind_and_succeeds_later() {
     cluster.wait_healthy();
 }
 
+// CI has this in `a_successor_is_close_once_it_fetches_a_backlog_in_time` and
+// `no_command_that_moves_a_leader_loses_a_record`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_busy_partition_gets_its_election() {
+fn soak_a_busy_partition_gets_its_election() {
     let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_round_trip(std::time::Duration::from_millis(30));
     cluster.output("partition reassign t --to 2,1,3");
@@ -154,9 +156,11 @@ fn what_a_kill_during_the_stop_leaves_behind_is_saved_and_reported() {
     wait_for_log(&mut cluster, 1, "quarantining records that may have been acknowledged");
 }
 
+// CI has this in `a_stop_passes_each_partition_to_its_furthest_follower_as_late_as_it_must` and
+// `what_a_kill_during_the_stop_leaves_behind_is_saved_and_reported`.
 #[test]
 #[ignore = "tests/tier long"]
-fn what_a_stop_cannot_hand_over_in_time_is_saved_and_reported() {
+fn soak_what_a_stop_cannot_hand_over_in_time_is_saved_and_reported() {
     let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_rate(Some(CRAWL));
     burst(&mut cluster, 400);
@@ -167,9 +171,11 @@ fn what_a_stop_cannot_hand_over_in_time_is_saved_and_reported() {
     assert_saved(&mut cluster, &links);
 }
 
+// CI has this in `an_isr_change_that_would_complete_a_move_is_made_but_keeps_the_leader` and
+// `no_command_that_moves_a_leader_loses_a_record`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_reassignment_keeps_its_leader_until_a_successor_has_caught_up() {
+fn soak_a_reassignment_keeps_its_leader_until_a_successor_has_caught_up() {
     let (mut cluster, links) = cluster(1, &[LONG_LAG]);
     links.set_rate(Some(CRAWL));
     burst(&mut cluster, 400);

@@ -94,9 +94,11 @@ fn no_command_that_moves_a_leader_loses_a_record() {
     writer.assert_complete(&cluster);
 }
 
+// CI has this in `routine_costs_no_record_no_wait_and_no_alarm`, `chores_cost_the_applications_nothing` and
+// `an_election_gives_up_while_the_successor_is_behind_and_succeeds_later`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_rolling_restart_and_automatic_elections_lose_no_record() {
+fn soak_a_rolling_restart_and_automatic_elections_lose_no_record() {
     let settings = [LONG_SESSIONS, &["--set", "leader.imbalance.check.interval.seconds=1"]];
     let (mut cluster, links) = Cluster::start_linked(3, &settings.concat());
     let mut writer = Writer::start(&cluster, 3);

@@ -102,9 +102,11 @@ fn a_stopped_node_is_removed_once_the_users_topics_are_lowered() {
     cluster.wait_healthy();
 }
 
+// CI has this in `a_leaving_voter_is_succeeded_only_by_a_quorum_that_is_up` and
+// `three_nodes_shrink_to_one_by_losing_their_controllers_and_grow_again`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_only_voter_of_two_nodes_can_be_removed() {
+fn soak_the_only_voter_of_two_nodes_can_be_removed() {
     let mut cluster = Cluster::start(2);
     cluster.output("node remove 1");
     eventually("its end", || (!cluster.node(1).runs()).then_some(()));

@@ -40,9 +40,11 @@ fn the_first_records_after_a_sleep_get_the_right_time() {
     assert_never_logged(&cluster, &["the clock disagrees"]);
 }
 
+// CI has this in `a_jump_of_one_clock_expires_nothing_and_one_reading_outvotes_it` and
+// `a_node_with_a_wrong_clock_expires_nothing_and_says_so`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_first_record_after_one_clock_jumps_gets_the_time_of_the_others() {
+fn soak_the_first_record_after_one_clock_jumps_gets_the_time_of_the_others() {
     let dir = scratch("jump-");
     let clock = ShiftedClock::new(dir.path());
     let mut cluster = start(dir.path(), &[&[], &[], &[]], Some((&clock, &[3][..])));

@@ -163,9 +163,11 @@ fn two_of_three_have_every_record_after_stops_under_load() {
     }
 }
 
+// CI has this in `every_pair_keeps_its_promise_through_stops_and_with_slow_followers` and
+// `two_of_three_have_every_record_after_stops_under_load`.
 #[test]
 #[ignore = "tests/tier long"]
-fn the_first_three_of_five_to_stop_have_every_record() {
+fn soak_the_first_three_of_five_to_stop_have_every_record() {
     let mut cluster = cluster(5, 3, &["--set=purlin.metadata.voters=5"]);
     eventually("five voters", || (cluster.json("node list")[4]["role"] == "voter").then_some(()));
     let acknowledged = stop_under_load(&mut cluster, &[&[5], &[4], &[3], &[2, 1]]);
@@ -252,9 +254,12 @@ fn write_alone(cluster: &mut Cluster) -> Result<i64, ErrorCode> {
     })
 }
 
+// CI has this in `an_announced_stop_holds_back_acknowledgements_and_a_crash_does_not`,
+// `only_a_planned_stop_of_most_replicas_leaves_a_leader_in_the_minority` and
+// `two_of_three_have_every_record_after_stops_under_load`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_lone_leader_refuses_acks_1_after_unconfirmed_stops_but_not_after_crashes() {
+fn soak_a_lone_leader_refuses_acks_1_after_unconfirmed_stops_but_not_after_crashes() {
     let mut cluster = Cluster::start(5);
     cluster.fill_with("t", &[1, 4, 5], "first\n");
     let restart_leader = |cluster: &mut Cluster| {

@@ -118,9 +118,12 @@ fn progress(cluster: &Cluster) -> (i64, i64) {
     found.0
 }
 
+// CI has this in `scenario_09_10_21_08_accepts_and_dead_letters_survive_their_leaders`,
+// `a_node_without_settings_keeps_members_and_offsets_through_a_restart` and
+// `java_franz_go_and_librdkafka_work_off_a_queue_through_kills`.
 #[test]
 #[ignore = "tests/tier long"]
-fn members_and_accepts_survive_the_loss_of_each_coordinator() {
+fn soak_members_and_accepts_survive_the_loss_of_each_coordinator() {
     let settings = [
         "--set=offsets.topic.num.partitions=1",
         "--set=share.coordinator.state.topic.num.partitions=1",

@@ -57,9 +57,11 @@ fn add_later_topic(site: &mut Site) {
     eventually("its head", || (site.objects("/heads/").len() == 2).then_some(()));
 }
 
+// CI has this in `every_replica_shows_one_history`, `a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so`
+// and `a_separated_copy_reads_its_originals_objects_and_changes_none`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
+fn soak_a_staging_copy_only_objects_until_it_leaves_the_bucket() {
     let site = Site::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
     let prefix = site.objects("/owner").remove(0).0.replace("owner", "");
@@ -275,9 +277,11 @@ fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
     assert!(site.objects("/dispute").is_empty());
 }
 
+// CI has this in `a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so` and
+// `a_restart_causes_no_dispute_and_adopting_ends_that_of_a_stopped_copy`.
 #[test]
 #[ignore = "tests/tier long"]
-fn an_original_that_was_stopped_during_the_takeover_objects() {
+fn soak_an_original_that_was_stopped_during_the_takeover_objects() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..9);

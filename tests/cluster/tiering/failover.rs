@@ -17,9 +17,11 @@ use purlin_base::types::{ProducerEpoch, ProducerId, Sequence};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+// CI has this in `every_replica_shows_one_history` and
+// `a_stop_moves_its_leaders_before_it_waits_for_the_bucket`.
 #[test]
 #[ignore = "tests/tier long"]
-fn scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
+fn soak_scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
     let site = Site::with_topic(2, &[1, 2]);
     site.write(0..6);
     let steps = [("PUT", ".data"), ("PUT", ".index"), ("PUT", "/heads/"), ("DELETE", "/heads/")];
@@ -84,9 +86,11 @@ fn elect_uncleanly(site: &mut Site, from: i32, to: i32) {
     site.wait_for_leader(Some(to));
 }
 
+// CI has this in `an_unclean_leader_hides_its_own_records_at_uploaded_offsets` and
+// `scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing`.
 #[test]
 #[ignore = "tests/tier long"]
-fn scenario_6_an_unclean_leader_continues_after_the_last_upload() {
+fn soak_scenario_6_an_unclean_leader_continues_after_the_last_upload() {
     let mut site = Site::with_topic(3, &[2, 3]);
     site.alter("min.insync.replicas=1 local.retention.bytes=-2");
     site.write(0..3);

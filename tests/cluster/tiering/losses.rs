@@ -20,9 +20,11 @@ fn in_both_tiers(settings: &str) -> Site {
     site
 }
 
+// CI has this in `every_replica_shows_one_history` and
+// `verify_finds_a_corrupt_object_and_has_it_uploaded_again_while_the_disk_has_it`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_lost_or_truncated_object_is_uploaded_again_by_a_sweep_or_before_its_eviction() {
+fn soak_a_lost_or_truncated_object_is_uploaded_again_by_a_sweep_or_before_its_eviction() {
     let site = in_both_tiers("");
     let (name, bytes) = site.objects(".data").remove(1);
     site.s3.put(&name, bytes.slice(..100));
@@ -103,9 +105,11 @@ fn a_restore_and_health_report_missing_objects() {
     site.wait_for_finding("reads: 0 of 1 partitions");
 }
 
+// CI has this in `a_restored_topic_deletes_its_objects_although_it_never_wrote_a_head` and
+// `a_restored_topic_that_owns_its_objects_deletes_them_once_tiering_is_off`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_restored_topic_that_owns_its_objects_deletes_them() {
+fn soak_a_restored_topic_that_owns_its_objects_deletes_them() {
     let mut site = in_both_tiers("");
     site.cluster.node(1).kill_nine();
     let site = Site::start_on(site.s3, 1, "purlin.remote.delete.grace.ms=500");

@@ -325,9 +325,11 @@ fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay(
     assert!(site.restored("").1["warnings"].to_string().contains("groups skip records"));
 }
 
+// CI has this in `records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay` and
+// `a_group_that_was_behind_the_log_start_at_the_point_gets_what_it_read_afterwards`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the_point() {
+fn soak_a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the_point() {
     let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
     site.create(&[1], &format!("{TIERED_TOPIC} retention.bytes=4000"));
     site.write(0..3);
@@ -538,9 +540,11 @@ fn a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it() {
     assert!(!report["warnings"].to_string().contains("holds back"), "{report}");
 }
 
+// CI has this in `a_topic_that_is_not_saved_holds_back_its_transactions_but_not_its_readers` and
+// `a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it`.
 #[test]
 #[ignore = "tests/tier long"]
-fn points_go_on_beside_a_commit_that_waits_for_a_topic_that_is_not_saved() {
+fn soak_points_go_on_beside_a_commit_that_waits_for_a_topic_that_is_not_saved() {
     let mut site = Site::start(3, "offsets.topic.num.partitions=1");
     let keeper = site.cluster.controller().expect("a controller");
     let lost = keeper % 3 + 1;
@@ -568,9 +572,11 @@ fn points_go_on_beside_a_commit_that_waits_for_a_topic_that_is_not_saved() {
     assert_eq!(["tied", "free"].map(|it| values(&restored, it).concat()), ["", "alone"]);
 }
 
+// CI has this in `a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it` and
+// `points_go_on_while_large_topics_upload_over_a_slow_link`.
 #[test]
 #[ignore = "tests/tier long"]
-fn points_go_on_without_a_topic_whose_uploads_keep_failing() {
+fn soak_points_go_on_without_a_topic_whose_uploads_keep_failing() {
     let mut site = Site::start(1, "purlin.remote.upload.interval.ms=1000");
     site.create(&[1], TABLE);
     site.cluster.create_topic("free", 1, 1, &TIERED);

@@ -152,9 +152,11 @@ fn scenario_17_and_18_more_cold_partitions_than_the_cache_holds_progress_beside_
     assert!(cached.unwrap() <= (1024 + 110) * 1024, "{cached:?} with 101 manifests");
 }
 
+// CI has this in `a_slice_never_serves_a_batch_with_a_flipped_bit`,
+// `a_sweep_reports_a_missing_object_that_nobody_reads` and `findings_and_metrics_appear_and_clear`.
 #[test]
 #[ignore = "tests/tier long"]
-fn scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted() {
+fn soak_scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted() {
     let mut site = Site::start(1, "");
     site.create(&[1], "segment.bytes=4096");
     site.write(0..9);
@@ -255,9 +257,12 @@ fn scenario_20_every_look_up_spans_both_tiers_and_local_data_needs_no_request() 
     assert_eq!([91, 200, 201].map(|time| site.offset(time)), [12, 12, -1]);
 }
 
+// CI has this in `a_slice_never_serves_a_batch_with_a_flipped_bit`,
+// `a_sequential_reader_is_read_ahead_of_once_and_within_the_quota` and
+// `scenario_17_and_18_more_cold_partitions_than_the_cache_holds_progress_beside_a_hot_one`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_slow_reader_of_many_cold_partitions_costs_at_most_twice_what_it_gets() {
+fn soak_a_slow_reader_of_many_cold_partitions_costs_at_most_twice_what_it_gets() {
     const PARTITIONS: i32 = 24;
     let site = Site::start(1, "purlin.remote.cache.bytes=16777216");
     site.cluster.create_topic("t", PARTITIONS, 1, &[("retention.ms", "-1")]);

@@ -8,9 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+// CI has this in `every_replica_shows_one_history`,
+// `scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing` and
+// `scenario_12_delete_records_holds_within_a_block_and_past_the_last_upload`.
 #[test]
 #[ignore = "tests/tier long"]
-fn scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_more_writes() {
+fn soak_scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_more_writes() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..6);
     site.wait_tiered(6);
@@ -51,9 +54,12 @@ fn scenario_3_a_put_whose_response_is_lost_is_stored_once_and_stays() {
     site.assert_log(0..12);
 }
 
+// CI has this in `tiered_topics_stay_writable_and_whole_through_a_bucket_fault`,
+// `findings_and_metrics_appear_and_clear` and
+// `scenario_8_failed_uploads_and_a_retention_beyond_the_clock_expire_nothing`.
 #[test]
 #[ignore = "tests/tier long"]
-fn scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
+fn soak_scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
     let s3 = Server::start().unwrap();
     s3.set_rule(|_| Action::Status(503));
     let mut site = Site::start_on(s3, 1, "");

@@ -46,8 +46,9 @@ fn scenario_33_a_leader_whose_disk_fails_hands_over() {
 
 /// A follower without room leaves the ISR and holds nobody up; with room again it comes back by
 /// itself.
+// CI has this in `a_node_whose_disk_is_full_steps_aside_and_rejoins`.
 #[test]
-fn scenario_32_a_follower_without_room_comes_back_by_itself() {
+fn soak_scenario_32_a_follower_without_room_comes_back_by_itself() {
     let mut bench = Bench::start(3, &LAG);
     bench.create_topic(TOPIC, 1, &[("min.insync.replicas", "2")]);
     let run = Run::start(&bench.cluster.clients(), Plan::new(TOPIC, 1).lingering(100));

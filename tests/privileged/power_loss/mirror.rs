@@ -5,8 +5,10 @@ use crate::common::Node;
 use crate::common::mirror::Pair;
 use purlin_torture::torture::disk::Cut;
 
+// CI has this in `a_mirror_holds_the_same_history`, `the_standby_drill_runs_as_written` and
+// `nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once`.
 #[test]
-fn a_mirror_has_no_gap_or_duplicate_after_a_power_loss() {
+fn soak_a_mirror_has_no_gap_or_duplicate_after_a_power_loss() {
     let few =
         ["--set=offsets.topic.num.partitions=1", "--set=transaction.state.log.num.partitions=1"];
     let mut bench = Bench::start(3, &few);

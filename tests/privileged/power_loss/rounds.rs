@@ -80,8 +80,10 @@ fn a_topic_that_is_not_synced_does_lose_records() {
 }
 
 /// And so are they on a device that says that it synced what it did not.
+// CI has this in `a_topic_that_is_not_synced_does_lose_records` and
+// `a_device_that_lies_about_syncs_loses_everything`.
 #[test]
-fn a_device_that_lies_does_lose_records() {
+fn soak_a_device_that_lies_does_lose_records() {
     let mut bench = Bench::start(1, &[]);
     bench.create_topic("payments", PARTITIONS, &[]);
     let history = one_cut(&mut bench, "payments", |disk| disk.ignore_syncs(true));

@@ -44,8 +44,10 @@ fn unsynced_segments_are_restored_and_a_failing_write_ahead_log_is_bypassed() {
     });
 }
 
+// CI has this in `a_power_cut_loses_nothing_after_either_change_of_route` and
+// `unsynced_segments_are_restored_and_a_failing_write_ahead_log_is_bypassed`.
 #[test]
-fn partitions_that_change_between_the_two_routes_lose_nothing() {
+fn soak_partitions_that_change_between_the_two_routes_lose_nothing() {
     let mut bench = Bench::alternating(1);
     // Long enough for two changes.
     let run = |_: &mut Bench| std::thread::sleep(std::time::Duration::from_millis(500));

@@ -287,9 +287,12 @@ impl Run {
     }
 }
 
+// CI has this in `each_kind_of_deletion_can_be_undone_until_its_grace_period_ends`,
+// `one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds` and
+// `a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact`.
 #[test]
 #[ignore = "tests/tier long"]
-fn a_restore_after_random_mistakes_is_right_or_says_what_is_missing() {
+fn soak_a_restore_after_random_mistakes_is_right_or_says_what_is_missing() {
     let seconds =
         std::env::var("PURLIN_TEST_MISTAKES_SECONDS").map_or(0, |it| it.parse().expect("seconds"));
     let (seeds, end) = (crate::seed::range(0..3), Instant::now() + Duration::from_secs(seconds));
