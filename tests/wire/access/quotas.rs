@@ -1,5 +1,6 @@
 //! Quotas. Durations are asserted only as lower bounds, which a slow machine cannot break.
 
+use socket2::{Domain, Socket, Type};
 use std::time::{Duration, Instant};
 
 use super::*;
@@ -146,7 +147,14 @@ fn connections_beyond_their_rate_are_delayed_and_then_closed() {
         OK
     );
     let began = Instant::now();
-    let mut clients: Vec<Client> = (0..50).map(|_| node.client()).collect();
+    // A new node connects to its own advertised address, which may count against 127.0.0.1.
+    let connect = |_| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+        socket.bind(&std::net::SocketAddr::from(([127, 0, 0, 2], 0)).into()).expect("bound");
+        socket.connect(&node.address().into()).expect("connected");
+        Client::over(socket.into())
+    };
+    let mut clients: Vec<Client> = (0..50).map(connect).collect();
     let served = clients.iter_mut().filter_map(|client| {
         client.send(&msg!(api_versions::ApiVersionsRequest {}), 0);
         client.receive_frame()
