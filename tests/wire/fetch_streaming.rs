@@ -46,6 +46,16 @@ impl Backlog {
         Self { topic, segment, stored }
     }
 
+    /// Has the next response streamed. The kernel may have evicted pages by now, and after a miss the
+    /// node reads the next 64 responses of that segment whole.
+    fn warm_again(&self, node: &TestNode) {
+        std::fs::read(&self.segment).expect("the segment");
+        let mut client = node.client();
+        for _ in 0..=64 {
+            assert_eq!(client.fetch(&self.topic, BATCHES as i64 - 1).error_code, ErrorCode::None);
+        }
+    }
+
     fn faulty_position(&self) -> u64 {
         let mut batches = BatchIter::new(&self.stored);
         batches.nth(FAULTY - 1);
@@ -94,6 +104,7 @@ fn a_fault_in_the_middle_of_a_response_costs_only_the_rest_of_its_partition() {
     // Where reads cannot promise not to wait, a response is read whole before it begins.
     let is_streamed = segment.read_resident_at(&mut [0], 0).is_some();
     let batches_around = |backlog: &Backlog, fault: &dyn Fn()| {
+        backlog.warm_again(&node);
         let [faulty, other] = fetch_around(&node, [backlog, &healthy], fault);
         assert_eq!(healthy.right_batches(&other), 5);
         backlog.right_batches(&faulty)
