@@ -97,16 +97,17 @@ pub const CONSUMER_BYTES_MAX: usize = 1024 * 1024;
 pub const GROUP_PATTERNS_MAX: usize = 32;
 
 /// Bytes of the text of a pattern.
-pub const GROUP_PATTERN_BYTES_MAX: usize = 4096;
+pub const GROUP_PATTERN_BYTES_MAX: usize = 8 * 1024;
 
 /// Bytes that a pattern may take once it is compiled; bounds the work for one letter of a name.
-pub const GROUP_PATTERN_COMPILED_BYTES_MAX: usize = 32 * 1024;
+/// A class with RE2's largest count, such as `[a-zA-Z0-9._-]{1,1000}`, takes about 140 KiB.
+pub const GROUP_PATTERN_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// Bytes of the names that the patterns of a group stand for; names beyond are left out.
 pub const GROUP_PATTERN_NAMES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Letters of names times states of patterns that one step looks at, at most: some milliseconds, even
-/// of patterns that were made to be slow.
+/// Letters of names times states of patterns after which a step ends: some milliseconds, even of
+/// patterns that were made to be slow.
 pub const GROUP_PATTERN_WORK_PER_STEP: usize = 200_000;
 
 /// Milliseconds between two such steps: nobody else in the shard is served during one.

@@ -15,7 +15,7 @@
 //! | `membership` | what becomes of a member and its group |
 //! | `reconcile` | one member's next step towards its target |
 //! | `target`, `assignor` | who should have what |
-//! | `pattern`, `patterns`, `viewer` | subscriptions by regular expression |
+//! | `pattern`, `patterns`, `re2`, `viewer` | subscriptions by regular expression |
 //! | `classic` | members that speak the classic protocol |
 //! | `migrate` | groups that change their protocol |
 //! | `state` | what is stored |
@@ -30,6 +30,7 @@ mod migrate;
 mod partitions;
 mod pattern;
 mod patterns;
+mod re2;
 mod reconcile;
 mod reminders;
 mod state;

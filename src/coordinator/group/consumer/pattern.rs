@@ -4,6 +4,7 @@
 //!
 //! What differs from RE2: docs/decisions/031-patterns-are-matched-without-unicode-tables.md.
 
+use super::re2::to_rust;
 use crate::limits::{GROUP_PATTERN_BYTES_MAX, GROUP_PATTERN_COMPILED_BYTES_MAX};
 use regex_automata::hybrid::dfa::{Cache, Config as DfaConfig, DFA};
 use regex_automata::nfa::thompson::{Config as NfaConfig, NFA, WhichCaptures};
@@ -32,7 +33,7 @@ impl Pattern {
             .utf8(false);
         let syntax = SyntaxConfig::new().unicode(false).utf8(false).nest_limit(100);
         let nfa =
-            NFA::compiler().configure(nfa_config).syntax(syntax).build(&to_rust(text)).ok()?;
+            NFA::compiler().configure(nfa_config).syntax(syntax).build(&to_rust(text)?).ok()?;
         // All matches: the search then ends with the longest.
         let dfa_config = DfaConfig::new()
             .match_kind(MatchKind::All)
@@ -54,62 +55,6 @@ impl Pattern {
     pub(super) fn work_per_byte(&self) -> usize {
         self.dfa.get_nfa().states().len()
     }
-}
-
-/// RE2's syntax in that of our engine, which knows no `\Q…\E` and no `\C`, and operators between
-/// classes that RE2 does not have.
-fn to_rust(pattern: &str) -> String {
-    let mut rust = String::with_capacity(pattern.len());
-    let mut rest = pattern;
-    let mut class_from = None;
-    while let Some(first) = rest.chars().next() {
-        let mut taken = first.len_utf8();
-        if first == '\\' {
-            let escaped = rest.get(1..).and_then(|rest| rest.chars().next());
-            taken += escaped.map_or(0, char::len_utf8);
-            match escaped {
-                Some('Q') => {
-                    let quoted = rest.get(2..).unwrap_or_default();
-                    let end = quoted.find("\\E").unwrap_or(quoted.len());
-                    for letter in quoted.get(..end).unwrap_or_default().chars() {
-                        if letter.is_ascii_punctuation() {
-                            rust.push('\\');
-                        }
-                        rust.push(letter);
-                    }
-                    taken = (2 + end + 2).min(rest.len());
-                }
-                Some('C') => rust.push_str("(?s:.)"),
-                _ => rust.push_str(rest.get(..taken).unwrap_or_default()),
-            }
-        } else if let Some(from) = class_from {
-            let named = if first == '[' && rest.starts_with("[:") { rest.find(":]") } else { None };
-            if let Some(end) = named {
-                taken = end + 2;
-                rust.push_str(rest.get(..taken).unwrap_or_default());
-            } else {
-                if matches!(first, '[' | '&' | '~') {
-                    rust.push('\\');
-                }
-                rust.push(first);
-                // A bracket right at the beginning stands for itself.
-                if first == ']' && rust.len() > from + 1 {
-                    class_from = None;
-                }
-            }
-        } else {
-            rust.push(first);
-            if first == '[' {
-                if rest.get(1..).is_some_and(|rest| rest.starts_with('^')) {
-                    taken += 1;
-                    rust.push('^');
-                }
-                class_from = Some(rust.len());
-            }
-        }
-        rest = rest.get(taken..).unwrap_or_default();
-    }
-    rust
 }
 
 #[cfg(test)]
@@ -143,6 +88,65 @@ mod tests {
             let mut compiled = compiled.unwrap_or_else(|| panic!("{pattern:?} is a pattern"));
             assert!(compiled.matches(yes), "{pattern:?} and {yes:?}");
             assert!(!compiled.matches(no), "{pattern:?} and {no:?}");
+        }
+    }
+
+    #[test]
+    fn what_re2j_accepts_has_its_meaning() {
+        let longest = format!("dlq.{}", "a".repeat(245));
+        let too_long = format!("{longest}a");
+        let names = Vec::from_iter((0..400).map(|number| format!("orders-{number:04}"))).join("|");
+        for (pattern, yes, no) in [
+            (r"dlq\.[a-zA-Z0-9._-]{1,245}", longest.as_str(), too_long.as_str()),
+            ("[a-zA-Z0-9._-]{1,1000}", "a.b", "a b"),
+            (r"(\w{1,63}\.){1,10}\w{1,63}", "a.b.c", "a..c"),
+            (names.as_str(), "orders-0399", "orders-0400"),
+            (r"\pL+\p{Nd}", "aB1", "a_1"),
+            (r"[\p{Lu}\p{Pd}]+", "A-B", "A-b"),
+            (r"\PL\p{^N}\P{^Ll}", "1ab", "11b"),
+            (r"(?i)\p{Lu}", "a", "1"),
+            (r"a\p{Lo}*", "a", "ab"),
+            (r"\141\055\x62\x{63}", "a-bc", "a-b"),
+            (r"[\w-.]+", "a-b.c", "a,b"),
+            ("[+--]+", "+,-", "."),
+            ("[--.a]+", "-.a", "b"),
+            ("[a-c-e]+", "b-e", "d"),
+            ("[^]a]", "b", "]"),
+            ("[a-zä-ü]+", "abc", "ABC"),
+            ("[^ä]", "a", "aa"),
+            ("a|[ä]", "a", "b"),
+            ("ä+", "ää", "a"),
+            ("a{,2}", "a{,2}", "aa"),
+            ("{env}-a{2}", "{env}-aa", "env-aa"),
+            ("a{02}|b{2,}", "bbb", "aa"),
+            (r"\<a\>\_", "<a>_", "a_"),
+            (r"\Q<a>", "<a>", "a"),
+            ("(?P<1st>a)(?<second>b)", "ab", "a"),
+            (r"^\Aa\b-\z$", "a-", "ab"),
+        ] {
+            let mut compiled =
+                Pattern::new(pattern).unwrap_or_else(|| panic!("{pattern:?} is a pattern"));
+            assert!(compiled.matches(yes), "{pattern:?} and {yes:?}");
+            assert!(!compiled.matches(no), "{pattern:?} and {no:?}");
+        }
+    }
+
+    #[test]
+    fn what_re2j_refuses_is_not_taken_for_something_else() {
+        for pattern in
+            [r"\p{Alpha}", r"\p{L", r"\8", r"\xg1", r"a\", "[a", "[]", "[z-a]", "a{2,1}", "(?<!a)b"]
+        {
+            assert!(Pattern::new(pattern).is_none(), "{pattern:?}");
+        }
+    }
+
+    #[test]
+    fn a_slow_pattern_keeps_to_its_memory() {
+        let mut slow = Pattern::new("(.*a.{100}){20}").expect("a pattern");
+        for seed in 1..20_usize {
+            let letter = |at: usize| if (at * at / seed).is_multiple_of(3) { 'a' } else { 'b' };
+            assert!(!slow.matches(&String::from_iter((0..249).map(letter))));
+            assert!(slow.cache.memory_usage() < GROUP_PATTERN_COMPILED_BYTES_MAX);
         }
     }
 

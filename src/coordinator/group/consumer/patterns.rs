@@ -15,14 +15,20 @@ use crate::protocol::Str;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 
-/// A look at the names of all topics, under way.
+/// The work of compiling a pattern, for each byte of its text and each of its states.
+const COMPILING_WORK: usize = 20;
+
+/// A look at the names of all topics, under way. It takes the patterns in turn, so that neither its
+/// memory nor the work for one name grows with their number.
 #[derive(Debug)]
 pub(super) struct Scan {
     searches: Vec<Search>,
+    /// How many of the searches are complete.
+    completed: usize,
+    /// The pattern of the search that was interrupted, and the last name that it looked at.
+    interrupted: Option<(Pattern, Str)>,
     /// Bytes of the names that were found, for all patterns together.
     bytes: usize,
-    /// The last name that was looked at.
-    after: Option<Str>,
     /// Whether topics came since it began.
     is_outdated: bool,
 }
@@ -31,8 +37,6 @@ pub(super) struct Scan {
 #[derive(Debug)]
 struct Search {
     text: Str,
-    /// Nothing for one that is not a pattern to us: a newer release may have let it in.
-    pattern: Option<Pattern>,
     viewer: Option<Viewer>,
     topics: Vec<Str>,
 }
@@ -40,46 +44,57 @@ struct Search {
 impl Scan {
     fn new(patterns: impl Iterator<Item = Str>, group: &ConsumerGroup) -> Self {
         let searches = patterns.map(|text| {
-            let pattern = Pattern::new(&text);
             let viewer = group.viewers.get(&text).map(|(_, viewer)| viewer.clone());
-            Search { text, pattern, viewer, topics: Vec::new() }
+            Search { text, viewer, topics: Vec::new() }
         });
-        Self { searches: searches.collect(), bytes: 0, after: None, is_outdated: false }
+        let searches = searches.collect();
+        Self { searches, completed: 0, interrupted: None, bytes: 0, is_outdated: false }
     }
 
     /// Looks at some more names. Gives whether these were the last.
     fn go_on(&mut self, topics: &dyn Topics) -> bool {
-        let patterns = self.searches.iter().filter_map(|search| search.pattern.as_ref());
-        let work_per_byte: usize = patterns.map(Pattern::work_per_byte).sum();
-        let after = self.after.take();
-        let mut last = None;
         let mut work = 0;
-        let mut is_done = true;
-        topics.each_name(&mut |name| {
-            if after.as_ref().is_some_and(|after| name <= after.as_str()) {
-                return;
-            }
+        while let Some(search) = self.searches.get_mut(self.completed) {
             if work > GROUP_PATTERN_WORK_PER_STEP {
-                is_done = false;
-                return;
+                return false;
             }
-            work += (name.len() + 1) * (work_per_byte + 1);
-            let mut shared = None;
-            for search in &mut self.searches {
+            let (pattern, after) = self.interrupted.take().unzip();
+            let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text)) else {
+                // A newer release may have let in a text that is no pattern to us.
+                self.completed += 1;
+                continue;
+            };
+            if after.is_none() {
+                work += COMPILING_WORK * (search.text.len() + pattern.work_per_byte());
+            }
+            let mut last: Option<Str> = None;
+            let mut has_more = false;
+            topics.each_name(&mut |name| {
+                if after.as_ref().is_some_and(|after| name <= after.as_str()) {
+                    return;
+                }
+                if last.is_some() {
+                    has_more = true;
+                    return;
+                }
                 if self.bytes + name.len() <= GROUP_PATTERN_NAMES_BYTES_MAX
-                    && search.pattern.as_mut().is_some_and(|pattern| pattern.matches(name))
+                    && pattern.matches(name)
                     && search.viewer.as_ref().is_none_or(|viewer| viewer.sees(name))
                 {
                     self.bytes += name.len();
-                    search.topics.push(shared.get_or_insert_with(|| Str::from(name)).clone());
+                    search.topics.push(Str::from(name));
                 }
+                work += (name.len() + 1) * (pattern.work_per_byte() + 1);
+                if work > GROUP_PATTERN_WORK_PER_STEP {
+                    last = Some(Str::from(name));
+                }
+            });
+            match last.filter(|_| has_more) {
+                Some(last) => self.interrupted = Some((pattern, last)),
+                None => self.completed += 1,
             }
-            if work > GROUP_PATTERN_WORK_PER_STEP {
-                last = Some(Str::from(name));
-            }
-        });
-        self.after = last;
-        is_done
+        }
+        true
     }
 }
 

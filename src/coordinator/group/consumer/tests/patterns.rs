@@ -57,3 +57,19 @@ fn patterns_are_looked_up_in_steps() {
     script.advance(10_000);
     assert_eq!(numbers(&script.beat(beat("a", 1)).assignment.expect("all")).len(), 2_000);
 }
+
+#[test]
+fn each_of_several_large_patterns_gets_its_own_topics() {
+    let mut script = Script::default();
+    for number in 0..100 {
+        script.topics.create(&format!("left-{number:03}"), 1);
+    }
+    for number in 0..60 {
+        script.topics.create(&format!("right-{number:03}"), 1);
+    }
+    let left = script.beat(join_by("a", "left-[a-zA-Z0-9._-]{1,245}")).member_epoch;
+    let right = script.beat(join_by("b", "right-[a-zA-Z0-9._-]{1,245}")).member_epoch;
+    script.advance(10_000);
+    assert_eq!(numbers(&script.beat(beat("a", left)).assignment.expect("left")).len(), 100);
+    assert_eq!(numbers(&script.beat(beat("b", right)).assignment.expect("right")).len(), 60);
+}
