@@ -324,7 +324,9 @@ impl Findings {
         let timestamp = header.record_timestamp(record.timestamp_delta);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let in_range = (self.earliest..=self.latest).contains(&timestamp.0);
-        if self.keys && !record.has_key() {
+        if record.has_overlong_number {
+            self.refuse(record.index, "a varint of the record has more than five bytes".to_owned());
+        } else if self.keys && !record.has_key() {
             self.refuse(record.index, "a record of a compacted topic needs a key".to_owned());
         } else if timestamp != TimestampMs::NONE && !in_range {
             self.bad_time = true;
@@ -381,6 +383,7 @@ mod tests {
     use super::*;
     use crate::env::disk::Disk as _;
     use crate::env::disk_memory::MemoryDisk;
+    use crate::protocol::records::codec::compress;
     use crate::protocol::records::{BatchBuilder, Header};
     use std::cell::Cell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -419,6 +422,31 @@ mod tests {
                     }
                     (outcome, _) => panic!("{name} {values:?}: {outcome:?}"),
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn a_producers_varint_may_be_padded_only_as_far_as_java_reads() {
+        let now = TimestampMs(1_800_000_000_000);
+        for codec in [Compression::None, Compression::Lz4] {
+            for (length_bytes, is_valid) in [(2, true), (5, true), (6, false)] {
+                // The length 6, and then a record without a key, a value or headers.
+                let mut record = vec![0x8c];
+                record.resize(length_bytes - 1, 0x80);
+                record.extend([0, 0, 0, 0, 1, 1, 0]);
+                let mut builder = BatchBuilder::new(codec);
+                builder.append(now, None, None, &[]);
+                let mut batch = builder.build()[..BatchHeader::SIZE].to_vec();
+                batch.extend(compress(codec, &record));
+                let length = (batch.len() - BatchHeader::LENGTH_PREFIX) as u32;
+                batch[8..12].copy_from_slice(&length.to_be_bytes());
+                let checksum = crc32c::crc32c(&batch[21..]);
+                batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+                assert_eq!(scan_records(&batch, 100, drop), Ok(()), "a stored one is read");
+                let incoming = Incoming::from(Bytes::from(batch));
+                let checked = check(&incoming, &LogConfig::default(), Origin::Client, now);
+                assert_eq!(checked.is_ok(), is_valid, "{codec:?}, {length_bytes}: {checked:?}");
             }
         }
     }

@@ -138,10 +138,11 @@ fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
 impl Compression {
     /// Refuses what Purlin unpacks only because it may be stored already, and Kafka's clients do not.
     pub fn check_arriving(self, packed: &[u8]) -> Result<(), BatchError> {
-        if self == Self::Lz4 && !lz4::has_end_mark(packed) {
-            return Err(BatchError::Malformed("the LZ4 frame has no end mark"));
+        match self {
+            Self::Lz4 => lz4::check_arriving(packed),
+            Self::Snappy => Snappy::new(packed).check_joined_headers(),
+            Self::None | Self::Gzip | Self::Zstd => Ok(()),
         }
-        Ok(())
     }
 
     /// The most output that a decoder of `packed` has to keep at once, by what `packed` declares.
@@ -252,6 +253,25 @@ impl<'a> Snappy<'a> {
         Self { rest, framed, block: Vec::new(), at: 0 }
     }
 
+    /// Java's reader checks the version of each stream that is joined to the first.
+    fn check_joined_headers(mut self) -> Result<(), BatchError> {
+        while self.framed {
+            let version =
+                self.rest.strip_prefix(&XERIAL_MAGIC).and_then(|rest| rest.first_chunk::<4>());
+            match version.map(|version| i32::from_be_bytes(*version)) {
+                Some(..1) => {
+                    return Err(BatchError::Malformed("a snappy stream has a version below 1"));
+                }
+                Some(_) => self.rest = self.rest.get(XERIAL_HEADER_BYTES..).unwrap_or_default(),
+                None => {
+                    // Damage is left for the decoder.
+                    let Ok(Some(_)) = self.next_block() else { break };
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn read(&mut self, out: &mut [u8], left: usize) -> io::Result<usize> {
         while self.at == self.block.len() {
             let Some(packed) = self.next_block()? else { return Ok(0) };
@@ -357,6 +377,20 @@ pub(super) mod tests {
         assert_eq!(compress(Compression::Lz4, b"one block")[..7], frame[..7]);
         assert_eq!(Compression::Lz4.check_arriving(&frame), Ok(()));
         assert!(Compression::Lz4.check_arriving(&frame[..frame.len() - 4]).is_err());
+    }
+
+    #[test]
+    fn a_joined_snappy_stream_needs_a_version_that_java_reads() {
+        let usual = compress(Compression::Snappy, b"a");
+        let mut zero = usual.clone();
+        zero[8..12].fill(0);
+        let raw = snap::raw::Encoder::new().compress_vec(b"a").expect("small");
+        for packed in [raw, zero.clone(), usual.repeat(2)] {
+            assert_eq!(Compression::Snappy.check_arriving(&packed), Ok(()));
+        }
+        let joined = [usual, zero].concat();
+        assert!(Compression::Snappy.check_arriving(&joined).is_err());
+        assert_eq!(decompress(Compression::Snappy, &joined, 2), Ok(b"aa".to_vec()));
     }
 
     #[test]

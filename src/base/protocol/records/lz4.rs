@@ -1,6 +1,9 @@
 //! Opens LZ4 frames. The decoder clears a buffer of the frame's declared block size, and Go clients
 //! declare 4 MiB for every batch. So a frame of one block is first tried with smaller sizes.
+//!
+//! The decoder reads more than Java's clients do, so [`check_arriving`] keeps the rest out of the log.
 
+use super::BatchError;
 use lz4_flex::frame::FrameDecoder;
 use std::io::{self, BufRead as _, Chain, Cursor, ErrorKind, Read as _};
 
@@ -16,26 +19,94 @@ const DICTIONARY: u8 = 0b1;
 const CONTENT_CHECKSUM: u8 = 0b100;
 const CONTENT_SIZE: u8 = 0b1000;
 const BLOCK_CHECKSUMS: u8 = 0b1_0000;
+const INDEPENDENT_BLOCKS: u8 = 0b10_0000;
 /// The flag in the length of a block that is stored as it is.
 const UNCOMPRESSED: u32 = 1 << 31;
 const BLOCK_4_MIB: u8 = 0x70;
 /// For blocks of up to so many compressed bytes, the first size to try: 64 KiB, 256 KiB and 1 MiB.
 const GUESSES: [(u32, u8); 3] = [(8 << 10, 0x40), (32 << 10, 0x50), (512 << 10, 0x60)];
 
-/// Whether `frame` has its end mark where its blocks end. Releases up to 0.1.3 stored frames that stop
-/// before or within the mark, or at an empty block.
-pub(super) fn has_end_mark(frame: &[u8]) -> bool {
-    without_end_mark(frame).is_none()
+/// The literals with which a block that has a match must end.
+const LAST_LITERALS_MIN: usize = 5;
+/// The room that the reference decoder needs in its buffer where a match begins.
+const MATCH_ROOM_MIN: usize = 12;
+const MATCH_BYTES_MIN: usize = 4;
+
+/// Refuses a frame that the decoder reads, and Java's clients do not. Damage is left for the decoder.
+pub(super) fn check_arriving(frame: &[u8]) -> Result<(), BatchError> {
+    let refuse = |cause| Err(BatchError::Malformed(cause));
+    if frame.starts_with(&LEGACY_MAGIC) {
+        return refuse("the LZ4 frame has the legacy format; use the standard one");
+    }
+    let Some(&[flags, block_size, ..]) = frame.strip_prefix(&MAGIC) else { return Ok(()) };
+    if flags & INDEPENDENT_BLOCKS == 0 {
+        return refuse("the LZ4 frame has linked blocks; use independent ones");
+    }
+    if without_end_mark(frame).is_some() {
+        return refuse("the LZ4 frame has no end mark");
+    }
+    let buffer_bytes = 1_usize << (8 + 2 * ((block_size >> 4) & 0b111));
+    let (mut at, checksum_bytes) = layout(flags);
+    while let Some((length, rest)) = frame.get(at..).and_then(|rest| rest.split_first_chunk::<4>())
+    {
+        let length = u32::from_le_bytes(*length);
+        let block = rest.get(..(length & !UNCOMPRESSED) as usize);
+        let Some(block) = block.filter(|block| !block.is_empty()) else { break };
+        if length & UNCOMPRESSED == 0 && has_late_match(block, buffer_bytes) == Some(true) {
+            return refuse("an LZ4 block has a match too close to its end; use another compressor");
+        }
+        at += 4 + block.len() + checksum_bytes;
+    }
+    Ok(())
 }
 
-/// The header and the blocks of a frame that has no end mark after them.
+/// Whether a compressed block breaks the format's rules for its end, on which the reference decoder
+/// relies when it fills a buffer of `buffer_bytes`. `None` if the block is cut off.
+fn has_late_match(mut block: &[u8], buffer_bytes: usize) -> Option<bool> {
+    // Where the last match so far lies in the output.
+    let mut last_match = 0..0;
+    loop {
+        let token = *block.split_off_first()?;
+        let literals = sequence_length(token >> 4, &mut block)?;
+        if literals == block.len() {
+            let is_late =
+                literals < LAST_LITERALS_MIN || last_match.start + MATCH_ROOM_MIN > buffer_bytes;
+            return Some(last_match.end > 0 && is_late);
+        }
+        // The match's offset follows the literals.
+        block = block.get(literals + 2..)?;
+        let start = last_match.end + literals;
+        last_match = start..start + MATCH_BYTES_MIN + sequence_length(token & 0xf, &mut block)?;
+    }
+}
+
+/// A length that begins in half a token, and goes on in `rest` if that half is full.
+fn sequence_length(half: u8, rest: &mut &[u8]) -> Option<usize> {
+    let mut length = usize::from(half);
+    let mut goes_on = half == 0xf;
+    while goes_on {
+        let byte = *rest.split_off_first()?;
+        length += usize::from(byte);
+        goes_on = byte == u8::MAX;
+    }
+    Some(length)
+}
+
+/// The bytes of a frame's header, and those of the checksum after each block.
+fn layout(flags: u8) -> (usize, usize) {
+    let bytes_if = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
+    let header_bytes = HEADER_BYTES_MIN + bytes_if(CONTENT_SIZE, 8) + bytes_if(DICTIONARY, 4);
+    (header_bytes, bytes_if(BLOCK_CHECKSUMS, 4))
+}
+
+/// The header and the blocks of a frame that has no end mark after them. Releases up to 0.1.3 stored
+/// frames that stop before or within the mark, or at an empty block.
 fn without_end_mark(frame: &[u8]) -> Option<&[u8]> {
     let Some([flags, ..]) = frame.strip_prefix(&MAGIC) else {
         return legacy_without_rest(frame);
     };
-    let bytes_if = |flag: u8, bytes: usize| if flags & flag == 0 { 0 } else { bytes };
-    let header_bytes = HEADER_BYTES_MIN + bytes_if(CONTENT_SIZE, 8) + bytes_if(DICTIONARY, 4);
-    cut_short(frame, header_bytes, bytes_if(BLOCK_CHECKSUMS, 4))
+    let (header_bytes, checksum_bytes) = layout(*flags);
+    cut_short(frame, header_bytes, checksum_bytes)
 }
 
 /// The legacy format needs no end mark, but may end in a part of one.
@@ -108,7 +179,7 @@ mod tests {
     use super::*;
     use crate::protocol::records::Compression;
     use crate::protocol::records::codec::decompress;
-    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
     use std::io::{Read, Write as _};
 
     fn read(mut decoder: impl Read) -> Option<Vec<u8>> {
@@ -129,14 +200,74 @@ mod tests {
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(&plain).expect("in memory");
             let frame = encoder.finish().expect("in memory");
-            assert!(has_end_mark(&frame));
+            assert_eq!(check_arriving(&frame), Ok(()));
             let blocks = &frame[..frame.len() - if has_extras { 8 } else { 4 }];
             for rest in [&[][..], &[0], &[7, 0, 0], &[0, 0, 0, 0x80], &[0, 0, 0, 0x80, 9]] {
                 let stored = [blocks, rest].concat();
-                assert!(!has_end_mark(&stored), "{rest:?}");
+                assert!(check_arriving(&stored).is_err(), "{rest:?}");
                 assert_eq!(unpack(&stored).as_ref(), Some(&plain), "{rest:?}");
             }
             assert_eq!(unpack(&blocks[..blocks.len() - 1]), None);
+        }
+    }
+
+    /// A frame of one compressed block, which may unpack to 64 KiB.
+    fn frame_of(block: &[u8]) -> Vec<u8> {
+        let length = (block.len() as u32).to_le_bytes();
+        [&header(PLAIN_FLAGS, 0x40)[..], &length[..], block, &[0; 4][..]].concat()
+    }
+
+    /// The start of a block that gives `bytes` times the letter a, by one literal and a long match.
+    fn run_of(bytes: usize) -> Vec<u8> {
+        let rest = bytes - 1 - MATCH_BYTES_MIN - 0xf;
+        let mut block = vec![0x1f, b'a', 1, 0];
+        block.resize(block.len() + rest / 255, u8::MAX);
+        block.push((rest % 255) as u8);
+        block
+    }
+
+    fn unpacked_bytes(frame: &[u8]) -> Option<usize> {
+        decompress(Compression::Lz4, frame, 1 << 20).ok().map(|plain| plain.len())
+    }
+
+    #[test]
+    fn trap_3_lz4_frames_that_java_cannot_read_are_refused_and_stay_readable() {
+        let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Linked);
+        let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+        encoder.write_all(&vec![7; 150_000]).expect("in memory");
+        let linked = encoder.finish().expect("in memory");
+        let legacy = [&LEGACY_MAGIC[..], &[2, 0, 0, 0, 0x10, b'a'][..]].concat();
+        let ending = |run: usize, end: &[u8]| frame_of(&[&run_of(run)[..], end].concat());
+        for (frame, bytes, cause) in [
+            (linked, 150_000, "linked blocks"),
+            (legacy, 1, "legacy format"),
+            (ending(100, b"\x00"), 100, "too close"),
+            (ending(100, b"\x401234"), 104, "too close"),
+            (ending(65_525, b"\x00\x01\x00\x701234567"), 65_536, "too close"),
+        ] {
+            let refusal = check_arriving(&frame).expect_err(cause).to_string();
+            assert!(refusal.contains(cause), "{refusal}");
+            assert_eq!(unpacked_bytes(&frame), Some(bytes), "{cause}");
+        }
+        for (frame, bytes) in [
+            (frame_of(b"\x10a"), 1),
+            (ending(100, b"\x5012345"), 105),
+            // lz4js writes such a match, and it does harm only in a full block.
+            (ending(100, b"\x00\x01\x00\x60123456"), 110),
+            (ending(65_524, b"\x00\x01\x00\x8012345678"), 65_536),
+        ] {
+            assert_eq!((check_arriving(&frame), unpacked_bytes(&frame)), (Ok(()), Some(bytes)));
+        }
+    }
+
+    #[test]
+    fn our_own_frames_may_arrive_however_their_blocks_end() {
+        for length in (0..80).chain(65_500..65_560) {
+            for period in [1, 7, 23, 251] {
+                let plain = Vec::from_iter((0..length).map(|at: usize| (at % period) as u8));
+                let frame = crate::protocol::records::codec::compress(Compression::Lz4, &plain);
+                assert_eq!(check_arriving(&frame), Ok(()), "{length} bytes, period {period}");
+            }
         }
     }
 

@@ -24,6 +24,8 @@ pub struct RecordMeta {
     pub header_count: usize,
     /// When a share group may deliver it.
     pub due: Due,
+    /// Whether a length, a count or the offset is padded beyond what Java's clients read.
+    pub has_overlong_number: bool,
 }
 
 impl RecordMeta {
@@ -61,7 +63,9 @@ pub fn scan_records(
         return Ok(());
     }
     match header.compression()? {
-        Compression::None => scan(&mut SliceSource { rest: body }, count, &mut each),
+        Compression::None => {
+            scan(&mut SliceSource { rest: body, has_overlong_number: false }, count, &mut each)
+        }
         codec => {
             let unpacker = Unpacker::new(codec, body, bytes_max)?;
             scan(&mut StreamSource::new(unpacker, bytes_max), count, &mut each)
@@ -92,6 +96,8 @@ trait Source: ByteSource {
     fn position(&self) -> usize;
     /// Fails unless nothing is left.
     fn finish(&mut self) -> Result<(), BatchError>;
+    /// Whether a number was overlong since the last call.
+    fn take_overlong_number(&mut self) -> bool;
 }
 
 const TOO_SHORT: BatchError = BatchError::Malformed("a record is longer than its length says");
@@ -134,6 +140,7 @@ fn scan(
             value_bytes,
             header_count,
             due,
+            has_overlong_number: source.take_overlong_number(),
         });
     }
     source.finish()
@@ -190,12 +197,17 @@ fn read_due(source: &mut impl Source, end: usize) -> Result<Due, BatchError> {
 /// Records that are not compressed.
 struct SliceSource<'a> {
     rest: &'a [u8],
+    has_overlong_number: bool,
 }
 
 impl ByteSource for SliceSource<'_> {
     #[inline]
     fn byte(&mut self) -> Result<u8, BatchError> {
         self.rest.byte()
+    }
+
+    fn note_overlong_number(&mut self) {
+        self.has_overlong_number = true;
     }
 }
 
@@ -213,6 +225,10 @@ impl Source for SliceSource<'_> {
     fn finish(&mut self) -> Result<(), BatchError> {
         if self.rest.is_empty() { Ok(()) } else { Err(LEFT_OVER) }
     }
+
+    fn take_overlong_number(&mut self) -> bool {
+        std::mem::take(&mut self.has_overlong_number)
+    }
 }
 
 /// Records that are unpacked on the way.
@@ -224,12 +240,21 @@ struct StreamSource<'a> {
     /// Bytes that were in the buffer before this one.
     before: usize,
     bytes_max: usize,
+    has_overlong_number: bool,
 }
 
 impl<'a> StreamSource<'a> {
     fn new(unpacker: Unpacker<'a>, bytes_max: usize) -> Self {
         let buffer = vec![0; limits::UNPACK_BUFFER_BYTES].into_boxed_slice();
-        Self { unpacker, buffer, at: 0, filled: 0, before: 0, bytes_max }
+        Self {
+            unpacker,
+            buffer,
+            at: 0,
+            filled: 0,
+            before: 0,
+            bytes_max,
+            has_overlong_number: false,
+        }
     }
 
     /// Fills the buffer, which is used up. False at the end.
@@ -261,6 +286,10 @@ impl ByteSource for StreamSource<'_> {
         self.at += 1;
         Ok(byte)
     }
+
+    fn note_overlong_number(&mut self) {
+        self.has_overlong_number = true;
+    }
 }
 
 impl Source for StreamSource<'_> {
@@ -282,5 +311,9 @@ impl Source for StreamSource<'_> {
 
     fn finish(&mut self) -> Result<(), BatchError> {
         if self.at < self.filled || self.fill()? { Err(LEFT_OVER) } else { Ok(()) }
+    }
+
+    fn take_overlong_number(&mut self) -> bool {
+        std::mem::take(&mut self.has_overlong_number)
     }
 }

@@ -5,7 +5,13 @@ use super::BatchError;
 /// Where single bytes come from.
 pub(super) trait ByteSource {
     fn byte(&mut self) -> Result<u8, BatchError>;
+
+    /// Hears that a number of 32 bits took more than [`INT_BYTES_MAX`].
+    fn note_overlong_number(&mut self) {}
 }
+
+/// Java's clients read no longer number of 32 bits.
+const INT_BYTES_MAX: u32 = 5;
 
 /// What every source says at its end.
 pub(super) const ENDS_EARLY: BatchError = BatchError::Malformed("records end too early");
@@ -22,8 +28,14 @@ impl ByteSource for &[u8] {
 /// A number of up to 64 bits.
 #[inline]
 pub(super) fn read_long(source: &mut impl ByteSource) -> Result<i64, BatchError> {
+    read_counted(source).map(|(value, _)| value)
+}
+
+/// A number, and the bytes that it took.
+#[inline]
+fn read_counted(source: &mut impl ByteSource) -> Result<(i64, u32), BatchError> {
     let mut value = 0u64;
-    for shift in 0..10 {
+    for shift in 0..10_u32 {
         let byte = source.byte()?;
         let bits = u64::from(byte & 0x7f);
         // The tenth byte has room for one bit only.
@@ -32,7 +44,7 @@ pub(super) fn read_long(source: &mut impl ByteSource) -> Result<i64, BatchError>
         }
         value |= bits << (shift * 7);
         if byte & 0x80 == 0 {
-            return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
+            return Ok(((value >> 1) as i64 ^ -((value & 1) as i64), shift + 1));
         }
     }
     Err(BatchError::Malformed("a variable-length number does not end"))
@@ -41,8 +53,11 @@ pub(super) fn read_long(source: &mut impl ByteSource) -> Result<i64, BatchError>
 /// A number of up to 32 bits.
 #[inline]
 pub(super) fn read_int(source: &mut impl ByteSource) -> Result<i32, BatchError> {
-    i32::try_from(read_long(source)?)
-        .map_err(|_| BatchError::Malformed("a variable-length number is too large"))
+    let (value, bytes) = read_counted(source)?;
+    if bytes > INT_BYTES_MAX {
+        source.note_overlong_number();
+    }
+    i32::try_from(value).map_err(|_| BatchError::Malformed("a variable-length number is too large"))
 }
 
 /// A length, or nothing for -1.
