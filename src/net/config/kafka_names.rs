@@ -2,7 +2,9 @@
 
 use super::layer::{Layer, Problems, Setting, excerpt, is_known, misspelled, nearest, unknown};
 use super::listener_security::per_listener;
-use crate::settings::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
+use crate::settings::broker::names::{
+    ADVERTISED_LISTENERS as ADVERTISED, LISTENERS, UNCLEAN_LEADER_ELECTION_ENABLE as UNCLEAN,
+};
 use crate::settings::entries as items;
 use purlin_base::ordered::SortDyn as _;
 
@@ -31,6 +33,8 @@ const NOT_APPLICABLE: &[&str] = &[
     "metric",
     "process.roles",
     "remote.",
+    "rlmm.config.",
+    "rsm.config.",
     "sasl.",
     "security.",
     "share.",
@@ -74,6 +78,18 @@ pub(super) fn translate(
         }
     }
     drop_unknown(layer, names, problems);
+}
+
+/// Many of Kafka's files turn unclean elections off. One node has no say in that, but it is the default.
+pub(super) fn drop_restated_default(layer: &mut Layer, problems: &mut Problems) {
+    if layer.get(UNCLEAN).is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("false"))
+        && let Some(setting) = layer.remove(UNCLEAN)
+    {
+        problems.warnings.push(format!(
+            "ignoring {UNCLEAN} in {}: topics and the cluster set it, and false is its default",
+            setting.source_name
+        ));
+    }
 }
 
 /// Kafka ignores unknown keys. Here they are errors where ignoring one could lose or expose data.

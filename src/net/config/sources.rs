@@ -145,9 +145,9 @@ impl Sources {
         let file = flags.config.clone().or(variable).map(|path| {
             let mut layer = layer_of_file(&path, &overrides, &names, &mut voters, &mut problems);
             expansion::expand(&mut layer, &home, &mut problems);
-            // The file's values are saved, and older releases know no units.
+            // The file's values are saved, and older releases know no units or other spellings.
             for (key, setting) in &mut layer {
-                if let Ok(plain) = units::plain_value(key, &setting.value) {
+                if let Ok(plain) = usual_value(key, &setting.value) {
                     setting.value = plain;
                 }
             }
@@ -247,6 +247,8 @@ impl Sources {
                 .into_iter()
                 .flatten()
                 .for_each(|layer| provisions.take_cluster_defaults(layer, &mut problems));
+        } else if let Some((_, layer)) = &mut file {
+            kafka_names::drop_restated_default(layer, &mut problems);
         }
         let before = render(&saved);
         let mut settings = overrides.clone();
@@ -560,6 +562,12 @@ fn build(
     config
 }
 
+/// A value without units, and in its usual spelling.
+fn usual_value(key: &str, value: &str) -> Result<String, String> {
+    let plain = units::plain_value(key, value)?;
+    Ok(crate::settings::broker(key).map(|row| row.usual_spelling(&plain)).unwrap_or(plain))
+}
+
 /// Checks one setting, and puts it into `config`.
 fn apply(
     config: &mut NodeConfig,
@@ -593,7 +601,7 @@ fn apply(
         }
         _ => {
             let name = split_listener_key(key).map_or(key, |(_, plain)| plain);
-            let plain = units::plain_value(name, value);
+            let plain = usual_value(name, value);
             let checked = plain.and_then(|plain| (known.check)(name, &plain).map(|()| plain));
             let value = &checked.map_err(|reason| {
                 // The check repeats the value, which may be long.

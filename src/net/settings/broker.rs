@@ -14,6 +14,10 @@ use std::path::PathBuf;
 
 /// The assignors of consumer groups.
 const ASSIGNORS: &[&str] = &["uniform", "range"];
+const ASSIGNOR_CLASSES: &[(&str, &str)] = &[
+    ("org.apache.kafka.coordinator.group.assignor.UniformAssignor", "uniform"),
+    ("org.apache.kafka.coordinator.group.assignor.RangeAssignor", "range"),
+];
 const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
@@ -107,7 +111,8 @@ super::key::table! {
         "Accepted, but has no effect: the coordinator computes assignments itself.")
         .unused().since(Feature::KafkaReassignments);
     GROUP_CONSUMER_ASSIGNORS: ReadOnly<Vec<String>> = define("group.consumer.assignors", List, Some("uniform,range"), ListOf(ASSIGNORS),
-        "How partitions can be spread over the members of consumer groups; the first is the default.");
+        "How partitions can be spread over the members of consumer groups; the first is the default. Kafka's class names mean the same.")
+        .aliases(ASSIGNOR_CLASSES);
     GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.consumer.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
         "Milliseconds between two heartbeats of a member of a consumer group.")
         .warn_above(&[GROUP_CONSUMER_SESSION_TIMEOUT_MS.row], "members expire between heartbeats");
@@ -119,7 +124,8 @@ super::key::table! {
         "Members that one consumer group may have.");
     GROUP_CONSUMER_MIGRATION_POLICY: ReadOnly<String> = define("group.consumer.migration.policy", Text, Some("bidirectional"),
         OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]),
-        "Whether groups may change between the classic and the consumer protocol while they run.");
+        "Whether groups may change between the classic and the consumer protocol while they run.")
+        .any_case();
     GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.consumer.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
         "Lower bound of the group config consumer.heartbeat.interval.ms.")
         .warn_above(&[GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS.row], "no group can set its own interval");
@@ -588,6 +594,9 @@ super::key::table! {
     REPLICA_FETCH_MAX_BYTES: ReadOnly<i32> = define("replica.fetch.max.bytes", Int, Some("1048576"), FROM_0,
         "Bytes per partition that a follower asks for. Accepted, but has no effect.")
         .unused();
+    REPLICA_FETCH_MIN_BYTES: ReadOnly<i32> = define("replica.fetch.min.bytes", Int, Some("1"), Any,
+        "Bytes that a follower's fetch waits for. Accepted, but has no effect.")
+        .unused();
     REPLICA_LAG_TIME_MAX_MS: ReadOnly<i64> = define("replica.lag.time.max.ms", Long, Some("30000"), Any,
         "Milliseconds without having caught up after which a follower leaves the ISR.");
     SASL_ENABLED_MECHANISMS: ReadOnly<Option<Vec<String>>> = define("sasl.enabled.mechanisms", List, None, Any,
@@ -643,7 +652,7 @@ super::key::table! {
         .unused();
     SSL_CLIENT_AUTH: ReadOnly<String> = define("ssl.client.auth", Text, Some("none"), OneOf(&["none", "requested", "required"]),
         "Whether SSL listeners ask for a client certificate.")
-        .per_listener();
+        .per_listener().any_case();
     SSL_KEY_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.key.location", Text, None, Any,
         "PEM file with the private key, if ssl.keystore.location does not hold it.")
         .per_listener().instead(REPLACE_FILE);
@@ -663,9 +672,9 @@ super::key::table! {
         .unused();
     TRANSACTION_MAX_TIMEOUT_MS: ReadOnly<i32> = define("transaction.max.timeout.ms", Int, Some("900000"), FROM_1,
         "Longest transaction timeout that a producer may ask for, in milliseconds.");
-    TRANSACTION_PARTITION_VERIFICATION_ENABLE: ReadOnly<bool> = define("transaction.partition.verification.enable", Boolean, Some("true"), OneOf(&["true"]),
-        "Leaders always verify that a partition was added to the transaction that writes to it.")
-        .instead("leave it out, because leaders always verify");
+    TRANSACTION_PARTITION_VERIFICATION_ENABLE: ReadOnly<bool> = define("transaction.partition.verification.enable", Boolean, Some("true"), Any,
+        "Accepted, but has no effect: leaders always verify that a partition was added to the transaction that writes to it.")
+        .unused().instead("leave it out, because leaders always verify");
     TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS: ReadOnly<i32> = define("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"), FROM_1,
         "Longest delay, in milliseconds, between a transactional id's expiry and its removal.")
         .unused();
@@ -684,7 +693,7 @@ super::key::table! {
         .warn_below(BATCH_BYTES_MIN, "transactions cannot store their state");
     TRANSACTION_TWO_PHASE_COMMIT_ENABLE: ReadOnly<bool> = define("transaction.two.phase.commit.enable", Boolean, Some("false"), OneOf(&["false"]),
         "Two-phase commit (KIP-939) is not supported.")
-        .unused();
+        .unused().any_case();
     TRANSACTIONAL_ID_EXPIRATION_MS: ReadOnly<i64> = define("transactional.id.expiration.ms", Int, Some("604800000"), FROM_1,
         "Milliseconds after which an unused transactional id is removed.")
         .deletes(LARGEST);

@@ -46,6 +46,10 @@ pub struct Setting {
     pub ceilings: (&'static [&'static Self], Str),
     /// Values below this are accepted, as by Kafka; the text says what they do.
     pub floor: Option<(i64, Str)>,
+    /// Other names of its values, each with the usual one.
+    aliases: &'static [(Str, Str)],
+    /// Whether its values, which are in lower case, may be written in any.
+    takes_any_case: bool,
     is_reloadable: bool,
     is_pinned: bool,
     /// The synonyms of a config that inherits from it.
@@ -132,6 +136,8 @@ pub(super) const fn define(
         bounds: None,
         ceilings: (&[], ""),
         floor: None,
+        aliases: &[],
+        takes_any_case: false,
         is_reloadable: false,
         is_pinned: false,
         as_synonyms: [Synonym { name, scale: 1 }],
@@ -202,6 +208,14 @@ impl Setting {
         Self { instead: Some(advice), ..self }
     }
 
+    pub(super) const fn aliases(self, aliases: &'static [(Str, Str)]) -> Self {
+        Self { aliases, ..self }
+    }
+
+    pub(super) const fn any_case(self) -> Self {
+        Self { takes_any_case: true, ..self }
+    }
+
     pub(super) const fn local(self) -> Self {
         Self { is_local: true, ..self }
     }
@@ -218,6 +232,21 @@ impl Setting {
 
     pub fn name(&self) -> &'static str {
         self.name
+    }
+
+    /// A value of a node's settings in the spelling that [`Self::check`] and the setting's readers know.
+    pub fn usual_spelling(&self, value: &str) -> String {
+        if self.takes_any_case {
+            return value.to_ascii_lowercase();
+        }
+        if self.aliases.is_empty() {
+            return value.to_owned();
+        }
+        let entries = super::value::entries(value).map(|entry| {
+            let known = self.aliases.iter().find(|(alias, _)| *alias == entry);
+            known.map_or(entry, |(_, usual)| *usual)
+        });
+        entries.collect::<Vec<_>>().join(",")
     }
 
     /// Says what is wrong with a value, if anything is.

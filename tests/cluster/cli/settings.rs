@@ -194,12 +194,15 @@ fn a_kafka_server_properties_file_is_translated() {
     let text = "log.cleanup.policy=delete\nnum.partitions=3\nprocess.roles=broker,controller\nnode.id=7\n\
         listeners=CONTROLLER://:9093,PLAINTEXT://:9092\ncontroller.listener.names=CONTROLLER\n\
         advertised.listeners=PLAINTEXT://b1.example:9092,CONTROLLER://b1.example:9093\n\
-        log.dirs=/nonexistent/kafka\nbackground.threads=4\n";
+        log.dirs=/nonexistent/kafka\nbackground.threads=4\nreplica.fetch.min.bytes=1\n\
+        group.consumer.migration.policy=UPGRADE\nunclean.leader.election.enable=false\n\
+        rlmm.config.remote.log.metadata.topic.retention.ms=-1\n";
     let file = written(folder.path(), "server.properties", text.as_bytes());
     let (rows, warnings) = shown(&mut config(&["show", &file]));
     for (key, value) in [
         ("log.cleanup.policy", "delete"),
         ("num.partitions", "3"),
+        ("group.consumer.migration.policy", "upgrade"),
         ("node-id", "7"),
         ("kafka", "0.0.0.0:9092"),
         ("advertise", "b1.example:9092"),
@@ -215,6 +218,7 @@ fn a_kafka_server_properties_file_is_translated() {
     for (line, cause) in [
         ("listeners=INSIDE://:9093", "no security protocol"),
         ("authorizer.class.name=com.example.Custom", "standard"),
+        ("unclean.leader.election.enable=true", "the same on every node"),
         ("log.dirs=/a,/b", "one data directory"),
         ("retention.ms=-1", "did you mean 'log.retention.ms'?"),
         ("num.partitons=3", "did you mean 'num.partitions'?"),

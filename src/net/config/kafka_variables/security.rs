@@ -30,9 +30,28 @@ const BETWEEN_NODES: &[&str] = &[
     "ssl.endpoint.identification.algorithm",
 ];
 
+/// Beginnings of keys that only time a broker's own logins and downloads, or permit a reload.
+const TUNING: &[&str] = &[
+    "sasl.login.connect.timeout.ms",
+    "sasl.login.read.timeout.ms",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.oauthbearer.jwks.endpoint.retry.",
+    "ssl.allow.dn.changes",
+    "ssl.allow.san.changes",
+];
+
+/// Keys that are not about security, although a listener can have its own.
+const OF_CAPACITY: &[&str] =
+    &["max.connection.creation.rate", "max.connections", "num.network.threads"];
+
 /// The error for a key that is no setting of Purlin's, if it is about security.
 pub(super) fn refusal(key: &str, setting: &Setting) -> Option<Error> {
-    let is_harmless = BETWEEN_NODES.contains(&key)
+    let of_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let plain = of_listener.map_or(key, |(_, plain)| plain);
+    let is_harmless = BETWEEN_NODES.contains(&plain)
+        || OF_CAPACITY.contains(&plain)
+        || TUNING.iter().any(|start| plain.starts_with(start))
         || setting.value.eq_ignore_ascii_case("PLAINTEXT")
         || (key.ends_with(".type") && setting.value.eq_ignore_ascii_case("PEM"));
     let is_about_security = ABOUT_SECURITY.iter().any(|start| key.starts_with(start))

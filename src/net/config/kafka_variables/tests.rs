@@ -157,6 +157,33 @@ fn what_cannot_be_obeyed_is_an_error_if_it_matters_and_shows_no_password() {
 }
 
 #[test]
+fn what_kafka_starts_with_is_taken_unless_ignoring_it_does_harm() {
+    const CLASSES: &str = "org.apache.kafka.coordinator.group.assignor";
+    let resolved = first_start(&format!(
+        "KAFKA_REPLICA_FETCH_MIN_BYTES=1 KAFKA_GROUP_CONSUMER_MIGRATION_POLICY=BIDIRECTIONAL \
+         KAFKA_GROUP_CONSUMER_ASSIGNORS={CLASSES}.RangeAssignor,{CLASSES}.UniformAssignor \
+         KAFKA_SSL_CLIENT_AUTH=REQUIRED KAFKA_LISTENER_NAME_PLAINTEXT_SSL_CLIENT_AUTH=Required \
+         KAFKA_TRANSACTION_PARTITION_VERIFICATION_ENABLE=false \
+         KAFKA_TRANSACTION_TWO_PHASE_COMMIT_ENABLE=FALSE KAFKA_SASL_LOGIN_RETRY_BACKOFF_MS=5 \
+         KAFKA_LISTENER_NAME_PLAINTEXT_MAX_CONNECTIONS=5"
+    ));
+    assert_values(
+        &resolved,
+        "group.consumer.migration.policy=bidirectional group.consumer.assignors=range,uniform \
+         ssl.client.auth=required listener.name.plaintext.ssl.client.auth=required",
+    );
+    for variable in [
+        "KAFKA_GROUP_CONSUMER_MIGRATION_POLICY=SIDEWAYS",
+        "KAFKA_GROUP_CONSUMER_ASSIGNORS=com.example.RangeAssignor",
+        "KAFKA_TRANSACTION_TWO_PHASE_COMMIT_ENABLE=TRUE",
+        "KAFKA_SASL_LOGIN_CLASS=com.example.Login",
+        "KAFKA_LISTENER_NAME_PLAINTEXT_SSL_CIPHER_SUITES=TLS_AES_256_GCM_SHA384",
+    ] {
+        assert_eq!(first_start(variable).problems.errors.len(), 1, "{variable}");
+    }
+}
+
+#[test]
 fn topics_and_defaults_of_the_cluster_are_no_settings_of_the_node() {
     let resolved =
         first_start("KAFKA_MIN_INSYNC_REPLICAS=2 KAFKA_CREATE_TOPICS=a:3:1,b:1:2:compact");
