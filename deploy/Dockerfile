@@ -34,9 +34,9 @@ ENV PURLIN_IN_IMAGE=true
 USER 65532:65532
 VOLUME /var/lib/purlin
 EXPOSE 9092 9192 9644
-# Whether this node answers; what is degraded in the cluster is `purlin cluster health`'s to say.
+# Whether this node is ready for clients. It needs no login. `purlin cluster health` judges the cluster.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=10s --retries=3 \
-    CMD ["/usr/bin/purlin", "node", "list", "--bootstrap", "self"]
+    CMD ["/usr/bin/purlin", "node", "ready"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/bin/purlin"]
 CMD ["node", "container"]

@@ -11,7 +11,7 @@ x-secure: &secure
     PURLIN_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:SASL_SSL,HOST:SASL_SSL
     PURLIN_CLUSTER_SECRET: ${PURLIN_CLUSTER_SECRET:?set it to a long random text}
     PURLIN_ADMIN_PASSWORD: ${PURLIN_ADMIN_PASSWORD:?set it to the password for admin}
-    # For the health check and `docker compose exec`.
+    # For `docker compose exec`.
     PURLIN_COMMAND_CONFIG: /var/lib/purlin/admin.properties
 
 services:

@@ -118,10 +118,16 @@ def test_variables_outrank_the_images_defaults(variables):
     sh("podman healthcheck run broker")
 
 
+def test_a_secure_node_is_healthy():
+    start("purlin --secure")
+    sh("podman healthcheck run broker")
+
+
 @short
 def test_sigterm_stops_a_joining_node_that_is_process_1():
     sh("podman run -d --name broker purlin node join --seed 127.0.0.1:1 --data-dir /var/lib/purlin")
     eventually(lambda: "does not let this node in yet" in log("broker"))
+    assert attempt("podman healthcheck run broker").returncode == 1
     sh("podman stop --time 10 broker")
     assert sh("podman inspect --format '{{.State.ExitCode}}' broker") == "143"
 

@@ -1,7 +1,11 @@
 //! What a node exposes or misreads at its first start, with the settings that people deploy.
 
+use crate::common::commands::finish;
+use crate::common::node::{command_on, spawn};
+use crate::common::ports::Ports;
 use crate::common::shell::{Output, run};
-use crate::common::{Node, purlin, scratch};
+use crate::common::wait::Wait;
+use crate::common::{Node, Place, purlin, scratch};
 use std::path::Path;
 use std::time::Duration;
 
@@ -59,4 +63,44 @@ fn a_new_node_refuses_a_placeholder_that_nothing_has_expanded() {
     let refusal = check("--rack ${ZONE}");
     assert!(refusal.code == 2 && refusal.all().contains("without expansion"), "{}", refusal.all());
     assert!(check("--rack eu-north-1a").success);
+}
+
+/// Runs the Dockerfile's health check as in the container of the node in `data`.
+fn health_check(data: &Path, flags: &[&str]) -> Output {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/Dockerfile");
+    let file = std::fs::read_to_string(file).expect("the Dockerfile");
+    let words = file.lines().find_map(|line| line.strip_prefix("    CMD ")).expect("its check");
+    let words: Vec<String> = serde_json::from_str(words).expect("JSON");
+    let mut command = purlin();
+    command.args(&words[1..]).args(flags);
+    finish(command.env("PURLIN_IN_IMAGE", "true").env("PURLIN_DATA_DIR", data))
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn the_images_health_check_needs_no_login_and_fails_unless_the_node_is_ready() {
+    const WAIT: Wait = Wait::up_to(Duration::from_secs(60)).every_ms(100);
+    for how in [&["init"][..], &["init", "--secure"][..]] {
+        let folder = scratch("deployment-");
+        let data = folder.path().join("data");
+        let mut node = Node::start_at(Place::loopback(&data), how, Vec::new());
+        WAIT.until("a healthy container", || health_check(&data, &[]).success);
+        node.kill_nine();
+        let down = health_check(&data, &[]);
+        assert!(down.code == 1 && down.all().contains("no node responds"), "{}", down.all());
+    }
+
+    let folder = scratch("deployment-");
+    let data = folder.path().join("data");
+    let own = Ports::reserve();
+    let absent = Ports::reserve();
+    let [_, seed, _] = absent.addresses("127.0.0.1");
+    let [_, _, admin] = own.addresses("127.0.0.1");
+    let mut join = command_on(&own, &data, &["join", "--or-start", "--seed", seed.as_str()]);
+    let _joining = spawn(&mut join, &folder.path().join("log"));
+    WAIT.until("the reason why the node is not ready", || {
+        let output = health_check(&data, &["--admin", admin.as_str()]);
+        assert_eq!(output.code, 1, "{}", output.all());
+        output.all().contains("the node is not ready")
+    });
 }

@@ -9,6 +9,7 @@ mod maintenance;
 mod or_init;
 mod pre_scale;
 mod pre_stop;
+mod ready;
 mod recover;
 mod remove;
 mod secure;
@@ -82,6 +83,9 @@ pub(super) enum NodeCommand {
     /// Remove the nodes of the pods beyond a size, as the Helm chart does before a rollback
     #[command(hide = true)]
     PreScale(pre_scale::PreScaleArgs),
+    /// Exit with 0 if the node is ready for clients, as the image's health check does
+    #[command(hide = true)]
+    Ready(ready::ReadyArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
     #[command(after_help = "Examples:\n  \
         purlin node recover --data-dir ./data                          # show the changes\n  \
@@ -198,6 +202,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Remove(args) => block_on(remove::run(args)),
         NodeCommand::PreStop(args) => block_on(pre_stop::run(args)),
         NodeCommand::PreScale(args) => block_on(pre_scale::run(args)),
+        NodeCommand::Ready(args) => block_on(ready::run(args)),
         NodeCommand::Recover(args) => block_on(recover::run(args)),
         NodeCommand::Separate(args) => block_on(copy::separate(args)),
         NodeCommand::ConfirmMove(args) => copy::confirm_move(&args),

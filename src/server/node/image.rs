@@ -79,12 +79,20 @@ pub fn own_address() -> Option<HostPort> {
     {
         return None;
     }
-    let bound = listeners.into_iter().next()?.bind;
-    Some(if bound.is_wildcard() {
-        HostPort { host: "127.0.0.1".to_owned(), ..bound }
-    } else {
-        bound
+    Some(reachable(listeners.into_iter().next()?.bind))
+}
+
+/// Where this container reaches its node's admin port. Outside the image, it is the default address.
+pub fn own_admin_address() -> HostPort {
+    let found = is_inside().then(|| Plan::with_settings(&NodeFlags::default()).ok()).flatten();
+    found.map(|(_, resolved)| reachable(resolved.config.admin)).unwrap_or_else(|| {
+        HostPort::parse(config::ADMIN_ADDRESS_DEFAULT)
+            .expect("invariant: the default is an address")
     })
+}
+
+fn reachable(bound: HostPort) -> HostPort {
+    if bound.is_wildcard() { HostPort { host: "127.0.0.1".to_owned(), ..bound } } else { bound }
 }
 
 /// The data directories that Kafka's variables and files name.
