@@ -1,7 +1,7 @@
 //! Who holds what in a cluster, as plans need it, from what any broker answers.
 
 use super::failure::Failure;
-use super::progress::StatusLine;
+use super::moves::wait_for_moves;
 use crate::client::Admin;
 use crate::client::admin::{Move, Resource};
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
@@ -12,14 +12,10 @@ use crate::protocol::ErrorCode;
 use crate::settings::broker::{CORDONED_LOG_DIRS, MAINTENANCE};
 use crate::types::{NodeId, PartitionIndex};
 use purlin_base::ordered::CollectTree as _;
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Between two looks at work that goes on in the cluster.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// How long a move may show no progress before the command says so.
-const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// Asks for brokers, topics and moves.
 pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
@@ -102,40 +98,4 @@ pub(super) async fn carry_out(
     }
     let open = plan.iter().map(|one| (one.topic.clone(), one.partition.0)).collect_tree();
     wait_for_moves(admin, what, open).await
-}
-
-/// Waits until none of these partitions is being reassigned.
-pub(super) async fn wait_for_moves(
-    admin: &Admin,
-    what: &str,
-    mut open: BTreeSet<(String, i32)>,
-) -> Result<(), Failure> {
-    let total = open.len();
-    let line = StatusLine::new();
-    let mut changed = Instant::now();
-    let mut told = false;
-    loop {
-        let before = open.len();
-        let moving = admin.moving().await?;
-        open.retain(|place| moving.contains_key(place));
-        if open.is_empty() {
-            line.finish();
-            return Ok(());
-        }
-        if open.len() < before {
-            (changed, told) = (Instant::now(), false);
-        }
-        line.show(&format!("{what}: {} of {total} partitions done", total - open.len()));
-        if changed.elapsed() > STUCK_AFTER && !told {
-            told = true;
-            let first = open.first().map(|(topic, number)| format!("{topic}-{number}"));
-            purlin_base::warn!(
-                "{what}: {} partitions are still being copied ({} among them); it goes on also when \
-                 this command is interrupted: purlin cluster health shows what holds it up",
-                open.len(),
-                first.unwrap_or_default()
-            );
-        }
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
 }

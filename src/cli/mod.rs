@@ -22,6 +22,7 @@ mod group;
 mod layout;
 mod logging;
 mod mirror;
+mod moves;
 mod node;
 mod partition;
 mod paths;

@@ -29,7 +29,7 @@ const RELEASED_METRICS: &str = "process_resident_memory_bytes purlin_broker_epoc
     purlin_topics purlin_uptime_seconds";
 
 /// Ends a process when a test fails.
-struct Running(Child);
+pub struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {

@@ -3,8 +3,9 @@
 use super::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::LOOK_EVERY;
+use crate::cli::moves::{Copied, Reporter, progress_text, rate};
 use crate::cli::output::{Format, Output, printable, table};
-use crate::cli::progress::{StatusLine, note};
+use crate::cli::progress::note;
 use crate::cli::text::{bytes_for_people, counted};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
@@ -21,9 +22,6 @@ const CANCEL: &str = "purlin cluster rebalance --cancel";
 
 /// How long the cluster may be unreachable before the command stops waiting.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
-
-/// Time between two progress lines where stderr is not a terminal.
-const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// Flags of `cluster rebalance`.
 #[derive(Debug, clap::Args)]
@@ -56,13 +54,6 @@ pub(in crate::cli) struct RebalanceArgs {
 enum Switch {
     On,
     Off,
-}
-
-fn rate(text: &str) -> Result<u64, String> {
-    let bytes = crate::config::units::bytes(text).ok().filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| {
-        "expected bytes per second above zero, such as 500kB, 50MB or 1GiB".to_owned()
-    })
 }
 
 pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
@@ -99,27 +90,20 @@ pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
 
 /// Waits until no rebalance is running, and returns the last status.
 async fn wait(admin: &Admin, mut status: Status) -> Result<Status, Failure> {
-    let line = StatusLine::new();
-    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
-    let (mut responded, mut reported) = (Instant::now(), Instant::now());
+    let mut reporter = Reporter::start();
+    let mut responded = Instant::now();
     while status.state == Phase::Running {
-        line.show(&progress(&status));
-        if !is_terminal && reported.elapsed() >= REPORT_EVERY {
-            note(&progress(&status));
-            reported = Instant::now();
-        }
+        reporter.show(&progress(&status), Some(status.remaining.bytes));
         tokio::time::sleep(LOOK_EVERY).await;
         match admin.rebalance_status().await {
             // A broker with older metadata may not know of this run yet.
             Ok(found) if found.run >= status.run => (status, responded) = (found, Instant::now()),
             Err(error) if !error.is_retriable() || responded.elapsed() > UNREACHABLE_MAX => {
-                line.finish();
                 return Err(Failure::new(format!("{error}; the rebalance continues"), STATUS));
             }
             _ => {}
         }
     }
-    line.finish();
     Ok(status)
 }
 
@@ -162,14 +146,8 @@ fn progress(status: &Status) -> String {
     let (done, total) = (status.done, status.done + status.remaining);
     let waiting =
         status.waiting_for.as_deref().map(|what| format!("; waiting for {}", printable(what)));
-    format!(
-        "{} of {} partitions done, {} of {} copied{}",
-        done.partitions,
-        total.partitions,
-        bytes_for_people(done.bytes),
-        bytes_for_people(total.bytes),
-        waiting.unwrap_or_default()
-    )
+    let copied = Copied { bytes: done.bytes, total: total.bytes };
+    progress_text(done.partitions, total.partitions, Some(copied)) + &waiting.unwrap_or_default()
 }
 
 fn headline(status: &Status) -> String {
@@ -320,20 +298,4 @@ fn node_table(nodes: &[NodeRow], with_changes: bool) -> Result<String, Failure> 
         disk: disk_bytes.map(bytes_for_people),
     });
     table(&["node", "rack", "replicas", "leaders", "bytes", "disk"], &rows.collect::<Vec<_>>())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::rate;
-
-    #[test]
-    fn rates_take_decimal_and_binary_units() {
-        assert_eq!(rate("1000"), Ok(1_000));
-        assert_eq!(rate("50MB"), Ok(50_000_000));
-        assert_eq!(rate("1.5 kB/s"), Ok(1_500));
-        assert_eq!(rate("2MiB"), Ok(2 << 20));
-        for bad in ["", "0", "-5M", "MB", "5 parsecs", "1e99", "inf", "é"] {
-            assert!(rate(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -4,8 +4,9 @@ mod acknowledge;
 mod elect;
 mod plan_file;
 mod reassign;
+mod throttle;
 
-use super::connect::{ClusterArgs, block_on};
+use super::connect::block_on;
 use super::failure::Failure;
 
 /// Commands about partitions.
@@ -14,7 +15,7 @@ pub(super) enum PartitionCommand {
     /// Move partitions to the given replicas, or cancel their moves
     Reassign(reassign::ReassignArgs),
     /// List the reassignments in progress
-    Reassignments(ClusterArgs),
+    Reassignments(reassign::ListArgs),
     /// Elect preferred leaders, or force a leader on partitions that have none
     Elect(elect::ElectArgs),
     /// Accept a possible or proven loss of records, so that health stops reporting it

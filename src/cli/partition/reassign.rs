@@ -1,9 +1,11 @@
 //! `purlin partition reassign` and `reassignments`.
 
 use super::plan_file;
+use super::throttle::Throttle;
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::layout::{LOOK_EVERY, wait_for_moves};
+use crate::cli::layout::LOOK_EVERY;
+use crate::cli::moves::{measure, rate, wait_for_moves};
 use crate::cli::output::table;
 use crate::cli::selection::{self, Selection};
 use crate::client::admin::{Move, TopicPartition};
@@ -26,6 +28,7 @@ const SETTLE_ROUNDS_MAX: usize = 25;
     after_help = "A reassigned partition is pinned: rebalances leave it where it is.\n\
     A dead node's replicas are still rebuilt, if purlin.rebalance.soft.pins.enable is true.\n\nExamples:\n  \
     purlin partition reassign orders:0,1 --to 4,2,3\n  \
+    purlin partition reassign orders --to 4,5,6 --throttle 50MB\n  \
     purlin partition reassign --file plan.json --no-wait\n  \
     purlin partition reassign orders --cancel")]
 pub(in crate::cli) struct ReassignArgs {
@@ -42,6 +45,10 @@ pub(in crate::cli) struct ReassignArgs {
     /// Cancel the moves in progress, and keep the original replicas
     #[arg(long)]
     cancel: bool,
+    /// Bytes per second that each node copies, such as 50MB or 1GiB, until this command ends
+    /// [default: follower.replication.throttled.rate]
+    #[arg(long, value_name = "RATE", value_parser = rate, conflicts_with_all = ["cancel", "no_wait"])]
+    throttle: Option<u64>,
     /// Start the moves, and do not wait for them
     #[arg(long)]
     no_wait: bool,
@@ -61,6 +68,9 @@ struct Row {
     topic: String,
     partition: i32,
     from: Vec<NodeId>,
+    /// The replicas of `from`, without those that a move in progress is adding.
+    #[serde(skip)]
+    original: Vec<NodeId>,
     /// Absent for a cancellation.
     to: Option<Vec<NodeId>>,
     /// `planned`, `started`, `done`, `cancelled`, `superseded` or `failed`.
@@ -76,12 +86,23 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
         None => selected(&admin, &args).await?,
     };
     let mut rows = check(&admin, &moves).await?;
+    let throttle = args.throttle.map(|bytes_per_second| throttle_of(&rows, bytes_per_second));
+    if let Some(throttle) = &throttle {
+        throttle.check(&admin).await?;
+    }
     let mut failure = None;
     if !args.dry_run {
-        failure = start(&admin, &moves, &mut rows).await;
-        if !args.no_wait {
-            finish(&admin, &mut rows).await?;
-        }
+        let work = Box::pin(async {
+            let failure = start(&admin, &moves, &mut rows).await;
+            if !args.no_wait {
+                finish(&admin, &mut rows).await?;
+            }
+            Ok::<_, Failure>(failure)
+        });
+        failure = match &throttle {
+            Some(throttle) => throttle.during(&admin, work).await?,
+            None => work.await?,
+        };
     }
     args.cluster.output.list(&rows, || match rows.as_slice() {
         [] => Ok("none of these partitions is being reassigned\n".to_owned()),
@@ -91,6 +112,16 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
         failure.get_or_insert(Failure::new("a move was cancelled or replaced meanwhile", LOOK));
     }
     failure.map_or(Ok(()), Err)
+}
+
+fn throttle_of(rows: &[Row], bytes_per_second: u64) -> Throttle {
+    let mut throttle = Throttle::new(bytes_per_second);
+    for row in rows {
+        for node in row.to.iter().flatten().filter(|node| !row.original.contains(node)) {
+            throttle.add(&row.topic, row.partition, *node);
+        }
+    }
+    throttle
 }
 
 async fn selected(admin: &Admin, args: &ReassignArgs) -> Result<Vec<Move>, Failure> {
@@ -112,6 +143,7 @@ async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
     let nodes: BTreeSet<NodeId> =
         admin.describe_cluster().await?.brokers.iter().map(|one| one.id).collect_tree();
     let topics = admin.all_topics().await?.topics;
+    let moving = admin.moving().await?;
     let mut rows = Vec::new();
     for Move { topic, partition, replicas } in moves.iter().cloned() {
         let Some(info) = topics.get(&topic) else {
@@ -137,7 +169,19 @@ async fn check(admin: &Admin, moves: &[Move]) -> Result<Vec<Row>, Failure> {
             }
         }
         let from = current.replicas.clone();
-        rows.push(Row { topic, partition, from, to: replicas, state: "planned", error: None });
+        let mut original = from.clone();
+        if let Some(way) = moving.get(&(topic.clone(), partition)) {
+            original.retain(|node| !way.adding.contains(node));
+        }
+        rows.push(Row {
+            topic,
+            partition,
+            from,
+            original,
+            to: replicas,
+            state: "planned",
+            error: None,
+        });
     }
     Ok(rows)
 }
@@ -188,21 +232,46 @@ async fn finish(admin: &Admin, rows: &mut [Row]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Flags of `partition reassignments`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct ListArgs {
+    /// First wait for those in progress, and show the bytes copied and the time left
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
 #[derive(Serialize)]
 struct MovingRow {
     topic: String,
     partition: i32,
     adding: Vec<NodeId>,
     removing: Vec<NodeId>,
+    /// Both sum up the new replicas, and are absent if a node does not report its sizes.
+    bytes_copied: Option<u64>,
+    bytes_total: Option<u64>,
 }
 
-pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
-    let admin = args.admin().await?;
-    let rows = admin.moving().await?.into_iter().map(|((topic, partition), one)| MovingRow {
-        topic,
-        partition,
-        adding: one.adding,
-        removing: one.removing,
+pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
+    let admin = args.cluster.admin().await?;
+    if args.wait {
+        let open = admin.moving().await?.into_keys().collect_tree();
+        wait_for_moves(&admin, "reassigning", open).await?;
+    }
+    let moving = admin.moving().await?;
+    let measured = measure(&admin, &moving).await;
+    let rows = moving.into_iter().map(|(place, way)| {
+        let copied = measured.get(&place);
+        MovingRow {
+            topic: place.0,
+            partition: place.1,
+            adding: way.adding,
+            removing: way.removing,
+            bytes_copied: copied.map(|copied| copied.bytes),
+            bytes_total: copied.map(|copied| copied.total),
+        }
     });
-    args.output.rows(&["topic", "partition", "adding", "removing"], &rows.collect::<Vec<_>>())
+    let columns = ["topic", "partition", "adding", "removing", "bytes_copied", "bytes_total"];
+    args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())
 }

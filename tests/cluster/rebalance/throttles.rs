@@ -1,6 +1,7 @@
-//! The rate and the lists that `kafka-reassign-partitions --throttle` leaves behind.
+//! The rate and the lists that `partition reassign --throttle` sets, and that Kafka's tool leaves behind.
 
 use super::*;
+use crate::operations::Running;
 
 const RATE: &str = "follower.replication.throttled.rate";
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
@@ -73,4 +74,38 @@ fn a_throttled_move_of_a_whole_partition_is_no_finding() {
     assert!(health.contains("t-0") && !health.contains(CODE), "{health}");
     two.cluster.output(&format!("cluster config unset {RATE}"));
     two.cluster.wait_until("the move", LIMIT, |view| replicas(view, "t", 2) == [0, 1]);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_throttled_reassignment_shows_its_bytes_and_leaves_no_throttle_behind() {
+    let two = Growing::start(2, &MANUAL);
+    two.cluster.create_topic("t", 1, 1, &[]);
+    two.assign("t", &[&[1]]);
+    two.fill("t", 0, BACKLOG);
+    let words = ["partition", "reassign", "t", "--to", "2", "--throttle", "1kB"];
+    let mut command = crate::common::commands::purlin_at(&two.cluster.bootstrap(), &words);
+    let mut waiting = Running(command.stderr(Stdio::null()).spawn().expect("starts"));
+    two.wait("a part is copied", || {
+        let moves = two.cluster.json("partition reassignments");
+        let bytes = |key: &str| moves[0][key].as_u64().unwrap_or(0);
+        (1..bytes("bytes_total")).contains(&bytes("bytes_copied"))
+    });
+    two.cluster.wait_for_output(&["topic", "describe", "t"], FOLLOWERS);
+    let refusal = two.cluster.command(&words).expect_err("the node is throttled");
+    assert!(refusal.contains("node 2 is throttled already"), "{refusal}");
+
+    // The rest would take an hour if the throttle stayed.
+    crate::common::send_signal(waiting.0.id(), rustix::process::Signal::INT);
+    assert_eq!(waiting.0.wait().expect("ends").code(), Some(1));
+    two.cluster.wait_until("the move", LIMIT, |view| replicas(view, "t", 2) == [0, 1]);
+    two.cluster.output("partition reassignments --wait");
+
+    let back = two.cluster.json("partition reassign t --to 1 --throttle 1GB");
+    assert_eq!(back[0]["state"], "done");
+    two.wait("the list is gone", || !two.cluster.output("topic describe t").contains(FOLLOWERS));
+    two.wait("the rate is gone", || {
+        let words = ["partition", "reassign", "t", "--to", "1,2", "--throttle", "1GB", "--dry-run"];
+        two.cluster.command(&words).is_ok()
+    });
 }

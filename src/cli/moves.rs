@@ -1,0 +1,271 @@
+//! Follows the moves of replicas, and shows how far they are.
+
+use super::failure::Failure;
+use super::layout::LOOK_EVERY;
+use super::progress::{StatusLine, note};
+use super::text::bytes_for_people;
+use crate::client::Admin;
+use crate::client::admin::{Moving, ReplicaUsage, TopicPartition};
+use crate::types::{NodeId, span};
+use futures::future::join_all;
+use purlin_base::ordered::CollectTree as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal as _;
+use std::time::{Duration, Instant};
+
+/// How long a move may show no progress before the command says so.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+
+/// Time between two progress lines where stderr is not a terminal.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
+
+/// The shortest time between two requests for the sizes of replicas.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a node may take to report those sizes.
+const SIZES_WAIT: Duration = Duration::from_secs(2);
+
+/// A copy begins with a burst, so a shorter observation would promise too much.
+const ESTIMATE_AFTER: Duration = Duration::from_secs(3);
+
+/// Parses `--throttle`.
+pub(super) fn rate(text: &str) -> Result<u64, String> {
+    let bytes = crate::config::units::bytes(text).ok().filter(|bytes| *bytes > 0);
+    bytes.ok_or_else(|| {
+        "expected bytes per second above zero, such as 500kB, 50MB or 1GiB".to_owned()
+    })
+}
+
+/// The bytes that new replicas have, and those that they need in all.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Copied {
+    pub(super) bytes: u64,
+    pub(super) total: u64,
+}
+
+/// The replicas of each node that has reported them.
+type Sizes = BTreeMap<NodeId, BTreeMap<TopicPartition, ReplicaUsage>>;
+
+impl Copied {
+    /// `None` unless every new replica's node, and a node with an old replica, have reported.
+    fn of(place: &TopicPartition, adding: &[NodeId], sizes: &Sizes) -> Option<Self> {
+        let bytes = |usage: &ReplicaUsage| u64::try_from(usage.bytes).unwrap_or(0);
+        let sources = sizes.iter().filter(|(node, _)| !adding.contains(node));
+        let size = sources.filter_map(|(_, replicas)| replicas.get(place)).map(bytes).max()?;
+        let mut copied = Self::default();
+        for node in adding {
+            copied.bytes += sizes.get(node)?.get(place).map_or(0, bytes).min(size);
+            copied.total += size;
+        }
+        Some(copied)
+    }
+
+    /// The sum of the measured moves, of which those that are not `open` have ended. `None` if an
+    /// open one has not been measured.
+    fn sum(
+        measured: &BTreeMap<TopicPartition, Self>,
+        open: &BTreeSet<TopicPartition>,
+    ) -> Option<Self> {
+        let mut sum = Self::default();
+        for (place, copied) in measured {
+            sum.bytes += if open.contains(place) { copied.bytes } else { copied.total };
+            sum.total += copied.total;
+        }
+        open.iter().all(|place| measured.contains_key(place)).then_some(sum)
+    }
+}
+
+/// How far these moves are. One whose nodes do not report their sizes is left out.
+pub(super) async fn measure(
+    admin: &Admin,
+    moving: &BTreeMap<TopicPartition, Moving>,
+) -> BTreeMap<TopicPartition, Copied> {
+    if moving.is_empty() {
+        return BTreeMap::new();
+    }
+    let Ok(cluster) = admin.describe_cluster().await else { return BTreeMap::new() };
+    let ask = |node: NodeId| async move {
+        let usage = tokio::time::timeout(SIZES_WAIT, admin.usage(node)).await;
+        usage.ok().and_then(Result::ok).map(|usage| (node, usage))
+    };
+    let live = cluster.brokers.iter().filter(|broker| !broker.fenced).map(|broker| broker.id);
+    let sizes: Sizes = join_all(live.map(ask)).await.into_iter().flatten().collect_tree();
+    moving
+        .iter()
+        .filter_map(|(place, way)| Some((place.clone(), Copied::of(place, &way.adding, &sizes)?)))
+        .collect_tree()
+}
+
+/// Estimates the time left from how fast the remaining bytes have shrunk.
+#[derive(Debug, Default)]
+struct Pace {
+    /// When the most bytes remained, and how many.
+    peak: Option<(Instant, u64)>,
+}
+
+impl Pace {
+    fn time_left(&mut self, remaining: u64, now: Instant) -> Option<Duration> {
+        // A plan or a partition that has grown makes the earlier figure meaningless.
+        self.peak.take_if(|(_, peak)| remaining > *peak);
+        let (since, peak) = *self.peak.get_or_insert((now, remaining));
+        let elapsed = now.duration_since(since);
+        if elapsed < ESTIMATE_AFTER || remaining == 0 || remaining == peak {
+            return None;
+        }
+        let share = remaining as f64 / (peak - remaining) as f64;
+        Duration::try_from_secs_f64(elapsed.as_secs_f64() * share).ok()
+    }
+}
+
+/// Shows progress on stderr: as a line that changes on a terminal, and otherwise as a new line
+/// every [`REPORT_EVERY`].
+pub(super) struct Reporter {
+    line: StatusLine,
+    reported: Instant,
+    pace: Pace,
+}
+
+impl Reporter {
+    pub(super) fn start() -> Self {
+        Self { line: StatusLine::new(), reported: Instant::now(), pace: Pace::default() }
+    }
+
+    /// Adds the time left to `text`, once the `remaining` bytes allow an estimate.
+    pub(super) fn show(&mut self, text: &str, remaining: Option<u64>) {
+        let left = remaining.and_then(|bytes| self.pace.time_left(bytes, Instant::now()));
+        let text = match left.and_then(|left| i64::try_from(left.as_millis()).ok()) {
+            Some(ms) => format!("{text}; about {} left", span::rounded(ms.max(1_000))),
+            None => text.to_owned(),
+        };
+        self.line.show(&text);
+        if self.reported.elapsed() >= REPORT_EVERY && !std::io::stderr().is_terminal() {
+            note(&text);
+            self.reported = Instant::now();
+        }
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.line.finish();
+    }
+}
+
+/// `1 of 3 partitions done, 2.0 MB of 9.0 MB copied`.
+pub(super) fn progress_text(done: u64, total: u64, copied: Option<Copied>) -> String {
+    let bytes = copied.map(|copied| {
+        let bytes = bytes_for_people(copied.bytes);
+        format!(", {bytes} of {} copied", bytes_for_people(copied.total))
+    });
+    format!("{done} of {total} partitions done{}", bytes.unwrap_or_default())
+}
+
+/// Waits until none of these partitions is being reassigned.
+pub(super) async fn wait_for_moves(
+    admin: &Admin,
+    what: &str,
+    mut open: BTreeSet<TopicPartition>,
+) -> Result<(), Failure> {
+    let total = open.len();
+    let mut reporter = Reporter::start();
+    let mut measured = BTreeMap::new();
+    let mut measure_at = Instant::now() + MEASURE_EVERY;
+    let mut last = (total, None);
+    // The warning about a move that stands still is due then, unless it has been given.
+    let mut warn_at = Some(Instant::now() + STUCK_AFTER);
+    loop {
+        let mut moving = admin.moving().await?;
+        open.retain(|place| moving.contains_key(place));
+        let Some((topic, number)) = open.first() else { return Ok(()) };
+        if Instant::now() >= measure_at {
+            let began = Instant::now();
+            moving.retain(|place, _| open.contains(place));
+            measured.extend(measure(admin, &moving).await);
+            // Nodes list all their replicas, so a large cluster is asked less often.
+            measure_at = Instant::now() + MEASURE_EVERY.max(began.elapsed() * 5);
+        }
+        let copied = Copied::sum(&measured, &open);
+        let reached = (open.len(), copied.map(|copied| copied.bytes));
+        if reached != last {
+            last = reached;
+            warn_at = Some(Instant::now() + STUCK_AFTER);
+        }
+        let text = progress_text((total - open.len()) as u64, total as u64, copied);
+        let remaining = copied.map(|copied| copied.total - copied.bytes);
+        reporter.show(&format!("{what}: {text}"), remaining);
+        if warn_at.take_if(|due| Instant::now() >= *due).is_some() {
+            let first = format!("{topic}-{number}");
+            purlin_base::warn!(
+                "{what}: {} partitions are still being copied ({} among them); it goes on also when \
+                 this command is interrupted: purlin cluster health shows what holds it up",
+                open.len(),
+                first
+            );
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(number: i32) -> TopicPartition {
+        ("t".to_owned(), number)
+    }
+
+    #[test]
+    fn rates_take_decimal_and_binary_units() {
+        assert_eq!(rate("1000"), Ok(1_000));
+        assert_eq!(rate("50MB"), Ok(50_000_000));
+        assert_eq!(rate("1.5 kB/s"), Ok(1_500));
+        assert_eq!(rate("2MiB"), Ok(2 << 20));
+        for bad in ["", "0", "-5M", "MB", "5 parsecs", "1e99", "inf", "é"] {
+            assert!(rate(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn each_new_replica_needs_the_bytes_of_the_largest_old_one() {
+        let holding = |bytes| BTreeMap::from([(place(0), ReplicaUsage { bytes, lag: 0 })]);
+        let sizes = Sizes::from([
+            (NodeId(1), holding(900)),
+            (NodeId(2), holding(1_000)),
+            (NodeId(3), holding(250)),
+            (NodeId(4), BTreeMap::new()),
+        ]);
+        let copied = |number, adding: &[i32]| {
+            Copied::of(&place(number), &Vec::from_iter(adding.iter().copied().map(NodeId)), &sizes)
+        };
+        assert_eq!(copied(0, &[3, 4]), Some(Copied { bytes: 250, total: 2_000 }));
+        assert_eq!(copied(0, &[2]), Some(Copied { bytes: 900, total: 900 }));
+        assert_eq!(copied(0, &[3, 5]), None, "a new replica's node is silent");
+        assert_eq!(copied(1, &[3]), None, "no old replica is known");
+    }
+
+    #[test]
+    fn a_move_that_has_ended_counts_whole_and_an_unknown_one_hides_the_bytes() {
+        let half = Copied { bytes: 500, total: 1_000 };
+        let measured = BTreeMap::from([(place(0), half), (place(1), half)]);
+        let text = |open| progress_text(1, 2, Copied::sum(&measured, &BTreeSet::from([open])));
+        assert_eq!(text(place(1)), "1 of 2 partitions done, 1.5 kB of 2.0 kB copied");
+        assert_eq!(text(place(2)), "1 of 2 partitions done");
+    }
+
+    #[test]
+    fn the_time_left_follows_the_pace_and_is_unknown_without_one() {
+        let began = Instant::now();
+        let mut pace = Pace::default();
+        let mut left = |remaining: u64, seconds: u64| {
+            let now = began + Duration::from_secs(seconds);
+            pace.time_left(remaining, now).map(|left| left.as_secs())
+        };
+        assert_eq!(left(1_000, 0), None);
+        assert_eq!(left(900, 1), None, "it is too early");
+        assert_eq!(left(800, 10), Some(40));
+        assert_eq!(left(2_000, 20), None, "the work has grown");
+        assert_eq!(left(2_000, 30), None, "nothing has been copied since");
+        assert_eq!(left(1_000, 40), Some(20));
+        assert_eq!(left(0, 50), None);
+    }
+}
