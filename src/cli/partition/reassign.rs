@@ -2,16 +2,18 @@
 
 use super::plan_file;
 use super::throttle::Throttle;
+use crate::cli::confirm::{self, Confirm};
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::LOOK_EVERY;
 use crate::cli::moves::{measure, rate, wait_for_moves};
 use crate::cli::output::table;
 use crate::cli::selection::{self, Selection};
+use crate::cli::text::counted;
 use crate::client::admin::{Move, TopicPartition};
 use crate::client::{Admin, Error};
 use crate::limits::REASSIGNMENTS_PER_REQUEST_MAX;
-use crate::types::NodeId;
+use crate::types::{NodeId, risks};
 use purlin_base::ordered::CollectTree as _;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -56,6 +58,8 @@ pub(in crate::cli) struct ReassignArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
     cluster: ClusterArgs,
 }
 
@@ -90,6 +94,11 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
     if let Some(throttle) = &throttle {
         throttle.check(&admin).await?;
     }
+    match lowering(&rows) {
+        Some(_) if args.dry_run => confirm::state(risks::LOWER_REPLICATION),
+        Some(question) => args.confirm.ask_despite(risks::LOWER_REPLICATION, &question)?,
+        None => {}
+    }
     let mut failure = None;
     if !args.dry_run {
         let work = Box::pin(async {
@@ -112,6 +121,20 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
         failure.get_or_insert(Failure::new("a move was cancelled or replaced meanwhile", LOOK));
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// The question to ask, if any partition would end with fewer replicas than it has.
+fn lowering(rows: &[Row]) -> Option<String> {
+    let mut lowered = rows.iter().filter_map(|row| {
+        let wanted = row.to.as_ref()?.len();
+        (wanted < row.original.len()).then_some((row, wanted))
+    });
+    let (Row { topic, partition, original, .. }, wanted) = lowered.next()?;
+    let others = match lowered.count() {
+        0 => String::new(),
+        count => format!(", and lower {} too", counted(count, "other partition")),
+    };
+    Some(format!("Lower {topic}-{partition} from {} replicas to {wanted}{others}?", original.len()))
 }
 
 fn throttle_of(rows: &[Row], bytes_per_second: u64) -> Throttle {
@@ -274,4 +297,36 @@ pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
     });
     let columns = ["topic", "partition", "adding", "removing", "bytes_copied", "bytes_total"];
     args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A partition on nodes 1 to 3, to which a move is adding node 4.
+    fn row(to: Option<&[i32]>) -> Row {
+        let ids = |ids: &[i32]| Vec::from_iter(ids.iter().copied().map(NodeId));
+        Row {
+            topic: "orders".to_owned(),
+            partition: 3,
+            from: ids(&[1, 2, 3, 4]),
+            original: ids(&[1, 2, 3]),
+            to: to.map(ids),
+            state: "planned",
+            error: None,
+        }
+    }
+
+    #[test]
+    fn only_a_plan_with_fewer_replicas_is_questioned() {
+        assert_eq!(lowering(&[row(Some(&[4, 5, 6])), row(Some(&[1, 2, 3, 4])), row(None)]), None);
+        assert_eq!(
+            lowering(&[row(Some(&[4, 5, 6])), row(Some(&[6]))]).as_deref(),
+            Some("Lower orders-3 from 3 replicas to 1?")
+        );
+        assert_eq!(
+            lowering(&[row(Some(&[1, 2])), row(Some(&[6]))]).as_deref(),
+            Some("Lower orders-3 from 3 replicas to 2, and lower 1 other partition too?")
+        );
+    }
 }

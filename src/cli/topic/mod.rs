@@ -7,7 +7,7 @@ mod describe;
 use super::confirm::{Confirm, is_watched};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, nearest};
-use super::output::Output;
+use super::output::{Output, table};
 use super::units::pair;
 use crate::client::admin::assessment::{Assessment, Assessor};
 use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, NewTopic, Resource};
@@ -251,7 +251,9 @@ struct TopicRow {
     topic: String,
     id: Option<String>,
     partitions: usize,
+    /// The fewest replicas that a partition has.
     replication_factor: usize,
+    replication_factor_max: usize,
     internal: bool,
     under_replicated: usize,
     leaderless: usize,
@@ -259,11 +261,13 @@ struct TopicRow {
 
 impl TopicRow {
     fn new(topic: &TopicInfo) -> Self {
+        let replicas = || topic.partitions.iter().map(|partition| partition.replicas.len());
         Self {
             topic: topic.name.clone(),
             id: (!topic.id.is_zero()).then(|| topic.id.to_string()),
             partitions: topic.partitions.len(),
-            replication_factor: topic.partitions.first().map_or(0, |one| one.replicas.len()),
+            replication_factor: replicas().min().unwrap_or(0),
+            replication_factor_max: replicas().max().unwrap_or(0),
             internal: topic.internal,
             under_replicated: topic
                 .partitions
@@ -272,6 +276,16 @@ impl TopicRow {
                 .count(),
             leaderless: topic.partitions.iter().filter(|one| one.leader.is_none()).count(),
         }
+    }
+
+    /// The row for a table, which shows unequal numbers of replicas as a range.
+    fn shown(&self) -> serde_json::Value {
+        let mut row = serde_json::json!(self);
+        if self.replication_factor < self.replication_factor_max {
+            let range = format!("{}-{}", self.replication_factor, self.replication_factor_max);
+            row["replication_factor"] = range.into();
+        }
+        row
     }
 }
 
@@ -285,7 +299,8 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         .map(|topic| TopicRow::new(topic))
         .collect();
     let columns = ["topic", "partitions", "replication_factor", "under_replicated", "leaderless"];
-    args.cluster.output.rows(&columns, &rows)
+    let text = || table(&columns, &Vec::from_iter(rows.iter().map(TopicRow::shown)));
+    args.cluster.output.list(&rows, text)
 }
 
 #[derive(Serialize)]

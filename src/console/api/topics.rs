@@ -65,7 +65,12 @@ impl<'a> Summary<'a> {
             id: topic.id.to_string(),
             internal: topic.internal,
             partitions: topic.partitions.len(),
-            replication_factor: topic.partitions.first().map_or(0, |one| one.replicas.len()),
+            replication_factor: topic
+                .partitions
+                .iter()
+                .map(|one| one.replicas.len())
+                .min()
+                .unwrap_or(0),
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
             bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, one| sum + one),

@@ -1,6 +1,6 @@
 //! Replication factors that nobody chose grow as nodes join.
 
-use super::Growing;
+use super::{Growing, MANUAL};
 use crate::common::script::Shell;
 
 #[test]
@@ -35,4 +35,30 @@ fn topics_that_were_written_before_the_other_nodes_joined_get_their_replicas() {
         let view = grown.cluster.view().expect("a response");
         assert_eq!(view[&(format!("{topic}-again"), 0)].replicas.len(), factor, "{topic}");
     }
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_terminal_is_asked_before_a_partition_loses_replicas_and_the_list_shows_the_range() {
+    let two = Growing::start(2, &MANUAL);
+    two.cluster.create_topic("t", 2, 2, &[]);
+    let typed = |line: &str, answer: &str| {
+        let words = Vec::from_iter(line.split(' '));
+        let command = crate::common::commands::purlin_at(&two.cluster.bootstrap(), &words);
+        crate::operations::on_terminal(command, answer)
+    };
+    let factors = || {
+        let topics = two.cluster.json("topic list");
+        ["replication_factor", "replication_factor_max"].map(|key| topics[0][key].as_u64())
+    };
+    let (succeeded, shown) = typed("partition reassign t:1 --to 2,1", "n\n");
+    assert!(succeeded && !shown.contains("[y/N]"), "{shown}");
+    let (succeeded, shown) = typed("partition reassign t:1 --to 2", "n\n");
+    assert!(!succeeded && shown.contains("Lower t-1 from 2 replicas to 1?"), "{shown}");
+    assert_eq!(factors(), [Some(2), Some(2)]);
+
+    let (succeeded, shown) = typed("partition reassign t:1 --to 2", "y\n");
+    assert!(succeeded, "{shown}");
+    two.wait("the list is true", || factors() == [Some(1), Some(2)]);
+    two.cluster.wait_for_output(&["topic", "list"], " 1-2 ");
 }
