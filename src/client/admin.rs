@@ -20,6 +20,7 @@ mod verify;
 pub use access::QuotaChange;
 pub use groups::{GroupInfo, GroupListing, GroupMember, TopicPartition};
 pub use replicas::{Move, Moving, PartitionState, QuorumInfo, QuorumMember, ReplicaUsage};
+pub use replicas::{Moves, Replication};
 pub use share::SHARE;
 pub use share::ShareOffset;
 pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};

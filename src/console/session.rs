@@ -5,6 +5,7 @@ use super::cached::Cached;
 use super::error::Error;
 use super::login;
 use super::survey::{self, Disks};
+use crate::client::admin::Moves;
 use crate::client::admin::health::Facts;
 use crate::client::cluster::Snapshot;
 use crate::client::{Admin, Cluster};
@@ -24,6 +25,7 @@ pub(super) struct Session {
     pub(super) admin: Admin,
     pub(super) registry: Registry,
     topics: Cached<Snapshot>,
+    topics_and_moves: Cached<(Snapshot, Moves)>,
     facts: Cached<Facts>,
     disks: Cached<Disks>,
 }
@@ -34,9 +36,16 @@ impl Session {
         Ok(self.topics.get(METADATA_AGE_MS, self.admin.all_topics()).await?)
     }
 
+    /// The same topics, with the moves that were in progress at that time.
+    pub(super) async fn topics_and_moves(&self) -> Result<Arc<(Snapshot, Moves)>, Error> {
+        let load = Box::pin(self.admin.topics_and_moves());
+        Ok(self.topics_and_moves.get(METADATA_AGE_MS, load).await?)
+    }
+
     /// After a change, so that the user sees it at once.
     pub(super) async fn forget_topics(&self) {
         self.topics.clear().await;
+        self.topics_and_moves.clear().await;
     }
 
     pub(super) async fn facts(&self) -> Result<Arc<Facts>, Error> {
@@ -75,6 +84,7 @@ impl Sessions {
                 registry: Registry::through(&cluster),
                 cluster,
                 topics: Cached::default(),
+                topics_and_moves: Cached::default(),
                 facts: Cached::default(),
                 disks: Cached::default(),
             }))

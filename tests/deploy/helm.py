@@ -258,6 +258,7 @@ def lifecycle(work):
     assert release.stateful_set["spec"]["template"] == template, "scaling would restart every pod"
     release.start()
     eventually(lambda: [row for row in release.json("node list") if row["node"] == 4 and row["replicas"]], "replicas on the new pod")
+    eventually(lambda: not release.json("partition reassignments"), "the end of the moves")
     until_healthy(*release.login())
     print("helm: scale-up; the new pod received replicas")
 

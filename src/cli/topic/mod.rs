@@ -10,7 +10,7 @@ use super::failure::{Failure, did_you_mean, nearest};
 use super::output::{Output, table};
 use super::units::pair;
 use crate::client::admin::assessment::{Assessment, Assessor};
-use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, NewTopic, Resource};
+use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, Moves, NewTopic, Resource};
 use crate::client::cluster::TopicInfo;
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
@@ -260,8 +260,9 @@ struct TopicRow {
 }
 
 impl TopicRow {
-    fn new(topic: &TopicInfo) -> Self {
-        let replicas = || topic.partitions.iter().map(|partition| partition.replicas.len());
+    fn new(topic: &TopicInfo, moves: &Moves) -> Self {
+        let replication = moves.replication(topic);
+        let replicas = || replication.iter().map(|partition| partition.replicas);
         Self {
             topic: topic.name.clone(),
             id: (!topic.id.is_zero()).then(|| topic.id.to_string()),
@@ -269,11 +270,7 @@ impl TopicRow {
             replication_factor: replicas().min().unwrap_or(0),
             replication_factor_max: replicas().max().unwrap_or(0),
             internal: topic.internal,
-            under_replicated: topic
-                .partitions
-                .iter()
-                .filter(|one| one.isr.len() < one.replicas.len())
-                .count(),
+            under_replicated: replication.iter().filter(|one| one.is_under_replicated).count(),
             leaderless: topic.partitions.iter().filter(|one| one.leader.is_none()).count(),
         }
     }
@@ -291,12 +288,12 @@ impl TopicRow {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let admin = args.cluster.admin().await?;
-    let snapshot = admin.all_topics().await?;
+    let (snapshot, moves) = admin.topics_and_moves().await?;
     let rows: Vec<TopicRow> = snapshot
         .topics
         .values()
         .filter(|topic| args.internal || !topic.internal)
-        .map(|topic| TopicRow::new(topic))
+        .map(|topic| TopicRow::new(topic, &moves))
         .collect();
     let columns = ["topic", "partitions", "replication_factor", "under_replicated", "leaderless"];
     let text = || table(&columns, &Vec::from_iter(rows.iter().map(TopicRow::shown)));

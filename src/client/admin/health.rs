@@ -1,7 +1,7 @@
 //! The cluster's health: what is degraded, and what still works. `purlin cluster health` and the
 //! console both show it.
 
-use super::{Admin, ClusterBroker, ClusterInfo, QuorumInfo};
+use super::{Admin, ClusterBroker, ClusterInfo, Moves, QuorumInfo};
 use crate::client::Error;
 use crate::client::cluster::{PartitionInfo, Snapshot};
 use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
@@ -49,7 +49,7 @@ pub struct Health {
     pub fenced: Vec<i32>,
     /// Nodes that do not answer here, fenced or not.
     pub unreachable: Vec<i32>,
-    /// Partitions with replicas that are not in sync.
+    /// Partitions with replicas that are not in sync, other than those that a move is adding.
     pub under_replicated: Vec<String>,
     /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
     /// answered with success.
@@ -149,6 +149,7 @@ pub struct Quorum {
 pub struct Facts {
     pub cluster: ClusterInfo,
     pub topics: Snapshot,
+    pub moves: Moves,
     pub unreachable: BTreeSet<NodeId>,
     pub quorum: Option<QuorumInfo>,
     /// `min.insync.replicas` by topic, of those with a replica that is not in sync or does not
@@ -181,7 +182,7 @@ impl Admin {
     #[doc(hidden)]
     pub async fn health_facts(&self) -> Result<Facts, Error> {
         // First, because it moves the client from a read-only node to the majority, if there is one.
-        let topics = self.all_topics().await?;
+        let (topics, moves) = self.topics_and_moves().await?;
         let cluster = self.describe_cluster().await?;
         let asked = cluster.brokers.iter().filter(|one| !is_superseded(one, &cluster.brokers));
         let reports = self.reports(&asked.cloned().collect::<Vec<_>>()).await;
@@ -193,7 +194,7 @@ impl Admin {
         let quorum = tokio::time::timeout(ANSWER_MAX, self.describe_quorum());
         let (quorum, healing) = tokio::join!(quorum, self.healing());
         let quorum = quorum.ok().and_then(Result::ok);
-        Ok(Facts { cluster, topics, unreachable, quorum, min_isr, reports, healing })
+        Ok(Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing })
     }
 
     /// Empty if no broker tells in time.
@@ -252,7 +253,7 @@ enum Access {
 /// change, so that the ISR can shrink.
 fn access(
     one: &PartitionInfo,
-    min_isr: Option<usize>,
+    insync_needed: usize,
     unreachable: &BTreeSet<NodeId>,
     gone: &BTreeSet<NodeId>,
     elects: bool,
@@ -265,8 +266,7 @@ fn access(
         return Access::ReadOnly;
     }
     let alive = one.isr.iter().filter(|id| !gone.contains(id)).count();
-    // A partition with fewer replicas than that needs all it has.
-    if alive < min_isr.unwrap_or(1).min(one.replicas.len()) {
+    if alive < insync_needed {
         return Access::BelowMinIsr;
     }
     if alive < one.isr.len() && !elects {
@@ -276,7 +276,7 @@ fn access(
 }
 
 pub fn judge(facts: &Facts) -> Health {
-    let Facts { cluster, topics, unreachable, quorum, min_isr, reports, healing } = facts;
+    let Facts { cluster, topics, moves, unreachable, quorum, min_isr, reports, healing } = facts;
     let mut findings = Vec::new();
     for (&node, report) in reports {
         let found = report.findings.iter().cloned();
@@ -312,17 +312,20 @@ pub fn judge(facts: &Facts) -> Health {
     let unreadable = by_reporter(reports, |report| &report.unreadable);
     let waiting = by_reporter(reports, |report| &report.stalled);
     for topic in topics.topics.values() {
-        let minimum = min_isr.get(&topic.name).copied();
-        for (number, one) in topic.partitions.iter().enumerate() {
+        let minimum = min_isr.get(&topic.name).copied().unwrap_or(1);
+        let partitions = topic.partitions.iter().zip(moves.replication(topic));
+        for (number, (one, replication)) in partitions.enumerate() {
             let name = || format!("{}-{number}", topic.name);
             health.partitions += 1;
-            if one.isr.len() < one.replicas.len() {
+            if replication.is_under_replicated {
                 health.under_replicated.push(name());
             }
-            if one.replicas.len() == 1 && health.brokers > 1 {
+            if replication.replicas == 1 && health.brokers > 1 {
                 health.single_replica.push(name());
             }
-            let access = access(one, minimum, unreachable, &gone, elects);
+            // A partition with fewer replicas than the minimum needs all it has.
+            let needed = minimum.min(replication.insync_needed_max);
+            let access = access(one, needed, unreachable, &gone, elects);
             let is_led = !matches!(access, Access::Offline | Access::LeaderUnreachable);
             if is_led && !unreadable.is_empty() && unreadable.contains(&(one.leader, &name())) {
                 health.unreadable.push(name());

@@ -1,6 +1,9 @@
 //! Administration of nodes and replicas: the metadata group, reassignments, elections, removal.
 
+mod moves;
 mod rebalance;
+
+pub use moves::{Moves, Replication};
 
 use super::{Admin, ClusterBroker, check, left_out, moved};
 use crate::client::Error;

@@ -2,7 +2,7 @@
 
 use super::{Call, Error, to_json};
 use crate::client::admin::assessment::Assessor;
-use crate::client::admin::{self, ConfigChange};
+use crate::client::admin::{self, ConfigChange, Moves, Replication};
 use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
 use crate::config::units;
 use crate::console::session::Session;
@@ -26,11 +26,11 @@ enum State {
 }
 
 impl State {
-    fn of(partition: &PartitionInfo) -> Self {
+    fn of(partition: &PartitionInfo, replication: &Replication) -> Self {
         match partition.leader {
             None => Self::Offline,
             Some(_) if partition.is_read_only() => Self::ReadOnly,
-            Some(_) if partition.isr.len() < partition.replicas.len() => Self::UnderReplicated,
+            Some(_) if replication.is_under_replicated => Self::UnderReplicated,
             Some(_) => Self::Healthy,
         }
     }
@@ -55,8 +55,11 @@ struct Summary<'a> {
 }
 
 impl<'a> Summary<'a> {
-    fn of(topic: &'a TopicInfo, disks: &Disks) -> Self {
-        let states = || topic.partitions.iter().map(State::of);
+    fn of(topic: &'a TopicInfo, replication: &[Replication], disks: &Disks) -> Self {
+        let states = || {
+            let partitions = topic.partitions.iter().zip(replication);
+            partitions.map(|(partition, replication)| State::of(partition, replication))
+        };
         let total = |bytes: fn(&TierUsage) -> Option<u64>| {
             disks.tiers.of_topic(&topic.name).map(bytes).reduce(|sum, one| Some(sum? + one?))?
         };
@@ -65,12 +68,7 @@ impl<'a> Summary<'a> {
             id: topic.id.to_string(),
             internal: topic.internal,
             partitions: topic.partitions.len(),
-            replication_factor: topic
-                .partitions
-                .iter()
-                .map(|one| one.replicas.len())
-                .min()
-                .unwrap_or(0),
+            replication_factor: replication.iter().map(|one| one.replicas).min().unwrap_or(0),
             state: states().max().unwrap_or(State::Offline),
             unhealthy_partitions: states().filter(|state| *state != State::Healthy).count(),
             bytes: disks.partitions.of_topic(&topic.name).copied().reduce(|sum, one| sum + one),
@@ -94,13 +92,13 @@ impl<'a> Summary<'a> {
     }
 }
 
-/// Replica sizes need Describe on the cluster.
+/// Replica sizes and moves need Describe on the cluster.
+fn may_see_replicas(call: &Call<'_>) -> bool {
+    call.may.allows(Operation::Describe, Resource::CLUSTER)
+}
+
 async fn disks(call: &Call<'_>, session: &Session) -> Arc<Disks> {
-    if call.may.allows(Operation::Describe, Resource::CLUSTER) {
-        session.disks().await
-    } else {
-        Arc::default()
-    }
+    if may_see_replicas(call) { session.disks().await } else { Arc::default() }
 }
 
 pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
@@ -108,13 +106,17 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     let (matches, internal) = (params.search(), params.flag("internal")?);
     let sort = params.choice("sort", &["name", "partitions", "bytes", "state"])?;
     let session = call.session().await?;
-    let snapshot = session.topics().await?;
+    let listed = match may_see_replicas(call) {
+        true => session.topics_and_moves().await?,
+        false => Arc::new((Arc::unwrap_or_clone(session.topics().await?), Moves::default())),
+    };
+    let (snapshot, moves) = &*listed;
     let disks = disks(call, &session).await;
     let mut all = Vec::new();
     for topic in snapshot.topics.values() {
         if (internal || !topic.internal) && matches(&topic.name) && call.may.see_topic(&topic.name)
         {
-            all.push(Summary::of(topic, &disks));
+            all.push(Summary::of(topic, &moves.replication(topic), &disks));
         }
     }
     match sort {
@@ -125,7 +127,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
     }
     let mut page = params.page(all)?;
     let places = page.items.iter().flat_map(Summary::places).collect();
-    let bounds = survey::bounds(&session.cluster, &snapshot, places).await;
+    let bounds = survey::bounds(&session.cluster, snapshot, places).await;
     page.items.iter_mut().for_each(|topic| topic.count(&bounds));
     to_json(&json!({ "topics": page }))
 }
@@ -148,17 +150,23 @@ pub(super) async fn show(call: &Call<'_>, name: &str) -> Result<String, Error> {
     let only_unhealthy = params.flag("unhealthy")?;
     let (session, snapshot, topic) = find(call, name).await?;
     let disks = disks(call, &session).await;
-    let mut summary = Summary::of(&topic, &disks);
+    let moves = match may_see_replicas(call) {
+        true => session.admin.moves_for(&topic).await,
+        false => Moves::default(),
+    };
+    let replication = moves.replication(&topic);
+    let mut summary = Summary::of(&topic, &replication, &disks);
     let bounds = survey::bounds(&session.cluster, &snapshot, summary.places().collect()).await;
     summary.count(&bounds);
     let mut all: Vec<(i32, &PartitionInfo)> = (0..).zip(&topic.partitions).collect();
-    all.retain(|(_, one)| !only_unhealthy || State::of(one) != State::Healthy);
+    let state = |number: i32, one: &PartitionInfo| State::of(one, &replication[number as usize]);
+    all.retain(|&(number, one)| !only_unhealthy || state(number, one) != State::Healthy);
     let partitions = params.page(all)?.map(|(number, one)| {
         let bounds = bounds.get(name, number).copied().unwrap_or_default();
         let tiers = disks.tiers.get(name, number).copied().unwrap_or_default();
         json!({
             "partition": number,
-            "state": State::of(one),
+            "state": state(number, one),
             "leader": one.leader,
             "leader_epoch": one.leader_epoch.0,
             "replicas": one.replicas,

@@ -538,8 +538,8 @@ table! {
         command: "purlin txn list --hanging",
     }
     UNDER_REPLICATED = "under_replicated", Degraded, counted {
-        meaning: "A partition with a replica here has one that is out of sync. A partition that \
-            a [rebalance](../operating/OPERATIONS.md#rebalancing) is copying counts too.",
+        meaning: "A partition with a replica here has one that is out of sync. A replica that \
+            a [move](../operating/OPERATIONS.md#partitions) is adding does not count.",
         cure: "Start the missing nodes. If all run, [check the \
             follower](../operating/MONITORING.md#purlinunderreplicated).",
     }

@@ -64,6 +64,14 @@ pub(super) fn alter(
     command.partitions.into_iter().map(&mut alter).collect()
 }
 
+impl Partition {
+    /// Whether a replica is out of sync. One that a move is adding is not missing.
+    #[must_use]
+    pub fn is_under_replicated(&self) -> bool {
+        self.replicas.iter().any(|id| !self.isr.contains(id) && !self.adding.contains(id))
+    }
+}
+
 /// The replicas before any reassignment.
 fn original(partition: &Partition) -> Vec<NodeId> {
     let stays = |id: &NodeId| !partition.adding.contains(id);

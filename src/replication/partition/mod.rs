@@ -248,13 +248,6 @@ impl Partition {
         self.lock().replica.leader().is_some()
     }
 
-    /// Whether the leader has fewer in-sync replicas than replicas. False on a follower.
-    #[must_use]
-    pub fn is_under_replicated(&self) -> bool {
-        let inner = self.lock();
-        inner.replica.leader().is_some_and(|leader| leader.isr().len() < leader.replica_count())
-    }
-
     /// How many offsets each follower is behind the log end, as far as it was heard of in this
     /// leader epoch. Empty on a follower.
     #[must_use]

@@ -191,10 +191,13 @@ fn partitions(out: &mut Page, services: &Services) {
         "Partitions that this node leads.",
         count(&|partition| partition.is_leader()),
     );
+    let image = services.metadata.image();
+    let decided = image.topics().flat_map(|topic| topic.partitions()).map(|(_, one)| one);
+    let led = decided.filter(|partition| partition.leader == Some(services.reconciler.node));
     out.gauge(
         "purlin_partitions_under_replicated",
-        "Led partitions with fewer in-sync replicas than replicas.",
-        count(&|partition| partition.is_under_replicated()),
+        "Led partitions with a replica that is out of sync, other than one that a move is adding.",
+        led.filter(|partition| partition.is_under_replicated()).count(),
     );
     let failed = services.reconciler.open_failures() + count(&|p| p.failure().is_some());
     out.gauge(

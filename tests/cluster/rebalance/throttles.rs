@@ -69,9 +69,20 @@ fn a_throttled_move_of_a_whole_partition_is_no_finding() {
     two.wait("the copy waits", || {
         crate::common::cluster::metric(admin, "purlin_partitions_catching_up") == Some(1)
     });
-    let health =
-        two.cluster.command(&["cluster", "health", "-o", "json"]).unwrap_or_else(|text| text);
-    assert!(health.contains("t-0") && !health.contains(CODE), "{health}");
+    two.cluster.wait_healthy();
+    let health = two.cluster.json("cluster health");
+    assert!(!health.to_string().contains(CODE), "{health}");
+    assert_eq!(health["single_replica"], serde_json::json!(["t-0"]));
+    let listed = two.cluster.json("topic list");
+    assert!(listed[0]["replication_factor"] == 1 && listed[0]["under_replicated"] == 0, "{listed}");
+    let leader = &two.cluster.nodes()[0];
+    let metric = "purlin_partitions_under_replicated";
+    assert_eq!(crate::common::cluster::metric(&leader.ready().admin, metric), Some(0));
+    for path in ["/api/v1/topics", "/api/v1/topics/t"] {
+        let (_, body) = leader.admin_get(path);
+        assert!(body.contains(r#""state":"healthy""#), "{path}: {body}");
+    }
+    assert_eq!(two.cluster.json("partition reassignments")[0]["topic"], "t", "it still moves");
     two.cluster.output(&format!("cluster config unset {RATE}"));
     two.cluster.wait_until("the move", LIMIT, |view| replicas(view, "t", 2) == [0, 1]);
 }

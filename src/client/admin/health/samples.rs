@@ -46,6 +46,7 @@ pub(super) fn facts(fenced: &[i32], isr: &[i32], min_isr: usize) -> Facts {
             brokers: nodes.map(broker).to_vec(),
         },
         topics,
+        moves: Moves::default(),
         unreachable: ids(fenced).into_iter().collect_tree(),
         quorum: Some(QuorumInfo {
             leader: Some(NodeId(1)),

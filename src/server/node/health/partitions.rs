@@ -123,7 +123,7 @@ fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + u
         for (index, partition) in topic.partitions().filter(|(_, p)| p.replicas.contains(&node)) {
             let list = match partition.isr.len() {
                 _ if partition.leader.is_none() => &mut offline,
-                count if count == partition.replicas.len() => continue,
+                _ if !partition.is_under_replicated() => continue,
                 count if count < image.insync_replicas_min(topic, partition) => &mut below_min,
                 _ => &mut under,
             };

@@ -33,9 +33,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 /// Whether this node's copy makes up for a missing one. A move of a whole partition is no recovery:
 /// slowing it is what a throttle is for.
 fn is_recovering(partition: &Partition, node: NodeId) -> bool {
-    let is_out = |id: &NodeId| !partition.isr.contains(id);
-    let mut original = partition.replicas.iter().filter(|id| !partition.adding.contains(id));
-    is_out(&node) && original.any(is_out)
+    !partition.isr.contains(&node) && partition.is_under_replicated()
 }
 
 fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {

@@ -1,0 +1,135 @@
+//! Tells a replica that a move is adding from one that is missing. Metadata shows both as out of sync.
+
+use super::super::Admin;
+use super::Moving;
+use crate::client::Error;
+use crate::client::cluster::{PartitionInfo, Snapshot, TopicInfo};
+use purlin_base::types::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long a broker may take to list the moves.
+const LISTING_WAIT: Duration = Duration::from_secs(2);
+
+/// The moves in progress, by topic and partition.
+#[derive(Debug, Default)]
+pub struct Moves(BTreeMap<String, BTreeMap<i32, Moving>>);
+
+/// How a partition is replicated. A replica that is being added counts once its move is complete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replication {
+    pub replicas: usize,
+    /// The most in-sync replicas that a write can need: those before or after the move, whichever
+    /// are fewer.
+    pub insync_needed_max: usize,
+    /// Whether one of the `replicas` is out of sync.
+    pub is_under_replicated: bool,
+}
+
+impl Moves {
+    /// Adds moves as [`Admin::moving`] lists them. Each replaces an earlier one of its partition.
+    pub fn add(&mut self, moving: BTreeMap<(String, i32), Moving>) {
+        for ((topic, partition), way) in moving {
+            self.0.entry(topic).or_default().insert(partition, way);
+        }
+    }
+
+    /// The replication of each of the topic's partitions, in their order.
+    pub fn replication(&self, topic: &TopicInfo) -> Vec<Replication> {
+        let moves = self.0.get(&topic.name);
+        let of = |(number, partition): (i32, &PartitionInfo)| {
+            Replication::of(partition, moves.and_then(|moves| moves.get(&number)))
+        };
+        (0..).zip(&topic.partitions).map(of).collect()
+    }
+}
+
+impl Replication {
+    /// `partition` may have been described just before the move began, or just after it ended.
+    fn of(partition: &PartitionInfo, way: Option<&Moving>) -> Self {
+        let adding: &[NodeId] = way.map(|way| way.adding.as_slice()).unwrap_or_default();
+        let removing: &[NodeId] = way.map(|way| way.removing.as_slice()).unwrap_or_default();
+        let original = || partition.replicas.iter().filter(|id| !adding.contains(id));
+        let removed = removing.iter().filter(|id| !partition.replicas.contains(id)).count();
+        let replicas = original().count() + removed;
+        let target = (replicas + adding.len()).saturating_sub(removing.len());
+        Self {
+            replicas,
+            insync_needed_max: replicas.min(target),
+            is_under_replicated: original().any(|id| !partition.isr.contains(id)),
+        }
+    }
+}
+
+/// Whether a move would change nothing about how the topic is judged.
+fn is_in_sync(topic: &TopicInfo) -> bool {
+    topic.partitions.iter().all(|partition| partition.isr.len() == partition.replicas.len())
+}
+
+impl Admin {
+    /// All topics, and the moves that explain replicas which are out of sync. If the broker does not
+    /// list its moves, every such replica counts as missing.
+    #[doc(hidden)]
+    pub async fn topics_and_moves(&self) -> Result<(Snapshot, Moves), Error> {
+        let mut topics = self.all_topics().await?;
+        let mut moves = Moves::default();
+        if !topics.topics.values().all(|topic| is_in_sync(topic))
+            && let Some(earlier) = self.moving_in_time().await
+        {
+            // A move may end or begin around a listing of topics, so moves are read on both sides of one.
+            topics = self.all_topics().await.unwrap_or(topics);
+            moves.add(earlier);
+            moves.add(self.moving_in_time().await.unwrap_or_default());
+        }
+        Ok((topics, moves))
+    }
+
+    /// The moves that explain one topic's replicas which are out of sync.
+    #[doc(hidden)]
+    pub async fn moves_for(&self, topic: &TopicInfo) -> Moves {
+        let mut moves = Moves::default();
+        if !is_in_sync(topic) {
+            moves.add(self.moving_in_time().await.unwrap_or_default());
+        }
+        moves
+    }
+
+    async fn moving_in_time(&self) -> Option<BTreeMap<(String, i32), Moving>> {
+        tokio::time::timeout(LISTING_WAIT, Box::pin(self.moving())).await.ok()?.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use purlin_base::types::LeaderEpoch;
+
+    fn ids(ids: &[i32]) -> Vec<NodeId> {
+        ids.iter().copied().map(NodeId).collect()
+    }
+
+    fn partition(replicas: &[i32], isr: &[i32]) -> PartitionInfo {
+        PartitionInfo {
+            leader: Some(NodeId(1)),
+            leader_epoch: LeaderEpoch(0),
+            replicas: ids(replicas),
+            isr: ids(isr),
+            offline: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_move_changes_neither_the_count_of_replicas_nor_what_is_missing() {
+        let way = Moving { adding: ids(&[4]), removing: ids(&[3]) };
+        let of = |replicas: &[i32], isr: &[i32]| {
+            let replication = Replication::of(&partition(replicas, isr), Some(&way));
+            (replication.replicas, replication.is_under_replicated)
+        };
+        assert_eq!(of(&[1, 2, 3], &[1, 2, 3]), (3, false), "before it");
+        assert_eq!(of(&[1, 2, 4, 3], &[1, 2, 3]), (3, false), "during it");
+        assert_eq!(of(&[1, 2, 4], &[1, 2, 4]), (3, false), "after it");
+        assert_eq!(of(&[1, 2, 4, 3], &[1, 3]), (3, true), "one that stays is missing");
+        assert_eq!(of(&[1, 2, 4, 3], &[1, 2]), (3, true), "one that goes is missing");
+        assert!(Replication::of(&partition(&[1, 2, 4, 3], &[1, 2, 3]), None).is_under_replicated);
+    }
+}
