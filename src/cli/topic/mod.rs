@@ -137,14 +137,20 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
     let configs: Vec<(String, String)> =
         args.configs.iter().map(|text| pair("config", text)).collect::<Result<_, _>>()?;
     let admin = args.cluster.admin().await?;
+    let new_topic = |name: &String| NewTopic {
+        name: name.clone(),
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        configs: configs.clone(),
+    };
+    let topics: Vec<NewTopic> = args.topics.iter().map(new_topic).collect();
+    // In a real run, each topic finds those before it in the cluster.
+    if args.dry_run && topics.len() > 1 {
+        admin.check_capacity(&topics).await?;
+    }
     let mut rows = Vec::new();
-    for name in &args.topics {
-        let topic = NewTopic {
-            name: name.clone(),
-            partitions: args.partitions,
-            replication_factor: args.replication_factor,
-            configs: configs.clone(),
-        };
+    for topic in &topics {
+        let name = &topic.name;
         let row = |created: Option<CreatedTopic>| CreatedRow {
             topic: name.clone(),
             id: created.as_ref().filter(|one| !one.id.is_zero()).map(|one| one.id.to_string()),
@@ -152,7 +158,7 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
             replication_factor: created.as_ref().and_then(|one| one.replication_factor),
             created: created.is_some() && !args.dry_run,
         };
-        match admin.create_topic(&topic, args.dry_run).await {
+        match admin.create_topic(topic, args.dry_run).await {
             Ok(created) => rows.push(row(Some(created))),
             Err(error)
                 if args.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) =>

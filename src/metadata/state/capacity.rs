@@ -1,11 +1,13 @@
-//! The limit on the partitions of one node.
+//! The limit on the partitions of one node, and the refusal of requests that cannot fit.
 //!
 //! Only growth is refused. A node above the limit keeps its partitions, and internal topics and
 //! moves that relieve another node are exempt, so that groups and repairs keep working.
 
+use super::command::{Command, CreateTopics, MorePartitions, NewTopic};
 use super::model::{Partition, State};
-use super::response::{Refusal, RefusalKind};
+use super::response::{Refusal, RefusalKind, Response, TopicResult};
 use super::{partitions, topics};
+use crate::limits::PARTITIONS_PER_TOPIC_MAX;
 use crate::limits::storage::NODE_PARTITIONS_MAX;
 use crate::types::version::Feature;
 use crate::types::{NodeId, TopicId};
@@ -14,6 +16,10 @@ use std::collections::BTreeMap;
 
 pub const INTERNAL_TOPICS: [&str; 4] =
     ["__consumer_offsets", "__purlin_schemas", "__share_group_state", "__transaction_state"];
+
+/// Up to this many new partitions, each topic of a request succeeds or fails by itself. Kafka refuses
+/// every larger CreateTopics as a whole.
+const SEPARATE_PARTITIONS_MAX: usize = 10_000;
 
 /// The replicas on each node, during one command. They are counted only near the limit.
 #[derive(Debug, Default)]
@@ -111,6 +117,101 @@ fn check(counts: &BTreeMap<NodeId, usize>, node: NodeId, more: usize) -> Result<
         RefusalKind::PolicyViolation,
         format!(
             "node {node} has {held} partitions, and {more} more would exceed the limit of \
+             {NODE_PARTITIONS_MAX} per node; add nodes or delete topics"
+        ),
+    ))
+}
+
+/// The new partitions that a request asks for in one topic.
+struct Demand {
+    partitions: usize,
+    factor: usize,
+}
+
+impl Demand {
+    /// `None` if the topic is exempt, or is refused for a fault of its own before it is placed.
+    fn new(state: &State, topic: &str, partitions: usize, factor: usize) -> Option<Self> {
+        let counts = !INTERNAL_TOPICS.contains(&topic)
+            && partitions <= PARTITIONS_PER_TOPIC_MAX
+            && (1..=state.brokers().count()).contains(&factor);
+        counts.then_some(Self { partitions, factor })
+    }
+
+    fn of_topic(state: &State, command: &CreateTopics, new: &NewTopic) -> Option<Self> {
+        if state.topic_by_name(&new.name).is_some() {
+            return None;
+        }
+        if let Some((_, replicas)) = new.assignments.first() {
+            return Self::new(state, &new.name, new.assignments.len(), replicas.len());
+        }
+        let partitions = match new.partitions {
+            -1 => command.partitions_default.max(1),
+            asked => asked,
+        };
+        let factor = match (new.replication_factor, command.replication_factor_default) {
+            (-1, ..=0) => state.replication_factor_derived(),
+            (-1, configured) => configured,
+            (asked, _) => asked,
+        };
+        let partitions = usize::try_from(partitions).ok()?;
+        Self::new(state, &new.name, partitions, usize::try_from(factor).ok()?)
+    }
+
+    fn of_growth(state: &State, more: &MorePartitions) -> Option<Self> {
+        let topic = state.topic_by_name(&more.name)?;
+        let count = usize::try_from(more.count).ok();
+        let count = count.filter(|count| *count <= PARTITIONS_PER_TOPIC_MAX)?;
+        let partitions = count.checked_sub(topic.partition_count())?;
+        Self::new(state, &more.name, partitions, usize::try_from(topic.replication_factor()).ok()?)
+    }
+}
+
+/// The response to a large request whose topics cannot fit together. It only counts, so the
+/// controller never places more partitions for one request than the cluster has room for.
+///
+/// Only validation may ask this: entries of older logs have created some topics of such requests.
+pub(super) fn refuse_oversized(state: &State, command: &Command) -> Option<Response> {
+    fn refused<T>(name: &str, refusal: &Refusal) -> TopicResult<T> {
+        TopicResult { name: name.to_owned(), outcome: Err(refusal.clone()) }
+    }
+    match command {
+        Command::CreateTopics(command) => {
+            let topics = &command.topics;
+            let demands = topics.iter().filter_map(|new| Demand::of_topic(state, command, new));
+            let refusal = check_together(state, &Vec::from_iter(demands)).err()?;
+            let results = topics.iter().map(|new| refused(&new.name, &refusal));
+            Some(Response::CreateTopics(results.collect()))
+        }
+        Command::CreatePartitions(command) => {
+            let topics = &command.topics;
+            let demands = topics.iter().filter_map(|more| Demand::of_growth(state, more));
+            let refusal = check_together(state, &Vec::from_iter(demands)).err()?;
+            let results = topics.iter().map(|more| refused(&more.name, &refusal));
+            Some(Response::CreatePartitions(results.collect()))
+        }
+        _ => None,
+    }
+}
+
+fn check_together(state: &State, demands: &[Demand]) -> Result<(), Refusal> {
+    let partitions: usize = demands.iter().map(|demand| demand.partitions).sum();
+    if partitions <= SEPARATE_PARTITIONS_MAX {
+        return Ok(());
+    }
+    topics::check_cluster_bound(state, partitions)?;
+    let mut load = Load::default();
+    let Some(counts) = load.counts(state, "", partitions) else { return Ok(()) };
+    let room_on =
+        |node: NodeId| NODE_PARTITIONS_MAX.saturating_sub(counts.get(&node).copied().unwrap_or(0));
+    let room: usize = state.brokers().map(|broker| room_on(broker.id)).sum();
+    let replicas: usize = demands.iter().map(|demand| demand.partitions * demand.factor).sum();
+    if replicas <= room {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        RefusalKind::PolicyViolation,
+        format!(
+            "the nodes have room for {room} replicas, and {replicas} more would exceed the limit of \
              {NODE_PARTITIONS_MAX} per node; add nodes or delete topics"
         ),
     ))

@@ -249,19 +249,24 @@ fn assigned_partitions(state: &State, new: &NewTopic) -> Result<Vec<Partition>, 
 
 /// Refuses what would lift the cluster over one of its bounds.
 pub(super) fn check_bounds(state: &State, more_partitions: usize) -> Result<(), Refusal> {
-    let refuse = |message: String| Err(Refusal::new(RefusalKind::PolicyViolation, message));
     if more_partitions > PARTITIONS_PER_TOPIC_MAX {
-        return refuse(format!(
+        let message = format!(
             "{more_partitions} partitions are more than the {PARTITIONS_PER_TOPIC_MAX} that one \
              topic may have"
-        ));
+        );
+        return Err(Refusal::new(RefusalKind::PolicyViolation, message));
     }
+    check_cluster_bound(state, more_partitions)
+}
+
+pub(super) fn check_cluster_bound(state: &State, more_partitions: usize) -> Result<(), Refusal> {
     if state.partition_count().saturating_add(more_partitions) > PARTITIONS_MAX {
-        return refuse(format!(
+        let message = format!(
             "the cluster has {} partitions; {more_partitions} more would exceed its bound of \
              {PARTITIONS_MAX}",
             state.partition_count()
-        ));
+        );
+        return Err(Refusal::new(RefusalKind::PolicyViolation, message));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 use super::configs::ConfigResource;
 use super::proposal::Extension;
 use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
-use super::{partitions, rebalance, topics};
+use super::{capacity, partitions, rebalance, topics};
 use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
@@ -51,7 +51,8 @@ pub(crate) fn needs_validation(state: &State, command: &Command) -> bool {
 /// its accepted items, and the response that is due unless they conflict.
 pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response) {
     let mut after = state.clone();
-    let response = super::apply(&mut after, 0, command.clone(), &mut Delta::default());
+    let response = capacity::refuse_oversized(state, command)
+        .unwrap_or_else(|| super::apply(&mut after, 0, command.clone(), &mut Delta::default()));
     let configs = |state: &State, resource: &ConfigResource| {
         state.configs(resource).cloned().unwrap_or_default()
     };

@@ -59,6 +59,10 @@ fn topics_are_created_listed_described_altered_and_deleted() {
     let again = finish(&mut purlin(&broker, &["topic", "create", "orders", "--if-not-exists"]));
     assert_eq!(again.code, 0, "{}", again.all());
     well(&mut purlin(&broker, &["topic", "create", "checked", "--dry-run"]));
+    well(&mut purlin(&broker, &["topic", "create", "a", "b", "c", "--dry-run"]));
+    let words = ["topic", "create", "a", "b", "c", "-p", "40000", "--dry-run"];
+    let together = finish(&mut purlin(&broker, &words));
+    assert!(together.code == 1 && together.all().contains("per node"), "{}", together.all());
     well(&mut purlin(&broker, &["topic", "delete", "orders"]));
     well(&mut purlin(&broker, &["topic", "delete", "orders", "--if-exists"]));
     assert_eq!(list().as_array().map(Vec::len), Some(1));
