@@ -164,7 +164,8 @@ impl Default for SnapshotOptions {
 /// What the controller goes by, while this node is it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControllerOptions {
-    /// How many members shall vote (`purlin.metadata.voters`): 1, 3 or 5.
+    /// How many members shall vote at least, until the cluster has stored a number
+    /// (`purlin.metadata.voters`): 1, 3 or 5.
     pub voters: usize,
     /// Milliseconds without a heartbeat after which a broker is fenced
     /// (`broker.session.timeout.ms`).

@@ -276,7 +276,7 @@ fn settings(cluster: &Cluster) {
     for line in ["get log.retention.mz", "set log.retention.mz=1", "unset log.retention.mz"] {
         assert_fails(cluster, &format!("cluster config {line}"), "log.retention.ms");
     }
-    assert_fails(cluster, "cluster config set purlin.metadata.voters=5", "restart");
+    assert_fails(cluster, "cluster config set purlin.metadata.voters=5", "quorum set-voters");
     assert_fails(cluster, "cluster config set log.retention.ms=1 --node 9", "no node 9");
 }
 

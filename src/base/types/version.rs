@@ -141,6 +141,8 @@ pub enum Feature {
     ProtectedCopies,
     /// The metadata can store the host names of the HTTP ports without a login.
     AllowedHosts,
+    /// The metadata stores the number of voters.
+    StoredVoters,
     /// A replication factor that was cut down to the number of nodes grows when nodes join.
     GrowingReplication,
     /// The time that records spent in a backup or a bucket does not count towards their retention.
@@ -207,7 +209,7 @@ impl Feature {
             Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
             Self::GroupPrincipals | Self::DeletionProtection => 11,
             Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
-            Self::ProtectedCopies | Self::ProvenEpochs => 12,
+            Self::ProtectedCopies | Self::ProvenEpochs | Self::StoredVoters => 12,
             Self::AllowedHosts | Self::DelaysByDefault | Self::NamedAuthors => 12,
             Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
         })

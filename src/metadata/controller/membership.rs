@@ -10,6 +10,8 @@
 use super::super::proposer::Proposer;
 use super::super::raft::{Peer, raft_id};
 use super::super::state::State;
+use super::super::state::configs::voters;
+use super::validator::Validator;
 use crate::env::pulse;
 use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, MEMBERSHIP_CHECK_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
@@ -223,12 +225,21 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
     }
 }
 
+/// As [`view`], with the cluster's target. `own_voters` is this node's setting.
+pub(super) fn cluster_view(proposer: &Proposer, state: &State, own_voters: usize) -> View {
+    let known = view(proposer, state, own_voters);
+    let present = odd(known.voters.last().map_or(0, BTreeSet::len));
+    View { target: voters::target(state, own_voters, present), ..known }
+}
+
 /// Keeps the membership as it should be, until it is dropped.
-pub(super) async fn keep(proposer: &Proposer, target: usize) {
+pub(super) async fn keep(proposer: &Proposer, validator: &Validator) {
     loop {
+        // This precedes the turn, because a removal waits for that while it blocks the validator.
+        validator.ensure_voters_stored(proposer).await;
         let turn = proposer.membership_turn.lock().await;
         let image = proposer.publisher.image();
-        match next_change(&view(proposer, image.state(), target)) {
+        match next_change(&cluster_view(proposer, image.state(), validator.own_voters)) {
             Some(Change::Remove(ids)) if !ids.contains(&raft_id(proposer.node_id)) => {
                 give_notice(proposer, &ids).await;
                 carry_out(proposer, Change::Remove(ids)).await;

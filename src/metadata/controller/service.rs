@@ -38,7 +38,7 @@ pub(in crate::metadata) struct Service {
     clock: Arc<dyn Clock>,
     shell: mpsc::Sender<Message>,
     confirmation_age_max: Duration,
-    validator: Validator,
+    validator: Arc<Validator>,
     elector: Arc<Elector>,
     pub(super) rebalancer: Arc<Rebalancer>,
 }
@@ -58,16 +58,17 @@ impl Service {
         let elector = Elector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
         let rebalancer =
             Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&contacts));
+        let validator = Arc::new(Validator::new(options.voters));
         let task = Shell {
             proposer: Arc::clone(&proposer),
             rebalancer: Arc::clone(&rebalancer),
+            validator: Arc::clone(&validator),
             contacts: Arc::clone(&contacts),
             peers,
             options,
             messages,
         };
         spawn::spawn("controller", task.run());
-        let validator = Validator::default();
         let confirmation_age_max =
             Duration::from_millis(confirmation_age_ms_max(options.session_timeout_ms));
         Self {

@@ -30,6 +30,7 @@ use super::links::LinkWatch;
 use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
+use super::validator::Validator;
 use super::{handover, membership};
 use crate::env::pulse;
 use crate::env::running::RunningInstant;
@@ -72,6 +73,7 @@ pub(super) enum Message {
 pub(super) struct Shell {
     pub(super) proposer: Arc<Proposer>,
     pub(super) rebalancer: Arc<Rebalancer>,
+    pub(super) validator: Arc<Validator>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) peers: Arc<dyn Peers>,
     pub(super) options: ControllerOptions,
@@ -150,9 +152,9 @@ impl Shell {
         }
         purlin_base::info!(term, node = %self.proposer.node_id, "this node is the controller");
         let proposer = Arc::clone(&self.proposer);
-        let target = self.options.voters;
+        let validator = Arc::clone(&self.validator);
         let members = AbortOnDrop(spawn::spawn("metadata members", async move {
-            membership::keep(&proposer, target).await;
+            membership::keep(&proposer, &validator).await;
         }));
         let rebalancer =
             AbortOnDrop(spawn::spawn("rebalance", Arc::clone(&self.rebalancer).drive()));

@@ -1,7 +1,7 @@
 //! Validates clients' commands against the controller's current state, then proposes them.
 
 use super::super::proposer::{Proposer, Written};
-use super::super::state::configs::defaults;
+use super::super::state::configs::{defaults, voters};
 use super::super::state::{
     self, Command, Delta, Refusal, RefusalKind, Response, features, growth, validated,
 };
@@ -16,10 +16,45 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
 
 /// Serialises validated commands, so that each sees the effect of those before it.
-#[derive(Debug, Default)]
-pub(super) struct Validator(Mutex<()>);
+#[derive(Debug)]
+pub(super) struct Validator {
+    turn: Mutex<()>,
+    /// This node's `purlin.metadata.voters`.
+    pub(super) own_voters: usize,
+}
 
 impl Validator {
+    pub(super) fn new(own_voters: usize) -> Self {
+        Self { turn: Mutex::default(), own_voters }
+    }
+
+    /// Stores the number of voters if the controller that raised the metadata version could not.
+    pub(super) async fn ensure_voters_stored(&self, proposer: &Proposer) {
+        if !voters::is_missing(proposer.publisher.image().state()) {
+            return;
+        }
+        if let Ok(_turn) = timeout(TIMEOUT, self.turn.lock()).await {
+            self.store_voters(proposer).await;
+        }
+    }
+
+    /// Stores the number of voters that this node aims at, unless the cluster has one. The caller
+    /// holds the turn.
+    async fn store_voters(&self, proposer: &Proposer) {
+        if !matches!(timeout(TIMEOUT, catch_up(proposer)).await, Ok(Ok(_))) {
+            return;
+        }
+        let image = proposer.publisher.image();
+        if !voters::is_missing(image.state()) {
+            return;
+        }
+        let count = membership::cluster_view(proposer, image.state(), self.own_voters).target;
+        let (entry, _) = validated::validate(image.state(), &voters::store(count));
+        if let Err(error) = proposer.write(entry, TIMEOUT).await {
+            purlin_base::info!(%error, "the number of voters was not stored; trying again");
+        }
+    }
+
     pub(super) async fn propose(
         &self,
         proposer: &Proposer,
@@ -42,14 +77,15 @@ impl Validator {
         command: Command,
         now: TimestampMs,
     ) -> Result<Written, Error> {
-        let _turn = while_leading(proposer, self.0.lock()).await?;
-        // A new leader's state lags its log.
-        let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
-        while_leading(proposer, proposer.publisher.wait_applied(log_end)).await?;
+        let _turn = while_leading(proposer, self.turn.lock()).await?;
+        let log_end = catch_up(proposer).await?;
         let image = proposer.publisher.image();
         if let Command::UpdateFeatures(update) = &command {
             let Err(refusal) = features::check_upgrade(image.state(), update) else {
-                return proposer.write(command, TIMEOUT).await;
+                let written = proposer.write(command, TIMEOUT).await?;
+                // So a founder has stored its own number before another node can join.
+                self.store_voters(proposer).await;
+                return Ok(written);
             };
             let response = Response::UpdateFeatures(vec![Err(refusal); update.levels.len()]);
             return Ok(Written { response, applied_count: image.applied_count() });
@@ -59,6 +95,13 @@ impl Validator {
         }
         write_validated(proposer, image.state(), &command, now).await
     }
+}
+
+/// Waits until the whole log is applied, because a new leader's state lags it. Returns its end.
+async fn catch_up(proposer: &Proposer) -> Result<u64, Error> {
+    let log_end = proposer.log.last().map_or(0, |last| last.index + 1);
+    while_leading(proposer, proposer.publisher.wait_applied(log_end)).await?;
+    Ok(log_end)
 }
 
 /// Removes a node, after moving its vote and storing the defaults that only it kept.

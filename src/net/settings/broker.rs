@@ -21,6 +21,7 @@ const ASSIGNOR_CLASSES: &[(&str, &str)] = &[
 const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
 const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+const VOTER_COUNTS: &[&str] = &["1", "3", "5"];
 const REPLACE_FILE: &str =
     "replace the file, which the node then loads by itself; another path needs a restart";
 const LARGEST: Safer = Safer::Largest { unlimited: -1 };
@@ -484,8 +485,12 @@ super::key::table! {
         "Milliseconds without contact before voters may replace the controller. The other quorum timeouts are multiples of it.");
     METADATA_HEARTBEAT_INTERVAL_MS: ReadOnly<u64> = define("purlin.metadata.heartbeat.interval.ms", Int, Some("60"), AtLeast(10),
         "Milliseconds between the controller's Raft heartbeats; at most a quarter of the election timeout is used.");
-    METADATA_VOTERS: ReadOnly<usize> = define("purlin.metadata.voters", Int, Some("3"), OneOf(&["1", "3", "5"]),
-        "Number of voters in the metadata quorum, once the cluster has that many nodes.");
+    METADATA_VOTERS: ReadOnly<usize> = define("purlin.metadata.voters", Int, Some("3"), OneOf(VOTER_COUNTS),
+        "Number of voters in the metadata quorum of a cluster that this node creates, once it has that many nodes. The cluster stores the number.")
+        .instead("run `purlin quorum set-voters N`");
+    METADATA_VOTERS_TARGET: ClusterWide<Option<usize>> = define("purlin.metadata.voters.target", Int, None, OneOf(VOTER_COUNTS),
+        "The number of voters that the cluster has stored.")
+        .owner(Owner::Cluster).listed(Listed::Never).since(Feature::StoredVoters);
     METRICS_DETAIL_ENABLE: ReadOnly<bool> = define("purlin.metrics.detail.enable", Boolean, Some("true"), Any,
         "Whether metrics include request and fsync durations, errors by API and traffic by topic.");
     OAUTHBEARER_GROUPS_CLAIM_NAME: ReadOnly<String> = define("purlin.oauthbearer.groups.claim.name", Text, Some("groups"), Any,

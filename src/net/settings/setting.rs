@@ -80,7 +80,7 @@ pub enum Listed {
     WhereSet,
     /// The same, and it is not meant for users.
     Internal,
-    /// A node publishes it for the other nodes.
+    /// A node publishes it for the other nodes, or the cluster keeps it for itself.
     Never,
 }
 

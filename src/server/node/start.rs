@@ -27,7 +27,7 @@ use super::secure::{self, AdminFile, Security, Upkeep};
 use super::services::{ControlService, ReplicaService};
 use super::throwaway::{self, Ports};
 use super::{Error, defaults, discovery, registry, replenish, version};
-use crate::config::{HostPort, NodeConfig, StartMode};
+use crate::config::{BrokerConfig, HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
 use crate::coordinator::transactions::Network;
 use crate::delivery::Delivery;
@@ -49,7 +49,7 @@ use crate::limits::{
 };
 use crate::log::flush::Flusher;
 use crate::log::{Shared, SharedBounds, WalBounds, checkpoint};
-use crate::metadata::state::configs::{StaticConfigs, VERSION};
+use crate::metadata::state::configs::{StaticConfigs, VERSION, voters};
 use crate::metadata::state::{RegisterBroker, features};
 use crate::metadata::{
     self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
@@ -646,6 +646,7 @@ impl Startup {
         // A member waits indefinitely. A first registration that fails suggests a wrong address.
         let is_new = self.dir.is_initialising() || self.dir.joining().is_some();
         broker.register(is_new.then_some(Duration::from_millis(REGISTRATION_MS_MAX))).await?;
+        warn_of_other_voters(&self.config.broker, &metadata.image());
         let Some(security) = &self.security else { return Ok(()) };
         let endpoints = self.listeners.endpoints();
         security.provide_administrator(metadata, &self.config.broker, &endpoints).await
@@ -922,6 +923,20 @@ async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Re
 struct Taken {
     /// Whether it says that this node may lead.
     alive: bool,
+}
+
+/// The setting counts only for a new cluster, which an operator who changes it later must hear.
+fn warn_of_other_voters(settings: &BrokerConfig, image: &metadata::Image) {
+    let key = broker::METADATA_VOTERS;
+    if let Some(own) = key.given(settings)
+        && let Some(stored) = voters::stored(image.state())
+        && own != stored
+    {
+        purlin_base::warn!(
+            "{key}={own} has no effect, because the cluster has stored {stored}; remove the \
+             setting, or run `purlin quorum set-voters {own}`"
+        );
+    }
 }
 
 /// Follows the metadata and makes the partitions so, until the shutdown.

@@ -7,6 +7,7 @@ use super::mesh::{Group, Node, wait};
 use super::*;
 use crate::env::spawn;
 use crate::metadata::contact::confirmation_age_ms_max;
+use crate::metadata::state::configs::voters;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{BrokerEpoch, IncarnationId};
 use std::collections::BTreeSet;
@@ -428,6 +429,45 @@ async fn a_controller_without_a_majority_does_not_extend_the_session_of_a_neighb
     assert!(!is_extended().await);
     cut(false);
     wait("a new session", async || is_extended().await.then_some(())).await;
+    group.stop().await;
+}
+
+/// Restarts each node in turn with another setting, so that the last controller has it. Returns
+/// how many vote afterwards.
+async fn voters_after_restarts(group: &mut Group, setting: usize) -> usize {
+    group.voters = setting;
+    for id in group.ids() {
+        group.kill(id, None).await;
+        let controller = group.node(group.controller().await.0).handle().clone();
+        wait("the fence", async || (!controller.image().is_alive(id)).then_some(())).await;
+        group.restart(id).await;
+        register(group.node(id.0)).await;
+        group.agree().await;
+    }
+    tokio::time::sleep(Duration::from_millis(10 * crate::limits::MEMBERSHIP_CHECK_MS)).await;
+    group.node(group.controller().await.0).handle().status().voters.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lower_setting_shrinks_no_older_quorum_and_the_upgrade_stores_its_size() {
+    let mut group = Group::new(5, 5).await;
+    assert_eq!(voters_after_restarts(&mut group, 1).await, 5);
+    group.finalize().await;
+    let stored = async || voters::stored(group.node(1).handle().image().state());
+    assert_eq!(wait("the stored number", stored).await, 5);
+    group.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stored_number_of_voters_outranks_the_settings_of_all_nodes() {
+    let mut group = Group::new(5, 3).await;
+    group.finalize().await;
+    assert_eq!(voters_after_restarts(&mut group, 5).await, 3);
+    for count in [5, 1] {
+        group.node(1).handle().propose(voters::store(count)).await.expect("proposed");
+        group.voters = count;
+        group.settle().await;
+    }
     group.stop().await;
 }
 

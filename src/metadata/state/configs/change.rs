@@ -281,7 +281,9 @@ fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Re
         ConfigResource::Topic(_) => (settings::topic(name), "topic"),
         ConfigResource::Broker(_) => (settings::broker(name), "broker"),
         ConfigResource::BrokerDefault => {
-            (settings::broker(name).filter(|it| it.listed != Listed::Never), "broker")
+            let is_shared =
+                |row: &&Setting| row.listed != Listed::Never || row.owner == Owner::Cluster;
+            (settings::broker(name).filter(is_shared), "broker")
         }
     };
     found.ok_or_else(|| {

@@ -20,7 +20,7 @@ use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// Whether only its node sets a broker config, and clients do not see it.
+/// Whether a broker config is hidden from clients.
 pub(crate) fn is_published(name: &str) -> bool {
     settings::broker(name).is_some_and(|it| it.listed == Listed::Never)
 }

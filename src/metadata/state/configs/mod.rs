@@ -17,6 +17,7 @@ pub mod streams;
 pub mod tier;
 mod topic;
 pub mod validation;
+pub mod voters;
 
 pub(super) use change::{alter, changed, set, store};
 

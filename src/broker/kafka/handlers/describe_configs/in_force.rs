@@ -7,7 +7,7 @@ use crate::env::descriptors::Shares;
 use crate::kafka::context::Context;
 use crate::limits::GROUP_MEMBERS_MAX;
 use crate::metadata::Image;
-use crate::metadata::state::configs::ConfigEntry;
+use crate::metadata::state::configs::{ConfigEntry, voters};
 use crate::settings::broker::names;
 use crate::settings::topic::{MIN_INSYNC_REPLICAS, SEGMENT_BYTES};
 
@@ -34,6 +34,7 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
         names::FETCH_MAX_BYTES => context.config.fetch_bytes_max().to_string(),
         names::SOCKET_REQUEST_MAX_BYTES => context.config.request_bytes_max().to_string(),
         names::METADATA_HEARTBEAT_INTERVAL_MS => context.config.metadata_heartbeat_ms().to_string(),
+        names::METADATA_VOTERS => voters::stored(image.state())?.to_string(),
         names::GROUP_INITIAL_REBALANCE_DELAY_MS => number()?.max(0).to_string(),
         names::GROUP_MAX_SIZE | names::GROUP_CONSUMER_MAX_SIZE => {
             usize::try_from(number()?).ok()?.min(GROUP_MEMBERS_MAX).to_string()
