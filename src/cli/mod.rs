@@ -27,6 +27,7 @@ mod node;
 mod partition;
 mod paths;
 mod pipeline;
+mod quorum;
 mod quota;
 mod schema;
 mod selection;
@@ -74,6 +75,8 @@ enum Command {
     /// Start, list, drain and remove nodes, and recover from a lost majority
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Show the voters and learners of the metadata quorum, and set how many vote
+    Quorum(Box<quorum::QuorumArgs>),
     /// Check and show the settings of a node
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -159,6 +162,7 @@ fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
     );
     let result = match parsed.command {
         Command::Node(command) => node::run(command),
+        Command::Quorum(args) => quorum::run(*args),
         Command::Config(command) => config::run(command),
         Command::Dev(args) => return dev::run(&args),
         Command::Context(command) => context::run(command),

@@ -29,6 +29,7 @@ mod operations;
 mod pipelining;
 mod progress;
 mod queues;
+mod quorum;
 mod quorum_faults;
 mod read_only;
 mod rebalance;

@@ -61,6 +61,22 @@ pub struct Report {
     /// The nodes that hold a history which the cluster has lost. Absent from older releases.
     #[serde(default)]
     pub diverged: Vec<NodeId>,
+    /// Absent from older releases.
+    #[serde(default)]
+    pub quorum: Option<QuorumView>,
+}
+
+/// The metadata quorum as one node knows it, also without a controller.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuorumView {
+    pub voters: Vec<NodeId>,
+    pub learners: Vec<NodeId>,
+    /// Whether the node leads, and a majority still responds to it.
+    pub is_controller: bool,
+    /// One more than the index of the node's last metadata entry.
+    pub log_end: u64,
+    /// The number of voters that the cluster has stored, if it has one.
+    pub voters_target: Option<usize>,
 }
 
 /// A node's recent load, for the console's charts.

@@ -58,6 +58,8 @@ table! {
     FAIL_BACK = "fail-back":
         "The records that only the old source has are moved from its topics into a backup.";
     FAIL_OVER = "fail-over": "What the source got in that time may be missing.";
+    FEWER_VOTERS = "fewer-voters":
+        "The quorum then survives the loss of fewer voters. Without a majority of them, writes stop.";
     GROUPS_OFF = "groups-off":
         "ACLs for groups then match nobody: members lose their rights, and their Denies are lifted.";
     GROUPS_ON = "groups-on": "Every stored ACL for a group then applies to its members.";

@@ -73,6 +73,7 @@ pub(super) fn report() -> Report {
         unreadable: Vec::new(),
         bucket_prefix: None,
         diverged: Vec::new(),
+        quorum: None,
     }
 }
 

@@ -23,12 +23,13 @@ use crate::env::descriptors::Shares;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{running, spawn};
 use crate::kafka::{CommittedAt, Metrics, Reporter};
+use crate::metadata::state::configs::voters;
 use crate::metadata::state::{State, features};
 use crate::settings::broker::METADATA_COLD_START_QUORUM;
 use crate::types::BrokerEpoch;
 use crate::types::audit::{Reply, Request};
 use crate::types::findings as codes;
-use crate::types::health::{Finding, NodeVersions, Report};
+use crate::types::health::{Finding, NodeVersions, QuorumView, Report};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -320,7 +321,7 @@ impl Reporter for Services {
     }
 }
 
-/// The report for `cluster health`, `node list` and `cluster upgrade`.
+/// The report for `cluster health`, `node list`, `quorum` and `cluster upgrade`.
 async fn report(services: Arc<Services>) -> Report {
     let (findings, stalled) = assess(&services).await;
     let image = services.metadata.image();
@@ -331,6 +332,14 @@ async fn report(services: Arc<Services>) -> Report {
     });
     let unreadable =
         services.tiering.status().partitions.into_iter().filter(|it| it.unreadable.is_some());
+    let status = services.metadata.status();
+    let quorum = QuorumView {
+        voters: status.voters,
+        learners: status.learners,
+        is_controller: status.controller == Some(status.node_id),
+        log_end: status.last_log_index.map_or(0, |index| index + 1),
+        voters_target: voters::stored(state),
+    };
     Report {
         findings,
         applied_count: image.applied_count(),
@@ -340,6 +349,7 @@ async fn report(services: Arc<Services>) -> Report {
         stalled,
         bucket_prefix: Some(image.bucket_prefix().to_string()),
         diverged: state.diverged_nodes(),
+        quorum: Some(quorum),
         unreadable: unreadable.map(|it| it.name.to_string()).collect(),
     }
 }

@@ -1,0 +1,383 @@
+//! `purlin quorum`: the members of the metadata quorum, and how many of them vote.
+
+use super::confirm::{self, Confirm};
+use super::connect::{ClusterArgs, block_on};
+use super::failure::Failure;
+use super::output::table;
+use super::text::counted;
+use crate::client::Admin;
+use crate::client::admin::health::is_superseded;
+use crate::client::admin::{ConfigChange, QuorumInfo, Resource};
+use crate::protocol::ErrorCode;
+use crate::settings::broker::METADATA_VOTERS_TARGET;
+use crate::types::health::QuorumView;
+use crate::types::version::Feature;
+use crate::types::{NodeId, risks};
+use purlin_base::ordered::CollectTree as _;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long the controller may take to describe the quorum.
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+/// How long the quorum may take to reach its new size.
+const CHANGE_MAX: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+const SHOW: &str = "purlin quorum";
+const VOTER: &str = "voter";
+const LEARNER: &str = "learner";
+
+/// Flags of `quorum`.
+#[derive(Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  \
+    purlin quorum\n  \
+    purlin quorum set-voters 5"
+)]
+pub(super) struct QuorumArgs {
+    #[command(subcommand)]
+    command: Option<QuorumCommand>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum QuorumCommand {
+    /// Set how many nodes vote, and wait for the change
+    #[command(after_help = "Examples:\n  \
+        purlin quorum set-voters 5  # survives the loss of two voters\n  \
+        purlin quorum set-voters 3 --yes")]
+    SetVoters(SetVotersArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct SetVotersArgs {
+    /// 1, 3 or 5
+    #[arg(value_name = "COUNT", value_parser = voter_count)]
+    count: usize,
+    /// Check the change, and do not make it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+fn voter_count(text: &str) -> Result<usize, String> {
+    let count = text.parse().ok().filter(|_| METADATA_VOTERS_TARGET.row.check(text).is_ok());
+    count.ok_or_else(|| "write 1, 3 or 5".to_owned())
+}
+
+pub(super) fn run(args: QuorumArgs) -> Result<(), Failure> {
+    match args.command {
+        None => block_on(show(args.cluster)),
+        Some(QuorumCommand::SetVoters(args)) => block_on(set_voters(args)),
+    }
+}
+
+/// The metadata quorum. Whatever no node could tell is `None`.
+#[derive(Debug, Serialize)]
+struct Quorum {
+    controller: Option<NodeId>,
+    term: Option<i32>,
+    /// The number of voters that the cluster has stored.
+    voters_target: Option<usize>,
+    nodes: Vec<Member>,
+}
+
+#[derive(Debug, Serialize)]
+struct Member {
+    node: NodeId,
+    /// `voter` or `learner`.
+    role: Option<&'static str>,
+    rack: Option<String>,
+    /// Whether it responds to this command.
+    reachable: bool,
+    /// One more than the index of its last metadata entry.
+    log_end: Option<i64>,
+    /// The entries of the controller that it lacks.
+    lag: Option<i64>,
+    /// How long ago the controller heard from it.
+    last_contact_ms: Option<i64>,
+}
+
+/// What the cluster has responded.
+struct Responses {
+    /// An entry for each registered node.
+    racks: BTreeMap<NodeId, Option<String>>,
+    /// An entry for each node that responds. Older releases have no view.
+    views: BTreeMap<NodeId, Option<QuorumView>>,
+    /// The controller's description.
+    described: Option<QuorumInfo>,
+}
+
+impl Responses {
+    async fn gather(admin: &Admin) -> Result<Self, Failure> {
+        // First, because it moves the client from a read-only node to the majority, if there is one.
+        admin.all_topics().await?;
+        let brokers = admin.describe_cluster().await?.brokers;
+        let mut asked = brokers.clone();
+        asked.retain(|broker| !is_superseded(broker, &brokers));
+        let describing = timeout(RESPONSE_MAX, admin.describe_quorum());
+        let (described, reports) = tokio::join!(describing, admin.reports(&asked));
+        let described = match described {
+            Ok(Err(error)) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+                return Err(error.into());
+            }
+            other => other.ok().and_then(Result::ok),
+        };
+        let racks = brokers.into_iter().map(|broker| (broker.id, broker.rack));
+        let views = reports.into_iter().map(|(id, one)| (id, one.and_then(|one| one.quorum)));
+        Ok(Self { racks: racks.collect_tree(), views: views.collect_tree(), described })
+    }
+
+    fn view_of(&self, node: NodeId) -> Option<&QuorumView> {
+        self.views.get(&node)?.as_ref()
+    }
+
+    /// The view of the node that knows most.
+    fn best_view(&self) -> Option<&QuorumView> {
+        self.views.values().flatten().max_by_key(|view| (view.is_controller, view.log_end))
+    }
+
+    /// The description, unless it is from a controller that has lost its majority. Such a node
+    /// goes on describing the quorum.
+    fn led(&self) -> Option<&QuorumInfo> {
+        let described = self.described.as_ref()?;
+        self.view_of(described.leader?).is_none_or(|view| view.is_controller).then_some(described)
+    }
+
+    fn roles(&self) -> BTreeMap<NodeId, Option<&'static str>> {
+        let mut roles: BTreeMap<_, _> = self.racks.keys().map(|id| (*id, None)).collect_tree();
+        if let Some(led) = self.led() {
+            roles.extend(led.voters.iter().map(|member| (member.id, Some(VOTER))));
+            roles.extend(led.learners.iter().map(|member| (member.id, Some(LEARNER))));
+        } else if let Some(view) = self.best_view() {
+            roles.extend(view.voters.iter().map(|id| (*id, Some(VOTER))));
+            roles.extend(view.learners.iter().map(|id| (*id, Some(LEARNER))));
+        }
+        roles
+    }
+
+    fn quorum(&self) -> Quorum {
+        let led = self.led();
+        let controller = led.and_then(|led| led.leader);
+        let tracked = |id: NodeId| {
+            let led = led?;
+            led.voters.iter().chain(&led.learners).find(|member| member.id == id)
+        };
+        // Both figures are differences from the controller's own, so only its clock counts.
+        let head = controller.and_then(tracked);
+        let behind = |ahead: Option<i64>, own: Option<i64>| Some((ahead? - own?).max(0));
+        let member = |(node, role): (NodeId, Option<&'static str>)| {
+            let log_end = tracked(node).and_then(|member| member.log_end);
+            let heard_at_ms = tracked(node).and_then(|member| member.heard_at_ms);
+            Member {
+                node,
+                role,
+                rack: self.racks.get(&node).cloned().flatten(),
+                reachable: self.views.contains_key(&node),
+                log_end: log_end.or(self.view_of(node).map(|view| view.log_end.cast_signed())),
+                lag: behind(head.and_then(|head| head.log_end), log_end),
+                last_contact_ms: behind(head.and_then(|head| head.heard_at_ms), heard_at_ms),
+            }
+        };
+        Quorum {
+            controller,
+            term: led.map(|led| led.term),
+            voters_target: self.best_view().and_then(|view| view.voters_target),
+            nodes: self.roles().into_iter().map(member).collect(),
+        }
+    }
+}
+
+impl Quorum {
+    fn voters(&self) -> usize {
+        self.nodes.iter().filter(|member| member.role == Some(VOTER)).count()
+    }
+
+    /// How many can vote now if `target` shall. Their number is odd, and a learner must be up.
+    fn attainable(&self, target: usize) -> usize {
+        let able =
+            self.nodes.iter().filter(|member| member.role == Some(VOTER) || member.reachable);
+        target.min(able.count().saturating_sub(1) | 1)
+    }
+}
+
+async fn show(args: ClusterArgs) -> Result<(), Failure> {
+    let admin = args.admin().await?;
+    let quorum = Responses::gather(&admin).await?.quorum();
+    args.output.one(&quorum, as_text)
+}
+
+fn as_text(quorum: &Quorum) -> Result<String, Failure> {
+    let headline = match quorum.controller.zip(quorum.term) {
+        Some((node, term)) => {
+            let size = size_in_words(quorum.voters(), quorum.voters_target);
+            format!("controller {node} (term {term}), {size}")
+        }
+        None => "no controller responds; the roles are the last known ones".to_owned(),
+    };
+    let columns = ["node", "role", "rack", "reachable", "log_end", "lag", "last_contact"];
+    Ok(format!("{headline}\n\n{}", table(&columns, &quorum.nodes)?))
+}
+
+fn size_in_words(voters: usize, target: Option<usize>) -> String {
+    let present = counted(voters, VOTER);
+    match target {
+        Some(target) if target > voters => {
+            format!("{present}, and {target} once enough nodes are up")
+        }
+        _ => present,
+    }
+}
+
+#[derive(Serialize)]
+struct Changed {
+    voters_target: usize,
+    /// How many vote now.
+    voters: usize,
+    changed: bool,
+}
+
+async fn set_voters(args: SetVotersArgs) -> Result<(), Failure> {
+    let admin = args.cluster.admin_to_change().await?;
+    let version = admin.metadata_version().await?;
+    version
+        .require(Feature::StoredVoters, "setting the number of voters")
+        .map_err(Failure::plain)?;
+    let quorum = Responses::gather(&admin).await?.quorum();
+    if quorum.controller.is_none() {
+        let cause = "the cluster has no controller (nothing was changed)";
+        return Err(Failure::new(cause, "purlin cluster health"));
+    }
+    let target = args.count;
+    let mut voters = quorum.voters();
+    if target < voters && args.dry_run {
+        confirm::state(risks::FEWER_VOTERS);
+    } else if target < voters {
+        let question = format!("Shrink the quorum from {voters} voters to {target}?");
+        args.confirm.ask_despite(risks::FEWER_VOTERS, &question)?;
+    }
+    let change = [ConfigChange::Set(METADATA_VOTERS_TARGET.to_string(), target.to_string())];
+    let stored = admin.alter_configs(&Resource::Broker(None), &change, args.dry_run).await;
+    stored.map_err(|error| Failure::of_change(error, SHOW))?;
+    let attainable = quorum.attainable(target);
+    let text = if args.dry_run {
+        let size = size_in_words(attainable, Some(target));
+        format!("the quorum would have {size}; nothing was changed")
+    } else {
+        voters = wait_for_voters(&admin, attainable..=target).await?;
+        format!("the quorum has {}", size_in_words(voters, Some(target)))
+    };
+    let changed = !args.dry_run && quorum.voters_target != Some(target);
+    args.cluster.output.done(&Changed { voters_target: target, voters, changed }, &text)
+}
+
+/// Returns the number of voters, once it is one of the `expected`.
+async fn wait_for_voters(admin: &Admin, expected: RangeInclusive<usize>) -> Result<usize, Failure> {
+    let reached = async {
+        loop {
+            match admin.describe_quorum().await.map(|quorum| quorum.voters.len()) {
+                Ok(voters) if expected.contains(&voters) => return voters,
+                _ => sleep(LOOK_EVERY).await,
+            }
+        }
+    };
+    timeout(CHANGE_MAX, reached).await.map_err(|_| {
+        let cause = format!(
+            "the number is stored, but the quorum has not reached it in {} s; the controller keeps \
+             trying, and needs nodes that are up to date",
+            CHANGE_MAX.as_secs()
+        );
+        Failure::new(cause, SHOW)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::admin::QuorumMember;
+    use serde_json::{Value, json};
+
+    /// Node 1 describes the voters 1 to 3 and the learner 4. Nodes 3 and 4 are down, and it has
+    /// never heard from node 4.
+    fn responses(is_controller: bool) -> Responses {
+        let view = |is_controller: bool, log_end: u64| QuorumView {
+            voters: vec![NodeId(1), NodeId(2), NodeId(3)],
+            learners: vec![NodeId(4)],
+            is_controller,
+            log_end,
+            voters_target: Some(3),
+        };
+        let member = |id: i32, log_end: Option<i64>, heard_at_ms: Option<i64>| QuorumMember {
+            id: NodeId(id),
+            log_end,
+            heard_at_ms,
+            caught_up_at_ms: None,
+        };
+        let described = QuorumInfo {
+            leader: Some(NodeId(1)),
+            term: 7,
+            high_watermark: 40,
+            voters: vec![
+                member(1, Some(40), Some(9_000)),
+                member(2, Some(40), Some(8_950)),
+                member(3, Some(31), Some(2_000)),
+            ],
+            learners: vec![member(4, None, None)],
+        };
+        Responses {
+            racks: (1..=4).map(|id| (NodeId(id), Some(format!("r{id}")))).collect(),
+            views: BTreeMap::from([
+                (NodeId(1), Some(view(is_controller, 40))),
+                (NodeId(2), Some(view(false, 39))),
+            ]),
+            described: Some(described),
+        }
+    }
+
+    fn column(quorum: &Quorum, key: &str) -> Value {
+        let rows = quorum.nodes.iter().map(|member| serde_json::to_value(member).expect("JSON"));
+        Value::Array(rows.map(|row| row[key].clone()).collect())
+    }
+
+    #[test]
+    fn lag_and_last_contact_are_measured_against_the_controller() {
+        let quorum = responses(true).quorum();
+        assert_eq!(quorum.controller, Some(NodeId(1)));
+        assert_eq!(column(&quorum, "rack"), json!(["r1", "r2", "r3", "r4"]));
+        assert_eq!(column(&quorum, "lag"), json!([0, 0, 9, null]));
+        assert_eq!(column(&quorum, "last_contact_ms"), json!([0, 50, 7000, null]));
+    }
+
+    #[test]
+    fn without_a_controller_only_what_the_nodes_know_of_themselves_is_shown() {
+        let deposed = responses(false);
+        let silent = Responses { described: None, ..responses(false) };
+        for quorum in [deposed.quorum(), silent.quorum()] {
+            assert_eq!(quorum.controller, None);
+            assert_eq!(column(&quorum, "role"), json!(["voter", "voter", "voter", "learner"]));
+            assert_eq!(column(&quorum, "log_end"), json!([40, 39, null, null]));
+            assert_eq!(column(&quorum, "lag"), json!([null, null, null, null]));
+        }
+        let older = Responses { views: BTreeMap::from([(NodeId(1), None)]), ..silent };
+        assert_eq!(column(&older.quorum(), "role"), json!([null, null, null, null]));
+    }
+
+    #[test]
+    fn a_change_waits_only_for_the_voters_that_the_cluster_can_have() {
+        let mut responses = responses(true);
+        assert_eq!([1, 3, 5].map(|target| responses.quorum().attainable(target)), [1, 3, 3]);
+        responses.racks.insert(NodeId(5), None);
+        responses.views.insert(NodeId(5), None);
+        assert_eq!(responses.quorum().attainable(5), 3, "node 4 is down");
+        responses.views.insert(NodeId(4), None);
+        assert_eq!(responses.quorum().attainable(5), 5);
+    }
+}
