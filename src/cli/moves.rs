@@ -197,7 +197,7 @@ pub(super) async fn wait_for_moves(
             let first = format!("{topic}-{number}");
             purlin_base::warn!(
                 "{what}: {} partitions are still being copied ({} among them); it goes on also when \
-                 this command is interrupted: purlin cluster health shows what holds it up",
+                 this command is interrupted: purlin partition reassignments shows how far each is",
                 open.len(),
                 first
             );

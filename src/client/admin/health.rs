@@ -49,7 +49,7 @@ pub struct Health {
     pub fenced: Vec<i32>,
     /// Nodes that do not answer here, fenced or not.
     pub unreachable: Vec<i32>,
-    /// Partitions with replicas that are not in sync, other than those that a move is adding.
+    /// Partitions with replicas that are not in sync, other than those that a move adds in place of others.
     pub under_replicated: Vec<String>,
     /// Partitions with fewer living replicas in sync than `min.insync.replicas`: `acks=all` is not
     /// answered with success.

@@ -539,7 +539,7 @@ table! {
     }
     UNDER_REPLICATED = "under_replicated", Degraded, counted {
         meaning: "A partition with a replica here has one that is out of sync. A replica that \
-            a [move](../operating/OPERATIONS.md#partitions) is adding does not count.",
+            a [move](../operating/OPERATIONS.md#partitions) adds in place of another does not count.",
         cure: "Start the missing nodes. If all run, [check the \
             follower](../operating/MONITORING.md#purlinunderreplicated).",
     }

@@ -65,9 +65,15 @@ pub(super) fn alter(
 }
 
 impl Partition {
-    /// Whether a replica is out of sync. One that a move is adding is not missing.
+    /// Whether it lacks an original replica, or has fewer in sync than a move is to leave it with.
     #[must_use]
     pub fn is_under_replicated(&self) -> bool {
+        self.lacks_original_replica() || self.isr.len() + self.removing.len() < self.replicas.len()
+    }
+
+    /// Whether a replica is out of sync, other than one that a move is adding.
+    #[must_use]
+    pub fn lacks_original_replica(&self) -> bool {
         self.replicas.iter().any(|id| !self.isr.contains(id) && !self.adding.contains(id))
     }
 }

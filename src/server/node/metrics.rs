@@ -196,7 +196,7 @@ fn partitions(out: &mut Page, services: &Services) {
     let led = decided.filter(|partition| partition.leader == Some(services.reconciler.node));
     out.gauge(
         "purlin_partitions_under_replicated",
-        "Led partitions with a replica that is out of sync, other than one that a move is adding.",
+        "Led partitions with a replica that is out of sync, other than one that a move adds in place of another.",
         led.filter(|partition| partition.is_under_replicated()).count(),
     );
     let failed = services.reconciler.open_failures() + count(&|p| p.failure().is_some());

@@ -59,18 +59,19 @@ fn a_replacement_is_promised_only_where_a_node_can_take_the_replicas() {
 
 #[test]
 fn a_replica_that_is_being_added_is_not_missing() {
-    let status = |isr: &[i32], adding: &[i32]| {
+    let status = |isr: &[i32], adding: &[i32], removing: &[i32]| {
         let mut facts = facts(&[], isr, 2);
         let adding = adding.iter().copied().map(NodeId).collect();
-        let way = crate::client::admin::Moving { adding, removing: Vec::new() };
+        let removing = removing.iter().copied().map(NodeId).collect();
+        let way = crate::client::admin::Moving { adding, removing };
         facts.moves.add(BTreeMap::from([(("orders".to_owned(), 0), way)]));
         let health = judge(&facts);
         (health.status, health.under_replicated.len())
     };
-    assert_eq!(status(&[1, 2], &[3]), ("healthy", 0));
-    assert_eq!(status(&[1], &[2, 3]), ("healthy", 0), "one replica needs only itself in sync");
-    assert_eq!(status(&[1, 3], &[3]), ("degraded", 1));
-    assert_eq!(status(&[1], &[3]), ("impaired", 1));
+    assert_eq!(status(&[1, 2], &[3], &[1]), ("healthy", 0));
+    assert_eq!(status(&[1], &[2, 3], &[]), ("degraded", 1), "it grows, and takes writes meanwhile");
+    assert_eq!(status(&[1, 3], &[3], &[1]), ("degraded", 1));
+    assert_eq!(status(&[1], &[3], &[1]), ("impaired", 1));
 }
 
 #[test]

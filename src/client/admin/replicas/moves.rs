@@ -22,7 +22,7 @@ pub struct Replication {
     /// The most in-sync replicas that a write can need: those before or after the move, whichever
     /// are fewer.
     pub insync_needed_max: usize,
-    /// Whether one of the `replicas` is out of sync.
+    /// Whether one of the `replicas` is out of sync, or a move has yet to raise their number.
     pub is_under_replicated: bool,
 }
 
@@ -56,7 +56,8 @@ impl Replication {
         Self {
             replicas,
             insync_needed_max: replicas.min(target),
-            is_under_replicated: original().any(|id| !partition.isr.contains(id)),
+            is_under_replicated: partition.isr.len() < target
+                || original().any(|id| !partition.isr.contains(id)),
         }
     }
 }

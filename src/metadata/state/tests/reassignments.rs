@@ -32,13 +32,17 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync() {
 }
 
 #[test]
-fn a_moving_partition_is_under_replicated_only_if_it_lacks_an_original_replica() {
+fn a_moving_partition_is_under_replicated_only_if_it_lacks_an_original_replica_or_grows() {
     let mut script = Script::with_brokers(4);
     script.by_hand("t", &[&[1, 2, 3]], &[]);
     script.reassign("t", 0, Some(&[1, 2, 4])).expect("started");
     assert!(!script.partition("t", 0).is_under_replicated());
     script.isr("t", 0, &[1, 2]);
     assert!(script.partition("t", 0).is_under_replicated());
+
+    script.by_hand("growing", &[&[1]], &[]);
+    script.reassign("growing", 0, Some(&[1, 2, 3])).expect("started");
+    assert!(script.partition("growing", 0).is_under_replicated());
 }
 
 /// Section 9: 85 where there is nothing to cancel.

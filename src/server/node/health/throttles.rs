@@ -33,7 +33,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 /// Whether this node's copy makes up for a missing one. A move of a whole partition is no recovery:
 /// slowing it is what a throttle is for.
 fn is_recovering(partition: &Partition, node: NodeId) -> bool {
-    !partition.isr.contains(&node) && partition.is_under_replicated()
+    !partition.isr.contains(&node) && partition.lacks_original_replica()
 }
 
 fn finding(rate: CopyRate, node: NodeId, names: Vec<String>) -> Option<Finding> {
