@@ -19,9 +19,9 @@ fn topics_beyond_the_limit_of_a_node_are_refused() {
     let request = creation(&[("a", 50_000), ("b", 50_000), ("c", 1)], true);
     let topics = client.call(&request, 7).expect("a response").topics;
     let codes: Vec<_> = topics.iter().map(|topic| topic.error_code).collect();
-    assert_eq!(codes, [ErrorCode::None, ErrorCode::None, ErrorCode::PolicyViolation]);
+    assert_eq!(codes, [ErrorCode::PolicyViolation; 3]);
     let message = topics[2].error_message.as_deref().unwrap_or_default();
-    assert!(message.contains("node 1 has 100000 partitions"), "{message}");
+    assert!(message.contains("room for 100000 replicas, and 100001 more"), "{message}");
 }
 
 #[test]
