@@ -34,7 +34,7 @@ ENV PURLIN_IN_IMAGE=true
 USER 65532:65532
 VOLUME /var/lib/purlin
 EXPOSE 9092 9192 9644
-# Whether this node is ready for clients. It needs no login. `purlin cluster health` judges the cluster.
+# Whether this node has started and works. It needs no login. `purlin cluster health` judges the cluster.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=10s --retries=3 \
     CMD ["/usr/bin/purlin", "node", "ready"]
 STOPSIGNAL SIGTERM

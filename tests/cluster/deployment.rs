@@ -90,6 +90,14 @@ fn the_images_health_check_needs_no_login_and_fails_unless_the_node_is_ready() {
         assert!(down.code == 1 && down.all().contains("no node responds"), "{}", down.all());
     }
 
+    let mut cluster = crate::common::cluster::Cluster::start(3);
+    cluster.node(2).kill_nine();
+    cluster.node(3).kill_nine();
+    let survivor = cluster.node(1);
+    WAIT.until("the loss of the quorum", || survivor.admin_get("/readyz").0 == 503);
+    let check = health_check(survivor.data(), &["--admin", survivor.ready().admin.as_str()]);
+    assert!(check.success, "{}", check.all());
+
     let folder = scratch("deployment-");
     let data = folder.path().join("data");
     let own = Ports::reserve();

@@ -42,7 +42,7 @@ pub(super) async fn run(args: ReadyArgs) -> Result<(), Failure> {
 /// The status and the text of `/readyz`. TLS comes first, because a secure node counts a plain request
 /// as a failed handshake.
 async fn ask(client: &Client, address: &HostPort) -> Result<(u16, String), String> {
-    let get = |scheme: &str| client.get(format!("{scheme}://{address}/readyz")).send();
+    let get = |scheme: &str| client.get(format!("{scheme}://{address}/readyz?serving")).send();
     let response = match get("https").await {
         Ok(response) => response,
         Err(_) => get("http").await.map_err(http_client::cause)?,

@@ -15,7 +15,7 @@ use crate::http::{self, Limits};
 use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
 use crate::metadata::state::succession;
 use crate::types::NodeId;
-use crate::types::findings::DISK_FULL;
+use crate::types::findings::{DISK_FULL, FENCED, NO_CONTROLLER, READ_ONLY};
 use crate::types::health::{Finding, Impact, is_ready};
 use axum::Router;
 use axum::extract::{RawQuery, State};
@@ -154,6 +154,11 @@ async fn ready(State(probes): State<Arc<Probes>>, RawQuery(query): RawQuery) -> 
             let reason = "catching up: it lacks replicas or a vote that belong here; see `purlin cluster health`\n";
             return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
         }
+    }
+    if services.is_some() && query.as_deref() == Some("serving") {
+        // A restart cures none of these, and would end the reads that the node still serves.
+        let waits = [DISK_FULL.name, FENCED.name, NO_CONTROLLER.name, READ_ONLY.name];
+        findings.retain(|finding| !waits.iter().any(|name| finding.code == *name));
     }
     if is_ready(&findings) {
         return "ready\n".into_response();
