@@ -11,7 +11,9 @@ pub mod remote;
 pub(crate) use purlin_base::limits::{DECOMPRESSED_BYTES_MAX, PARTITIONS_MAX, REQUEST_BYTES_MAX};
 pub(crate) use purlin_coordinator::limits::backup;
 pub(crate) use purlin_coordinator::limits::txn;
-pub(crate) use purlin_coordinator::limits::{GROUP_ANSWER_BYTES_MAX, GROUP_MEMBERS_MAX};
+pub(crate) use purlin_coordinator::limits::{
+    GROUP_ANSWER_BYTES_MAX, GROUP_MEMBERS_MAX, GROUP_PATTERN_WORK_PER_STEP,
+};
 pub(crate) use purlin_metadata::limits::{
     CONTROL_CALL_MS_MAX, GROUP_NAME_BYTES_MAX, METADATA_DOUBT_MS, METADATA_PROPOSAL_TIMEOUT_MS,
     PARTITIONS_PER_TOPIC_MAX,

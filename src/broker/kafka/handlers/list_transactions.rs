@@ -4,6 +4,7 @@ use crate::coordinator::group::Pattern;
 use crate::coordinator::txn::Filter;
 use crate::coordinator::txn::record::State;
 use crate::kafka::dispatch::{Broker, Call};
+use crate::limits::GROUP_PATTERN_WORK_PER_STEP;
 use crate::protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
@@ -47,7 +48,13 @@ async fn list(
         older_than_ms: (request.duration_filter >= 0).then_some(request.duration_filter),
     };
     let mut rows = Vec::new();
+    let mut work = 0;
     for (id, producer_id, state) in super::transactions::coordinator(broker)?.list(filter).await? {
+        work += pattern.as_ref().map_or(0, |pattern| (id.len() + 1) * pattern.work_per_byte());
+        if work > GROUP_PATTERN_WORK_PER_STEP {
+            work = 0;
+            tokio::task::yield_now().await;
+        }
         if pattern.as_mut().is_none_or(|pattern| pattern.matches(&id)) {
             rows.push(TransactionState {
                 transactional_id: id,

@@ -52,7 +52,7 @@ impl Pattern {
     }
 
     /// The most work that one byte of a name can cost, in states.
-    pub(super) fn work_per_byte(&self) -> usize {
+    pub fn work_per_byte(&self) -> usize {
         self.dfa.get_nfa().states().len()
     }
 }
