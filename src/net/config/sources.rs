@@ -147,7 +147,8 @@ impl Sources {
             expansion::expand(&mut layer, &home, &mut problems);
             // The file's values are saved, and older releases know no units or other spellings.
             for (key, setting) in &mut layer {
-                if let Ok(plain) = usual_value(key, &setting.value) {
+                let name = split_listener_key(key).map_or(key.as_str(), |(_, plain)| plain);
+                if let Ok(plain) = usual_value(name, &setting.value) {
                     setting.value = plain;
                 }
             }
@@ -422,6 +423,12 @@ fn replace_saved_variables(saved: &mut Layer, variables: &Layer, problems: &mut 
     });
     let mut variables = variables.clone();
     variables.retain(|key, _| !UNSAVED_KEYS.contains(&key.as_str()));
+    for (key, setting) in &mut variables {
+        let name = split_listener_key(key).map_or(key.as_str(), |(_, plain)| plain);
+        if let Some(row) = crate::settings::broker(name) {
+            setting.value = row.usual_spelling(&setting.value);
+        }
+    }
     add_below(saved, variables);
 }
 
