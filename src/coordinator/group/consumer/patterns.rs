@@ -26,7 +26,7 @@ pub(super) struct Scan {
     /// How many of the searches are complete.
     completed: usize,
     /// The pattern of the search that was interrupted, and the last name that it looked at.
-    interrupted: Option<(Pattern, Str)>,
+    interrupted: Option<(Box<Pattern>, Str)>,
     /// Bytes of the names that were found, for all patterns together.
     bytes: usize,
     /// Whether topics came since it began.
@@ -59,7 +59,8 @@ impl Scan {
                 return false;
             }
             let (pattern, after) = self.interrupted.take().unzip();
-            let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text)) else {
+            let Some(mut pattern) = pattern.or_else(|| Pattern::new(&search.text).map(Box::new))
+            else {
                 // A newer release may have let in a text that is no pattern to us.
                 self.completed += 1;
                 continue;
