@@ -22,9 +22,6 @@ use std::time::Duration;
 const STRANGERS_WAIT: Duration = Duration::from_millis(250);
 const STRANGERS_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
 
-/// Stands for the default address, whatever a variable or a file says. Existing containers have it in their health check.
-const OWN_NODE: &str = "self";
-
 /// How to reach the cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Connect {
@@ -194,7 +191,7 @@ impl Connect {
             .as_ref()
             .map(|it| it.value.as_str())
             .or(self.loaded()?.settings.bootstrap());
-        if let Some(list) = list.filter(|list| *list != OWN_NODE) {
+        if let Some(list) = list {
             return Ok(list);
         }
         let own = self

@@ -83,7 +83,7 @@ pub(super) enum NodeCommand {
     /// Remove the nodes of the pods beyond a size, as the Helm chart does before a rollback
     #[command(hide = true)]
     PreScale(pre_scale::PreScaleArgs),
-    /// Exit with 0 if the node is ready for clients, as the image's health check does
+    /// Exit with 0 if the node has started and works, as the image's health check does
     #[command(hide = true)]
     Ready(ready::ReadyArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
