@@ -235,7 +235,7 @@ impl Handle {
     /// How the group is doing.
     #[must_use]
     pub fn status(&self) -> Status {
-        let metrics = self.0.proposer.raft.metrics().borrow().clone();
+        let metrics = self.0.proposer.raft.report();
         let membership = metrics.membership_config.membership();
         Status {
             node_id: self.0.proposer.node_id,
@@ -243,7 +243,7 @@ impl Handle {
             term: metrics.current_term,
             voters: membership.voter_ids().map(raft::node_id).collect(),
             voters_change: membership.get_joint_config().len() > 1,
-            learners: membership.learner_ids().map(raft::node_id).collect(),
+            learners: membership.non_write_voter_ids().map(raft::node_id).collect(),
             last_log_index: metrics.last_log_index,
             last_applied_index: metrics.last_applied.map(|log_id| log_id.index),
             snapshot_index: metrics.snapshot.map(|log_id| log_id.index),
@@ -427,11 +427,8 @@ impl Handle {
     /// directory must not be begun anew ([`super::StartAs::Member`]).
     #[must_use]
     pub fn is_member(&self) -> bool {
-        // The very metrics that `wait_member` waits for: the engine reports several kinds, one
-        // after the other.
-        let metrics = self.0.proposer.raft.server_metrics().borrow().clone();
         let me = raft::raft_id(self.0.proposer.node_id);
-        metrics.membership_config.membership().get_node(&me).is_some()
+        self.0.proposer.raft.membership().get_node(&me).is_some()
     }
 
     /// Waits until [`Self::is_member`].
@@ -439,10 +436,10 @@ impl Handle {
     /// # Errors
     /// [`Error::Timeout`], and [`Error::Stopped`] when the engine ended meanwhile.
     pub async fn wait_member(&self, within: Duration) -> Result<(), Error> {
-        let mut metrics = self.0.proposer.raft.server_metrics();
+        let mut roles = self.0.proposer.raft.role_changes();
         let member = async {
             while !self.is_member() {
-                metrics.changed().await.map_err(|_| Error::Stopped)?;
+                roles.changed().await.map_err(|_| Error::Stopped)?;
             }
             Ok(())
         };

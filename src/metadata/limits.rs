@@ -95,7 +95,7 @@ pub const RAFT_APPEND_MS_MAX: u64 = 30_000;
 pub const RAFT_BACKOFF_MS: u64 = 100;
 
 /// Bytes of one piece of a snapshot on its way to another member.
-pub const RAFT_SNAPSHOT_PIECE_BYTES: u64 = 1024 * 1024;
+pub const RAFT_SNAPSHOT_PIECE_BYTES: usize = 1024 * 1024;
 
 /// How long a member may take over one piece of a snapshot, the last one with all its syncs, in
 /// milliseconds.
@@ -155,5 +155,5 @@ const _: () = assert!(METADATA_SNAPSHOTS_KEPT >= 2);
 const _: () = assert!(RAFT_HEARTBEAT_MS < RAFT_ELECTION_MS_MIN);
 const _: () = assert!(RAFT_ELECTION_MS_MIN < RAFT_ELECTION_MS_MAX);
 const _: () = assert!(RAFT_APPEND_MS_MAX <= METADATA_PROPOSAL_TIMEOUT_MS);
-const _: () = assert!(RAFT_SNAPSHOT_PIECE_BYTES < METADATA_SNAPSHOT_BYTES_MAX as u64);
+const _: () = assert!(RAFT_SNAPSHOT_PIECE_BYTES < METADATA_SNAPSHOT_BYTES_MAX);
 const _: () = assert!(RAFT_SNAPSHOT_PIECE_MS_MAX < RAFT_SNAPSHOT_IDLE_MS);

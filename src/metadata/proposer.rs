@@ -1,8 +1,8 @@
 //! Writing a command on this node's engine, when it leads the group.
 //!
-//! Invariant: an error says "certainly not applied" only when that is so. The engine says
-//! `ForwardToLeader` both when it does not lead and when an entry that was waited for was cut off
-//! the log; in the second case another member may hold that entry still, and commit it.
+//! Invariant: an error says "certainly not applied" only when that is so. An entry that was cut
+//! off this log, or replaced by a snapshot, has an unknown outcome: another member may hold it still,
+//! and commit it.
 
 use super::Error;
 use super::controller::Handovers;
@@ -14,14 +14,13 @@ use super::state::proposal::Proposal;
 use super::state::{Response, codec};
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_PROPOSALS_MAX, METADATA_QUORUM_LOOK_MS};
 use crate::types::{ClusterId, NodeId};
-use openraft::ServerState;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{LinearizerOption, ServerState};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::Instant;
 
 /// What was applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,8 +48,6 @@ pub(super) struct Proposer {
     pub(super) handovers: Handovers,
     /// For how long a leader may be without a quorum's answers before it counts as none.
     quorum_ms_max: u64,
-    /// When the last successful confirmation of leadership began.
-    confirmed: Mutex<Option<Instant>>,
     /// Held while a change of the quorum's members is decided and made.
     pub(super) membership_turn: Mutex<()>,
     permits: Semaphore,
@@ -84,7 +81,6 @@ impl Proposer {
     ) -> Self {
         let permits = Semaphore::new(METADATA_PROPOSALS_MAX);
         let stopped = AtomicBool::new(false);
-        let confirmed = Mutex::new(None);
         Self {
             cluster_id,
             node_id,
@@ -93,7 +89,6 @@ impl Proposer {
             handovers: Handovers::new(node_id, Arc::clone(&publisher), peers),
             publisher,
             quorum_ms_max,
-            confirmed,
             membership_turn: Mutex::default(),
             permits,
             stopped,
@@ -111,7 +106,7 @@ impl Proposer {
 
     /// Who leads the group, as far as this node knows.
     pub(super) fn controller(&self) -> Option<NodeId> {
-        let leader = self.raft.server_metrics().borrow().current_leader.map(raft::node_id);
+        let leader = self.raft.roles().current_leader.map(raft::node_id);
         leader.filter(|leader| *leader != self.node_id || self.leads())
     }
 
@@ -119,18 +114,16 @@ impl Proposer {
     /// it hears of no quorum any more, and when it can't write to its disk; the others elect
     /// another then, and it will be the last to know.
     pub(super) fn leads(&self) -> bool {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow();
-        let alone = || metrics.membership_config.membership().voter_ids().count() < 2;
-        metrics.state == ServerState::Leader
+        let roles = self.raft.roles();
+        let alone = || roles.membership_config.membership().voter_ids().count() < 2;
+        roles.state == ServerState::Leader
             && (alone() || (self.hears_of_a_quorum() && !self.log.is_stalled()))
     }
 
     /// Whether a majority answered this leader lately, or it is so new that none could.
     fn hears_of_a_quorum(&self) -> bool {
-        let metrics = self.raft.data_metrics();
-        let silent_ms = metrics.borrow().millis_since_quorum_ack;
-        silent_ms.is_none_or(|silent_ms| silent_ms <= self.quorum_ms_max)
+        let silence_max = Duration::from_millis(self.quorum_ms_max);
+        self.raft.quorum_silence().is_none_or(|silence| silence <= silence_max)
     }
 
     /// Hears from a majority that this node led the group at most `age_max` ago. Callers share
@@ -143,24 +136,16 @@ impl Proposer {
         age_max: Duration,
         within: Duration,
     ) -> Result<(), Error> {
-        let asked = Instant::now();
-        let confirm = async {
-            let mut confirmed = self.confirmed.lock().await;
-            if confirmed.is_none_or(|began| asked.saturating_duration_since(began) > age_max) {
-                let began = Instant::now();
-                self.raft.get_read_log_id().await.ok()?;
-                *confirmed = Some(began);
-            }
-            Some(())
-        };
-        let outcome = tokio::time::timeout(within, confirm).await.ok().flatten();
-        outcome.ok_or(Error::NotController { here: self.node_id, controller: None })
+        let recent = LinearizerOption::new(Some(age_max), true).with_wait_timeout(within);
+        match tokio::time::timeout(within, self.raft.get_read_linearizer(recent)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Error::NotController { here: self.node_id, controller: None }),
+        }
     }
 
     /// Where a node is reached, as far as this one knows.
     pub(super) fn address(&self, node: NodeId) -> Option<String> {
-        let metrics = self.raft.server_metrics().borrow().clone();
-        let membership = metrics.membership_config.membership();
+        let membership = self.raft.membership();
         let member = membership.get_node(&raft::raft_id(node)).map(|peer| peer.rpc.clone());
         let image = self.publisher.image();
         member.or_else(|| image.broker(node).map(|broker| broker.rpc.clone()))
@@ -206,7 +191,6 @@ impl Proposer {
         let command =
             command.cleared(self.publisher.image().state(), clearance.unwrap_or_default());
         check_size(&command)?;
-        let truncations = self.log.truncations();
         let is_replaced = || self.log.is_stalled() && !self.leads();
         if is_replaced() {
             return Err(self.not_controller());
@@ -216,8 +200,12 @@ impl Proposer {
                 tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
             }
         };
+        let write = async {
+            self.raft.await_first_quorum().await;
+            self.raft.client_write(command).await
+        };
         let outcome = tokio::select! {
-            outcome = tokio::time::timeout(within, self.raft.client_write(command)) => outcome,
+            outcome = tokio::time::timeout(within, write) => outcome,
             () = replaced => return Err(Error::Unknown("its disk is full or hung".to_owned())),
         };
         match outcome {
@@ -226,11 +214,11 @@ impl Proposer {
                 let applied_count = written.log_id.index + 1;
                 Ok(Written { response: written.data, applied_count })
             }
+            Ok(Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)))) => {
+                let what = "this node lost the group's leadership before it was committed";
+                Err(Error::Unknown(what.to_owned()))
+            }
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
-                if self.log.truncations() != truncations {
-                    let what = "this node lost the group's leadership before it was committed";
-                    return Err(Error::Unknown(what.to_owned()));
-                }
                 let controller = forward.leader_id.map(raft::node_id);
                 Err(Error::NotController { here: self.node_id, controller })
             }

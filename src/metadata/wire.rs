@@ -37,7 +37,6 @@ pub(super) fn unpack<T: DeserializeOwned>(payload: &Payload) -> Result<T, Error>
 #[cfg(test)]
 mod tests {
     use super::super::controller::{ControlAnswer, ControlCall};
-    use super::super::raft::samples::{append, snapshot_answer};
     use super::super::state::{AllocateProducerIds, Command, Response};
     use super::super::{Admission, Admitted, Error, Heartbeat, HeartbeatAnswer};
     use super::*;
@@ -97,8 +96,6 @@ mod tests {
             bytes(&ControlAnswer::Admitted(Ok(admitted))),
             bytes(&ControlAnswer::failed(&lost)),
             bytes(&ControlAnswer::TakenUp),
-            bytes(&append()),
-            bytes(&snapshot_answer()),
         ];
         let (i, d, c) = ("i".repeat(16), "d".repeat(16), "c".repeat(16));
         let expected = [
@@ -112,8 +109,6 @@ mod tests {
             format!(r"\x01\x03\x00\x08{c}"),
             r"\x01\x05\x02\x05".to_owned(),
             r"\x01\x06".to_owned(),
-            r"\x01\x05\x02\x01\x01\x05\x02\x08\x00\x01\x05\x02\x07".to_owned(),
-            r"\x01\x00\x05\x02\x01".to_owned(),
         ];
         assert_eq!(found, expected);
     }

@@ -185,8 +185,8 @@ impl Asker {
     /// Some other node, another one each time: nobody may know this one's new address, so that it
     /// has to ask who the controller is, rather than wait to be told.
     fn somebody(&self, tries: usize) -> Option<NodeId> {
-        let metrics = self.proposer.raft.server_metrics().borrow().clone();
-        let members = metrics.membership_config.membership().nodes().map(|(id, _)| node_id(*id));
+        let membership = self.proposer.raft.membership();
+        let members = membership.nodes().map(|(id, _)| node_id(*id));
         let image = self.proposer.publisher.image();
         let mut all: Vec<NodeId> =
             members.chain(image.state().brokers().map(|broker| broker.id)).collect();
@@ -198,14 +198,14 @@ impl Asker {
 
     /// Waits until somebody else leads the group.
     async fn another_than(&self, node: NodeId) {
-        let mut metrics = self.proposer.raft.server_metrics();
-        let before = metrics.borrow_and_update().current_leader;
+        let mut roles = self.proposer.raft.role_changes();
+        let before = self.proposer.raft.roles().current_leader;
         loop {
-            let leader = metrics.borrow_and_update().current_leader;
+            let leader = self.proposer.raft.roles().current_leader;
             if leader.is_some_and(|leader| leader != raft_id(node) && Some(leader) != before) {
                 return;
             }
-            if metrics.changed().await.is_err() {
+            if roles.changed().await.is_err() {
                 return;
             }
         }

@@ -232,7 +232,7 @@ fn spread_over_racks(view: &View, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64
 
 /// What this node knows, as leader.
 fn view(proposer: &Proposer, state: &State, target: usize) -> View {
-    let metrics = proposer.raft.metrics().borrow().clone();
+    let metrics = proposer.raft.report();
     let last = proposer.log.last().map_or(0, |log_id| log_id.index);
     let own = raft_id(proposer.node_id);
     let membership = metrics.membership_config.membership();
@@ -307,7 +307,7 @@ pub(super) async fn keep(
 async fn give_notice(proposer: &Proposer, ids: &BTreeSet<u64>) {
     let end = proposer.log.last().map(|log_id| log_id.index);
     let has_received = |id: &u64| {
-        let replication = proposer.raft.metrics().borrow().replication.clone().unwrap_or_default();
+        let replication = proposer.raft.report().replication.unwrap_or_default();
         replication.get(id).copied().flatten().map(|log_id| log_id.index) >= end
     };
     for _ in 0..REMOVAL_NOTICE_MS_MAX / MEMBERSHIP_CHECK_MS {
@@ -327,7 +327,7 @@ async fn give_notice(proposer: &Proposer, ids: &BTreeSet<u64>) {
 pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<MutexGuard<'_, ()>> {
     let withdrawing = async {
         let turn = proposer.membership_turn.lock().await;
-        let target = proposer.raft.server_metrics().borrow().membership_config.voter_ids().count();
+        let target = proposer.raft.membership().voter_ids().count();
         loop {
             let view = view(proposer, proposer.publisher.image().state(), target);
             if !view.voters.iter().any(|voters| voters.contains(&raft_id(node))) {
@@ -347,18 +347,21 @@ pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<M
 /// Returns whether the change was committed. One that was not may still be.
 async fn carry_out(proposer: &Proposer, change: Change) -> bool {
     purlin_base::info!(?change, "changing the members of the metadata quorum");
-    let (members, retain) = match change.clone() {
-        Change::Add(id, peer) => (ChangeMembers::AddNodes(BTreeMap::of([(id, peer)])), true),
-        // The handshake of every connection proves that it is this node that is reached there.
-        Change::Move(id, peer) => (ChangeMembers::SetNodes(BTreeMap::of([(id, peer)])), true),
-        Change::Voters(voters) => (ChangeMembers::ReplaceAllVoters(voters), true),
-        Change::Remove(ids) => (ChangeMembers::RemoveNodes(ids), false),
+    let changing = async {
+        let edit = match change.clone() {
+            Change::Voters(voters) => return proposer.raft.change_voters(&voters).await,
+            Change::Add(id, peer) => ChangeMembers::AddNodes(BTreeMap::of([(id, peer)])),
+            // The handshake of every connection proves that it is this node that is reached there.
+            Change::Move(id, peer) => ChangeMembers::SetNodes(BTreeMap::of([(id, peer)])),
+            Change::Remove(ids) => ChangeMembers::RemoveNodes(ids),
+        };
+        let changed = proposer.raft.change_membership(edit, true).await;
+        changed.map(drop).map_err(|error| error.to_string())
     };
     let within = Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX);
-    let changing = proposer.raft.change_membership(members, retain);
     let failure = match tokio::time::timeout(within, changing).await {
-        Ok(Ok(_)) => return true,
-        Ok(Err(error)) => error.to_string(),
+        Ok(Ok(())) => return true,
+        Ok(Err(error)) => error,
         Err(_) => format!("nothing heard in {MEMBERSHIP_CHANGE_MS_MAX} ms"),
     };
     // Another change may be under way still, or too few voters answer: look again in a moment.

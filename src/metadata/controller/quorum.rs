@@ -11,7 +11,7 @@ pub(super) fn describe(
     contacts: &Contacts,
     now: TimestampMs,
 ) -> Option<Quorum> {
-    let metrics = proposer.raft.metrics().borrow().clone();
+    let metrics = proposer.raft.report();
     let replication = metrics.replication?;
     let own = raft_id(proposer.node_id);
     let replica = |id: u64| {
@@ -40,6 +40,6 @@ pub(super) fn describe(
         term: metrics.current_term,
         high_watermark: metrics.last_applied.map_or(0, |log_id| log_id.index + 1),
         voters: membership.voter_ids().map(replica).collect(),
-        learners: membership.learner_ids().map(replica).collect(),
+        learners: membership.non_write_voter_ids().map(replica).collect(),
     })
 }

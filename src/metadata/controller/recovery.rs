@@ -138,10 +138,10 @@ impl Elector {
 
     /// Discards the reports and timers of an earlier term.
     async fn follow_terms(&self) {
-        let mut metrics = self.proposer.raft.server_metrics();
-        let mut vote = metrics.borrow().vote;
-        while metrics.changed().await.is_ok() {
-            let before = std::mem::replace(&mut vote, metrics.borrow().vote);
+        let mut roles = self.proposer.raft.role_changes();
+        let mut vote = self.proposer.raft.roles().vote;
+        while roles.changed().await.is_ok() {
+            let before = std::mem::replace(&mut vote, self.proposer.raft.roles().vote);
             if before != vote {
                 *self.recovery.lock() = Recovery::default();
             }

@@ -45,7 +45,7 @@ use crate::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use openraft::error::RaftError;
+use openraft::errors::RaftError;
 use registration::Application;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -109,7 +109,7 @@ enum Done {
 impl Shell {
     /// Runs until the engine stops.
     pub(super) async fn run(mut self) {
-        let mut metrics = self.proposer.raft.server_metrics();
+        let mut roles = self.proposer.raft.role_changes();
         loop {
             let term = self.term();
             if let Some(term) = term {
@@ -119,7 +119,7 @@ impl Shell {
                 continue;
             }
             tokio::select! {
-                changed = metrics.changed() => if changed.is_err() { return },
+                changed = roles.changed() => if changed.is_err() { return },
                 message = self.messages.recv() => match message {
                     Some(message) => self.refuse(message),
                     None => return,
@@ -133,7 +133,7 @@ impl Shell {
     /// The term that this node leads, if it does.
     fn term(&self) -> Option<u64> {
         let leads = self.proposer.leads();
-        leads.then(|| self.proposer.raft.server_metrics().borrow().vote.leader_id().term)
+        leads.then(|| self.proposer.raft.roles().vote.leader_id().term)
     }
 
     fn refuse(&self, message: Message) {
@@ -148,7 +148,7 @@ impl Shell {
 
     /// Does the controller's work for one term.
     async fn lead(&mut self, term: u64) -> End {
-        let mut metrics = self.proposer.raft.server_metrics();
+        let mut roles = self.proposer.raft.role_changes();
         if let Some(end) = self.catch_up(term).await {
             return end;
         }
@@ -178,7 +178,7 @@ impl Shell {
                 // In this order: a broker that hears of its registration sends heartbeats at once,
                 // and they must not be taken before the registration.
                 biased;
-                changed = metrics.changed() => match changed {
+                changed = roles.changed() => match changed {
                     Err(_) => break End::Engine,
                     Ok(()) if self.term() != Some(term) => break End::Term,
                     Ok(()) => {}
@@ -213,8 +213,8 @@ impl Shell {
     /// Waits until everything that was committed before this term is applied here.
     async fn catch_up(&self, term: u64) -> Option<End> {
         loop {
-            match self.proposer.raft.ensure_linearizable().await {
-                Ok(_) => return None,
+            match self.proposer.raft.catch_up().await {
+                Ok(()) => return None,
                 Err(RaftError::Fatal(_)) => return Some(End::Engine),
                 // The members may not have heard of this leader yet.
                 Err(RaftError::APIError(error)) => {
@@ -563,8 +563,8 @@ impl Work {
     /// Expires sessions, unless this controller may be the one that is cut off.
     fn tick(&mut self) {
         let now_ms = self.now_ms();
-        let metrics = self.proposer.raft.server_metrics().borrow().clone();
-        let voters: Vec<NodeId> = metrics.membership_config.voter_ids().map(node_id).collect();
+        let voters: Vec<NodeId> =
+            self.proposer.raft.membership().voter_ids().map(node_id).collect();
         self.links.note_missed(self.liveness.check_voters(now_ms, &voters));
         self.step(Input::Tick);
         if self.roll_call.is_open() && now_ms >= self.session_ms {

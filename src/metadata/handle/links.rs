@@ -12,8 +12,7 @@ impl Handle {
         let is_lost = |id: &u64| {
             links.locked_out.contains(&node_id(*id)) && self.0.contacts.is_missed(node_id(*id))
         };
-        let membership =
-            Arc::clone(&self.0.proposer.raft.server_metrics().borrow().membership_config);
+        let membership = self.0.proposer.raft.membership();
         let (lost, all) = (membership.voter_ids().filter(is_lost), membership.voter_ids());
         self.0.voter.set_cut_off(2 * lost.count() > all.count());
         self.0.contacts.set_links(links);

@@ -100,11 +100,11 @@ impl Handle {
         let voter = Arc::clone(&self.0.voter);
         let service = Arc::clone(&self.0.control_service);
         let (doubts, clock) = (Arc::clone(&self.0.doubts), Arc::clone(&self.0.clock));
-        let mut metrics = self.0.proposer.raft.server_metrics();
+        let mut roles = self.0.proposer.raft.role_changes();
         spawn::spawn("metadata suspicions", async move {
             loop {
                 let event = tokio::select! {
-                    changed = metrics.changed() => match changed {
+                    changed = roles.changed() => match changed {
                         Ok(()) => continue,
                         Err(_) => return,
                     },
@@ -141,15 +141,15 @@ impl Handle {
         if voters != [me] || self.0.voter.is_recovering() {
             return Ok(());
         }
-        // Ignored by a leader: one that was leader before the restart goes on as one.
-        raft.trigger().elect().await.map_err(|error| failed(error.to_string()))?;
+        // A founder leads already, and ignores this.
+        raft.trigger().elect(false).await.map_err(|error| failed(error.to_string()))?;
         let last = self.0.proposer.log.last().map(|log_id| log_id.index);
         let timeout = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
         raft.wait(Some(timeout))
             .metrics(
                 |metrics| {
                     // An entry of the leader's own term commits all that came before it.
-                    let own_term = |id: &openraft::LogId<u64>| {
+                    let own_term = |id: &raft::LogId| {
                         id.leader_id.term == metrics.current_term && Some(id.index) >= last
                     };
                     metrics.current_leader == Some(me)
@@ -176,15 +176,14 @@ impl Handle {
 
 /// Keeps the image's controller up to date until the engine ends.
 fn follow_controller(proposer: &Arc<Proposer>) {
-    let mut metrics = proposer.raft.server_metrics();
+    let mut roles = proposer.raft.role_changes();
     let proposer = Arc::clone(proposer);
     spawn::spawn("metadata-controller", async move {
         loop {
-            metrics.borrow_and_update();
             proposer.publisher.set_controller(proposer.controller());
             // A leader that lost its quorum is told by nobody.
             let look_again = Duration::from_millis(METADATA_QUORUM_LOOK_MS);
-            if let Ok(Err(_)) = tokio::time::timeout(look_again, metrics.changed()).await {
+            if let Ok(Err(_)) = tokio::time::timeout(look_again, roles.changed()).await {
                 return;
             }
         }

@@ -36,8 +36,8 @@ pub(crate) const DEFERRALS_MAX: u32 = 3;
 /// Pause between two surveys, and the first wait for late responses to one.
 pub(crate) const SURVEY_PAUSE_MS: u64 = 40;
 
-/// Pause between two checks for the snapshot that a purge waits for.
-pub(crate) const SNAPSHOT_POLL_MS: u64 = 5;
+/// Calls for one piece of a snapshot, before the transfer begins again.
+pub(crate) const PIECE_ATTEMPTS_MAX: u32 = 5;
 
 /// Retries of a metadata flush that found no free descriptor; about a minute's worth.
 pub(crate) const FLUSH_RETRIES_MAX: u32 = 300;

@@ -1,9 +1,10 @@
 //! Starts elections, in place of openraft's timer.
 //!
-//! That timer is drawn once, never backs off, and raises the term without asking. Here a voter
+//! That timer never backs off, and knows nothing of slow disks or rolled-back voters. Here a voter
 //! surveys the others first (a pre-vote), and timeouts grow with its sync time and with every
 //! election that produced no leader.
 
+use super::calls::VoteRequest;
 use super::rules::{self, Candidate, Survey, Verdict};
 use super::voter::Voter;
 use crate::env::pulse;
@@ -12,7 +13,6 @@ use crate::limits::quorum::{
     BUSY_LEADER_LEASES, DEFERRALS_MAX, ELECTION_DOUBLINGS_MAX, SURVEY_PAUSE_MS,
 };
 use crate::limits::{RAFT_HASTE_MARGIN_MS, RAFT_HASTE_STAGGER_MS};
-use openraft::raft::VoteRequest;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -123,7 +123,7 @@ impl Voter {
         }
         self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
         purlin_base::info!("no controller responds; standing for election");
-        let _ = self.raft.trigger().elect().await;
+        let _ = self.raft.trigger().elect(false).await;
         let _ = self.raft.with_raft_state(|_| ()).await;
     }
 

@@ -1,6 +1,7 @@
 //! Asks the other members before a voter stands for election after a start (decision 021).
 //! `hearing` has the rules.
 
+use super::calls::VoteRequest;
 use super::clean_stop::CleanStop;
 use super::hearing::{Audience, Learner, Responses, TermSkip};
 use super::log_store::LogView;
@@ -12,7 +13,6 @@ use crate::env::running::RunningInstant;
 use crate::env::sync::Mutex;
 use crate::types::TimestampMs;
 use futures::future::join_all;
-use openraft::raft::VoteRequest;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -36,12 +36,12 @@ pub(super) struct ColdStart {
 
 /// A vote request for term 0, which older releases reject. It is granted once the cold start is
 /// over, and the response names the last change of members.
-pub(super) fn request() -> VoteRequest<u64> {
+pub(super) fn request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 1), None)
 }
 
 /// Another such request. It is granted during a cold start that follows a clean stop.
-pub(super) fn stop_request() -> VoteRequest<u64> {
+pub(super) fn stop_request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 2), None)
 }
 
@@ -138,7 +138,7 @@ impl ColdStart {
 async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Duration) -> Vec<u64> {
     let (membership, last) = (voter.membership(), voter.log().last());
     let ask = |id: u64| voter.probe(id, request());
-    let applied = voter.raft.data_metrics().borrow().last_applied;
+    let applied = voter.raft.last_applied();
     let mut heard = Responses {
         own: voter.id,
         last,
@@ -159,7 +159,7 @@ async fn hear(voter: &Voter, survey: &Survey, audience: Audience, waited: Durati
     if !heard.is_in_doubt() {
         return heard.awaited(audience, waited);
     }
-    let learners = membership.membership().learner_ids();
+    let learners = membership.membership().non_write_voter_ids();
     let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
     let ask_learner = async |id: u64| {
         let change = ask(id).await?.last_log_id;

@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn only_a_preferred_log_that_lacks_an_applied_entry_conflicts() {
-        let at = |(term, index)| Some(LogId::new(openraft::CommittedLeaderId::new(term, 1), index));
+        let at = |(term, index)| Some(super::super::types::log_id(term, 1, index));
         let history = |last, applied, epoch| History {
             last: at(last),
             applied: at(applied),

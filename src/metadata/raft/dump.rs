@@ -4,7 +4,7 @@ use super::super::state::codec;
 use super::super::state::proposal::Proposal;
 use super::checked_file;
 use super::clean_stop::{self, CleanStop};
-use super::types::Entry;
+use super::types::{Entry, LogId};
 use super::{entry, snapshots, vote};
 use crate::env::disk::{Disk, OpenMode};
 use crate::metadata::state::mirror::Step;
@@ -29,9 +29,9 @@ pub fn describe_file(
     let result = match magic {
         vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(of_vote)),
         vote::PURGED_MAGIC => vote::read_as(disk, dir, name, magic)
-            .map(|id| id.map(|id: super::types::LogId| vec![("purged_up_to", id.to_string())])),
+            .map(|id| id.map(|id| vec![("purged_up_to", of_log_id(id))])),
         vote::COMMITTED_MAGIC => vote::read_as(disk, dir, name, magic)
-            .map(|id| id.map(|id: super::types::LogId| vec![("committed_up_to", id.to_string())])),
+            .map(|id| id.map(|id| vec![("committed_up_to", of_log_id(id))])),
         vote::FLUSHED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|end| end.map(|end: u64| vec![("flushed_below", end.to_string())])),
         clean_stop::MAGIC => {
@@ -39,7 +39,7 @@ pub fn describe_file(
         }
         snapshots::MAGIC => snapshots::read_at(disk, dir, name).map(|loaded| {
             loaded.map(|(meta, payload)| {
-                let last = meta.last_log_id.map_or("none".to_owned(), |id| id.to_string());
+                let last = meta.last_log_id.map_or("none".to_owned(), of_log_id);
                 vec![
                     ("snapshot_id", meta.snapshot_id),
                     ("last_log_id", last),
@@ -56,6 +56,11 @@ pub fn describe_file(
         Ok(None) => Err("the file is gone".to_owned()),
         Err(error) => Err(error.to_string()),
     })
+}
+
+/// openraft's own text changes between its releases, and scripts read this.
+fn of_log_id(id: LogId) -> String {
+    format!("T{}-N{}-{}", id.leader_id.term, id.leader_id.node_id, id.index)
 }
 
 fn of_vote(vote: super::types::Vote) -> Vec<(&'static str, String)> {

@@ -76,13 +76,15 @@ fn decode_one(header: &BatchHeader, batch: &Bytes) -> Result<Entry, String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::super::state::proposal::Proposal;
     use super::super::super::state::{AllocateProducerIds, Command};
+    use super::super::types::{Members, log_id};
     use super::*;
     use crate::types::{BrokerEpoch, NodeId};
-    use openraft::{CommittedLeaderId, EntryPayload, LogId, Membership};
+    use openraft::EntryPayload;
 
-    fn entry(index: u64, payload: EntryPayload<super::super::types::TypeConfig>) -> Entry {
-        Entry { log_id: LogId::new(CommittedLeaderId::new(7, 3), index), payload }
+    fn entry(index: u64, payload: EntryPayload<Proposal, Members>) -> Entry {
+        Entry { log_id: log_id(7, 3, index), payload }
     }
 
     fn command() -> Command {
@@ -92,7 +94,7 @@ mod tests {
 
     #[test]
     fn entries_come_back_from_their_batches() {
-        let members = Membership::new(vec![[1u64, 2].into()], None);
+        let members = Members::new_with_defaults(vec![[1, 2].into()], []);
         let payloads = [
             EntryPayload::Blank,
             EntryPayload::Normal(command().into()),
@@ -119,7 +121,7 @@ mod tests {
     #[test]
     fn a_term_that_no_leader_epoch_can_count_is_an_error() {
         let mut entry = entry(1, EntryPayload::Blank);
-        entry.log_id = LogId::new(CommittedLeaderId::new(1 << 31, 3), 1);
+        entry.log_id = log_id(1 << 31, 3, 1);
         assert!(encode(&entry, TimestampMs(5)).is_err());
     }
 

@@ -22,7 +22,7 @@ impl History {
         let read = move || log.id_at(theirs?.index);
         let counterpart = spawn::blocking("metadata history", read).await.flatten();
         // In this order, neither the epochs nor the log are older than `applied`.
-        let applied = voter.raft.data_metrics().borrow().last_applied;
+        let applied = voter.raft.last_applied();
         let image = voter.log().image();
         let brokers = image.iter().flat_map(|image| image.brokers());
         let epochs = brokers.map(|broker| (broker.id, broker.epoch)).collect_tree();
@@ -70,7 +70,7 @@ impl Conflicts {
 pub(super) async fn conflicts(voter: &Voter, id: u64) -> Option<bool> {
     let membership = voter.membership();
     let address = voter.network.contacts.address(id, &membership.membership().get_node(&id)?.rpc);
-    let applied = voter.raft.data_metrics().borrow().last_applied;
+    let applied = voter.raft.last_applied();
     let (call, within) = (wire::pack(&ControlCall::History(applied)), voter.timing().overdue());
     let response = voter.network.peers.control(node_id(id), &address, call, within).await.ok()?;
     let ControlAnswer::History(theirs) = wire::unpack(&response).ok()? else { return None };

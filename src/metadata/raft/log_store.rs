@@ -14,27 +14,26 @@ use super::room::Room;
 use super::rules::Voters;
 use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::Snapshots;
-use super::types::{Entry, LogId, LogState, StorageError, StorageIoError, TypeConfig, Vote};
+use super::types::{Entry, LogId, LogState, NO_VOTE, TypeConfig, Vote};
 use super::vote;
 use super::vote_slots::{self, Slots};
 use super::writer::{SharedLog, Writer};
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, OpenMode};
 use crate::env::sync::{Mutex, MutexGuard};
-use crate::limits::quorum::SNAPSHOT_POLL_MS;
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
 use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, OptionalSend, RaftLogReader};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt as _, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::iter::Peekable;
 use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -56,8 +55,6 @@ struct Inner {
     snapshots: Arc<Snapshots>,
     room: Room,
     ends: Mutex<Ends>,
-    /// How often entries were taken away from the end.
-    truncations: AtomicU64,
     activity: Activity,
     progress: Mutex<Progress>,
     /// Whether the vote file has the format of `vote_slots`.
@@ -112,7 +109,7 @@ impl LogView {
 
     /// The last vote that was saved.
     pub(super) fn vote(&self) -> Vote {
-        self.0.ends.lock().vote.unwrap_or_default()
+        self.0.ends.lock().vote.unwrap_or(NO_VOTE)
     }
 
     /// The voters in the newest snapshot.
@@ -137,10 +134,11 @@ impl LogView {
         self.0.ends.lock().last
     }
 
-    /// How often entries were taken away from the end since the start. Whoever waits for an entry
-    /// of its own, and sees this grow, can't tell what became of it.
-    pub(in crate::metadata) fn truncations(&self) -> u64 {
-        self.0.truncations.load(Ordering::SeqCst)
+    /// The last entry that is known to be committed, while this member has the vote `leader`. What it
+    /// learns under a later vote may be missing from that leader's log.
+    pub(super) fn committed_under(&self, leader: Vote) -> Option<LogId> {
+        let ends = self.0.ends.lock();
+        ends.committed.max(ends.purged).filter(|_| ends.vote == Some(leader))
     }
 }
 
@@ -151,6 +149,7 @@ struct Ends {
     /// The engine was told that everything up to here is gone; some of it may still be there.
     purged: Option<LogId>,
     last: Option<LogId>,
+    committed: Option<LogId>,
     unreadable: Option<u64>,
 }
 
@@ -237,8 +236,7 @@ impl LogStore {
             log: SharedLog::new(log),
             snapshots,
             room,
-            ends: Mutex::new(Ends { vote, purged, last, unreadable: None }),
-            truncations: AtomicU64::new(0),
+            ends: Mutex::new(Ends { vote, purged, last, committed: None, unreadable: None }),
             activity: Activity::default(),
             progress: Mutex::new(progress),
             slotted: AtomicBool::new(slots.is_some()),
@@ -246,9 +244,7 @@ impl LogStore {
         });
         // What has been found is what is promised from now on.
         inner.advance_flushed();
-        let marker = Arc::clone(&inner);
-        let started = Writer::start(Arc::clone(&inner.log), move || marker.advance_flushed());
-        let (writer, thread) = started.map_err(Error::io(&path))?;
+        let (writer, thread) = Writer::start().map_err(Error::io(&path))?;
         Ok((Self { inner, writer }, Opened { purged, last }, thread))
     }
 
@@ -257,8 +253,12 @@ impl LogStore {
         self.inner.attached.get_or_init(|| Attached { publisher, overdue });
     }
 
-    /// Keeps openraft from resuming a leadership: after a rollback, that would write different
-    /// entries under ids that other members hold.
+    pub(super) fn note_committed(&self, committed: Option<LogId>) {
+        let mut ends = self.inner.ends.lock();
+        ends.committed = ends.committed.max(committed);
+    }
+
+    /// See [`super::rules::vote_at_start`].
     pub(super) fn forget_leader(&self) {
         if let Some(vote) = &mut self.inner.ends.lock().vote {
             *vote = super::rules::vote_at_start(*vote);
@@ -277,22 +277,6 @@ impl LogStore {
             self.writer.run(move || work(&inner))
         };
         self.inner.room.wait_for(what, attempt).await
-    }
-
-    /// openraft asks for the purge while its state machine is still installing the snapshot.
-    async fn await_snapshot(&self, upto: LogId) -> io::Result<()> {
-        if self.inner.attached.get().is_none() || Mutant::PurgeBeforeSnapshot.is_active() {
-            return Ok(());
-        }
-        let mut write = None;
-        while self.inner.snapshots.newest_log_id() < Some(upto) {
-            write.get_or_insert_with(|| self.inner.activity.begin());
-            let pause = Duration::from_millis(SNAPSHOT_POLL_MS);
-            if tokio::time::timeout(pause, self.inner.room.stopped()).await.is_ok() {
-                return Err(io::Error::other(format!("no snapshot up to {upto} was written")));
-            }
-        }
-        Ok(())
     }
 
     /// The entry with this index, if it is in the log.
@@ -329,6 +313,14 @@ impl Inner {
     fn advance_flushed(&self) {
         let flushed = entry::index(self.log.lock().flushed_offset());
         vote::advance_flushed(&*self.disk, &self.dir, flushed);
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        if !Mutant::MetadataAnsweredUnsynced.is_active() {
+            self.log.flush()?;
+            self.advance_flushed();
+        }
+        Ok(())
     }
 
     /// Whether the metadata version allows `vote_slots`, and the file is not converted yet.
@@ -404,8 +396,8 @@ impl Inner {
         Ok(())
     }
 
-    fn truncate(&self, first_gone: LogId) -> io::Result<()> {
-        let target = entry::offset(first_gone.index);
+    fn truncate(&self, first_gone: u64) -> io::Result<()> {
+        let target = entry::offset(first_gone);
         if target >= self.log.lock().log_end_offset() {
             return Ok(());
         }
@@ -413,8 +405,8 @@ impl Inner {
         // What is cut must not be missed at the next start.
         self.save_flushed(target.min(self.log.lock().flushed_offset()))?;
         self.log.lock().truncate_to(target).map_err(io::Error::other)?;
-        let last = match first_gone.index.checked_sub(1) {
-            Some(before) => self.read(before, first_gone.index, 1)?.pop().map(|e| e.log_id),
+        let last = match first_gone.checked_sub(1) {
+            Some(before) => self.read(before, first_gone, 1)?.pop().map(|e| e.log_id),
             None => None,
         };
         let mut ends = self.ends.lock();
@@ -449,19 +441,11 @@ impl Inner {
     }
 }
 
-fn write_error(error: &io::Error) -> StorageError {
-    StorageIoError::write_logs(AnyError::error(error)).into()
-}
-
-fn read_error(error: &io::Error) -> StorageError {
-    StorageIoError::read_logs(AnyError::error(error)).into()
-}
-
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => *index + 1,
@@ -476,8 +460,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let mut next = from.max(purged);
         let mut entries = Vec::new();
         while next < upto {
-            let more = self.inner.read(next, upto, METADATA_READ_BYTES_MAX);
-            let more = more.map_err(|error| read_error(&error))?;
+            let more = self.inner.read(next, upto, METADATA_READ_BYTES_MAX)?;
             let Some(last) = more.last() else { break };
             next = last.log_id.index + 1;
             entries.extend(more);
@@ -485,11 +468,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.inner.ends.lock().vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.inner.read(start, end, METADATA_READ_BYTES_MAX);
         // Only replication reads here, and an error would stop openraft. `upkeep` recovers.
         Ok(entries.unwrap_or_else(|error| {
@@ -504,7 +487,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState, StorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState> {
         let ends = *self.inner.ends.lock();
         Ok(LogState { last_purged_log_id: ends.purged, last_log_id: ends.last })
     }
@@ -513,25 +496,21 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = *vote;
         // That the same candidate has won is no promise, and is not worth a sync.
         let is_new =
             self.inner.ends.lock().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
         if is_new {
-            let saved = self.write("the vote", move |inner| inner.save_vote(&vote)).await;
-            saved.map_err(|error| StorageIoError::write_vote(AnyError::error(error)))?;
+            self.write("the vote", move |inner| inner.save_vote(&vote)).await?;
         }
         self.inner.ends.lock().vote = Some(vote);
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.inner.ends.lock().vote)
-    }
-
     /// Precedes applying, so that a member still recognises a forked history after a kill.
-    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.note_committed(committed);
         let inner = Arc::clone(&self.inner);
         if let Some(id) = committed.filter(|_| inner.supports(Feature::DivergedNodes)) {
             let saved = self.writer.run(move || vote::save_committed(&*inner.disk, &inner.dir, id));
@@ -541,16 +520,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let marked = vote::committed_hint(&*self.inner.disk, &self.inner.dir);
-        Ok(marked.filter(|id| self.view().id_at(id.index) == Some(*id)))
+        let committed = marked.filter(|id| self.view().id_at(id.index) == Some(*id));
+        self.note_committed(committed);
+        Ok(committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), StorageError>
+    /// Returns only after the sync, although openraft allows more. It would otherwise replicate and
+    /// apply entries that a power loss can take from this log, which the next start reads as a rollback.
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -558,35 +537,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let vote = self.inner.ends.lock().vote;
         if let Some(vote) = vote.filter(|_| self.inner.vote_needs_upgrade()) {
             // Now, rather than during an election.
-            let saved = self.write("the vote", move |inner| inner.save_vote(&vote)).await;
-            saved.map_err(|error| write_error(&error))?;
+            self.write("the vote", move |inner| inner.save_vote(&vote)).await?;
         }
         let write = self.inner.activity.begin();
         let mut entries = entries.into_iter().peekable();
-        let appended = self
-            .inner
-            .room
-            .wait_for("an entry of the log", || std::future::ready(self.inner.append(&mut entries)))
-            .await;
-        if let Err(error) = appended {
-            let failure = write_error(&error);
-            callback.log_io_completed(Err(error));
-            return Err(failure);
-        }
-        self.writer.flush(callback, write).await;
+        let append = || std::future::ready(self.inner.append(&mut entries));
+        self.inner.room.wait_for("an entry of the log", append).await?;
+        let inner = Arc::clone(&self.inner);
+        self.writer.run(move || inner.flush()).await?;
+        drop(write);
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        // Before the engine tells anybody that an entry is gone.
-        self.inner.truncations.fetch_add(1, Ordering::SeqCst);
-        let done = self.write("the end of the log", move |inner| inner.truncate(log_id));
-        done.await.map_err(|error| write_error(&error))
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        self.write("the end of the log", move |inner| inner.truncate(last_kept.next_index())).await
     }
 
-    async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.await_snapshot(log_id).await.map_err(|error| write_error(&error))?;
-        let done = self.write("the beginning of the log", move |inner| inner.purge(log_id));
-        done.await.map_err(|error| write_error(&error))
+    /// openraft calls this only once the snapshot is built or installed, and so durable.
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        self.write("the beginning of the log", move |inner| inner.purge(log_id)).await
     }
 }

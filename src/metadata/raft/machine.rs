@@ -4,23 +4,25 @@
 
 use super::super::publisher::Publisher;
 use super::super::state::{Delta, Response};
+use super::activity::Activity;
 use super::room::Room;
 use super::snapshots::{self, Snapshots};
 use super::store::{Applied, Step, StoreWriter};
 use super::types::{
-    Entry, LogId, Membership, Snapshot, SnapshotMeta, StorageError, StorageIoError, TypeConfig,
+    EngineSnapshotMeta, Entry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig,
 };
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::types::ClusterId;
-use openraft::storage::RaftStateMachine;
-use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
-use std::io::{self, Cursor};
+use futures::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
+use std::io;
 use std::sync::Arc;
 
 /// The state machine of one member.
 #[derive(Debug, Clone)]
-pub(super) struct Machine(Arc<Inner>);
+pub(in crate::metadata) struct Machine(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -30,6 +32,7 @@ struct Inner {
     snapshots: Arc<Snapshots>,
     store: StoreWriter,
     room: Room,
+    activity: Activity,
 }
 
 impl Machine {
@@ -41,11 +44,12 @@ impl Machine {
         snapshots: Arc<Snapshots>,
         store: StoreWriter,
         room: Room,
+        activity: Activity,
     ) -> Self {
         let delta = Delta::everything(&applied.state);
         publisher.publish(applied.state.clone(), applied_count(applied.last), delta);
         let applied = Mutex::new(applied);
-        Self(Arc::new(Inner { cluster_id, applied, publisher, snapshots, store, room }))
+        Self(Arc::new(Inner { cluster_id, applied, publisher, snapshots, store, room, activity }))
     }
 
     pub(super) fn applied(&self) -> Applied {
@@ -86,53 +90,55 @@ pub(super) fn apply_entry(applied: &mut Applied, entry: Entry, delta: &mut Delta
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         let applied = self.applied();
         Ok((applied.last, applied.membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Response>, StorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         // Work on a copy: should a command ever panic, nothing half done stays behind.
         let mut after = self.applied();
         let before = after.state.clone();
         let mut total = Delta::default();
         let mut responses = Vec::new();
+        let entries: Vec<_> = entries.try_collect().await?;
         // One entry can change every partition, and Raft's other tasks must not wait for that.
         spawn::in_place(|| {
-            for entry in entries {
+            for (entry, responder) in entries {
                 let mut delta = Delta::default();
-                responses.push(apply_entry(&mut after, entry, &mut delta));
+                let response = apply_entry(&mut after, entry, &mut delta);
+                responses.extend(responder.map(|responder| (responder, response)));
                 total.merge(delta);
             }
         });
         self.put(after.clone(), total.clone());
         self.0.store.write(Step { before, delta: total, after }).await;
-        Ok(responses)
+        // Only now: a proposer reads the image as soon as it has its response.
+        for (responder, response) in responses {
+            responder.send(response);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let failed = |error: io::Error| -> StorageError {
-            StorageIoError::write_snapshot(Some(meta.signature()), AnyError::error(error)).into()
-        };
-        let payload = Arc::new(snapshot.into_inner());
+        meta: &EngineSnapshotMeta,
+        payload: Vec<u8>,
+    ) -> io::Result<()> {
+        let meta = SnapshotMeta::from(meta.clone());
+        let payload = Arc::new(payload);
+        // The log's next write waits for this one.
+        let write = self.0.activity.begin();
         let state = self.0.room.wait_for("a snapshot of the controller's", || {
             let (inner, meta, payload) = (Arc::clone(&self.0), meta.clone(), Arc::clone(&payload));
             blocking(move || {
@@ -142,8 +148,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 Ok(state)
             })
         });
-        // The failure is final, and the purge that waits for this snapshot must end too.
-        let mut state = state.await.inspect_err(|_| self.0.room.stop_waiting()).map_err(failed)?;
+        let mut state = state.await?;
+        drop(write);
         let earlier = self.applied().state;
         state.continue_accounts(&earlier);
         let delta = Delta::between(&earlier, &state);
@@ -154,18 +160,17 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let inner = Arc::clone(&self.0);
-        let newest = blocking(move || inner.snapshots.newest().map_err(io::Error::other)).await;
-        let newest = newest.map_err(|error| -> StorageError {
-            StorageIoError::read_snapshot(None, AnyError::error(error)).into()
-        })?;
-        Ok(newest.map(|(meta, payload)| Snapshot { meta, snapshot: boxed(payload) }))
+        let newest = blocking(move || inner.snapshots.newest().map_err(io::Error::other)).await?;
+        Ok(newest.map(|(meta, payload)| meta.with_payload(payload)))
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let applied = self.applied();
         let built = self.0.room.wait_for("a snapshot", || {
             let (inner, applied) = (Arc::clone(&self.0), applied.clone());
@@ -176,36 +181,18 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
                 Ok((meta, payload))
             })
         });
-        let (meta, payload) = built.await.map_err(|error| -> StorageError {
-            StorageIoError::write_snapshot(None, AnyError::error(error)).into()
-        })?;
+        let (meta, payload) = built.await?;
         // A good moment: what is flushed now need not be replayed.
         self.flush_store().await;
-        Ok(Snapshot { meta, snapshot: boxed(payload) })
+        Ok(meta.with_payload(payload))
     }
 }
 
 impl Applied {
     /// The metadata of a snapshot of this state.
     pub(super) fn snapshot_meta(&self) -> SnapshotMeta {
-        SnapshotMeta {
-            snapshot_id: snapshot_id(self.last),
-            last_log_id: self.last,
-            last_membership: self.membership.clone(),
-        }
+        SnapshotMeta::new(self.last, self.membership.clone())
     }
-}
-
-/// A state applied up to one entry has one content, so its place is its name.
-fn snapshot_id(last: Option<LogId>) -> String {
-    last.map_or_else(
-        || "empty".to_owned(),
-        |log_id| format!("{}-{}-{}", log_id.index, log_id.leader_id.term, log_id.leader_id.node_id),
-    )
-}
-
-fn boxed(payload: Vec<u8>) -> Box<Cursor<Vec<u8>>> {
-    Box::new(Cursor::new(payload))
 }
 
 /// Runs what writes or encodes much outside of the runtime's workers.

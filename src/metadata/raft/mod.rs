@@ -17,12 +17,14 @@
 //! promised to keep does not vote until it has caught up, and without peers does not start.
 
 mod activity;
+mod calls;
 mod campaign;
 mod checked_file;
 mod clean_stop;
 mod cold_start;
 mod divergence;
 pub(super) mod dump;
+mod engine;
 mod entry;
 mod hearing;
 mod history;
@@ -34,7 +36,6 @@ mod progress;
 pub(super) mod repair;
 mod room;
 mod rules;
-mod runtime;
 mod salvage;
 mod segments;
 mod serve;
@@ -50,19 +51,17 @@ mod voter;
 mod writer;
 
 pub(super) use divergence::History;
+pub(super) use engine::Raft;
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
-#[cfg(test)]
-pub(super) use network::samples;
 pub(super) use serve::Service;
-pub(super) use types::{LogId, Peer, Raft, node_id, raft_id};
+pub(super) use types::{LogId, Peer, node_id, raft_id};
 pub(super) use voter::Voter;
 
 use super::publisher::Publisher;
 use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
-use crate::limits::{RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
 use crate::types::version::MetadataVersion;
 use checked_file::FileError;
 use clean_stop::{CleanStop, StopFile};
@@ -70,7 +69,7 @@ use inspect::Inspection;
 use log_store::{LogStore, Opened};
 use machine::Machine;
 use network::Network;
-use openraft::{EntryPayload, LogIdOptionExt as _, SnapshotPolicy};
+use openraft::{EntryPayload, LogIdOptionExt as _};
 use room::Room;
 use rules::Trust;
 use salvage::Salvage;
@@ -200,6 +199,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     let stop = StopFile::of(options).take().map_err(Error::io(dir))?;
     let stop = stop.filter(|stop| stop.vouches_for(trust, log.view().vote(), log.view().last()));
     log.view().progress().note_state(&start.state);
+    log.note_committed(start.last);
     publisher.set_access_logged(access_logged(&log, &start, ends));
     let (writer, thread) = match store {
         Some(store) => {
@@ -216,6 +216,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
         snapshots,
         writer,
         room.clone(),
+        log.view().activity().clone(),
     );
     Ok(Member { log, machine, threads, room, trust, stop, publisher })
 }
@@ -372,22 +373,6 @@ impl Member {
     /// Gives the parts to the engine, and starts it on the current runtime.
     pub(super) async fn run(self, options: &MetadataOptions) -> Result<Running, String> {
         let timing = options.timing;
-        let config = openraft::Config {
-            cluster_name: "metadata".to_owned(),
-            heartbeat_interval: timing.heartbeat_ms,
-            election_timeout_min: timing.election_ms_min,
-            election_timeout_max: timing.election_ms_max,
-            // `campaign` starts elections.
-            enable_elect: false,
-            install_snapshot_timeout: RAFT_SNAPSHOT_PIECE_MS_MAX,
-            snapshot_max_chunk_size: RAFT_SNAPSHOT_PIECE_BYTES,
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.every_entries),
-            max_in_snapshot_log_to_keep: options.snapshots.entries_kept,
-            // Only ever behind a new snapshot, which costs more.
-            purge_batch_size: 1,
-            ..openraft::Config::default()
-        };
-        let config = Arc::new(config.validate().map_err(|error| error.to_string())?);
         let Self { log, machine, threads, room, trust, stop, publisher } = self;
         log.attach(publisher, timing.overdue());
         let contacts = Arc::new(Contacts::default());
@@ -401,8 +386,7 @@ impl Member {
             switches: Arc::default(),
         };
         let node = raft_id(options.node_id);
-        let raft = Raft::new(node, config, network.clone(), log.clone(), machine.clone()).await;
-        let raft = raft.map_err(|error| error.to_string())?;
+        let raft = Raft::start(options, network.clone(), log.clone(), machine.clone()).await?;
         let voter = Voter::new(node, raft.clone(), network, trust, stop);
         let stop_file = StopFile::of(options);
         Ok(Running { raft, voter, contacts, log, machine, threads, room, stop_file })

@@ -1,68 +1,35 @@
 //! How members of the group reach each other: the calling side.
 //!
-//! What the payloads hold (docs/contributing/FORMAT.md): openraft's requests one way;
-//! [`SnapshotAnswer`] and openraft's responses the other.
-//!
-//! Calls get their deadlines here (see `runtime`).
+//! `calls` has what the payloads hold. Calls get their deadlines here, because those that openraft
+//! suggests rule out long round trips and slow syncs.
 //!
 //! Must never: let openraft see that a member has lost entries, or count that member's vote.
 
 use super::super::peers::{Peers, RaftCall};
 use super::super::{Links, RaftTiming, wire};
+use super::calls::{
+    AppendRequest, AppendResponse, Piece, SnapshotAnswer, VoteRequest, VoteResponse,
+};
 use super::log_store::LogView;
 use super::progress;
 use super::room::Room;
-use super::types::{Peer, TypeConfig, Vote, node_id};
+use super::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
 use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
-use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS};
+use crate::limits::quorum::PIECE_ATTEMPTS_MAX;
+use crate::limits::{
+    RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX,
+};
 use crate::rpc::{self, Payload};
 use crate::types::{NodeId, TimestampMs};
 use openraft::LogIdOptionExt as _;
-use openraft::error::{
-    InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use serde::{Deserialize, Serialize};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-
-/// The answer to a piece of a snapshot.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum SnapshotAnswer {
-    /// It was taken; with the vote of the other side.
-    Taken(InstallSnapshotResponse<u64>),
-    /// It does not follow what came before: begin again.
-    Mismatch(SnapshotMismatch),
-}
-
-/// Examples of what travels, for the test of its bytes.
-#[cfg(test)]
-pub(in crate::metadata) mod samples {
-    use super::super::types::LogId;
-    use super::*;
-    use openraft::CommittedLeaderId;
-
-    pub(in crate::metadata) fn append() -> impl Serialize {
-        let id = |index| LogId::new(CommittedLeaderId::new(5, 2), index);
-        AppendEntriesRequest::<TypeConfig> {
-            vote: Vote::new_committed(5, 2),
-            prev_log_id: Some(id(8)),
-            entries: Vec::new(),
-            leader_commit: Some(id(7)),
-        }
-    }
-
-    pub(in crate::metadata) fn snapshot_answer() -> impl Serialize {
-        SnapshotAnswer::Taken(InstallSnapshotResponse { vote: Vote::new_committed(5, 2) })
-    }
-}
 
 /// What is known of other members from their calls and answers.
 #[derive(Debug, Default)]
@@ -197,21 +164,9 @@ pub(super) struct Connection {
     network: Network,
 }
 
-type CallError<E = openraft::error::Infallible> = RPCError<u64, Peer, RaftError<u64, E>>;
-type Appended = AppendEntriesResponse<u64>;
-
-/// The engine pauses only after `Unreachable`. After any other error it asks again at once, and
-/// would spin when errors come quickly.
-fn call_error<E: std::error::Error>(error: &rpc::Error) -> CallError<E> {
-    RPCError::Unreachable(Unreachable::new(error))
-}
-
-#[expect(clippy::result_large_err, reason = "the engine's own error type")]
-fn decode<T: serde::de::DeserializeOwned, E: std::error::Error>(
-    answer: Result<Payload, rpc::Error>,
-) -> Result<T, CallError<E>> {
-    answer.and_then(|payload| wire::unpack(&payload)).map_err(|error| call_error(&error))
-}
+/// Every failed call is this to openraft. After other errors it asks again at once, and would spin
+/// when they come quickly.
+type CallError = Unreachable<TypeConfig>;
 
 impl Network {
     /// Calls a member that the membership lists at `known`. A shutdown ends the wait.
@@ -237,8 +192,13 @@ impl Network {
 }
 
 impl Connection {
-    async fn call(&self, call: RaftCall, within: Duration) -> Result<Payload, rpc::Error> {
-        self.network.call(self.target, &self.peer.rpc, call, within).await
+    async fn call<T: serde::de::DeserializeOwned>(
+        &self,
+        call: RaftCall,
+        within: Duration,
+    ) -> Result<T, CallError> {
+        let answer = self.network.call(self.target, &self.peer.rpc, call, within).await;
+        answer.and_then(|payload| wire::unpack(&payload)).map_err(|error| CallError::new(&error))
     }
 
     /// The member's vote, in response to a call with the vote `sent`: see [`progress::disown`].
@@ -246,9 +206,96 @@ impl Connection {
         progress::disown(self.target, theirs, sent, self.network.log.vote())
     }
 
-    fn withheld(&self, reason: &str) -> CallError {
-        let (address, reason) = (self.peer.rpc.clone(), reason.to_owned());
-        call_error(&rpc::Error::Unreachable { address, reason })
+    async fn append(&self, request: AppendRequest) -> Result<AppendResult<TypeConfig>, CallError> {
+        let Network { log, timing, switches, .. } = &self.network;
+        if switches.muted.load(Ordering::Relaxed) {
+            return Err(CallError::from_string("this node cannot work as the controller"));
+        }
+        let AppendRequest { vote, prev_log_id: previous, leader_commit, .. } = request;
+        let last = request.entries.last().map(|entry| entry.log_id);
+        if last.is_none() && log.unreadable() == Some(previous.next_index()) {
+            // Only a failed call lets openraft purge the range.
+            return Err(CallError::from_string("the next entries are unreadable"));
+        }
+        let within = last.map_or(timing.overdue(), |_| Duration::from_millis(RAFT_APPEND_MS_MAX));
+        let own_last = log.last();
+        // Read before the call, because heartbeats and entries overtake each other.
+        let acknowledged = log.progress().acknowledged(self.target, vote);
+        let sent = last.or(previous);
+        let result = match self.call(RaftCall::Append(wire::pack(&request)), within).await? {
+            AppendResponse::Success => Ok(sent),
+            AppendResponse::PartialSuccess(matched) if (previous..=sent).contains(&matched) => {
+                Ok(matched)
+            }
+            AppendResponse::PartialSuccess(_) => {
+                return Err(CallError::from_string("it acknowledged an entry that was not sent"));
+            }
+            AppendResponse::HigherVote(theirs) => {
+                Err(AppendError::HigherVote(self.screened(theirs, vote)))
+            }
+            AppendResponse::Conflict => {
+                if let Some(next) = progress::end_of_term(self.target, vote, previous, acknowledged)
+                {
+                    purlin_base::error!(
+                        node = self.target,
+                        "a node's metadata was rolled back; starting a new term to replicate it again"
+                    );
+                    return Ok(Err(AppendError::HigherVote(next)));
+                }
+                let log_id = previous.ok_or_else(|| CallError::from_string("it lacks no entry"))?;
+                Err(AppendError::Conflict { log_id, hint: None })
+            }
+        };
+        let matched = result.as_ref().ok().copied().flatten();
+        if let Some(matched) = matched {
+            log.progress().note_ack(self.target, vote, matched, leader_commit);
+        }
+        self.network.contacts.note(self.target, self.network.clock.now(), matched == own_last);
+        Ok(result)
+    }
+
+    /// Sends a snapshot in pieces. Returns the member's vote once it has all, or has a higher vote.
+    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, CallError> {
+        let meta = SnapshotMeta::from(snapshot.meta);
+        let mut rest = snapshot.snapshot.as_slice();
+        let mut offset = 0;
+        loop {
+            let (data, behind) = rest.split_at(rest.len().min(RAFT_SNAPSHOT_PIECE_BYTES));
+            let done = behind.is_empty();
+            let piece = Piece { vote, meta: meta.clone(), offset, data: data.to_vec(), done };
+            let theirs = self.screened(self.send_piece(&piece).await?, vote);
+            if theirs > vote {
+                return Ok(theirs);
+            }
+            if done {
+                if let Some(last) = meta.last_log_id {
+                    self.network.log.progress().note_ack(self.target, vote, last, Some(last));
+                }
+                return Ok(theirs);
+            }
+            offset += data.len() as u64;
+            rest = behind;
+        }
+    }
+
+    /// Repeats a failed call, because an error makes openraft begin the whole snapshot again.
+    async fn send_piece(&self, piece: &Piece) -> Result<Vote, CallError> {
+        let call = RaftCall::Snapshot(wire::pack(piece));
+        let within = Duration::from_millis(RAFT_SNAPSHOT_PIECE_MS_MAX);
+        let mut answer = self.call(call.clone(), within).await;
+        for _ in 1..PIECE_ATTEMPTS_MAX {
+            if answer.is_ok() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(RAFT_BACKOFF_MS)).await;
+            answer = self.call(call.clone(), within).await;
+        }
+        let answer = answer?;
+        self.network.contacts.note(self.target, self.network.clock.now(), false);
+        match answer {
+            SnapshotAnswer::Taken(vote) => Ok(vote),
+            SnapshotAnswer::Mismatch(_) => Err(CallError::from_string("it lacks earlier pieces")),
+        }
     }
 }
 
@@ -260,94 +307,56 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-impl RaftNetwork<TypeConfig> for Connection {
+/// The defaults send one append at a time, and make no call for a pre-vote or a transfer of leadership.
+impl RaftNetworkV2<TypeConfig> for Connection {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<Appended, CallError> {
-        let Network { log, timing, switches, .. } = &self.network;
-        if switches.muted.load(Ordering::Relaxed) {
-            return Err(self.withheld("this node cannot work as the controller"));
-        }
-        let last = rpc.entries.last().map(|entry| entry.log_id);
-        if last.is_none() && log.unreadable() == Some(rpc.prev_log_id.next_index()) {
-            // Only a failed call lets openraft purge the range.
-            return Err(self.withheld("the next entries are unreadable"));
-        }
-        let within = last.map_or(timing.overdue(), |_| Duration::from_millis(RAFT_APPEND_MS_MAX));
-        let own_last = log.last();
-        let acknowledged = log.progress().acknowledged(self.target, rpc.vote);
-        let mut response: Appended =
-            decode(self.call(RaftCall::Append(wire::pack(&rpc)), within).await)?;
-        if let Appended::HigherVote(vote) = &mut response {
-            *vote = self.screened(*vote, rpc.vote);
-        }
-        if matches!(response, Appended::Conflict)
-            && let Some(next) =
-                progress::end_of_term(self.target, rpc.vote, rpc.prev_log_id, acknowledged)
-        {
-            purlin_base::error!(
-                node = self.target,
-                "a node's metadata was rolled back; starting a new term to replicate it again"
-            );
-            return Ok(Appended::HigherVote(next));
-        }
-        let matched = match response {
-            Appended::Success => last.or(rpc.prev_log_id),
-            Appended::PartialSuccess(matched) => matched,
-            Appended::Conflict | Appended::HigherVote(_) => None,
-        };
-        if let Some(matched) = matched {
-            log.progress().note_ack(self.target, rpc.vote, matched, rpc.leader_commit);
-        }
-        self.network.contacts.note(self.target, self.network.clock.now(), matched == own_last);
-        Ok(response)
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } = rpc;
+        // openraft names no commit until a new leader has made one. Members need it sooner, to tell
+        // histories apart and to catch up after a start.
+        let leader_commit = leader_commit.max(self.network.log.committed_under(vote));
+        Ok(self.append(AppendRequest { vote, prev_log_id, entries, leader_commit }).await?)
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, CallError<InstallSnapshotError>> {
-        let call = RaftCall::Snapshot(wire::pack(&rpc));
-        let answer = decode(self.call(call, option.hard_ttl()).await)?;
-        self.network.contacts.note(self.target, self.network.clock.now(), false);
-        match answer {
-            SnapshotAnswer::Taken(mut response) => {
-                response.vote = self.screened(response.vote, rpc.vote);
-                let installed = rpc.done && response.vote <= rpc.vote;
-                if let Some(last) = rpc.meta.last_log_id.filter(|_| installed) {
-                    self.network.log.progress().note_ack(self.target, rpc.vote, last, Some(last));
-                }
-                Ok(response)
-            }
-            SnapshotAnswer::Mismatch(mismatch) => {
-                let source = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
-                Err(RPCError::RemoteError(RemoteError::new(self.target, source)))
-            }
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            theirs = self.send_snapshot(vote, snapshot) => Ok(SnapshotResponse::new(theirs?)),
         }
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<u64>,
+        rpc: openraft::raft::VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<u64>, CallError> {
+    ) -> Result<openraft::raft::VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let Network { log, switches, .. } = &self.network;
         let held = log.progress().held(self.target);
         // Like an append, a vote waits for the other member's disk.
         let within = Duration::from_millis(RAFT_APPEND_MS_MAX);
-        let response = decode(self.call(RaftCall::Vote(wire::pack(&rpc)), within).await)?;
+        let call = RaftCall::Vote(wire::pack(&VoteRequest::new(rpc.vote, rpc.last_log_id)));
+        let response = self.call(call, within).await?;
         let counts_rolled_back = switches.count_rolled_back.load(Ordering::Relaxed);
-        let mut response =
+        let VoteResponse { vote, vote_granted, last_log_id } =
             log.progress().screen_vote(self.target, held, counts_rolled_back, response);
-        response.vote = self.screened(response.vote, rpc.vote);
-        Ok(response)
+        let vote = self.screened(vote, rpc.vote);
+        Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id })
     }
 
     /// A killed process is often back within moments, and waits for its leader.
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(Duration::from_millis(RAFT_BACKOFF_MS)))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(Duration::from_millis(RAFT_BACKOFF_MS))))
     }
 }

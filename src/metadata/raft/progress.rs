@@ -6,11 +6,11 @@
 
 use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
+use super::calls::VoteResponse;
 use super::types::{Entry, LogId, Vote};
 use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::EntryPayload;
-use openraft::raft::VoteResponse;
 use std::collections::BTreeMap;
 
 /// The known progress of every member.
@@ -105,8 +105,8 @@ impl Progress {
         id: u64,
         held: Option<u64>,
         counts_rolled_back: bool,
-        mut response: VoteResponse<u64>,
-    ) -> VoteResponse<u64> {
+        mut response: VoteResponse,
+    ) -> VoteResponse {
         if self.check(id, held, response.last_log_id) {
             response.vote_granted &= counts_rolled_back;
         }
@@ -128,7 +128,7 @@ pub(super) fn last_starts(state: &State) -> impl Iterator<Item = (NodeId, Broker
 }
 
 /// The vote that ends a leader's term, if member `id` lacks the entry `previous`, which it has
-/// acknowledged. openraft never lowers a member's progress within a term.
+/// acknowledged. openraft, as configured, never lowers a member's progress within a term.
 pub(super) fn end_of_term(
     id: u64,
     leader: Vote,

@@ -3,7 +3,7 @@
 //! Raft assumes that a member never forgets. These rules withhold votes and candidacies, to keep it
 //! safe when one member did forget. Only [`Seat`] grants a vote that openraft would refuse.
 
-use super::types::{LogId, Vote};
+use super::types::{LogId, NO_VOTE, Vote};
 use crate::types::mutant::Mutant;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +34,7 @@ pub(super) fn is_quorum(voters: &Voters, counts: impl Fn(u64) -> bool) -> bool {
 /// The highest vote in a survey, uncommitted.
 fn highest_vote(survey: &Survey) -> Vote {
     let highest = survey.values().flatten().map(|report| report.vote.leader_id).max();
-    Vote { leader_id: highest.unwrap_or_default(), committed: false }
+    Vote { leader_id: highest.unwrap_or(NO_VOTE.leader_id), committed: false }
 }
 
 /// The vote to adopt before standing: a rolled-back leader must not lead a forgotten term again.
@@ -51,8 +51,8 @@ pub(super) fn misses_a_term(own: u64, voters: &Voters, survey: &Survey) -> bool 
     voters.iter().flatten().any(|id| *id != own && !survey.get(id).is_some_and(has_told))
 }
 
-/// The vote with which a member starts. An older copy of a leader would otherwise go on in its
-/// term, and give the ids of the entries that it has forgotten to other entries.
+/// The vote with which a member starts: it knows no leader, and has no lease. openraft resumes no
+/// leadership, so a former leader that still counted itself as one would never stand again.
 pub(super) fn vote_at_start(stored: Vote) -> Vote {
     Vote { committed: stored.committed && Mutant::LeadershipResumed.is_active(), ..stored }
 }
@@ -292,7 +292,7 @@ impl Candidate {
 
 /// A member's place in the quorum, by its own log.
 ///
-/// openraft lets only a voter stand. So a member that an uncommitted change has made a learner could
+/// Only a voter stands. So a member that an uncommitted change has made a learner could
 /// block the election with a longer log, while the others still need its vote.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Seat {
@@ -306,6 +306,7 @@ pub(super) struct Seat {
 impl Seat {
     /// Whether the member accepts a candidate although that has a shorter log. Every entry after the
     /// committed change needs a majority of voters without this member, and so does the candidate.
+    /// That holds because the committed change is a joint membership.
     pub(super) fn waives_log_for(&self, last: Option<LogId>) -> bool {
         !self.is_voter
             && last < self.last
@@ -333,11 +334,11 @@ pub(super) fn diverge(one: LogId, other: LogId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::super::types::log_id;
     use super::*;
-    use openraft::CommittedLeaderId;
 
     fn at(term: u64, index: u64) -> LogId {
-        LogId::new(CommittedLeaderId::new(term, 1), index)
+        log_id(term, 1, index)
     }
 
     fn report(index: u64) -> Report {

@@ -6,7 +6,7 @@ use super::inspect::{Inspection, RECOVERING};
 use super::segments::{self, Found, LOG_DIR};
 use super::snapshots::{self, Snapshots};
 use super::store::{Applied, Owner};
-use super::types::{Entry, Vote};
+use super::types::{Entry, NO_VOTE, Vote};
 use super::{SNAPSHOT_DIR, checked_file, entry, vote};
 use crate::env::disk::{Disk, OpenMode};
 use crate::limits::quorum::QUARANTINED_LOGS_MAX;
@@ -37,7 +37,7 @@ impl Salvage {
     ) -> io::Result<Self> {
         let newer = stored.filter(|stored| stored.last > found.snapshot.last);
         let base = newer.unwrap_or(&found.snapshot).clone();
-        let mut vote = Vote { committed: false, ..found.vote.unwrap_or_default() };
+        let mut vote = Vote { committed: false, ..found.vote.unwrap_or(NO_VOTE) };
         let (mut entries, mut last) = (BTreeMap::new(), base.last);
         segments::scan(disk, dir, 0, |found| {
             let entry = match found {

@@ -6,9 +6,12 @@
 
 use super::super::peers::RaftCall;
 use super::super::wire;
-use super::network::SnapshotAnswer;
+use super::calls::{
+    AppendRequest, AppendResponse, Mismatch, Piece, Position, SnapshotAnswer, VoteRequest,
+    VoteResponse,
+};
 use super::rules::Intake;
-use super::types::{Entry, Snapshot, SnapshotMeta, TypeConfig};
+use super::types::{Entry, SnapshotMeta};
 use super::voter::Voter;
 use super::{cold_start, hearing, progress, snapshots, survey};
 use crate::env::spawn;
@@ -16,14 +19,8 @@ use crate::env::sync::Mutex;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
 use crate::rpc::{Declined, Payload};
 use crate::types::ClusterId;
-use openraft::error::SnapshotMismatch;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{EntryPayload, SnapshotSegmentId};
+use openraft::EntryPayload;
 use std::fmt;
-use std::io::Cursor;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,8 +46,6 @@ struct Incoming {
     bytes: Vec<u8>,
     last_piece: Instant,
 }
-
-type Piece = InstallSnapshotRequest<TypeConfig>;
 
 fn declined(what: impl fmt::Display) -> Declined {
     Declined(what.to_string())
@@ -80,7 +75,7 @@ impl Service {
         }
     }
 
-    /// openraft's queue is unbounded, and nothing leaves it during a stall.
+    /// Nothing leaves openraft's queue during a stall.
     fn require_working_disk(&self) -> Result<(), Declined> {
         match self.voter.log().is_stalled() {
             true => Err(declined("this node's metadata writes are stalled")),
@@ -88,10 +83,7 @@ impl Service {
         }
     }
 
-    async fn append(
-        &self,
-        mut request: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<AppendEntriesResponse<u64>, Declined> {
+    async fn append(&self, mut request: AppendRequest) -> Result<AppendResponse, Declined> {
         let (voter, sender, committed) = (&self.voter, request.vote, request.leader_commit);
         if !voter.log().is_stalled() && voter.is_stranger(sender).await {
             return Err(declined("the sender holds another history"));
@@ -101,13 +93,18 @@ impl Service {
         let voters = voter.voters();
         let intake = voter.standing().intake(sender, &voters);
         if let Intake::Deposed(vote) = intake {
-            return Ok(AppendEntriesResponse::HigherVote(vote));
+            return Ok(AppendResponse::HigherVote(vote));
         }
         let ids = request.entries.iter().map(|entry| entry.log_id);
         voter
             .check_history(sender, ids.chain(request.prev_log_id).chain(committed))
             .map_err(Declined)?;
         voter.check_earlier_leader(sender, committed).await.map_err(Declined)?;
+        let own = voter.log().vote();
+        if sender < own {
+            // openraft would refuse the entries, but believe the commit, which nothing has checked.
+            return Ok(AppendResponse::HigherVote(own));
+        }
         let is_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
         let count = intake
             .count(request.entries.iter().map(|entry| (entry.log_id, is_change(entry))), committed);
@@ -118,19 +115,20 @@ impl Service {
         if last.is_some() {
             voter.hear(sender);
         }
-        if response.is_success() && hearing::ends_cold_start(voter.log().last(), committed) {
+        let is_success = response == AppendResponse::Success;
+        if is_success && hearing::ends_cold_start(voter.log().last(), committed) {
             voter.cold_start.end();
         }
-        match (is_partial && response.is_success(), last) {
+        match (is_partial && is_success, last) {
             (false, _) => Ok(response),
-            (true, Some(_)) => Ok(AppendEntriesResponse::PartialSuccess(last)),
+            (true, Some(_)) => Ok(AppendResponse::PartialSuccess(last)),
             (true, None) => {
                 Err(declined("this node has not heard the other voters since its start"))
             }
         }
     }
 
-    async fn vote(&self, mut request: VoteRequest<u64>) -> Result<VoteResponse<u64>, Declined> {
+    async fn vote(&self, mut request: VoteRequest) -> Result<VoteResponse, Declined> {
         let voter = &self.voter;
         if request == survey::request() {
             return Ok(voter.report());
@@ -175,14 +173,14 @@ impl Service {
             .map_err(Declined)?;
         let vote = self.voter.log().vote();
         if piece.vote < vote {
-            return Ok(SnapshotAnswer::Taken(InstallSnapshotResponse { vote }));
+            return Ok(SnapshotAnswer::Taken(vote));
         }
         let (sender, done) = (piece.vote, piece.done);
         if let Some(mismatch) = self.gathered.lock().add(piece)? {
             return Ok(SnapshotAnswer::Mismatch(mismatch));
         }
         if !done {
-            return Ok(SnapshotAnswer::Taken(InstallSnapshotResponse { vote }));
+            return Ok(SnapshotAnswer::Taken(vote));
         }
         let Some(Incoming { meta, bytes, .. }) = self.gathered.lock().0.take() else {
             return Err(declined("the snapshot was taken by another call"));
@@ -200,10 +198,8 @@ impl Service {
             Some(Err(what)) => return Err(declined(format!("the snapshot can't be used: {what}"))),
             None => return Err(declined("the snapshot could not be checked")),
         };
-        let snapshot: Snapshot = Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) };
-        let taken =
-            self.voter.raft.install_full_snapshot(sender, snapshot).await.map_err(declined)?;
-        Ok(SnapshotAnswer::Taken(taken.into()))
+        let taken = self.voter.raft.install_full_snapshot(sender, meta.with_payload(bytes)).await;
+        Ok(SnapshotAnswer::Taken(taken.map_err(declined)?))
     }
 }
 
@@ -218,7 +214,7 @@ impl Gathered {
 
     /// Adds a piece. One that came before already is fine; one that doesn't follow what is there is
     /// answered with what would.
-    fn add(&mut self, piece: Piece) -> Result<Option<SnapshotMismatch>, Declined> {
+    fn add(&mut self, piece: Piece) -> Result<Option<Mismatch>, Declined> {
         let offset = usize::try_from(piece.offset).unwrap_or(usize::MAX);
         let end = offset.saturating_add(piece.data.len());
         if end > METADATA_SNAPSHOT_BYTES_MAX {
@@ -244,23 +240,18 @@ impl Gathered {
                 return Ok(None);
             }
         }
-        let segment = |offset| SnapshotSegmentId { id: piece.meta.snapshot_id.clone(), offset };
-        Ok(Some(SnapshotMismatch { expect: segment(length as u64), got: segment(piece.offset) }))
+        let position = |offset| Position { snapshot_id: piece.meta.snapshot_id.clone(), offset };
+        Ok(Some(Mismatch { expect: position(length as u64), got: position(piece.offset) }))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::{LogId, Membership};
+    use super::super::types::{Membership, Vote, log_id};
     use super::*;
-    use openraft::{CommittedLeaderId, Vote};
 
     fn piece(index: u64, offset: u64, data: &[u8], done: bool) -> Piece {
-        let meta = SnapshotMeta {
-            last_log_id: Some(LogId::new(CommittedLeaderId::new(1, 1), index)),
-            last_membership: Membership::default(),
-            snapshot_id: index.to_string(),
-        };
+        let meta = SnapshotMeta::new(Some(log_id(1, 1, index)), Membership::default());
         let vote = Vote::new_committed(1, 1);
         Piece { vote, meta, offset, data: data.to_vec(), done }
     }

@@ -248,15 +248,14 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::types::Membership;
+    use super::super::types::{Membership, log_id};
     use super::*;
     use crate::env::disk::RealDisk;
-    use openraft::CommittedLeaderId;
 
     const CLUSTER: ClusterId = ClusterId([7; 16]);
 
     fn meta(index: u64) -> SnapshotMeta {
-        let last_log_id = Some(LogId::new(CommittedLeaderId::new(1, 1), index));
+        let last_log_id = Some(log_id(1, 1, index));
         let last_membership = Membership::default();
         SnapshotMeta { last_log_id, last_membership, snapshot_id: format!("s{index}") }
     }

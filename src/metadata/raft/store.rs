@@ -420,14 +420,14 @@ fn run(mut store: Store, dir: &Path, reset: Option<Applied>, mut jobs: mpsc::Rec
 
 #[cfg(test)]
 mod tests {
+    use super::super::types::log_id;
     use super::*;
-    use openraft::CommittedLeaderId;
 
     /// The format of version 1. If this fails, stores are thrown away and made anew.
     #[test]
     fn golden_bytes_of_the_stores_own_record() {
         let owner = Owner { cluster_id: ClusterId([7; 16]), node_id: NodeId(3) };
-        let last = Some(LogId::new(CommittedLeaderId::new(4, 3), 300));
+        let last = Some(log_id(4, 3, 300));
         let records = Records { count: 2, fingerprint: 9 };
         let meta = Meta { owner, last, membership: Membership::default(), records };
         let id = r"\x07".repeat(16);

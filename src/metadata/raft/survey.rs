@@ -6,25 +6,25 @@
 
 use super::super::peers::RaftCall;
 use super::super::wire;
+use super::calls::{VoteRequest, VoteResponse};
 use super::rules::{self, Report, Survey};
-use super::types::{LogId, Vote};
+use super::types::{LogId, NO_VOTE, Vote};
 use super::voter::Voter;
 use crate::env::spawn;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use openraft::raft::{VoteRequest, VoteResponse};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The request that asks for a report.
-pub(super) fn request() -> VoteRequest<u64> {
-    VoteRequest::new(Vote::default(), None)
+pub(super) fn request() -> VoteRequest {
+    VoteRequest::new(NO_VOTE, None)
 }
 
 /// Another such request. It is granted if the member would vote for a log that ends at `last`, although
 /// its own is longer. The response names an entry that the candidate must have.
-pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest<u64> {
+pub(super) fn waiver_request(last: Option<LogId>) -> VoteRequest {
     VoteRequest::new(Vote::new(0, 3), last)
 }
 
@@ -39,7 +39,7 @@ pub(super) fn response(
     vote: Vote,
     last: Option<LogId>,
     knows_leader: bool,
-) -> VoteResponse<u64> {
+) -> VoteResponse {
     match is_faulty {
         true => VoteResponse::new(abstention(), None, false),
         false => VoteResponse::new(vote, last, !knows_leader),
@@ -49,7 +49,7 @@ pub(super) fn response(
 /// The report in a response, or `None` for an abstention. A member that is recorded as diverged abstains
 /// too, even before it has noticed that in this run.
 pub(super) fn read(
-    response: &VoteResponse<u64>,
+    response: &VoteResponse,
     is_diverged: bool,
     is_rolled_back: impl FnOnce() -> bool,
 ) -> Option<Report> {
@@ -64,7 +64,7 @@ pub(super) fn read(
 
 impl Voter {
     /// This member's response to a survey.
-    pub(super) fn report(&self) -> VoteResponse<u64> {
+    pub(super) fn report(&self) -> VoteResponse {
         response(
             self.is_faulty(),
             self.log().vote(),
@@ -118,30 +118,26 @@ impl Voter {
     }
 
     /// Sends a member a vote request for term 0.
-    pub(super) async fn probe(
-        &self,
-        id: u64,
-        request: VoteRequest<u64>,
-    ) -> Option<VoteResponse<u64>> {
+    pub(super) async fn probe(&self, id: u64, request: VoteRequest) -> Option<VoteResponse> {
         let membership = self.membership();
-        self.request_vote(id, &membership.membership().get_node(&id)?.rpc, &request).await
+        self.request_vote(id, &membership.membership().get_node(&id)?.rpc, request).await
     }
 
     async fn request_vote(
         &self,
         id: u64,
         address: &str,
-        request: &VoteRequest<u64>,
-    ) -> Option<VoteResponse<u64>> {
+        request: VoteRequest,
+    ) -> Option<VoteResponse> {
         let within = self.timing().overdue();
-        let call = self.network.call(id, address, RaftCall::Vote(wire::pack(request)), within);
+        let call = self.network.call(id, address, RaftCall::Vote(wire::pack(&request)), within);
         wire::unpack(&timeout(within, call).await.ok()?.ok()?).ok()
     }
 
     /// One member's report, if it responds.
     pub(super) async fn ask(&self, id: u64, address: &str) -> Option<(u64, Option<Report>)> {
         let held = self.log().progress().held(id);
-        let response = self.request_vote(id, address, &request()).await?;
+        let response = self.request_vote(id, address, request()).await?;
         let is_rolled_back = || self.log().progress().check(id, held, response.last_log_id);
         Some((id, read(&response, self.is_known_as_diverged(id), is_rolled_back)))
     }

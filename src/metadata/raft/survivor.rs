@@ -3,10 +3,11 @@
 use super::super::peers::{Peers, RaftCall};
 use super::super::state::{Delta, State};
 use super::super::wire;
+use super::calls::VoteResponse;
 use super::inspect::Inspection;
 use super::salvage::Salvage;
 use super::store::{self, Applied, Owner};
-use super::types::{LogId, Membership, Peer, Vote, node_id, raft_id};
+use super::types::{LogId, Members, Membership, Peer, Vote, node_id, raft_id};
 use super::{Error, machine, rules, survey};
 use crate::env::disk::Disk;
 use crate::limits::recovery::{FORCED_CALL_MS_MAX, FORCED_INDEX_GAP};
@@ -14,7 +15,6 @@ use crate::log::checkpoint::MetaProperties;
 use crate::rpc;
 use crate::types::{ClusterId, NodeId};
 use openraft::LogIdOptionExt as _;
-use openraft::raft::VoteResponse;
 use purlin_base::ordered::{CollectTree as _, Tree};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -94,8 +94,7 @@ impl Survivor {
     ) -> Result<Compared, rpc::Error> {
         let call = RaftCall::Vote(wire::pack(&survey::request()));
         let within = Duration::from_millis(FORCED_CALL_MS_MAX);
-        let response: VoteResponse<u64> =
-            wire::unpack(&peers.raft(node, address, call, within).await?)?;
+        let response: VoteResponse = wire::unpack(&peers.raft(node, address, call, within).await?)?;
         Ok(if response.vote == survey::abstention() {
             Compared::Abstains
         } else if response.last_log_id > self.applied.last {
@@ -119,8 +118,7 @@ impl Survivor {
             Some(LogId::new(vote.leader_id, self.applied.last.next_index() + FORCED_INDEX_GAP));
         let rpc = state.node(self.node).map(|node| node.rpc.clone()).unwrap_or_default();
         let members = BTreeMap::of([(own, Peer { rpc })]);
-        let membership =
-            Membership::new(last, openraft::Membership::new(vec![Tree::of([own])], members));
+        let membership = Membership::new(last, Members::from(members));
         let base = Applied { last, membership, state };
         let owner = Owner { cluster_id, node_id: self.node };
         Salvage { base, entries: BTreeMap::new(), vote }.install(disk, dir, owner)

@@ -1,10 +1,12 @@
 //! openraft's type parameters, filled in.
+//!
+//! Votes, log ids, entries and memberships are stored and sent in openraft's own encoding, which
+//! the tests in `calls` pin.
 
 use super::super::state::Response;
 use super::super::state::proposal::Proposal;
 use crate::types::NodeId;
 use serde::{Deserialize, Serialize};
-use std::io::Cursor;
 
 openraft::declare_raft_types!(
     /// The metadata group.
@@ -13,8 +15,7 @@ openraft::declare_raft_types!(
         R = Response,
         NodeId = u64,
         Node = Peer,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = super::runtime::Runtime,
+        LeaderId = LeaderId,
 );
 
 /// A member of the group, as the membership keeps it.
@@ -24,16 +25,57 @@ pub(crate) struct Peer {
     pub(crate) rpc: String,
 }
 
-pub(crate) type Entry = openraft::Entry<TypeConfig>;
-pub(crate) type LogId = openraft::LogId<u64>;
+/// A term and a node, ordered in that way. A term can have several leaders, one after the other.
+pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+pub(crate) type Entry = openraft::Entry<LeaderId, openraft::EntryPayload<Proposal, Members>>;
+pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type LogState = openraft::LogState<TypeConfig>;
-pub(crate) type Membership = openraft::StoredMembership<u64, Peer>;
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
-pub(crate) type Snapshot = openraft::Snapshot<TypeConfig>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, Peer>;
-pub(crate) type StorageError = openraft::StorageError<u64>;
-pub(crate) type StorageIoError = openraft::StorageIOError<u64>;
-pub(crate) type Vote = openraft::Vote<u64>;
+pub(crate) type Members = openraft::Membership<u64, Peer>;
+pub(crate) type Membership = openraft::StoredMembership<LeaderId, Members>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Members, Vec<u8>>;
+pub(crate) type EngineSnapshotMeta = openraft::SnapshotMeta<LeaderId, Members>;
+pub(crate) type Vote = openraft::Vote<LeaderId>;
+
+/// The vote of a member that has never voted. Every other vote is higher.
+pub(crate) const NO_VOTE: Vote =
+    Vote { leader_id: LeaderId { term: 0, node_id: 0 }, committed: false };
+
+/// What a snapshot covers, as it is stored and sent. openraft's own type would write an empty id.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SnapshotMeta {
+    pub(crate) last_log_id: Option<LogId>,
+    pub(crate) last_membership: Membership,
+    pub(crate) snapshot_id: String,
+}
+
+impl SnapshotMeta {
+    /// A state applied up to one entry has one content, so its place is its name.
+    pub(crate) fn new(last_log_id: Option<LogId>, last_membership: Membership) -> Self {
+        let snapshot_id = last_log_id.map_or_else(
+            || "empty".to_owned(),
+            |last| format!("{}-{}-{}", last.index, last.leader_id.term, last.leader_id.node_id),
+        );
+        Self { last_log_id, last_membership, snapshot_id }
+    }
+
+    /// The snapshot with this payload, for openraft.
+    pub(crate) fn with_payload(self, payload: Vec<u8>) -> Snapshot {
+        let Self { last_log_id, last_membership, .. } = self;
+        Snapshot { meta: EngineSnapshotMeta { last_log_id, last_membership }, snapshot: payload }
+    }
+}
+
+impl From<EngineSnapshotMeta> for SnapshotMeta {
+    fn from(meta: EngineSnapshotMeta) -> Self {
+        Self::new(meta.last_log_id, meta.last_membership)
+    }
+}
+
+/// The id of the entry at `index` that `node` wrote in `term`.
+#[cfg(test)]
+pub(crate) fn log_id(term: u64, node: u64, index: u64) -> LogId {
+    LogId::new(LeaderId { term, node_id: node }, index)
+}
 
 /// The group's number of a node.
 pub(crate) fn raft_id(node: NodeId) -> u64 {

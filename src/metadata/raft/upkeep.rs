@@ -12,7 +12,7 @@ impl Voter {
     pub(super) async fn upkeep(&self) {
         loop {
             let stalled = self.log().is_stalled();
-            // openraft cannot step down. A leader that falls silent is replaced.
+            // openraft steps down only for a higher vote. A leader that falls silent is replaced.
             let cut_off = self.network.switches.cut_off.load(Ordering::Relaxed);
             let mute = (stalled || cut_off) && self.membership().voter_ids().count() > 1;
             match (self.network.switches.muted.swap(mute, Ordering::Relaxed), mute) {
@@ -37,7 +37,7 @@ impl Voter {
     async fn record_voters(&self) {
         let membership = self.membership();
         let voters = membership.membership().get_joint_config();
-        let applied = self.raft.data_metrics().borrow().last_applied;
+        let applied = self.raft.last_applied();
         let recorded = self.log().snapshot_voters().unwrap_or_else(|| vec![Tree::of([self.id])]);
         if voters.len() == 1 && applied >= *membership.log_id() && recorded != *voters {
             let _ = self.raft.trigger().snapshot().await;
@@ -47,7 +47,7 @@ impl Voter {
     /// Replaces entries that became unreadable with a snapshot of the state in memory.
     async fn skip_unreadable(&self) {
         let Some(index) = self.log().unreadable() else { return };
-        let snapshot = self.raft.data_metrics().borrow().snapshot;
+        let snapshot = self.raft.report().snapshot;
         let _ = match snapshot.filter(|snapshot| snapshot.index >= index) {
             Some(snapshot) => self.raft.trigger().purge_log(snapshot.index).await,
             None => self.raft.trigger().snapshot().await,

@@ -125,9 +125,9 @@ pub(super) fn read_as<T: serde::de::DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
+    use super::super::types::log_id;
     use super::*;
     use crate::env::disk::RealDisk;
-    use openraft::CommittedLeaderId;
 
     /// The formats of version 1. If this fails, old data directories can no longer be read.
     #[test]
@@ -138,7 +138,7 @@ mod tests {
         let vote = Vote::new_committed(5, 3);
         save_vote(&RealDisk, path, &vote).expect("written");
         assert_eq!(read_vote(&RealDisk, path).expect("whole"), Some(vote));
-        let purged = LogId::new(CommittedLeaderId::new(4, 1), 300);
+        let purged = log_id(4, 1, 300);
         save_purged(&RealDisk, path, &purged).expect("written");
         assert_eq!(read_purged(&RealDisk, path).expect("whole"), Some(purged));
         let shown = |name: &str| {

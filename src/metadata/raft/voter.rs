@@ -2,20 +2,21 @@
 
 use super::super::state::State;
 use super::super::{Image, RaftTiming};
+use super::calls::VoteRequest;
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
 use super::divergence::{self, Starts, Witness};
+use super::engine::Raft;
 use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, Seat, Standing, Trust, Voters};
-use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
+use super::types::{LogId, Membership, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
 use crate::types::version::MetadataVersion;
 use crate::types::{BrokerEpoch, NodeId};
-use openraft::raft::VoteRequest;
 use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -85,11 +86,11 @@ impl Voter {
         self.compare_with_learners().await;
         let this = Arc::clone(self);
         spawn::spawn("metadata voter", async move {
-            let mut metrics = this.raft.server_metrics();
+            let mut changes = this.raft.role_changes();
             let work = async { tokio::join!(this.verify(), this.campaign(), this.upkeep()) };
             tokio::select! {
                 _ = work => {}
-                () = async { while metrics.changed().await.is_ok() {} } => {}
+                () = async { while changes.changed().await.is_ok() {} } => {}
             }
         });
     }
@@ -103,7 +104,7 @@ impl Voter {
     }
 
     pub(super) fn membership(&self) -> Arc<Membership> {
-        Arc::clone(&self.raft.server_metrics().borrow().membership_config)
+        self.raft.membership()
     }
 
     pub(super) fn voters(&self) -> Voters {
@@ -116,7 +117,7 @@ impl Voter {
         let reading = self.raft.with_raft_state(move |state| Seat {
             is_voter: state.membership_state.effective().voter_ids().any(|voter| voter == id),
             last,
-            committed: state.committed,
+            committed: state.local_committed().copied(),
             committed_change: *state.membership_state.committed().log_id(),
         });
         reading.await.ok()
@@ -172,9 +173,8 @@ impl Voter {
             return false;
         }
         // openraft sends no heartbeats while it waits for a sync.
-        let silent_ms = self.raft.data_metrics().borrow().millis_since_quorum_ack;
         self.log().activity().wrote_within(lease)
-            || silent_ms.is_some_and(|ms| Duration::from_millis(ms) <= 2 * lease)
+            || self.raft.quorum_silence().is_some_and(|silence| silence <= 2 * lease)
     }
 
     /// Whether a fault of its own keeps this member out of elections.
@@ -207,7 +207,7 @@ impl Voter {
 
     /// What this member knows of itself, for the rules that tell histories apart.
     pub(super) fn witness(&self) -> Witness {
-        let applied = self.raft.data_metrics().borrow().last_applied;
+        let applied = self.raft.last_applied();
         let image = self.log().image();
         Witness {
             vote: self.log().vote(),
@@ -228,8 +228,7 @@ impl Voter {
 
     /// Why this member has stopped for good, if it has.
     pub(in crate::metadata) fn failure(&self) -> Option<String> {
-        let state = self.raft.metrics().borrow().running_state.clone();
-        self.divergence().or(state.err().map(|error| error.to_string()))
+        self.divergence().or_else(|| self.raft.failure())
     }
 
     /// How the leader contradicted entries that were applied here, if it did.

@@ -1,22 +1,15 @@
 //! The one thread that makes the Raft log durable.
 //!
 //! Everything that has to be on disk before it is answered goes through here, in the order in
-//! which it was asked for: flushes of appended entries, votes, truncations, purges. One sync
-//! serves all flushes that wait together.
+//! which it was asked for: flushes of appended entries, votes, truncations, purges.
 //!
-//! Invariant: a flush is answered only after a sync that began when its entries were written, and
-//! answers go out in the order of the questions. After a sync failed, nothing is ever answered
-//! with success again.
+//! Invariant: after a sync failed, no flush ever succeeds again.
 
-use super::activity::Write;
-use super::types::TypeConfig;
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::FLUSH_RETRIES_MAX;
 use crate::limits::{METADATA_DISK_FULL_RETRY_MS, METADATA_LOG_QUEUE_MAX};
 use crate::log::Log;
-use crate::types::mutant::Mutant;
-use openraft::storage::LogFlushed;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,38 +57,22 @@ impl SharedLog {
     }
 }
 
-/// What waits for the thread.
-pub(super) enum Job {
-    /// Entries were appended; answer once they are synced.
-    Flush(LogFlushed<TypeConfig>, Write),
-    /// Anything else that writes; it answers for itself.
-    Task(Box<dyn FnOnce() + Send>),
-}
+/// What waits for the thread; it answers for itself.
+type Job = Box<dyn FnOnce() + Send>;
 
 /// Sends work to the thread. The thread ends when the last of these is gone.
 #[derive(Debug, Clone)]
 pub(super) struct Writer(mpsc::Sender<Job>);
 
 impl Writer {
-    /// Starts the thread. It calls `synced` between a sync and its callbacks.
-    pub(super) fn start(
-        log: Arc<SharedLog>,
-        synced: impl Fn() + Send + 'static,
-    ) -> io::Result<(Self, std::thread::JoinHandle<()>)> {
-        let (sender, receiver) = mpsc::channel(METADATA_LOG_QUEUE_MAX);
-        let thread = spawn::thread("raft-log", move || run(&log, &synced, receiver))?;
+    pub(super) fn start() -> io::Result<(Self, std::thread::JoinHandle<()>)> {
+        let (sender, mut jobs) = mpsc::channel::<Job>(METADATA_LOG_QUEUE_MAX);
+        let thread = spawn::thread("raft-log", move || {
+            while let Some(job) = jobs.blocking_recv() {
+                job();
+            }
+        })?;
         Ok((Self(sender), thread))
-    }
-
-    /// Queues a flush. If the thread is gone, the callback is answered with an error.
-    pub(super) async fn flush(&self, callback: LogFlushed<TypeConfig>, write: Write) {
-        if let Err(mpsc::error::SendError(Job::Flush(callback, _))) =
-            self.0.send(Job::Flush(callback, write)).await
-        {
-            callback.log_io_completed(Err(gone()));
-        }
-        #[cfg(test)]
-        let _ = self.0.try_send(Job::Task(super::tests::hold_clock()));
     }
 
     /// Runs `task` on the thread, after all that was asked for before, and gives its result.
@@ -106,10 +83,10 @@ impl Writer {
         #[cfg(test)]
         let _held = super::tests::hold_clock();
         let (answer, result) = tokio::sync::oneshot::channel();
-        let job = Job::Task(Box::new(move || {
+        let job = Box::new(move || {
             // Whoever asked may have been shut down meanwhile.
             let _ = answer.send(task());
-        }));
+        });
         self.0.send(job).await.map_err(|_| gone())?;
         result.await.map_err(|_| gone())?
     }
@@ -117,41 +94,4 @@ impl Writer {
 
 fn gone() -> io::Error {
     io::Error::other("the thread that writes the Raft log has ended")
-}
-
-fn run(log: &SharedLog, synced: &dyn Fn(), mut jobs: mpsc::Receiver<Job>) {
-    let mut next = jobs.blocking_recv();
-    while let Some(job) = next.take() {
-        match job {
-            Job::Task(task) => task(),
-            Job::Flush(first, write) => {
-                let mut waiting = vec![(first, write)];
-                // What waits by now has been appended before the sync begins.
-                while let Ok(job) = jobs.try_recv() {
-                    match job {
-                        Job::Flush(callback, write) => waiting.push((callback, write)),
-                        Job::Task(_) => {
-                            next = Some(job);
-                            break;
-                        }
-                    }
-                }
-                let result = match Mutant::MetadataAnsweredUnsynced.is_active() {
-                    true => Ok(()),
-                    false => log.flush().inspect(|()| synced()),
-                };
-                for (callback, write) in waiting {
-                    drop(write);
-                    let copy = match &result {
-                        Ok(()) => Ok(()),
-                        Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
-                    };
-                    callback.log_io_completed(copy);
-                }
-            }
-        }
-        if next.is_none() {
-            next = jobs.blocking_recv();
-        }
-    }
 }

@@ -54,6 +54,13 @@ pub(crate) enum Extension {
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
 }
 
+/// For openraft's logs, which must not show the secrets in a command.
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a change of the metadata")
+    }
+}
+
 impl Proposal {
     /// The feature that must be enabled before this is proposed.
     pub(crate) fn feature(&self) -> Option<Feature> {

@@ -150,8 +150,6 @@ mutants! {
     ShortageFailsLog,
     /// A voter that lost durable state votes before it has caught up.
     RolledBackVoterVotes,
-    /// The metadata log is purged before its snapshot is durable.
-    PurgeBeforeSnapshot,
     /// A request reserves memory for bytes that have not arrived.
     BudgetByAnnouncedLength,
     /// ISR lag ignores whether a follower flushes.
@@ -358,7 +356,7 @@ mutants! {
     DamagedVoterAcknowledges,
     /// A voter that has just started acknowledges new entries before it has heard the others.
     RestartedVoterAcknowledges,
-    /// A voter resumes its leadership after a restart.
+    /// A voter takes itself for the leader after a restart.
     LeadershipResumed,
     /// A sole voter leads although a learner has a longer log.
     SoleVoterUnchecked,

@@ -8,7 +8,7 @@ use super::super::{LogStore, Room, Snapshots, make_dir};
 use super::*;
 use crate::env::disk_memory::MemoryDisk;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
-use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader as _};
+use openraft::{EntryPayload, RaftLogReader as _};
 use std::collections::BTreeMap;
 
 /// What one member of a group has promised to remember.
@@ -51,7 +51,7 @@ fn random_op(dice: &mut Dice) -> Op {
 }
 
 fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(term, 1), index)
+    super::super::types::log_id(term, 1, index)
 }
 
 impl Model {
@@ -158,7 +158,10 @@ async fn run(store: &mut Store, before: &Model, op: &Op) -> Result<(), String> {
             store.log.blocking_append(new).await.map_err(|e| text(&e))
         }
         Op::Truncate(_) => match before.entries.range(after.next_index()..).next() {
-            Some((_, first)) => store.log.truncate(first.log_id).await.map_err(|e| text(&e)),
+            Some(_) => {
+                let last_kept = after.entries.values().next_back().map(|entry| entry.log_id);
+                store.log.truncate_after(last_kept.or(after.purged)).await.map_err(|e| text(&e))
+            }
             None => Ok(()),
         },
         Op::Compact(kept) => {

@@ -5,8 +5,8 @@ use super::super::super::{
     Admission, ControllerOptions, Error, Handle, MetadataOptions, NoPeers, RaftTiming,
     SnapshotOptions, StartAs, start,
 };
+use super::super::calls::AppendRequest;
 use super::super::store::Owner;
-use super::super::types::TypeConfig;
 use super::slow_disk::{Delay, SlowDisk};
 use super::{CLUSTER, Dice};
 use crate::env::clock::{Clock, ManualClock};
@@ -20,7 +20,6 @@ use crate::types::version::MetadataVersion;
 use crate::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
 use futures::future::BoxFuture;
 use openraft::EntryPayload;
-use openraft::raft::AppendEntriesRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +44,8 @@ struct State {
     noise: Option<(Dice, u64)>,
     /// Raft calls with entries or pieces of snapshots take this long.
     slow_ms: u64,
+    /// How many appends arrived, heartbeats included.
+    appends: u64,
     /// How many pieces of snapshots arrived.
     pieces: u64,
     /// After so many pieces of snapshots, the next is lost.
@@ -61,6 +62,7 @@ impl Mesh {
             cut: BTreeSet::new(),
             noise: None,
             slow_ms: 0,
+            appends: 0,
             pieces: 0,
             lose_piece_after: None,
             loses_new_voters: false,
@@ -78,6 +80,10 @@ impl Mesh {
 
     pub(super) fn slow(&self, ms: u64) {
         self.0.lock().slow_ms = ms;
+    }
+
+    pub(super) fn appends(&self) -> u64 {
+        self.0.lock().appends
     }
 
     pub(super) fn pieces(&self) -> u64 {
@@ -137,7 +143,7 @@ struct Fate {
 }
 
 fn has_uniform_members(request: &Payload) -> bool {
-    let request: AppendEntriesRequest<TypeConfig> = wire::unpack(request).expect("an append");
+    let request: AppendRequest = wire::unpack(request).expect("an append");
     request.entries.iter().any(|entry| {
         matches!(&entry.payload, EntryPayload::Membership(members) if members.get_joint_config().len() == 1)
     })
@@ -165,6 +171,7 @@ impl Side {
             if state.loses_new_voters && has_uniform_members(request) {
                 return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
             }
+            state.appends += 1;
             before_ms = state.slow_ms;
         }
         let (mut twice, mut answer_lost) = (false, false);

@@ -2,6 +2,7 @@
 
 mod crash_group;
 mod crash_store;
+mod engine;
 mod faults;
 mod group;
 mod loopback;

@@ -1,12 +1,13 @@
 //! openraft's own suite, on a disk in memory and on a real one.
 
-use super::super::types::{StorageError, TypeConfig};
+use super::super::types::TypeConfig;
 use super::super::{LogStore, Machine, open};
 use super::*;
 use crate::env::disk::RealDisk;
 use crate::env::disk_memory::MemoryDisk;
 use crate::metadata::publisher::Publisher;
-use openraft::testing::{StoreBuilder, Suite};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 struct Builder {
@@ -14,7 +15,7 @@ struct Builder {
 }
 
 impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError> {
+    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<TypeConfig>> {
         let guard = tempfile::tempdir().expect("a directory");
         let disk: Arc<dyn Disk> =
             if self.real { Arc::new(RealDisk) } else { Arc::new(MemoryDisk::new()) };
@@ -27,13 +28,13 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
     }
 }
 
-#[test]
-fn openrafts_storage_suite_passes_in_memory() {
-    Suite::test_all(Builder { real: false }).expect("the suite passes");
+#[tokio::test]
+async fn openrafts_storage_suite_passes_in_memory() {
+    Suite::test_all(Builder { real: false }).await.expect("the suite passes");
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "tests/tier long"]
-fn openrafts_storage_suite_passes_on_a_real_disk() {
-    Suite::test_all(Builder { real: true }).expect("the suite passes");
+async fn openrafts_storage_suite_passes_on_a_real_disk() {
+    Suite::test_all(Builder { real: true }).await.expect("the suite passes");
 }

@@ -3,11 +3,11 @@
 use super::disk::{Fact, SLOTS, Set};
 use super::judge::{Invariant, Rare};
 use super::world::{Node, Role, World};
+use crate::metadata::raft::calls::VoteResponse;
 use crate::metadata::raft::hearing::{Learner, Responses, TermSkip};
 use crate::metadata::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
 use crate::metadata::raft::types::Vote;
 use crate::metadata::raft::{progress, survey};
-use openraft::raft::VoteResponse;
 use std::time::Duration;
 
 impl World {
@@ -194,7 +194,7 @@ impl World {
         }
     }
 
-    fn serve_vote(&mut self, id: u64, candidate: u64) -> Option<VoteResponse<u64>> {
+    fn serve_vote(&mut self, id: u64, candidate: u64) -> Option<VoteResponse> {
         let vote = self.disk(candidate).vote;
         let last = self.disk(candidate).last();
         let Node { disk, process, .. } = self.node(id);

@@ -1,0 +1,274 @@
+//! openraft, as the group configures and calls it.
+//!
+//! openraft has one lease for two purposes. A follower votes for nobody else during it, so fast
+//! failover needs it short. A leader rejects proposals unless a quorum has acknowledged a call that
+//! was *sent* within it, so long round trips and slow syncs need it long. Here openraft gets the long
+//! one, and [`Raft::vote`] applies the short one (decision 020).
+
+use super::super::{MetadataOptions, RaftTiming};
+use super::calls::{AppendRequest, AppendResponse, VoteRequest, VoteResponse};
+use super::log_store::LogStore;
+use super::machine::Machine;
+use super::network::Network;
+use super::types::{LogId, Members, Membership, Snapshot, TypeConfig, Vote, raft_id};
+use crate::env::spawn;
+use crate::limits::RAFT_APPEND_MS_MAX;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::raft::{AppendEntriesRequest, AppendError};
+use openraft::{EntryPayload, Instant as _, LinearizerOption, Precondition, ServerState};
+use openraft::{SnapshotPolicy, StepDownPolicy};
+use purlin_base::ordered::CollectTree as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{RwLock, watch};
+
+type Engine = openraft::Raft<TypeConfig, Machine>;
+type Roles = RaftServerMetrics<TypeConfig>;
+type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
+
+/// One member's engine. The calls of other members must go through the methods here.
+#[derive(Debug, Clone)]
+pub(in crate::metadata) struct Raft {
+    engine: Engine,
+    timing: RaftTiming,
+    /// A leader's calls share it. A vote holds it alone, so that nothing renews the lease between
+    /// the check and the vote.
+    turn: Arc<RwLock<()>>,
+    changes: watch::Receiver<()>,
+}
+
+impl Deref for Raft {
+    type Target = Engine;
+
+    fn deref(&self) -> &Engine {
+        &self.engine
+    }
+}
+
+fn config(options: &MetadataOptions) -> openraft::Config {
+    let timing = options.timing;
+    // Every release has sent its heartbeats at this pace, which the timeouts allow for.
+    let heartbeat_ms = timing.heartbeat_ms * 3 / 2;
+    openraft::Config {
+        cluster_name: "metadata".to_owned(),
+        heartbeat_interval: heartbeat_ms,
+        // Entries and confirmations of leadership count as heartbeats.
+        heartbeat_min_interval: Some(heartbeat_ms),
+        // The longer one is openraft's lease. `campaign` starts elections, by its own timeouts.
+        election_timeout_min: RAFT_APPEND_MS_MAX + timing.election_ms_min,
+        election_timeout_max: RAFT_APPEND_MS_MAX + timing.election_ms_max,
+        enable_elect: false,
+        enable_pre_vote: Some(false),
+        enable_leader_restore: Some(false),
+        // It sends the news of the commit first. No call transfers a leadership, so the others
+        // then elect a leader as if this one had died.
+        removed_leader_step_down: StepDownPolicy::After(heartbeat_ms),
+        // `inspect` relies on a leader that syncs each entry before it writes the next.
+        api_batch_capacity: Some(1),
+        max_append_entries: Some(1),
+        // A queue of proposals would otherwise hold back replication and heartbeats for all its syncs.
+        broadcast_submitted_on_append: Some(true),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshots.every_entries),
+        max_in_snapshot_log_to_keep: options.snapshots.entries_kept,
+        // Only ever behind a new snapshot, which costs more.
+        purge_batch_size: 1,
+        ..openraft::Config::default()
+    }
+}
+
+/// openraft reports a follower's every heartbeat as a change, which would wake each watcher.
+fn filter_changes(engine: &Engine) -> watch::Receiver<()> {
+    let (changed, changes) = watch::channel(());
+    let mut metrics = engine.server_metrics();
+    spawn::spawn("metadata roles", async move {
+        let mut known = None;
+        loop {
+            let roles = Roles { last_leader_contact: None, ..metrics.borrow_and_update().clone() };
+            if known.as_ref() != Some(&roles) {
+                known = Some(roles);
+                changed.send_replace(());
+            }
+            if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    });
+    changes
+}
+
+/// The next voters on the way to `goal`: jointly with the latest ones, and then alone.
+fn step_towards(present: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Vec<BTreeSet<u64>> {
+    let latest = present.last().filter(|_| !present.contains(goal));
+    latest.into_iter().chain([goal]).cloned().collect()
+}
+
+impl Raft {
+    /// Starts the engine on the current runtime.
+    pub(super) async fn start(
+        options: &MetadataOptions,
+        network: Network,
+        log: LogStore,
+        machine: Machine,
+    ) -> Result<Self, String> {
+        let config = Arc::new(config(options).validate().map_err(|error| error.to_string())?);
+        let engine = Engine::new(raft_id(options.node_id), config, network, log, machine).await;
+        let engine = engine.map_err(|error| error.to_string())?;
+        let changes = filter_changes(&engine);
+        Ok(Self { engine, timing: options.timing, turn: Arc::default(), changes })
+    }
+
+    /// Everything that the engine last reported.
+    pub(in crate::metadata) fn report(&self) -> RaftMetrics<TypeConfig> {
+        self.engine.metrics().borrow_watched().clone()
+    }
+
+    /// The vote, the leader and the members.
+    pub(in crate::metadata) fn roles(&self) -> Roles {
+        self.engine.server_metrics().borrow_watched().clone()
+    }
+
+    /// Signals each later change of [`Self::roles`], and closes when the engine ends.
+    pub(in crate::metadata) fn role_changes(&self) -> watch::Receiver<()> {
+        let mut changes = self.changes.clone();
+        changes.mark_unchanged();
+        changes
+    }
+
+    /// The members by the end of the log.
+    pub(in crate::metadata) fn membership(&self) -> Arc<Membership> {
+        Arc::clone(&self.engine.server_metrics().borrow_watched().membership_config)
+    }
+
+    pub(super) fn last_applied(&self) -> Option<LogId> {
+        self.engine.data_metrics().borrow_watched().last_applied
+    }
+
+    /// Why the engine has ended, if it has.
+    pub(super) fn failure(&self) -> Option<String> {
+        self.engine.metrics().borrow_watched().running_state.as_ref().err().map(Fatal::to_string)
+    }
+
+    /// The age of the last call that a quorum acknowledged to this leader.
+    #[expect(
+        deprecated,
+        reason = "an instant would age during a sync, when the engine reads no acknowledgements"
+    )]
+    pub(in crate::metadata) fn quorum_silence(&self) -> Option<Duration> {
+        let silent_ms = self.engine.data_metrics().borrow_watched().millis_since_quorum_ack;
+        silent_ms.map(Duration::from_millis)
+    }
+
+    /// Waits while this is a leader so new that no quorum has responded: it rejects proposals.
+    pub(in crate::metadata) async fn await_first_quorum(&self) {
+        let mut metrics = self.engine.metrics();
+        while self.roles().state == ServerState::Leader
+            && self.quorum_silence().is_none()
+            && metrics.changed().await.is_ok()
+        {}
+    }
+
+    /// Waits until this leader has applied everything that was committed before its term. Its first
+    /// heartbeats count as the proof that it leads, which saves a round trip.
+    pub(in crate::metadata) async fn catch_up(
+        &self,
+    ) -> Result<(), RaftError<TypeConfig, LinearizableReadError<TypeConfig>>> {
+        let recent = LinearizerOption::new(Some(self.timing.lease()), true);
+        self.engine
+            .ensure_linearizable(recent.with_wait_timeout(self.timing.overdue()))
+            .await
+            .map(drop)
+    }
+
+    /// Changes the voters, and keeps the previous ones as learners.
+    ///
+    /// openraft would skip the joint membership if the old and new quorums intersect. A demoted
+    /// voter could then lack the commit of entries that it was needed for: see `rules::Seat`.
+    pub(in crate::metadata) async fn change_voters(
+        &self,
+        goal: &BTreeSet<u64>,
+    ) -> Result<(), String> {
+        let mut present = Membership::clone(&self.membership());
+        loop {
+            let voters = step_towards(present.get_joint_config(), goal);
+            let nodes: BTreeMap<_, _> =
+                present.nodes().map(|(id, peer)| (*id, peer.clone())).collect_tree();
+            let next = Members::new(voters, nodes).map_err(|error| error.to_string())?;
+            let written = self.replace_members(&present, next.clone()).await;
+            present = Membership::new(Some(written.map_err(|error| error.to_string())?), next);
+            if present.get_joint_config().len() == 1 {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn replace_members(&self, old: &Membership, new: Members) -> Result<LogId, WriteError> {
+        let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *old.log_id() };
+        Ok(self.engine.append_membership(new, EntryPayload::Blank, [unchanged]).await?.log_id)
+    }
+
+    /// Responds to a candidate, once the vote is durable.
+    pub(super) async fn vote(
+        &self,
+        request: VoteRequest,
+    ) -> Result<VoteResponse, RaftError<TypeConfig>> {
+        let _turn = self.turn.write().await;
+        let lease = self.timing.lease();
+        let expired = self.engine.with_raft_state(move |state| {
+            let is_leased = state.vote_last_modified().is_some_and(|at| at.elapsed() <= lease);
+            (!is_leased).then_some(*state.vote_ref())
+        });
+        let request = openraft::raft::VoteRequest {
+            vote: request.vote,
+            last_log_id: request.last_log_id,
+            // This overrides openraft's lease, for as long as the member has that very vote.
+            leadership_transfer_from: expired.await.map_err(RaftError::Fatal)?,
+        };
+        let response = self.engine.vote(request).await?;
+        Ok(VoteResponse::new(response.vote, response.last_log_id, response.vote_granted))
+    }
+
+    /// Responds to a leader, once the entries are durable.
+    pub(super) async fn append_entries(
+        &self,
+        request: AppendRequest,
+    ) -> Result<AppendResponse, RaftError<TypeConfig>> {
+        let AppendRequest { vote, prev_log_id, entries, leader_commit } = request;
+        let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+        let _turn = self.turn.read().await;
+        Ok(match self.engine.append_entries(request).await? {
+            Ok(_) => AppendResponse::Success,
+            Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+        })
+    }
+
+    /// Returns this member's vote, once the snapshot is durable or refused.
+    pub(super) async fn install_full_snapshot(
+        &self,
+        sender: Vote,
+        snapshot: Snapshot,
+    ) -> Result<Vote, Fatal<TypeConfig>> {
+        let _turn = self.turn.read().await;
+        Ok(self.engine.install_full_snapshot(sender, snapshot).await?.vote)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_change_of_voters_goes_through_a_joint_membership() {
+        let three = BTreeSet::from([1, 2, 3]);
+        let four = BTreeSet::from([1, 2, 3, 4]);
+        let other = BTreeSet::from([2, 3, 5]);
+        let joint = [four.clone(), three.clone()];
+        assert_eq!(step_towards(std::slice::from_ref(&four), &three), joint);
+        assert_eq!(step_towards(&joint, &three), std::slice::from_ref(&three));
+        assert_eq!(step_towards(&joint, &other), [three, other]);
+    }
+}
