@@ -66,6 +66,7 @@ kinds! {
     Append(30, Peer),
     AppendOne(6, Peer),
     AppendUnanswered(4, Peer),
+    Heartbeat(8, Peer),
     Write(8, Variant(1)),
     /// A leader writes an entry, and broadcasts it.
     Commit(20, Variant(1)),
@@ -169,7 +170,7 @@ impl World {
             Kind::Purge => self.disk(id).purged < self.disk(id).applied,
             Kind::Report => self.can_report(id, peer),
             _ if !self.leads(id) => false,
-            Kind::Append | Kind::AppendOne | Kind::AppendUnanswered => {
+            Kind::Append | Kind::AppendOne | Kind::AppendUnanswered | Kind::Heartbeat => {
                 self.reached_members(id).has(peer)
             }
             Kind::Write | Kind::Commit | Kind::Work => true,
@@ -224,6 +225,7 @@ impl World {
             Kind::Append => self.replicate(id, peer, Delivery::Whole),
             Kind::AppendOne => self.replicate(id, peer, Delivery::OneEntry),
             Kind::AppendUnanswered => self.replicate(id, peer, Delivery::ResponseLost),
+            Kind::Heartbeat => self.replicate(id, peer, Delivery::Heartbeat),
             Kind::Write => self.write(id, Fact::Other),
             Kind::Commit => {
                 self.write(id, Fact::Other);

@@ -84,7 +84,9 @@ impl World {
 
     pub(super) fn may_stand(&self, id: u64) -> bool {
         let Node { disk, process, .. } = self.node(id);
-        !self.leads(id)
+        // `campaign` goes by the stored vote.
+        let seems_to_lead = disk.vote.committed && disk.vote.leader_id.node_id == id;
+        !seems_to_lead
             && !process.is_faulty()
             && process.standing.may_vote_for(disk.last())
             && disk.members().voting().has(id)
@@ -201,8 +203,10 @@ impl World {
         if process.is_faulty() || !process.standing.may_vote_for(last) || self.bars(id, candidate) {
             return None;
         }
-        // openraft does not renew a leader's lease on itself.
-        let is_leased = disk.vote.committed && process.has_lease && !self.leads(id);
+        // A leader does not renew its lease on itself, and one that stands again has given it up.
+        let leader = disk.vote.leader_id.node_id;
+        let is_leased =
+            disk.vote.committed && process.has_lease && leader != id && leader != candidate;
         let has_log = last >= disk.last() || disk.seat(id).waives_log_for(last);
         let is_granted = !is_leased && has_log && vote >= disk.vote;
         if is_granted {

@@ -14,6 +14,9 @@ pub(super) enum Delivery {
     Whole,
     OneEntry,
     ResponseLost,
+    /// It has no entries, and follows the last acknowledged one, if there is any. It can overtake the
+    /// search for the member's end, and a snapshot.
+    Heartbeat,
 }
 
 enum Response {
@@ -62,10 +65,15 @@ impl World {
         let matched = matched[member as usize];
         let vote = self.disk(id).vote;
         let end = self.disk(id).log.len();
-        let mut from = if matched == 0 { end } else { matched };
+        let is_heartbeat = delivery == Delivery::Heartbeat;
+        let mut from = if matched == 0 && !is_heartbeat { end } else { matched };
         loop {
-            let upto = if delivery == Delivery::OneEntry { end.min(from + 1) } else { end };
-            let response = match from < self.disk(id).purged {
+            let upto = match delivery {
+                Delivery::Heartbeat => from,
+                Delivery::OneEntry => end.min(from + 1),
+                Delivery::Whole | Delivery::ResponseLost => end,
+            };
+            let response = match from < self.disk(id).purged && !is_heartbeat {
                 true => self.serve_snapshot(member, id),
                 false => self.serve_append(member, id, from, upto),
             };
@@ -85,7 +93,7 @@ impl World {
                     }
                     from = (from - 1).min(self.disk(member).log.len());
                 }
-                Response::Declined => return,
+                Response::Declined | Response::Matched(0) => return,
                 _ if delivery == Delivery::ResponseLost => return,
                 Response::Matched(count) => return self.note_ack(id, member, count),
                 Response::HigherVote(theirs) => {
@@ -134,7 +142,7 @@ impl World {
             self.judge.note(Rare::DeposedLeaderRefused);
             return Response::HigherVote(vote);
         }
-        let ids = self.disk(leader).log[from - 1..upto].iter().map(|entry| entry.id);
+        let ids = self.disk(leader).log[from.saturating_sub(1)..upto].iter().map(|entry| entry.id);
         if witness.contradiction(sender, ids.chain(committed)).is_some() {
             self.note_yielding(id, leader, witness);
             return self.diverge(id, leader, Rare::DivergenceInEntries);
@@ -171,12 +179,12 @@ impl World {
             self.note_deposal(id, leader);
             return Response::HigherVote(self.disk(id).vote);
         }
-        let previous = theirs.log[from - 1].id;
+        let previous = theirs.id_before(from);
         let entries = theirs.log[from..upto].to_vec();
         let committed = theirs.applied;
         self.adopt(id, sender);
         let Node { disk, process, .. } = self.node_mut(id);
-        if !disk.has(previous) {
+        if previous.is_some_and(|previous| !disk.has(previous)) {
             disk.log.truncate(from - 1);
             return Response::Conflict;
         }

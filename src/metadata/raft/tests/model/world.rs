@@ -63,13 +63,13 @@ impl Process {
             disk.is_damaged || disk.has_peers(id) || disk.members().voting().count() > 1;
         let trust = Trust::at_start(disk.is_damaged, has_other_voters);
         disk.vote = rules::vote_at_start(disk.vote);
-        let leads = disk.vote.committed && disk.vote.leader_id.node_id == id;
         let brokers = disk.brokers();
         let mut process = Self {
-            role: if leads { Role::Leader([0; SLOTS]) } else { Role::Follower },
+            role: Role::Follower,
             standing: Standing { trust, target: None },
             progress: Progress::default(),
-            has_lease: false,
+            // openraft renews the lease of a committed vote.
+            has_lease: disk.vote.committed,
             is_diverged: false,
             is_cold: true,
             waited: None,
