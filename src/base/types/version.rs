@@ -1,7 +1,9 @@
 //! Metadata versions, and the one table of the features that each enables.
 //!
 //! A cluster has one finalised version. A command, apply rule, config key, RPC or file format that
-//! an older binary lacks is used only once its feature is enabled. A released version never changes.
+//! the previous release lacks is used only once its feature is enabled. A released version never changes.
+//!
+//! Only the previous release's version and the latest one run. An older cluster migrates before it serves.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -16,127 +18,9 @@ pub const FEATURE_NAME: &str = "purlin.metadata.version";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MetadataVersion(pub i16);
 
-/// Behaviour that needs a minimum metadata version.
+/// Behaviour that the previous release lacks, and that finalising the latest version enables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
-    /// The controller validates topics, partitions and configs before it proposes them.
-    ValidatedCommands,
-    /// Nodes compare a digest of their applied metadata with the controller's.
-    MetadataDigest,
-    /// A node with a hung or full disk gives up leadership and leaves its ISRs.
-    DiskDemotion,
-    /// After an outage, the replica with the most complete log is elected.
-    RecoveryElections,
-    /// Peers track each voter's durable progress, and so detect a rollback.
-    VoterProgress,
-    /// Corrupt ranges are repaired from peers.
-    RangeRepair,
-    /// Checksummed files back the offsets that Kafka's formats leave unchecked.
-    CheckedFiles,
-    /// High watermarks are recorded for reads without a quorum.
-    HighWatermarks,
-    /// Replication factors that a forced recovery reduced are recorded and restored.
-    ForcedRecovery,
-    /// Replicas are rebalanced, except those that were assigned explicitly.
-    Rebalance,
-    /// A backup is restored at its original offsets.
-    Restore,
-    /// The transaction coordinator and its APIs.
-    Transactions,
-    /// Kafka 4.4's topic configs, and configs of groups, loggers and client metrics.
-    KafkaConfigs,
-    /// Users, ACLs, quotas, named listeners and node certificates.
-    Security,
-    /// One write-ahead log per node makes small batches durable.
-    WriteAheadLog,
-    /// The log start and the compaction horizon are durable and replicated.
-    SharedHistory,
-    /// Replicas compare digests of their contents, and nodes their defaults and clocks.
-    ReplicaAudit,
-    /// Dead nodes are replaced, and leadership avoids broken links.
-    SelfHealing,
-    /// Share groups, their stored state and their configs.
-    ShareGroups,
-    /// The schema registry, and topics that validate records.
-    Schemas,
-    /// Topics that keep their older records in an object store.
-    Tiering,
-    /// Elections weigh discarded tails and recorded commits, and a possible loss stays on record.
-    Witnesses,
-    /// A removed node's defaults keep applying where they keep more.
-    RetainedDefaults,
-    /// Blocks of producer ids begin at random offsets.
-    RandomProducerIds,
-    /// Checksummed files back the leader epochs and base offsets of batches.
-    CheckedHeaders,
-    /// Nodes claim their bucket, and delete there only by recorded decisions, after a grace period.
-    BucketClaims,
-    /// Nodes publish the condition of their storage, and dead letters are written with a user's rights.
-    Isolation,
-    /// Share groups keep many waiting and delayed records, and store the locks of keyed ones.
-    WaitingJobs,
-    /// An import may keep a schema that cannot be parsed.
-    UnparsedSchemas,
-    /// Topics that copy those of another cluster.
-    Mirrors,
-    /// Groups of Kafka Streams applications (KIP-1071).
-    StreamsGroups,
-    /// `advertised.listeners` can be set while a node runs.
-    DynamicListeners,
-    /// `write.caching` applies neither to transaction markers nor to internal topics.
-    SyncedMarkers,
-    /// A deletion waits for the upload of its records, and the metadata lists those that could not.
-    SavedDeletions,
-    /// A running cluster that loses its bucket to a copy keeps that copy from deleting there.
-    BucketDisputes,
-    /// A leader drains its log to its successor before a planned change.
-    Handover,
-    /// A node records a clean stop, and elections after an outage count that as evidence.
-    CleanStops,
-    /// The metadata proves a topic's deletion to a node that was down.
-    ProvenDeletions,
-    /// A topic's leader epochs start above those of any deleted topic of its name.
-    RisingEpochs,
-    /// The metadata records the nodes that hold a history which the cluster has lost.
-    DivergedNodes,
-    /// Nodes open connections to each other for the callers of their HTTP ports and consoles.
-    Tunnels,
-    /// Share groups store the keys and due times of waiting jobs, and a removed job gets a dead letter.
-    JobIndex,
-    /// Replaced restore points are kept, a topic may lag in a point, and the catalog has parts.
-    PointHistory,
-    /// Logs keep the idempotency keys of HTTP writes, and topics record when they grew.
-    IdempotencyKeys,
-    /// A failover fences its source, and a failback truncates remote tiers.
-    MirrorSites,
-    /// Mirrors store waivers and gaps, and nodes exchange their lists of items.
-    MirrorNotes,
-    /// Share groups store locks that belong to a receipt.
-    Receipts,
-    /// A replica whose planned stop leaves no majority in sync stays eligible until it is left behind.
-    RetainedReplicas,
-    /// A planned change of leader waits for its successor, or is given up.
-    HandoverRefusals,
-    /// Every node stores the address at which it has registered in its data directory.
-    CopyDetection,
-    /// Every group coordinator keeps late offset commits out of the transaction after an abort.
-    OffsetsAfterAborts,
-    /// Restore points go on without a topic that uploads a backlog.
-    SlowUploads,
-    /// A new node at a dead node's address takes over its pinned replicas too.
-    Successors,
-    /// A node whose admin password does not work gets the login that another node has stored.
-    SharedLogin,
-    /// ACLs name groups of users, and the metadata stores memberships.
-    GroupPrincipals,
-    /// A topic can refuse whatever would destroy its records.
-    DeletionProtection,
-    /// A reassignment can leave its partition to be repaired, and a throttle can name its replicas.
-    KafkaReassignments,
-    /// Coordinators store how much was deleted before a group had read it.
-    GroupPositions,
-    /// Topics record where their partitions ended before they grew, and how far tombstones may be gone.
-    KeyOrder,
     /// A move can have a throttle, which ends with it.
     MoveThrottles,
     /// No leader offers consumers a follower that is about to go, so that follower can send them back.
@@ -145,7 +29,7 @@ pub enum Feature {
     ProtectedCopies,
     /// The metadata can store the host names of the HTTP ports without a login.
     AllowedHosts,
-    /// The metadata stores the number of voters.
+    /// The metadata stores the number of voters, and an operator can move a vote.
     StoredVoters,
     /// A replication factor that was cut down to the number of nodes grows when nodes join.
     GrowingReplication,
@@ -159,71 +43,27 @@ pub enum Feature {
     NamedAuthors,
     /// A log with corrupt ranges records how far its leader epochs are proven.
     ProvenEpochs,
+    /// Replicas are spread evenly within racks, and over the racks again after an outage.
+    RackSpread,
+    /// The controller can hand its role to another voter.
+    LeaderTransfer,
+    /// No default depends on the cluster's age.
+    UniformDefaults,
 }
 
 impl Feature {
-    /// The first version with this feature.
+    /// The first version with this feature. A release deletes the gates of the one before it.
     #[must_use]
     pub const fn since(self) -> MetadataVersion {
-        MetadataVersion(match self {
-            Self::ValidatedCommands | Self::MetadataDigest => 2,
-            Self::DiskDemotion
-            | Self::RecoveryElections
-            | Self::VoterProgress
-            | Self::RangeRepair
-            | Self::CheckedFiles => 3,
-            Self::HighWatermarks | Self::ForcedRecovery | Self::Rebalance | Self::Restore => 4,
-            Self::Transactions | Self::KafkaConfigs => 5,
-            Self::Security => 6,
-            Self::WriteAheadLog => 7,
-            Self::SharedHistory
-            | Self::ReplicaAudit
-            | Self::SelfHealing
-            | Self::ShareGroups
-            | Self::Schemas
-            | Self::Tiering => 8,
-            Self::Witnesses
-            | Self::RetainedDefaults
-            | Self::RandomProducerIds
-            | Self::CheckedHeaders
-            | Self::BucketClaims
-            | Self::Isolation
-            | Self::WaitingJobs
-            | Self::UnparsedSchemas
-            | Self::Mirrors
-            | Self::StreamsGroups
-            | Self::DynamicListeners => 9,
-            Self::SyncedMarkers
-            | Self::SavedDeletions
-            | Self::BucketDisputes
-            | Self::Handover
-            | Self::JobIndex
-            | Self::Receipts
-            | Self::MirrorNotes
-            | Self::CleanStops
-            | Self::IdempotencyKeys
-            | Self::ProvenDeletions
-            | Self::PointHistory
-            | Self::RisingEpochs
-            | Self::Tunnels
-            | Self::MirrorSites
-            | Self::DivergedNodes => 10,
-            Self::RetainedReplicas => 11,
-            Self::HandoverRefusals | Self::CopyDetection | Self::SharedLogin => 11,
-            Self::OffsetsAfterAborts | Self::SlowUploads | Self::Successors => 11,
-            Self::GroupPrincipals | Self::DeletionProtection => 11,
-            Self::KafkaReassignments | Self::GroupPositions | Self::KeyOrder => 11,
-            Self::ProtectedCopies | Self::ProvenEpochs | Self::StoredVoters => 12,
-            Self::AllowedHosts | Self::DelaysByDefault | Self::NamedAuthors => 12,
-            Self::MoveThrottles | Self::FitFollowers => 12,
-            Self::GrowingReplication | Self::RestoredRetention | Self::LastingPositions => 12,
-        })
+        MetadataVersion::LATEST
     }
 }
 
 impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
+    /// The previous release's version, which is the oldest that runs.
+    pub const PREVIOUS: Self = Self(11);
     /// The newest version that this binary supports. New clusters start here.
     pub const LATEST: Self = Self(12);
 
@@ -231,6 +71,12 @@ impl MetadataVersion {
     #[must_use]
     pub const fn level(self) -> i16 {
         self.0
+    }
+
+    /// Whether a cluster at this version must migrate before it serves clients.
+    #[must_use]
+    pub fn needs_migration(self) -> bool {
+        self < Self::PREVIOUS
     }
 
     /// Whether the feature is enabled at this version.
@@ -266,7 +112,7 @@ pub struct VersionGate(Arc<AtomicI16>);
 
 impl Default for VersionGate {
     fn default() -> Self {
-        Self::new(MetadataVersion::INITIAL)
+        Self::new(MetadataVersion::PREVIOUS)
     }
 }
 
