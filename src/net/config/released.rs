@@ -1,41 +1,34 @@
-//! The keys that the first release accepts in `node.toml`. It refuses to start on any other.
+//! Which keys the previous release accepts in `node.toml`. After a rollback, it would refuse to start
+//! on any other.
 
-/// Frozen: a new setting is never added here.
-#[rustfmt::skip]
-pub(super) const KEYS: &[&str] = &[
-    "admin", "advertise", "advertise-rpc", "auto.create.topics.enable",
-    "auto.leader.rebalance.enable", "broker.heartbeat.interval.ms", "broker.rack",
-    "broker.session.timeout.ms", "compression.gzip.level", "compression.lz4.level",
-    "compression.type", "compression.zstd.level", "connections.max.idle.ms",
-    "controlled.shutdown.enable", "data-dir", "default.replication.factor", "delete.topic.enable",
-    "fetch.max.bytes", "follower.replication.throttled.rate", "group.consumer.assignors",
-    "group.consumer.heartbeat.interval.ms", "group.consumer.max.size",
-    "group.consumer.migration.policy", "group.consumer.session.timeout.ms",
-    "group.initial.rebalance.delay.ms", "group.max.session.timeout.ms", "group.max.size",
-    "group.min.session.timeout.ms", "kafka", "leader.imbalance.check.interval.seconds",
-    "leader.imbalance.per.broker.percentage", "leader.replication.throttled.rate",
-    "log.cleaner.backoff.ms", "log.cleaner.dedupe.buffer.size", "log.cleaner.delete.retention.ms",
-    "log.cleaner.enable", "log.cleaner.io.max.bytes.per.second",
-    "log.cleaner.max.compaction.lag.ms", "log.cleaner.min.cleanable.ratio",
-    "log.cleaner.min.compaction.lag.ms", "log.cleaner.threads", "log.cleanup.policy",
-    "log.flush.interval.messages", "log.flush.interval.ms",
-    "log.flush.offset.checkpoint.interval.ms", "log.flush.scheduler.interval.ms",
-    "log.index.interval.bytes", "log.index.size.max.bytes", "log.local.retention.bytes",
-    "log.local.retention.ms", "log.message.timestamp.after.max.ms",
-    "log.message.timestamp.before.max.ms", "log.message.timestamp.type", "log.preallocate",
-    "log.retention.bytes", "log.retention.check.interval.ms", "log.retention.hours",
-    "log.retention.minutes", "log.retention.ms", "log.roll.hours", "log.roll.jitter.hours",
-    "log.roll.jitter.ms", "log.roll.ms", "log.segment.bytes", "log.segment.delete.delay.ms",
-    "max.connections", "max.connections.per.ip", "max.incremental.fetch.session.cache.slots",
-    "message.max.bytes", "min.insync.replicas", "node-id", "num.io.threads", "num.network.threads",
-    "num.partitions", "num.recovery.threads.per.data.dir", "num.replica.fetchers",
-    "offset.metadata.max.bytes", "offsets.retention.check.interval.ms", "offsets.retention.minutes",
-    "offsets.topic.num.partitions", "offsets.topic.replication.factor",
-    "offsets.topic.segment.bytes", "producer.id.expiration.ms", "purlin.metadata.voters",
-    "purlin.page.cache.bytes", "queued.max.requests", "rack", "replica.fetch.max.bytes",
-    "replica.lag.time.max.ms", "rpc", "seed", "socket.receive.buffer.bytes",
-    "socket.request.max.bytes", "socket.send.buffer.bytes", "transaction.max.timeout.ms",
-    "transaction.state.log.min.isr", "transaction.state.log.num.partitions",
-    "transaction.state.log.replication.factor", "transactional.id.expiration.ms",
-    "unclean.leader.election.enable", "write.caching",
+use super::split_listener_key;
+use crate::settings::broker::names;
+
+/// The settings that the previous release lacks. A release empties this list.
+const ADDED: &[&str] = &[
+    names::HTTP_ALLOWED_HOSTS,
+    names::KAFKA_PROPERTIES_FILE,
+    names::METADATA_VOTERS_TARGET,
+    names::REPLICA_FETCH_MIN_BYTES,
+    names::RPC_WITHOUT_LOGIN_ENABLE,
 ];
+
+/// Whether the previous release knows a key of this one.
+pub(super) fn accepts(key: &str) -> bool {
+    !ADDED.contains(&split_listener_key(key).map_or(key, |(_, plain)| plain))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::BROKER;
+
+    /// The number of broker settings in the previous release.
+    const RELEASED: usize = 246;
+
+    #[test]
+    fn each_new_setting_is_listed() {
+        let accepted = BROKER.iter().filter(|row| accepts(row.name())).count();
+        assert_eq!(accepted, RELEASED, "add the new setting to `ADDED`");
+    }
+}

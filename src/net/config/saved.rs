@@ -1,6 +1,6 @@
 //! `node.toml`: the saved settings, each with a comment that names its origin.
 //!
-//! The first release rejects unknown keys, so all that it does not know is in comments: the
+//! The previous release rejects unknown keys, so all that it does not know is in comments: the
 //! origins, and the settings that were added since.
 
 use super::layer::{Layer, Origin, Setting, excerpt, is_known};
@@ -12,10 +12,10 @@ use std::path::Path;
 const HEADER: &str = "\
 # Saved settings of this node. Flags, PURLIN_* variables and a --config file override them.
 # You may edit the values. A start or reload with --config rewrites this file, and replaces
-# the lines marked `from file`. Lines that begin with `#+` are settings too, hidden from older releases.
+# the lines marked `from file`. Lines that begin with `#+` are settings too, hidden in case of a rollback.
 ";
 
-/// Begins the line of a setting that the first release does not know.
+/// Begins the line of a setting that the previous release does not know.
 const HIDDEN: &str = "#+ ";
 
 const NOTES: [(Origin, &str); 5] = [
@@ -30,7 +30,7 @@ const NOTES: [(Origin, &str); 5] = [
 pub(super) fn render<'a>(settings: impl Iterator<Item = (&'a str, &'a str, Origin)>) -> String {
     let mut text = HEADER.to_owned();
     for (key, value, origin) in settings {
-        let prefix = if released::KEYS.contains(&key) { "" } else { HIDDEN };
+        let prefix = if released::accepts(key) { "" } else { HIDDEN };
         let key = if key.contains('.') { quoted(key) } else { key.to_owned() };
         let _ = write!(text, "{prefix}{key} = {}", quoted(value));
         if let Some((_, note)) = NOTES.iter().find(|(noted, _)| *noted == origin) {
@@ -86,4 +86,28 @@ pub(super) fn read(
         }
     }
     Ok(layer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_keys_are_hidden_and_any_hidden_key_is_read() {
+        let names = ["purlin.http.allowed.hosts", "purlin.scrub.bytes.per.second", "super.users"];
+        let mut text = render(names[..2].iter().map(|name| (*name, "7", Origin::Flag)));
+        let plain = file::parse_toml(&text).expect("TOML");
+        assert_eq!(plain, [(names[1].to_owned(), "7".to_owned())]);
+
+        // Earlier releases have hidden more keys.
+        text.push_str("#+ \"super.users\" = \"7\" # from flag\n");
+        let folder = tempfile::tempdir().expect("temporary directory");
+        let path = folder.path().join("node.toml");
+        std::fs::write(&path, text).expect("written");
+        let layer = read(&path, &names, &mut Vec::new()).expect("read");
+        for name in names {
+            assert_eq!(layer[name].value, "7", "{name}");
+            assert_eq!(layer[name].origin, Origin::Flag, "{name}");
+        }
+    }
 }
