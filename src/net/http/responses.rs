@@ -20,6 +20,7 @@ use axum::body::{HttpBody as _, to_bytes};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -37,6 +38,12 @@ const UNCHARGED_BYTES_MAX: usize = 32 * 1024;
 
 /// Work that takes longer waits for a failed node or disk, and must not hold up the other requests.
 const TURN_MAX: Duration = Duration::from_secs(3);
+
+/// Names the caller that a response is charged to, and that takes turns with other callers.
+#[must_use]
+pub fn owner(user: &str, address: IpAddr) -> String {
+    format!("{user}@{address}")
+}
 
 /// Responses that cannot be built again, and are kept while they wait for room.
 const KEPT_MAX: usize = 16;

@@ -2,7 +2,7 @@
 
 use super::Probes;
 use crate::env::turns::Turns;
-use crate::http::NoRoom;
+use crate::http::{self, NoRoom};
 use crate::security::trust::AdminCaller;
 use axum::body::Body;
 use axum::extract::{Extension, Request, State};
@@ -59,7 +59,7 @@ pub(super) async fn bound(
     let Some(services) = lanes.probes.services.get() else { return next.run(request).await };
     let responses = services.http.admin_responses();
     let user: &str = caller.login.as_ref().map_or("", |login| &login.user);
-    let owner = format!("{user}@{}", caller.address.ip());
+    let owner = http::owner(user, caller.address.ip());
     if !request.method().is_safe() {
         let response = next.run(request).await;
         let charged = responses.charge(&owner, response).await;
