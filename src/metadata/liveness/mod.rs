@@ -21,7 +21,7 @@ use crate::types::{BrokerEpoch, IncarnationId, NodeId};
 pub(crate) use fitness::Fitness;
 pub use sessions::Liveness;
 #[cfg(test)]
-pub(crate) use silence::Absence;
+pub(crate) use silence::Silence;
 pub(crate) use silence::Patience;
 
 /// How patient the controller is.

@@ -1,6 +1,6 @@
 //! The sessions themselves.
 
-use super::silence::Absence;
+use super::silence::Silence;
 use super::{
     Beat, BeatAnswer, BrokerView, FenceReason, Input, LivenessConfig, Output, ProbeOutcome,
 };
@@ -261,15 +261,15 @@ impl Liveness {
     }
 
     /// What is known of each fenced broker, as of the last input.
-    pub(super) fn absences(&self) -> impl Iterator<Item = (NodeId, Absence)> {
+    pub(super) fn silences(&self) -> impl Iterator<Item = (NodeId, Silence)> {
         let fenced = self.sessions.iter().flatten().filter(|(_, session)| session.view.fenced);
         fenced.map(move |(id, session)| {
-            let absence = Absence {
+            let silence = Silence {
                 quiet_ms: self.last_ms.saturating_sub(session.heard_ms),
                 asked_to_stop: session.beat.as_ref().map(|beat| beat.wants_shutdown),
                 in_controlled_shutdown: session.view.in_controlled_shutdown,
             };
-            (*id, absence)
+            (*id, silence)
         })
     }
 

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 /// What a controller knows of a fenced broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Absence {
+pub(crate) struct Silence {
     /// The time since its last heartbeat, its registration or the start of the term.
     pub(crate) quiet_ms: u64,
     /// What its last heartbeat said, if this controller has had one under this registration.
@@ -48,25 +48,25 @@ impl Patience {
         fitness: &Fitness,
         is_exempt: impl Fn(NodeId) -> bool,
     ) -> BTreeSet<NodeId> {
-        let silent = liveness.absences().filter(|(id, absence)| {
+        let silent = liveness.silences().filter(|(id, silence)| {
             // A broker that takes no entries is of no use as a voter, whatever it sends.
-            let quiet_ms = absence.quiet_ms.max(fitness.stalled_ms(*id));
-            self.is_over(term_ms, Absence { quiet_ms, ..*absence }, is_exempt(*id))
+            let quiet_ms = silence.quiet_ms.max(fitness.stalled_ms(*id));
+            self.is_over(term_ms, Silence { quiet_ms, ..*silence }, is_exempt(*id))
         });
         silent.map(|(id, _)| id).collect_tree()
     }
 
     /// Whether the wait for one broker is over.
-    pub(crate) fn is_over(self, term_ms: u64, absence: Absence, is_exempt: bool) -> bool {
-        let has_stopped = absence.asked_to_stop.unwrap_or(absence.in_controlled_shutdown);
+    pub(crate) fn is_over(self, term_ms: u64, silence: Silence, is_exempt: bool) -> bool {
+        let has_stopped = silence.asked_to_stop.unwrap_or(silence.in_controlled_shutdown);
         // No controller saw the last stops of a shutdown, so they look like crashes.
         let may_be_booting =
-            self.is_after_outage && absence.asked_to_stop.is_none() && term_ms < LATE_VOTER_MS;
+            self.is_after_outage && silence.asked_to_stop.is_none() && term_ms < LATE_VOTER_MS;
         let keeps_vote = (has_stopped && !Mutant::StoppedVoterReplaced.is_active())
             || (is_exempt && !Mutant::ExemptVoterReplaced.is_active())
             || (may_be_booting && !Mutant::LateVoterReplaced.is_active())
             || Mutant::SilentVoterKept.is_active();
-        absence.quiet_ms >= self.silence_ms && !keeps_vote
+        silence.quiet_ms >= self.silence_ms && !keeps_vote
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Rewrite {
 
 /// A partition that has left the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Absence {
+pub(super) struct Departure {
     pub(super) oid: u32,
     /// The rows of all older transactions were published.
     pub(super) horizon: Option<u32>,
@@ -41,7 +41,7 @@ pub(super) struct Changes {
     /// New partitions, which may have rows from before.
     pub(super) joined: Vec<u32>,
     /// Former partitions that were attached again.
-    pub(super) returned: Vec<Absence>,
+    pub(super) returned: Vec<Departure>,
     /// Those that may have been detached or dropped.
     pub(super) left: Vec<u32>,
     pub(super) rewritten: Vec<Rewrite>,
@@ -79,7 +79,7 @@ pub(super) struct Doubts {
     /// For the joined partitions, and those that the stream has named before the catalog did.
     writers: Vec<Writers>,
     /// The latest partitions that have left the table.
-    detached: Vec<Absence>,
+    detached: Vec<Departure>,
     /// The highest OID of those that left before them.
     forgotten: u32,
     /// The last transaction that truncated the whole table, which is published.
@@ -119,19 +119,19 @@ impl Doubts {
 
     /// Adds what has changed between two readings. All transactions before `horizon` had ended at the first.
     pub(super) fn note(&mut self, old: &Tree, now: &Tree, horizon: Option<u32>) {
-        self.open.returned.extend(now.relinked(old).map(|oid| Absence { oid, horizon }));
+        self.open.returned.extend(now.relinked(old).map(|oid| Departure { oid, horizon }));
         for oid in now.without(old) {
             self.note_arrival(oid);
         }
         for oid in old.without(now) {
             self.open.left.push(oid);
             let is_unexamined = self.open.joined.contains(&oid);
-            self.detached.push(Absence { oid, horizon: horizon.filter(|_| !is_unexamined) });
+            self.detached.push(Departure { oid, horizon: horizon.filter(|_| !is_unexamined) });
         }
         // These came and went between the readings.
         for oid in self.writers.iter().map(Writers::partition) {
             if is_unknown(oid, now, &self.detached) {
-                self.detached.push(Absence { oid, horizon: None });
+                self.detached.push(Departure { oid, horizon: None });
             }
         }
         let excess = self.detached.len().saturating_sub(DETACHED_PARTITIONS_MAX);
@@ -263,7 +263,7 @@ impl Doubts {
     }
 }
 
-fn is_unknown(oid: u32, known: &Tree, detached: &[Absence]) -> bool {
+fn is_unknown(oid: u32, known: &Tree, detached: &[Departure]) -> bool {
     known.link(oid).is_none() && detached.iter().all(|absence| absence.oid != oid)
 }
 

@@ -5,7 +5,7 @@
 //! A row that neither side can claim is doubtful.
 
 use super::digest::Salt;
-use super::doubts::{Absence, Changes, Doubts};
+use super::doubts::{Changes, Departure, Doubts};
 use super::writers::{Writers, precedes};
 use crate::connect::postgres::catalog::{Table, list};
 use std::ops::RangeInclusive;
@@ -33,7 +33,7 @@ impl Provenance {
             rows.unsent.push(link.unsent_rows(doubts));
             rows.doubtful.extend(link.suspect_rows(table, salt, doubts));
         }
-        for &Absence { oid, horizon } in &changes.returned {
+        for &Departure { oid, horizon } in &changes.returned {
             let query = "SELECT relid::oid FROM pg_partition_tree($1::oid) WHERE isleaf";
             let is_older = horizon.map_or("false".to_owned(), older_than);
             for leaf in client.query(query, &[&oid]).await? {
