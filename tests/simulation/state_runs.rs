@@ -8,10 +8,15 @@ use crate::simulation::state::rare::Rare;
 use crate::simulation::state::routine::promise::Replication;
 use crate::simulation::state::swarm::{Feature, Features, Focus};
 use crate::{fail, number, replay, seed, wrong};
+use purlin_base::types::mutant::Mutant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+
+/// Every feature may be drawn, but the cluster is finalised.
+const AT_LATEST_VERSION: Focus =
+    Focus { with: Features::of(&[]), without: Features::of(&[Feature::PreviousVersion]) };
 
 /// What the runs so far have reached and found.
 #[derive(Default)]
@@ -79,18 +84,18 @@ fn every_pair_keeps_its_promise_through_stops_and_with_slow_followers() {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn routine_finds_the_faults_of_metadata_version_9() {
+fn routine_runs_notice_lost_records_and_stalls() {
     use Feature::*;
-    for (chore, expected) in [(Restarts, "Diverged"), (Drains, "Diverged"), (ClusterStops, "Stall")]
-    {
-        let failure = |seed, features: &[Feature]| {
-            wrong(seed, Mode::State(Focus::only(features)), &BTreeSet::new()).0
-        };
-        let seed = (1..100).find(|seed| {
-            failure(*seed, &[Routine, chore, Version9]).is_some_and(|it| it.contains(expected))
-        });
-        let seed = seed.unwrap_or_else(|| panic!("no run with {chore:?} ends in {expected}"));
-        assert_eq!(failure(seed, &[Routine, chore]), None, "seed {seed}");
+    let cases: [(Mutant, &[Feature], &[&str]); 2] = [
+        (Mutant::TimeoutMovesLeader, &[Routine, SlowFollowers, Moves], &["Diverged", "Lost"]),
+        (Mutant::CleanStopIgnored, &[Routine, ClusterStops], &["Stall"]),
+    ];
+    for (bug, features, expected) in cases {
+        let failure = |seed| wrong(seed, Mode::State(Focus::only(features)), &BTreeSet::new()).0;
+        let is_expected = |what: String| expected.iter().any(|kind| what.contains(kind));
+        let seed = (1..100).find(|seed| bug.with(|| failure(*seed)).is_some_and(is_expected));
+        let seed = seed.unwrap_or_else(|| panic!("no run with {bug} ends in {expected:?}"));
+        assert_eq!(failure(seed), None, "seed {seed}");
     }
 }
 
@@ -148,7 +153,7 @@ fn explore(test: &str, always: &str, seeds: u64) {
 #[test]
 #[ignore = "tests/tier long"]
 fn routine_seeds_that_once_failed_pass() {
-    let mode = Mode::State(Focus { with: Features::parse("Routine"), ..Focus::default() });
+    let mode = Mode::State(Focus { with: Features::parse("Routine"), ..AT_LATEST_VERSION });
     for (seed, case) in [
         (1_157_400_149_029, "a marker is written again after its producer has expired"),
         (1_157_400_149_172, "a new replica begins above the producer's batches"),
@@ -175,7 +180,7 @@ fn seeds_with_every_feature_pass() {
         ),
         (1_746_846_237_362, "a late first fetch passes for a loss, and then the leader is corrupt"),
     ] {
-        let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());
+        let (what, _) = wrong(seed, Mode::State(AT_LATEST_VERSION), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");
     }
 }
@@ -210,7 +215,9 @@ fn seeds_that_once_failed_pass() {
         (380_210_475_277, "a follower truncates into a segment file that was deleted"),
         (2_097_849_301_067, "an old snapshot shows a transaction whose marker was compacted"),
     ];
-    let without = Features::parse("Tiering,PlannedStops,StoppedCopy,LateRequests,CachedDefault");
+    let without = Features::parse(
+        "PreviousVersion,Tiering,PlannedStops,StoppedCopy,LateRequests,CachedDefault",
+    );
     for (seed, case) in found {
         let (what, _) =
             wrong(seed, Mode::State(Focus { without, ..Focus::default() }), &BTreeSet::new());

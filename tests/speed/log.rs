@@ -97,7 +97,7 @@ impl Target {
 /// 1 KiB to each of some logs, or many times to one, until all of it is on disk.
 pub(crate) fn flush(criterion: &mut Criterion) {
     let dir = tempfile::tempdir().expect("a directory");
-    let flusher = Flusher::start(Arc::new(RealDisk), dir.path(), 4).expect("threads");
+    let flusher = Flusher::start(4).expect("threads");
     let mut group = criterion.benchmark_group("append and flush");
     let batch = batch(Compression::None, 1);
     for (logs, batches) in [(1, 1), (10, 1), (100, 1), (1, 100)] {

@@ -1,12 +1,13 @@
 //! The metadata of a cluster with 10,000 partitions.
 
 use criterion::Criterion;
+use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 use purlin_metadata::metadata::state::{
     AdmitNode, AlterPartitions, ChangeFencing, CreateTopics, Delta, FencingChange, IsrChange,
-    LeaderRecoveryState, NewTopic, RegisterBroker, State, apply, record,
+    LeaderRecoveryState, NewTopic, RegisterBroker, State, apply, features, record,
 };
 use purlin_metadata::metadata::{Command, Response};
 
@@ -39,7 +40,7 @@ impl Cluster {
             rack: None,
             directories: vec![directory],
             clean_shutdown: true,
-            features: Vec::new(),
+            features: features::advertised(),
             now,
         }));
         let broker_epoch = self.epoch(node_id);
@@ -97,6 +98,7 @@ fn topics(number: std::ops::Range<u8>) -> Command {
 /// A change of one partition, as every member applies it, while readers hold the image before it.
 pub(crate) fn changes(criterion: &mut Criterion) {
     let mut cluster = Cluster { state: State::default(), index: 0 };
+    cluster.apply(Command::UpdateFeatures(features::finalize(MetadataVersion::LATEST)));
     (1..=3).for_each(|id| cluster.start_broker(id));
     for number in 0..TOPICS {
         cluster.apply(topics(number..number + 1));

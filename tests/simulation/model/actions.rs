@@ -9,7 +9,7 @@ use super::replication::{self, learn, step};
 use super::sights::Sight;
 use super::world::{Message, World};
 use purlin_base::types::NodeId;
-use purlin_base::types::version::{Feature, MetadataVersion};
+use purlin_base::types::version::MetadataVersion;
 use purlin_metadata::metadata::state::handover::PlannedChange;
 use purlin_metadata::metadata::state::{Command, ElectLeaders, ElectionKind};
 use purlin_replication::replica::seal::{Handover, Intake};
@@ -552,8 +552,7 @@ fn produce(world: &mut World, config: &Config, id: NodeId) {
     let epoch = replica.leader_epoch();
     let is_promised = config.acks_one
         && intake(world, node, replica) == Intake::Open
-        && world.promises.fenced_epoch < Some(epoch)
-        && world.images[node.image].state.metadata_version().supports(Feature::Handover);
+        && world.promises.fenced_epoch < Some(epoch);
     world.spent.values += 1;
     world.promises.acknowledged.extend(is_promised.then_some(value));
     world.promises.shutdown.note_write();

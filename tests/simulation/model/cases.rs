@@ -156,7 +156,7 @@ pub fn configs() -> Vec<Config> {
     all.extend(replicated.clone().map(reopening));
     all.extend(replicated.map(handovers));
     all.extend([stale_epoch(), stopped_copy(), lone_witness(), moves(), late_joiner()]);
-    all.extend([upgrade(1, (3, 2)), upgrade(9, (3, 2)), upgrade(10, (3, 1))]);
+    all.extend([(3, 2), (3, 1)].map(upgrade));
     all
 }
 
@@ -164,7 +164,7 @@ pub fn configs() -> Vec<Config> {
 pub fn races() -> Vec<Config> {
     let small = Config::small;
     let crashes = Config { crashes_max: 3, fences_max: 0, repeats_max: 0, ..small("crashes") };
-    let version = MetadataVersion::INITIAL;
+    let version = MetadataVersion::PREVIOUS;
     vec![
         Config {
             sights: vec![Sight::TwoCommits, Sight::Failover, Sight::Tallied],
@@ -182,8 +182,8 @@ pub fn races() -> Vec<Config> {
             crashes_max: 1,
             ..small("reassignment")
         },
-        Config { version, ..small("version-1") },
-        Config { version, name: "version-1-crashes".to_owned(), ..crashes },
+        Config { version, ..small("previous") },
+        Config { version, name: "previous-crashes".to_owned(), ..crashes },
     ]
 }
 
@@ -364,10 +364,11 @@ fn lone_witness() -> Config {
     }
 }
 
-fn upgrade(from: i16, pair: (i32, usize)) -> Config {
+/// The previous metadata version runs, and may be finalised at any step.
+fn upgrade(pair: (i32, usize)) -> Config {
     Config {
-        name: format!("upgrade-from-{from}"),
-        version: MetadataVersion(from),
+        name: format!("upgrade-{}-{}", pair.0, pair.1),
+        version: MetadataVersion::PREVIOUS,
         upgrades: true,
         sights: vec![Sight::UpgradedWithoutLeader, Sight::RecoveryElection],
         ..faults(pair)

@@ -3,7 +3,6 @@
 use super::planned::Stop;
 use super::storage::{Storage, offset};
 use super::world::Image;
-use purlin_base::types::version::Feature;
 use purlin_base::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use purlin_metadata::metadata::state::recovery::{Departures, Provenance, Trust};
 use purlin_replication::replica::seal::Handover;
@@ -32,7 +31,7 @@ pub struct Checkpoint {
     clean_stop: Option<CleanStop>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CleanStop {
     /// Where the log ended, if the run could vouch for it.
     end: Option<Offset>,
@@ -166,15 +165,13 @@ impl Node {
     }
 
     /// The steps of `Reconciler::record_clean_stop`.
-    pub fn close(&mut self, image: &Image) {
+    pub fn close(&mut self) {
         self.storage.flush();
         self.checkpoint.high_watermark = self.high_watermark();
-        let stop = CleanStop {
+        self.checkpoint.clean_stop = Some(CleanStop {
             end: self.process.provenance.can_vouch().then(|| self.storage.end()),
             peers: self.process.departures.not_failed(),
-        };
-        let is_recorded = image.state.metadata_version().supports(Feature::CleanStops);
-        self.checkpoint.clean_stop = Some(if is_recorded { stop } else { CleanStop::default() });
+        });
         self.end_process();
     }
 

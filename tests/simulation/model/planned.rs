@@ -196,7 +196,7 @@ pub fn go_on_stopping(world: &mut World, config: &Config, id: NodeId) -> bool {
     let before = world.node(id).process.stop.clone().expect("a stopping node");
     let image = world.image_of(id);
     if before.is_done {
-        world.node_mut(id).close(&image);
+        world.node_mut(id).close();
         super::actions::disconnect(world, config, id);
         return true;
     }

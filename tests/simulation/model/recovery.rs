@@ -7,7 +7,6 @@ use super::sights::Sight;
 use super::world::{Message, PARTITION, TOPIC, World};
 use purlin_base::types::bounds::Commit;
 use purlin_base::types::invariant::{self as catalogue, Check, Invariant};
-use purlin_base::types::version::Feature;
 use purlin_base::types::{NodeId, Offset, TimestampMs};
 use purlin_metadata::metadata::state::bounds::{self, Advance};
 use purlin_metadata::metadata::state::recovery::{self, ElectRecovered, LogReports, Risk};
@@ -53,9 +52,7 @@ impl Shutdown {
         };
         let is_alone = world.nodes.iter().all(|node| node.process.stop.is_none());
         world.promises.shutdown = match world.promises.shutdown {
-            Self::NotBegun
-                if world.metadata.metadata_version().supports(Feature::RetainedReplicas) =>
-            {
+            Self::NotBegun => {
                 let is_idle = world.partition().replicas.iter().all(is_current);
                 Self::Running { is_idle, is_in_turn: true }
             }

@@ -62,7 +62,7 @@ fn assign(world: &mut World, image: &Image, id: NodeId) {
     let epoch = partition.leader_epoch;
     review_departures(world, id);
     let node = world.node_mut(id);
-    let is_witness = image.state.weighs_witnesses() && partition.replicas.len() > 1;
+    let is_witness = partition.replicas.len() > 1;
     if let Some(replica) =
         node.process.replica.as_mut().filter(|_| is_witness && partition.leader == Some(id))
     {

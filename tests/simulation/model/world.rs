@@ -274,9 +274,7 @@ impl World {
             violation: None,
             steps: 0,
         };
-        if config.version > MetadataVersion::INITIAL {
-            world.finalize(config.version);
-        }
+        world.finalize(config.version);
         let outside = (!config.are_voters).then_some(OUTSIDE_VOTER);
         for id in (1..=config.nodes).map(NodeId).chain(outside) {
             world.apply(Command::AdmitNode(AdmitNode {

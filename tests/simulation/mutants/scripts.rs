@@ -7,11 +7,11 @@ use purlin_base::env::clock::ManualClock;
 use purlin_base::env::disk_memory::MemoryDisk;
 use purlin_base::protocol::records::{BatchBuilder, Compression};
 use purlin_base::types::invariant::{Check, Invariant, check};
-use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerEpoch, ProducerId, Sequence,
     TimestampMs,
 };
+use purlin_metadata::metadata::state::handover::PlannedChange;
 use purlin_metadata::metadata::state::{
     AlterPartitions, Command, IsrChange, LeaderRecoveryState, Response,
 };
@@ -39,7 +39,7 @@ pub const ALL: &[(&str, Script)] = &[
     ("a report before the first fetch", reports_count_after_a_fetch),
     ("a flush before the logs agree", a_follower_vouches_for_what_agrees),
     ("case 12: a member that registered anew", members_are_who_the_leader_saw),
-    ("case 18: who led last, after a loss", who_led_last_waits_for_the_elr),
+    ("case 18: who led last, after a loss", a_lossy_leader_is_not_eligible),
     ("case 35: a move with one to come", a_move_ends_when_all_have_arrived),
     ("case 35: a move with too few", a_move_leaves_enough_in_sync),
     ("case 10: changes by who does not lead", only_the_leader_changes_the_isr),
@@ -285,10 +285,8 @@ fn stands(what: &str, holds: bool, world: &World) -> Check {
 }
 
 /// Node 1 is left alone in the ISR, with node 2 in the ELR, and stops with a loss.
-fn who_led_last_waits_for_the_elr() -> Check {
-    // Later versions compare the logs instead.
-    let version = MetadataVersion::INITIAL;
-    let config = Config { version, write_caching: true, ..Config::small("a script") };
+fn a_lossy_leader_is_not_eligible() -> Check {
+    let config = Config { write_caching: true, ..Config::small("a script") };
     let mut world = World::new(&config);
     world.change_fencing(&[NodeId(3)], true);
     world.change_fencing(&[TWO], true);
@@ -296,8 +294,7 @@ fn who_led_last_waits_for_the_elr() -> Check {
     world.register(ME, false);
     world.change_fencing(&[ME], false);
     stands("who lost its tail leads", world.partition().leader.is_none(), &world)?;
-    world.change_fencing(&[TWO], false);
-    stands("who holds everything does not", world.partition().leader == Some(TWO), &world)
+    stands("the ELR is not the complete replica alone", world.partition().elr == [TWO], &world)
 }
 
 fn moving() -> World {
@@ -317,8 +314,7 @@ fn a_move_ends_when_all_have_arrived() -> Check {
 
 /// What is to come has come, but too few would be left in sync.
 fn a_move_leaves_enough_in_sync() -> Check {
-    // From version 11 on, the leader would also stay for want of a clearance.
-    let config = Config { version: MetadataVersion(10), nodes: 4, ..Config::small("a script") };
+    let config = Config { nodes: 4, ..Config::small("a script") };
     let mut world = World::new(&config);
     world.change_fencing(&[NodeId(3)], true);
     world.change_fencing(&[TWO], true);
@@ -327,7 +323,7 @@ fn a_move_leaves_enough_in_sync() -> Check {
     let metadata = world.metadata.clone();
     let member = |id: NodeId| (id, metadata.broker(id).expect("registered").epoch);
     let isr = vec![member(ME), member(NodeId(4))];
-    world.apply(Command::AlterPartitions(AlterPartitions {
+    let change = PlannedChange::from(Command::AlterPartitions(AlterPartitions {
         node_id: ME,
         broker_epoch: member(ME).1,
         changes: vec![IsrChange {
@@ -340,6 +336,9 @@ fn a_move_leaves_enough_in_sync() -> Check {
             recovery: LeaderRecoveryState::Recovered,
         }],
     }));
+    // Without a clearance, the leader would stay whatever the size of the ISR.
+    let clearance = change.rehearse(&metadata, world.index).optional.into_iter().collect();
+    world.apply_cleared(change, clearance);
     let stays = world.partition().replicas.contains(&ME);
     stands("the move ended with one in sync", stays, &world)
 }

@@ -11,7 +11,7 @@ use super::plan::Plan;
 use super::state::rare::Rare;
 use super::state::swarm::Feature;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME};
-use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_base::types::version::MetadataVersion;
 use purlin_base::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs,
 };
@@ -23,7 +23,7 @@ use purlin_metadata::metadata::state::handover::{Clearance, PlannedChange};
 use purlin_metadata::metadata::state::recovery::{self, ElectRecovered, LogReports, Recovery};
 use purlin_metadata::metadata::state::{
     self, ChangeFencing, Command, CreateTopics, Delta, Endpoint, FencingChange, NewTopic,
-    RegisterBroker, State, TopicChange,
+    RegisterBroker, State, TopicChange, features,
 };
 
 const TICK_MS: i64 = 25;
@@ -70,7 +70,7 @@ pub fn registration(id: NodeId, incarnation: IncarnationId, clean_shutdown: bool
         rack: None,
         directories: vec![directory(id)],
         clean_shutdown,
-        features: latest_version(),
+        features: features::advertised(),
         now: TimestampMs(0),
     })
 }
@@ -84,8 +84,13 @@ pub fn admission(id: NodeId) -> Command {
     })
 }
 
-fn latest_version() -> Vec<(String, i16)> {
-    vec![(FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level())]
+/// The metadata of a new cluster, which has its version before it admits a node.
+fn founding_state(version: MetadataVersion) -> State {
+    let mut state = State::default();
+    let change = PlannedChange::from(Command::UpdateFeatures(features::finalize(version)));
+    change.apply(Clearance::default(), &mut state, 0, &mut Delta::default());
+    assert_eq!(state.metadata_version(), version);
+    state
 }
 
 fn directory(id: NodeId) -> DirectoryId {
@@ -100,7 +105,7 @@ impl Group {
     pub fn new(plan: &Plan) -> Self {
         let voters = if plan.nodes >= 5 { 5 } else { 3 };
         Self {
-            log: vec![Entry { state: State::default() }],
+            log: vec![Entry { state: founding_state(plan.version) }],
             controller: Some(NodeId(1)),
             term: 1,
             liveness: sessions(),
@@ -156,12 +161,6 @@ impl Sim {
             let incarnation = self.node(id).incarnation();
             commands.push(admission(id));
             commands.push(registration(id, incarnation, true));
-        }
-        if self.plan.finalised {
-            let old = self.plan.swarm.as_ref().and_then(|swarm| swarm.old_version());
-            let levels = old.map_or_else(latest_version, |it| vec![(FEATURE_NAME.to_owned(), it)]);
-            let update = state::UpdateFeatures { levels, validate_only: false };
-            commands.push(Command::UpdateFeatures(update));
         }
         for command in commands {
             self.apply(command);

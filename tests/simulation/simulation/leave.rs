@@ -3,7 +3,6 @@
 use super::state::rare::Rare;
 use super::{Event, Sim};
 use purlin_base::types::NodeId;
-use purlin_base::types::version::Feature;
 use purlin_metadata::metadata::state::handover::Due;
 use purlin_metadata::metadata::state::handover::preparation::Preparation;
 use purlin_metadata::metadata::state::handover::stop::{StopFacts, StopSequence, StopStep};
@@ -104,9 +103,7 @@ impl Sim {
         match &mut leave.stage {
             Stage::HandingOver(sequence) => {
                 let state = &self.group.log[applied].state;
-                // An older cluster runs an older release, which seals nothing.
-                let seals = state.metadata_version().supports(Feature::Handover);
-                let backlogs = if seals { Backlogs::of(&node.table).poll() } else { Vec::new() };
+                let backlogs = Backlogs::of(&node.table).poll();
                 let facts = StopFacts {
                     state,
                     voters: self.group.voters(),

@@ -8,11 +8,10 @@ use super::state::routine::lag::Downlink;
 use super::state::swarm::Work;
 use super::{Event, Message, Sim, TOPIC, TOPIC_NAME, Waiting};
 use purlin_base::env::clock::{Clock as _, ManualClock};
-use purlin_base::env::disk::Disk;
+use purlin_base::env::disk::Disk as _;
 use purlin_base::env::disk_memory::MemoryDisk;
 use purlin_base::protocol::records::BatchIter;
 use purlin_base::types::invariant::{self as catalogue, Invariant};
-use purlin_base::types::version::Feature;
 use purlin_base::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs,
 };
@@ -104,9 +103,8 @@ impl fmt::Debug for Node {
     }
 }
 
-fn on_disk(disk: &MemoryDisk, clock: &ManualClock) -> (Flusher, Arc<Table>, Arc<ReplicaServer>) {
-    let shared_disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let flusher = Flusher::manual(shared_disk, Path::new(DATA));
+fn fresh_parts(clock: &ManualClock) -> (Flusher, Arc<Table>, Arc<ReplicaServer>) {
+    let flusher = Flusher::manual();
     let table = Arc::new(Table::new());
     let server = ReplicaServer::new(Arc::clone(&table), Arc::new(clock.clone()));
     (flusher, table, server)
@@ -118,7 +116,7 @@ impl Node {
         disk.create_dir_all(Path::new(DATA)).expect("an empty disk");
         disk.sync_dir(Path::new("/")).expect("an empty disk");
         let clock = ManualClock::at(TimestampMs(WALL_MS));
-        let (flusher, table, server) = on_disk(&disk, &clock);
+        let (flusher, table, server) = fresh_parts(&clock);
         Self {
             id,
             disk,
@@ -195,7 +193,7 @@ impl Node {
                         let throttle = Arc::clone(&self.throttle);
                         let mut options = Options::new(self.id, broker_epoch, leader, throttle);
                         options.wait_ms_max = FETCH_WAIT_MS;
-                        Core::with_paired_reports(options)
+                        Core::new(options)
                     });
                     core.add(partition, epoch);
                 }
@@ -245,7 +243,7 @@ impl Sim {
         node.up = true;
         node.boot += 1;
         node.set_time(now_ms);
-        (node.flusher, node.table, node.server) = on_disk(&node.disk, &node.clock);
+        (node.flusher, node.table, node.server) = fresh_parts(&node.clock);
         if let Some(changes) = node.boot_changes_max.take() {
             node.cut_power_after(changes);
         }
@@ -706,9 +704,6 @@ impl Sim {
         let mut configs = self.group.log.iter().filter_map(|entry| entry.state.configs(&topic));
         if !configs.any(|all| all.get("write.caching").is_some_and(|value| value == "true")) {
             return false;
-        }
-        if !self.group.newest().metadata_version().supports(Feature::SyncedMarkers) {
-            return true;
         }
         let request = ReadRequest {
             offset: unflushed,

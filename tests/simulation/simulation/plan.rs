@@ -5,6 +5,7 @@ use super::state::routine::chores::Chore;
 use super::state::swarm::{Focus, Swarm, Work};
 use super::storage::Damage;
 use purlin_base::env::rng::Seeded;
+use purlin_base::types::version::MetadataVersion;
 
 /// What kind of run a seed is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,8 +101,7 @@ pub struct Plan {
     pub nodes: i32,
     pub partitions: i32,
     pub insync_min: i32,
-    /// Whether the cluster is at the latest metadata version, or still at the first.
-    pub finalised: bool,
+    pub version: MetadataVersion,
     /// The one node whose files are damaged.
     pub bad_node: Option<i32>,
     pub segment_bytes: u32,
@@ -119,6 +119,11 @@ pub struct Plan {
     pub swarm: Option<Swarm>,
 }
 
+/// One of the two metadata versions that run.
+pub(super) fn running_version(is_previous: bool) -> MetadataVersion {
+    if is_previous { MetadataVersion::PREVIOUS } else { MetadataVersion::LATEST }
+}
+
 impl Plan {
     pub fn draw(seed: u64, mode: Mode) -> Self {
         let mut rng = Seeded::new(seed);
@@ -130,7 +135,7 @@ impl Plan {
             nodes,
             partitions,
             insync_min: if rng.chance(85) { 2 } else { 1 },
-            finalised: seed % 4 != 3,
+            version: running_version(seed % 4 == 3),
             bad_node: None,
             segment_bytes: 1_500,
             producers: 1 + u32::try_from(rng.below(2)).expect("small"),
@@ -197,7 +202,7 @@ impl Plan {
 
     fn set_bad_node(&mut self, node: i32, backup_at_ms: i64) {
         // Every acknowledged record has a second copy, and a log has several segments.
-        (self.finalised, self.insync_min, self.segment_bytes) = (true, 2, 600);
+        (self.insync_min, self.segment_bytes) = (2, 600);
         self.bad_node = Some(node);
         self.faults.push(Fault { at_ms: backup_at_ms, kind: FaultKind::Backup { node } });
     }

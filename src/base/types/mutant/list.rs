@@ -98,8 +98,6 @@ mutants! {
     ElrNotKept,
     /// Anybody leads where nobody eligible can, though the topic forbids it.
     UncleanReplicaElected,
-    /// Who led last leads before the members of the ELR are back.
-    LastLeaderBeforeElr,
     /// A new leader gets the old one's epoch.
     LeaderEpochNotRaised,
     /// A replica is removed within the leader epoch, so that the leader may take it for the same

@@ -165,8 +165,7 @@ impl Sim {
             }
         }
         // Any client can ask the leader for its log start.
-        let is_decided = leads_now && !world.swarm.has(Feature::Version7);
-        if let Some(offsets) = replica.offsets().ok().filter(|_| is_decided) {
+        if let Some(offsets) = replica.offsets().ok().filter(|_| leads_now) {
             let (name, start) = (world.named(place), offsets.log_start.0);
             world.model.borrow_mut().start_reported(&name, start, world.now());
         }
@@ -306,8 +305,8 @@ impl Sim {
     /// Health reports a wrong clock and differing settings, which last, and nothing else.
     fn is_honest(&self, id: NodeId) -> Result<(), String> {
         let (symptoms, world) = (self.symptoms(id), self.world());
-        let differ = world.swarm.has(Feature::OtherSettings) && !world.swarm.has(Feature::Version7);
-        let is_off = self.has_wrong_clock(id) && !world.swarm.has(Feature::Version7);
+        let differ = world.swarm.has(Feature::OtherSettings);
+        let is_off = self.has_wrong_clock(id);
         for (code, is_so) in [("defaults_differ", differ), ("clock_wrong", is_off)] {
             if symptoms.iter().any(|symptom| symptom.code == code) != is_so {
                 return Err(format!("WrongHealth: {code} should be {is_so} on node {id}"));

@@ -87,7 +87,7 @@ impl Server {
     /// DeleteRecords: responds once every live replica has the new log start.
     pub async fn delete_records(&self, place: Place, upto: Offset) -> Option<Offset> {
         let partition = self.partition(place)?;
-        let (wanted, commands) = self.services.delete_records(&partition, upto).await.ok()?;
+        let (wanted, commands) = self.services.delete_records(&partition, upto).ok()?;
         self.world.advances.borrow_mut().extend(commands);
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         while Instant::now() < deadline {

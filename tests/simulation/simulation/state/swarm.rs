@@ -2,7 +2,7 @@
 //! so small that segments roll, compaction runs and tombstones expire many times in a few seconds.
 
 use super::super::node::WALL_MS;
-use super::super::plan::{Fault, FaultKind, Plan};
+use super::super::plan::{Fault, FaultKind, Plan, running_version};
 use super::super::storage::{Damage, Harm, Moment, Target};
 use super::reference::Policy;
 use super::routine::chores::DAY_MS;
@@ -51,8 +51,8 @@ features! {
     OtherSettings 15,
     Interruptions 30,
     Composed 60,
-    // An upgraded cluster that is not finalised, where replicas may diverge. Only on request.
-    Version7 0,
+    // A cluster that runs this code, but is not finalised since the last release.
+    PreviousVersion 25,
     LateReturns 20,
     BootClock 10,
     StaleEpoch 10,
@@ -64,8 +64,6 @@ features! {
     // SIGTERM among the other faults.
     PlannedStops 35,
     StoppedCopy 10,
-    // A cluster from before handovers and the evidence of clean stops. Only on request.
-    Version9 0,
     // Planned work replaces all faults. The features below it apply only with it.
     Routine 0,
     Restarts 40,
@@ -85,8 +83,6 @@ features! {
     AnyReplication 75,
     // Followers are in sync but far behind while leaders change.
     SlowFollowers 35,
-    // A cluster that runs this code, but is not finalised since the last release. Only on request.
-    Version10 0,
     // Retention by time has a pause, as in a restored topic.
     Restored 35,
 }
@@ -236,12 +232,6 @@ impl Swarm {
         self.features.has(feature)
     }
 
-    /// The metadata version of the run, unless it is the latest.
-    pub fn old_version(&self) -> Option<i16> {
-        let versions = [(Feature::Version7, 7), (Feature::Version9, 9), (Feature::Version10, 10)];
-        versions.into_iter().find(|(feature, _)| self.has(*feature)).map(|(_, level)| level)
-    }
-
     pub fn data_topics(&self) -> usize {
         self.topics.iter().filter(|topic| !topic.is_internal()).count()
     }
@@ -352,7 +342,8 @@ impl Swarm {
                 let ages = self.has(Feature::Routine) && self.has(Feature::Ageing);
                 let retention_ms = if ages { 7 * DAY_MS } else { retention_ms };
                 policy.retention = Some(retention_ms);
-                if self.has(Feature::Restored) && retention_ms > 0 && self.old_version().is_none() {
+                let is_paused = self.has(Feature::Restored) && !self.has(Feature::PreviousVersion);
+                if is_paused && retention_ms > 0 {
                     policy.paused_until = Some(PAUSE_MS);
                     configs.push((PAUSES_CONFIG, format!("{WALL_MS}-{}:", WALL_MS + PAUSE_MS)));
                 }
@@ -415,7 +406,12 @@ impl Plan {
         // A generator of their own keeps the last features from changing the other draws of a seed.
         let mut own = Seeded::new(self.seed ^ 0x1a7e);
         let drawn = FEATURES.iter().filter(|(feature, percent)| {
-            let rng = if *feature as u32 > Feature::Version7 as u32 { &mut own } else { &mut *rng };
+            let is_last = *feature as u32 > Feature::PreviousVersion as u32;
+            let rng = if is_last { &mut own } else { &mut *rng };
+            // These two follow an unused draw, without which the recorded seeds would be other runs.
+            if matches!(feature, Feature::Routine | Feature::Restored) {
+                rng.below(100);
+            }
             let is_drawn = rng.chance(*percent);
             focus.with.has(*feature) || (is_drawn && !focus.without.has(*feature))
         });
@@ -424,7 +420,8 @@ impl Plan {
             features.0 &= !AMBIENT_FAULTS.0;
         }
         self.nodes = if features.has(Feature::Moves) { 4 } else { 3 };
-        (self.partitions, self.producers, self.finalised, self.insync_min) = (0, 0, true, 2);
+        self.version = running_version(features.has(Feature::PreviousVersion));
+        (self.partitions, self.producers, self.insync_min) = (0, 0, 2);
         self.calm_from_ms = pick(rng, &[2_500, 4_000, 6_000]);
         if features.has(Feature::Tiering) {
             // A leader looks at its tier twice a second.

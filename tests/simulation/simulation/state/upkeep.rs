@@ -7,7 +7,7 @@ use super::super::{Event, Sim};
 use super::Step;
 use super::port::Place;
 use super::rare::Rare;
-use super::swarm::{Feature, Work};
+use super::swarm::Work;
 use purlin_base::types::NodeId;
 use purlin_base::types::invariant::Invariant;
 use purlin_replication::partition::Partition;
@@ -79,7 +79,7 @@ impl Sim {
         upkeep.compare_clocks(&|peer| self.reaches(id, peer).then(|| self.node(peer).time(now_ms)));
         let Some(time) = upkeep.time() else { return false };
         let early_ms = WALL_MS + self.world().now() - time.0;
-        if early_ms > CLOCK_TOLERANCE_MS && !self.world().swarm.has(Feature::Version7) {
+        if early_ms > CLOCK_TOLERANCE_MS {
             self.fail(
                 Invariant::LeaderCompleteness,
                 format!("EarlyStamp: node {id} is {early_ms} ms behind"),

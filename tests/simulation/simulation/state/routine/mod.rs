@@ -14,7 +14,6 @@ use super::super::Sim;
 use super::swarm::Feature;
 use promise::Need;
 use purlin_base::protocol::ErrorCode;
-use purlin_base::types::TimestampMs;
 use purlin_base::types::invariant::Invariant;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -98,7 +97,7 @@ impl Sim {
     }
 
     fn warning(&self) -> Option<String> {
-        let risky = self.group.newest().risky_elections(TimestampMs(0)).next();
+        let risky = self.group.newest().risky_elections().next();
         if let Some((topic, index, election)) = risky {
             return Some(format!("possible_loss in {}-{index}: {election:?}", topic.name));
         }
