@@ -118,25 +118,6 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Those of the file system; afterwards nothing is known about unsynced names.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes everything on the file system that holds `path` durable with one call, where that is
-    /// known to work (a local ext4 or xfs). `Ok(false)` means "not supported here: sync each
-    /// file", and nothing was synced.
-    ///
-    /// # Errors
-    /// Those of the file system; afterwards nothing is known about unsynced bytes.
-    fn sync_file_system(&self, path: &Path) -> io::Result<bool>;
-
-    /// Begins to listen for errors of writing back on the file system that holds `path`, for
-    /// [`Self::sync_file_system`] of the same path to tell. Done before the first write: an error
-    /// that somebody else's sync was told is not told to those who come later.
-    ///
-    /// # Errors
-    /// Those of the file system.
-    fn watch_file_system(&self, path: &Path) -> io::Result<()> {
-        let _ = path;
-        Ok(())
-    }
-
     /// The room left where `path` lies.
     ///
     /// # Errors
@@ -327,20 +308,6 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         fs::File::open(path)?.sync_all()
-    }
-
-    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
-    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        match is_linux() {
-            #[cfg(target_os = "linux")]
-            true => super::disk_linux::sync_file_system(path),
-            _ => Ok(false),
-        }
-    }
-
-    #[cfg(target_os = "linux")]
-    fn watch_file_system(&self, path: &Path) -> io::Result<()> {
-        super::disk_linux::watched(path).map(drop)
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {

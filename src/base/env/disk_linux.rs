@@ -1,19 +1,15 @@
 //! What [`super::disk::RealDisk`] uses only on Linux. With the fallbacks forced, each call declines.
 
 use super::descriptors::Shares;
-use super::platform::{is_linux, kernel_text};
+use super::platform::is_linux;
 use super::sync::Mutex;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::ops::Range;
 use std::os::fd::{AsRawFd as _, RawFd};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::{fs, io};
-
-/// `f_type` of the local file systems that pass `syncfs` on to the device.
-const FILE_SYSTEMS_WITH_SYNCFS: [u32; 2] = [0xef53 /* ext4 */, 0x5846_5342 /* xfs */];
 
 /// `f_type` of the file systems on which a write to allocated blocks may need new ones.
 /// An overlay does not tell what lies below it.
@@ -24,53 +20,10 @@ const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
     0x794c_7630, // overlayfs
 ];
 
-/// The first Linux whose `syncfs` tells of errors that happened while writing back.
-const SYNCFS_TELLS_ERRORS_SINCE: (u32, u32) = (5, 8);
-
-/// Directories that are kept open, so that their `syncfs` is told every error since: one for each
-/// data directory of the process.
-static WATCHED: Mutex<Vec<(PathBuf, Arc<fs::File>)>> = Mutex::new(Vec::new());
-
 /// The descriptors for direct writes, oldest first, each with the descriptor of the file that it
 /// belongs to. Opening one for each write would add a fifth to the write's CPU time.
 /// `None` records that the file system has no direct writes.
 static DIRECT: Mutex<VecDeque<(RawFd, Option<Arc<fs::File>>)>> = Mutex::new(VecDeque::new());
-
-pub(super) fn watched(path: &Path) -> io::Result<Arc<fs::File>> {
-    let mut watched = WATCHED.lock();
-    if let Some((_, directory)) = watched.iter().find(|(known, _)| known == path) {
-        return Ok(Arc::clone(directory));
-    }
-    let directory = Arc::new(fs::File::open(path)?);
-    watched.push((path.to_owned(), Arc::clone(&directory)));
-    Ok(directory)
-}
-
-/// Whether this Linux is new enough for `syncfs` to be believed.
-fn syncfs_tells_errors() -> bool {
-    static KNOWN: OnceLock<bool> = OnceLock::new();
-    *KNOWN.get_or_init(|| {
-        let release = kernel_text("/proc/sys/kernel/osrelease").unwrap_or_default();
-        kernel_version(&release).is_some_and(|version| version >= SYNCFS_TELLS_ERRORS_SINCE)
-    })
-}
-
-/// The first two numbers of a kernel's release, such as `6.1.0-18-amd64`.
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().ok());
-    Some((numbers.next()??, numbers.next()??))
-}
-
-pub(super) fn sync_file_system(path: &Path) -> io::Result<bool> {
-    let directory = watched(path)?;
-    let kind = rustix::fs::fstatfs(&directory)?.f_type;
-    let known = FILE_SYSTEMS_WITH_SYNCFS.iter().any(|known| i64::from(*known) == kind);
-    if !known || !syncfs_tells_errors() {
-        return Ok(false);
-    }
-    rustix::fs::syncfs(&directory)?;
-    Ok(true)
-}
 
 pub(super) fn allocate(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
     if !is_linux() {
@@ -221,14 +174,5 @@ mod tests {
         file.as_file().set_times(fs::FileTimes::new().set_accessed(long_ago)).unwrap();
         RealDisk.open(file.path(), OpenMode::Read).unwrap().read_at(&mut [0], 0).unwrap();
         assert!(!is_linux() || file.path().metadata().unwrap().accessed().unwrap() == long_ago);
-    }
-
-    #[test]
-    fn kernel_versions_are_compared_by_number() {
-        assert_eq!(kernel_version("6.1.0-18-amd64\n"), Some((6, 1)));
-        assert_eq!(kernel_version("5.10"), Some((5, 10)));
-        assert!(kernel_version("5.10") >= Some(SYNCFS_TELLS_ERRORS_SINCE));
-        assert!(kernel_version("5.7.19") < Some(SYNCFS_TELLS_ERRORS_SINCE));
-        assert_eq!(kernel_version("new"), None);
     }
 }

@@ -15,7 +15,7 @@ pub struct Activity(Mutex<Operations>, Option<Arc<dyn SyncObserver>>);
 
 /// Learns how long each sync took.
 pub trait SyncObserver: std::fmt::Debug + Send + Sync {
-    /// `scope` is `file`, `directory`, `file_system` or `write_back`.
+    /// `scope` is `file`, `directory` or `write_back`.
     fn observe(&self, scope: &'static str, elapsed: Duration);
 }
 
@@ -113,10 +113,6 @@ impl Disk for Watched<dyn Disk> {
         self.activity.sync("directory", || self.inner.sync_dir(path))
     }
 
-    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        self.activity.sync("file_system", || self.inner.sync_file_system(path))
-    }
-
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.activity.track(|| self.inner.space(path))
     }
@@ -132,10 +128,6 @@ impl Disk for Watched<dyn Disk> {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.inner.remove_dir_all(path)
-    }
-
-    fn watch_file_system(&self, path: &Path) -> io::Result<()> {
-        self.inner.watch_file_system(path)
     }
 }
 

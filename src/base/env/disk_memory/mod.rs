@@ -29,8 +29,6 @@ pub enum OpKind {
     SyncData,
     /// `sync_dir`.
     SyncDir,
-    /// `sync_file_system`.
-    SyncFileSystem,
     /// `set_len`, and opening with a cut.
     SetLen,
     /// Opening a file.
@@ -167,11 +165,6 @@ impl MemoryDisk {
     pub fn direct_writes(&self) -> Vec<Range<u64>> {
         self.state().direct_writes.clone()
     }
-
-    /// Whether `sync_file_system` is supported; it is not unless told so.
-    pub fn support_sync_file_system(&self, supported: bool) {
-        self.state().file_system_sync = supported;
-    }
 }
 
 impl Disk for MemoryDisk {
@@ -208,10 +201,6 @@ impl Disk for MemoryDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.state().take_descriptor()?.sync_dir(path)
-    }
-
-    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        self.state().sync_file_system(path)
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {

@@ -108,7 +108,6 @@ pub(super) struct State {
     /// Opens that succeed before descriptors run out.
     pub(super) opens_left: Option<u64>,
     pub(super) capacity: Option<u64>,
-    pub(super) file_system_sync: bool,
     /// By `set_aside`.
     pub(super) set_aside: Vec<Range<u64>>,
     /// By inode: the position up to which `reserve` has taken space.
@@ -133,7 +132,6 @@ impl Default for State {
             unreadable: BTreeSet::new(),
             opens_left: None,
             capacity: None,
-            file_system_sync: false,
             set_aside: Vec::new(),
             reserved: BTreeMap::new(),
             direct_writes: Vec::new(),
@@ -402,26 +400,6 @@ impl State {
             Verdict::GoDark => Err(power_cut()),
             Verdict::Fail(error) => {
                 self.dirs.entry(id).or_default().pending.clear();
-                Err(error)
-            }
-        }
-    }
-
-    pub(super) fn sync_file_system(&mut self, path: &Path) -> io::Result<bool> {
-        self.check_power()?;
-        if !self.file_system_sync {
-            return Ok(false);
-        }
-        match self.judge(OpKind::SyncFileSystem, path)? {
-            Verdict::Go => {
-                self.dirs.values_mut().for_each(Directory::sync);
-                self.files.values_mut().for_each(Content::sync);
-                Ok(true)
-            }
-            Verdict::GoDark => Err(power_cut()),
-            Verdict::Fail(error) => {
-                self.dirs.values_mut().for_each(|dir| dir.pending.clear());
-                self.files.values_mut().for_each(Content::sync_failed);
                 Err(error)
             }
         }

@@ -92,14 +92,6 @@ impl Disk for CachedDisk {
         self.inner.sync_dir(path)
     }
 
-    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        self.inner.sync_file_system(path)
-    }
-
-    fn watch_file_system(&self, path: &Path) -> io::Result<()> {
-        self.inner.watch_file_system(path)
-    }
-
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.inner.space(path)
     }
