@@ -9,6 +9,7 @@ mod findings;
 mod generated;
 mod manifests;
 mod protocol;
+mod releases;
 mod scan;
 
 use scan::{Source, sources};
