@@ -2,20 +2,17 @@
 
 use super::error::Error;
 use super::{Host, Local};
-use crate::client::{Address, Cluster, ClusterOptions, Security};
+use crate::client::{Address, Cluster, ClusterOptions};
 use crate::config::ListenerScope;
 use crate::limits::console::NODE_WAIT_MS;
 use crate::metadata::Image;
 use crate::metadata::state::Endpoint;
 use crate::security::access::{
-    Enforced, Operation, Policy, Principal, Resource, ResourceType, ScramMechanism, Session, audit,
+    Enforced, Operation, Policy, Principal, Resource, ResourceType, Session, audit,
 };
 use crate::security::login::Protocol;
 use crate::security::trust::{AdminCaller, AdminLogin};
-use crate::settings::broker::{
-    SASL_ENABLED_MECHANISMS, SSL_CLIENT_AUTH, SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION,
-};
-use crate::types::version::Feature;
+use crate::settings::broker::SSL_CLIENT_AUTH;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,14 +130,6 @@ pub(super) fn address(endpoint: &Endpoint) -> Address {
     Address::new(&endpoint.host, endpoint.port)
 }
 
-/// Behind a mapped port, a node does not reach itself at its advertised address.
-fn direct_address(local: &Local, own: &Endpoint) -> Option<Address> {
-    let (_, bound) = local.endpoints.iter().zip(&local.bound).find(|it| it.0 == own)?;
-    let host =
-        if bound.ip().is_unspecified() { "localhost".to_owned() } else { bound.ip().to_string() };
-    Some(Address::new(host, bound.port()))
-}
-
 /// A client that acts as the caller.
 pub(super) async fn connect(local: &Local, caller: &AdminCaller) -> Result<Arc<Cluster>, Error> {
     let login = caller.login.as_ref();
@@ -157,75 +146,10 @@ pub(super) async fn connect(local: &Local, caller: &AdminCaller) -> Result<Arc<C
         first_timeout_ms: NODE_WAIT_MS,
         ..ClusterOptions::default()
     };
-    if local.image.state().metadata_version().supports(Feature::Tunnels) {
-        return Ok((local.connect)(&session(caller, &own.listener), options).await?);
-    }
-    log_in_again(local, own, login, options).await
+    Ok((local.connect)(&session(caller, &own.listener), options).await?)
 }
 
 fn needs_certificate(local: &Local, endpoint: &Endpoint) -> bool {
     let scope = ListenerScope::new(&local.config, &endpoint.listener);
     protocol(endpoint) == Some(Protocol::Ssl) && SSL_CLIENT_AUTH.has(&scope, "required")
-}
-
-/// Nodes of older releases are reached only at a listener. They see this node's address, so only
-/// [`Permissions`] apply the browser's.
-async fn log_in_again(
-    local: &Local,
-    own: &Endpoint,
-    login: Option<&AdminLogin>,
-    options: ClusterOptions,
-) -> Result<Arc<Cluster>, Error> {
-    let others = local.image.brokers().filter(|broker| broker.id != local.node);
-    let others = others.filter_map(|broker| broker.endpoint(&own.listener));
-    let options = ClusterOptions {
-        bootstrap: std::iter::once(own)
-            .chain(others)
-            .map(address)
-            .chain(direct_address(local, own))
-            .collect(),
-        ..options
-    };
-    let security = security(local, own, login)?;
-    let cluster = Cluster::connect_with(options.clone(), security.clone()).await?;
-    if cluster.snapshot().cluster_id == Some(local.image.cluster_id().to_string()) {
-        return Ok(cluster);
-    }
-    // From here, the advertised address leads to another cluster.
-    let bootstrap = direct_address(local, own).into_iter().collect();
-    Ok(Cluster::connect_with(ClusterOptions { bootstrap, ..options }, security).await?)
-}
-
-fn security(
-    local: &Local,
-    endpoint: &Endpoint,
-    login: Option<&AdminLogin>,
-) -> Result<Security, Error> {
-    let scope = ListenerScope::new(&local.config, &endpoint.listener);
-    let protocol = protocol(endpoint).unwrap_or_default();
-    let built_in_ca = local.data_dir.join(crate::security::trust::store::CA_FILE);
-    // With a certificate of the operator's and no truststore, the system's roots apply.
-    let ca = match SSL_KEYSTORE_LOCATION.get(&scope) {
-        Some(_) => SSL_TRUSTSTORE_LOCATION.get(&scope),
-        None => Some(built_in_ca),
-    };
-    let ca = ca.as_ref().map(|path| path.to_string_lossy());
-    let mut properties = vec![("security.protocol", protocol.name())];
-    if protocol.has_tls() {
-        properties.extend(ca.as_deref().map(|path| ("ssl.ca.location", path)));
-    }
-    if let Some(login) = login.filter(|_| protocol.has_sasl()) {
-        let enabled = SASL_ENABLED_MECHANISMS.get(&scope).map(|all| all.join(",").to_uppercase());
-        let is_usable = |mechanism: &ScramMechanism| {
-            enabled.as_ref().is_none_or(|enabled| enabled.contains(mechanism.name()))
-                && local.image.state().access().credential(&login.user, *mechanism).is_some()
-        };
-        let scram = ScramMechanism::ALL.into_iter().find(is_usable);
-        properties.extend([
-            ("sasl.mechanism", scram.map_or("PLAIN", |mechanism| mechanism.name())),
-            ("sasl.username", login.user.as_str()),
-            ("sasl.password", login.password.expose()),
-        ]);
-    }
-    Ok(Security::from_literals(properties)?)
 }

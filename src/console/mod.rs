@@ -37,7 +37,6 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::future::BoxFuture;
-use std::path::PathBuf;
 use std::sync::Arc;
 use worker::Worker;
 
@@ -68,10 +67,7 @@ pub struct Local {
     pub config: Arc<BrokerConfig>,
     /// Its Kafka listeners, as advertised.
     pub endpoints: Vec<Endpoint>,
-    /// Where each of them is bound.
-    pub bound: Vec<std::net::SocketAddr>,
     pub connect: Arc<Connect>,
-    pub data_dir: PathBuf,
     /// Whether a schema was ever stored in this cluster.
     pub has_schemas: bool,
     /// The commit that its binary was built from.

@@ -28,7 +28,7 @@ pub(in crate::cli) struct RestoreArgs {
     /// Accept that a tier lacks records, such as those of a topic without tiering or snapshots
     #[arg(long, conflicts_with = "snapshot", help_heading = "What to copy")]
     allow_missing: bool,
-    /// Accept a target below metadata version 12, where the age of the backup counts towards retention
+    /// Accept a target whose upgrade is not finalised, where the age of the backup counts towards retention
     #[arg(long, help_heading = "Restored topics")]
     allow_expired: bool,
     /// Restore nothing; list a tier's restore points and deleted topics, with the times for --at

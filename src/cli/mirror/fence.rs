@@ -41,10 +41,9 @@ impl Fencing {
 /// Tells what the failover has decided, and how to decide otherwise.
 pub(super) fn outcome(mirror: &Description) -> String {
     if mirror.fences.is_empty() {
-        // Before metadata version 10, a failover decides nothing.
+        // An older cluster decides nothing at a failover.
         let is_open = mirror.topics.iter().any(|it| it.state == State::FailedOver);
-        let text =
-            "the source is not fenced; --fence-source does that, from metadata version 10 on\n";
+        let text = "the source is not fenced; --fence-source does that\n";
         return if is_open { text.to_owned() } else { String::new() };
     }
     let mut text: String = mirror.fences.iter().map(|it| format!("{}\n", printable(it))).collect();

@@ -28,7 +28,7 @@ const SETTLE_ROUNDS_MAX: usize = 25;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("target").required(true).args(["to", "file", "cancel"]),
     after_help = "A reassigned partition is pinned: rebalances leave it where it is.\n\
-    A dead node's replicas are still rebuilt, if purlin.rebalance.soft.pins.enable is true.\n\nExamples:\n  \
+    A dead node's replicas are still rebuilt, unless purlin.rebalance.soft.pins.enable is false.\n\nExamples:\n  \
     purlin partition reassign orders:0,1 --to 4,2,3\n  \
     purlin partition reassign orders --to 4,5,6 --throttle 50MB\n  \
     purlin partition reassign --file plan.json --no-wait\n  \

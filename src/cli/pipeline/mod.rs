@@ -37,7 +37,7 @@ pub(super) enum PipelineCommand {
         purlin connect recopy capture --table orders"
     )]
     Recopy(RecopyArgs),
-    /// Rewrite the Parquet files of release 0.1.3 that Polars and DataFusion cannot open
+    /// Rewrite those Parquet files of a table that Polars and DataFusion cannot open
     Rewrite(rewrite::RewriteArgs),
     /// Run a jq filter for `connect run`
     #[command(hide = true)]

@@ -17,7 +17,6 @@ pub enum Request {
         partition: i32,
         token: u64,
         bytes_per_second: Option<u64>,
-        #[serde(default)]
         tier: TierCheck,
     },
     /// Clears this node's findings of loss in these partitions, by topic, or in all.
@@ -25,12 +24,9 @@ pub enum Request {
 }
 
 /// What is checked of a partition's objects in the bucket.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TierCheck {
-    /// As releases before 0.1.2 ask.
-    #[default]
-    Nothing,
     Sizes,
     Checksums,
 }

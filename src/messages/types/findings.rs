@@ -217,10 +217,8 @@ table! {
             node](../operating/RECOVERY.md#a-forked-history).",
     }
     HTTP_REFUSING = "http_refusing", Degraded {
-        meaning: "A client found the [HTTP port](LIMITS.md#http) full in the last minute. As a \
-            warning: the metadata version is too low for the port.",
-        cure: "Raise the limit on connections. For the warning, [finalise the \
-            upgrade](../operating/UPGRADING.md).",
+        meaning: "A client found the [HTTP port](LIMITS.md#http) full in the last minute.",
+        cure: "Raise the limit on connections.",
     }
     LINK_BROKEN = "link_broken", Degraded {
         meaning: "The node needs a [relay](NODES.md#broken-links) to reach the named node. The \
@@ -497,10 +495,9 @@ table! {
             uses.",
     }
     SCHEMA_REGISTRY_UNAVAILABLE = "schema_registry_unavailable", Impaired {
-        meaning: "The [schema registry](REGISTRY.md) has no leader or cannot be loaded, the \
-            node's last call to it failed, or the metadata version is too low.",
-        cure: "Start the nodes that hold `__purlin_schemas`, or [finalise the \
-            upgrade](../operating/UPGRADING.md).",
+        meaning: "The [schema registry](REGISTRY.md) has no leader or cannot be loaded, or the \
+            node's last call to it failed.",
+        cure: "Start the nodes that hold `__purlin_schemas`.",
     }
     SCHEMAS_MISSING = "schemas_missing", Notice {
         meaning: "A topic validates records, but no schema was ever stored.",

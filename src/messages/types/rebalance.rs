@@ -12,7 +12,7 @@ pub enum Query {
     Pins {
         topic: String,
     },
-    /// The pins that stop only rebalancing. Brokers before metadata version 11 refuse it.
+    /// The pins that stop only rebalancing. An older cluster refuses it.
     SoftPins {
         topic: String,
     },
@@ -215,7 +215,7 @@ pub enum Obstacle {
     TooFewInSync,
     /// The nodes that it would move between are down, drained or cordoned. Only in [`HealingStatus::racks`].
     NoUsableNode,
-    /// Automatic rebalancing is off or was cancelled, or the metadata version is too low. Only in [`HealingStatus::racks`].
+    /// Automatic rebalancing is off or was cancelled, or an upgrade is not finalised. Only in [`HealingStatus::racks`].
     NotAutomatic,
 }
 

@@ -11,7 +11,7 @@ use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{
     Action, Change, Driver, LinkPause, Plan, Sizes, is_rebuilding,
 };
-use super::super::state::{AlterReassignments, Command, Response, State};
+use super::super::state::{AlterReassignments, Response, State};
 use super::super::{Error, Handle, Image, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
 use crate::env::running::RunningInstant;
@@ -202,7 +202,6 @@ impl Handle {
     }
 
     /// The high watermarks of partitions on another node, in order; none if it does not respond.
-    /// Needs `Feature::Security`.
     pub async fn high_watermarks_on(
         &self,
         node: NodeId,
@@ -219,22 +218,14 @@ impl Handle {
         }
     }
 
-    /// Proposes reassignments that an operator chose, and pins them if the version allows it.
+    /// Proposes reassignments that an operator chose, and pins them.
     pub async fn assign(&self, command: AlterReassignments) -> Result<Response, Error> {
-        if self.image().state().metadata_version().supports(Feature::Rebalance) {
-            self.propose_rebalance(Change::Assign(command)).await
-        } else {
-            self.propose(Command::AlterReassignments(command)).await
-        }
+        self.propose_rebalance(Change::Assign(command)).await
     }
 
     async fn propose_rebalance(&self, change: Change) -> Result<Response, Error> {
         proposer::check_size(&change)?;
         self.commit(ControlCall::Rebalance(change), PROPOSAL_TIMEOUT).await
-    }
-
-    fn require_rebalancing(&self, subject: &str) -> Result<(), String> {
-        self.image().state().metadata_version().require(Feature::Rebalance, subject)
     }
 
     /// Responds from this node's metadata.
@@ -258,9 +249,6 @@ impl Handle {
                 Reply::Pins(pins.map(|index| index.0).collect())
             }
             Query::Plan => {
-                if let Err(message) = self.require_rebalancing("rebalancing") {
-                    return Reply::Refused(message);
-                }
                 let preview = |state: &State, sizes: &Sizes| {
                     Reply::Plan(Plan::new(state, sizes).preview(state, sizes))
                 };
@@ -272,26 +260,21 @@ impl Handle {
 
     /// Carries out an order of `purlin cluster rebalance` or `purlin topic alter`.
     pub async fn rebalance_order(&self, order: Order) -> Result<Reply, Error> {
-        let (subject, change) = match order {
+        let change = match order {
             Order::Start { throttle: Some(0) } => {
                 return Ok(Reply::Refused("the throttle must be above zero".to_owned()));
             }
-            Order::Start { throttle } => {
-                ("rebalancing", Change::Start { automatic: false, throttle })
-            }
-            Order::Cancel => ("rebalancing", Change::Cancel),
-            Order::Pin { topic, pinned } => ("pinning", Change::Pin { topic, pinned }),
+            Order::Start { throttle } => Change::Start { automatic: false, throttle },
+            Order::Cancel => Change::Cancel,
+            Order::Pin { topic, pinned } => Change::Pin { topic, pinned },
             Order::KeepFactor { topic } => {
                 // Older nodes could not read the command.
                 if !self.image().state().metadata_version().supports(Feature::GrowingReplication) {
                     return Ok(self.rebalance_query(Query::Status).await);
                 }
-                ("keeping a replication factor", Change::KeepFactor { topic })
+                Change::KeepFactor { topic }
             }
         };
-        if let Err(message) = self.require_rebalancing(subject) {
-            return Ok(Reply::Refused(message));
-        }
         if let Response::AlterReassignments(results) = self.propose_rebalance(change).await?
             && let Some(refusal) = results.into_iter().find_map(Result::err)
         {

@@ -106,7 +106,7 @@ impl Validator {
     ) -> Result<Written, Error> {
         let validates =
             matches!(command, Command::UpdateFeatures(_) | Command::UnregisterBroker(_))
-                || validated::needs_validation(proposer.publisher.image().state(), &command);
+                || validated::needs_validation(&command);
         if !validates {
             return proposer.write(command, TIMEOUT).await;
         }
@@ -206,7 +206,7 @@ async fn write_validated(
     let validate = move || validated::validate(&before, &command);
     let (entry, response) = turn.plan(proposer, validate).await?;
     // An entry without accepted items is committed too: it proves that the state was current.
-    let written = proposer.write(growth::dated(entry, state, now), TIMEOUT).await?;
+    let written = proposer.write(growth::dated(entry, now), TIMEOUT).await?;
     Ok(Written { response: validated::with_conflicts(response, written.response), ..written })
 }
 

@@ -34,7 +34,7 @@ pub(crate) const BYTES_SEARCH_MAX: usize = 20_000_000;
 /// Repetitions of the planner's phases. One phase can unblock another if racks or pins are in play.
 pub(crate) const ROUNDS_MAX: usize = 8;
 
-/// Milliseconds that a node of a new cluster is down before it is replaced. Longer than a reboot.
+/// Milliseconds that a node is down before it is replaced. Longer than a reboot.
 pub(crate) const NODE_TIMEOUT_MS_DEFAULT: u64 = 15 * 60 * 1_000;
 
 /// Shorter node timeouts count as this one, so that nodes that fail together are seen together.

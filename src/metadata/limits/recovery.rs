@@ -25,7 +25,7 @@ pub(crate) const STARTING_VALID_MS: u64 = 5_000;
 /// Partitions in one report call or one election command.
 pub const BATCH_PARTITIONS_MAX: usize = 5_000;
 
-/// How long health reports an election that may have lost records, before metadata version 9.
+/// How long an election that may have lost records stays on record, when an old log is replayed.
 pub(crate) const RISK_REPORTED_MS: i64 = 24 * 60 * 60 * 1_000;
 
 const _: () = assert!(WAIT_FOR_ALL_MS < WAIT_FOR_SECOND_MS);

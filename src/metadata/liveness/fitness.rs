@@ -7,7 +7,6 @@
 use super::super::state::State;
 use super::Beat;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
 
@@ -59,10 +58,7 @@ impl Fitness {
     /// Whether an unfenced broker should be demoted now.
     pub(crate) fn demotes(&self, state: &State, node: NodeId) -> bool {
         let has_bad_disk = |id: NodeId| self.0.get(&id).is_some_and(|seen| !seen.ready);
-        if !has_bad_disk(node)
-            || !state.metadata_version().supports(Feature::DiskDemotion)
-            || Mutant::BadDiskKeepsLeading.is_active()
-        {
+        if !has_bad_disk(node) || Mutant::BadDiskKeepsLeading.is_active() {
             return false;
         }
         let unfenced = || state.brokers().filter(|broker| !broker.fenced);
@@ -81,7 +77,6 @@ impl Fitness {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::state::tests::Script;
     use crate::metadata::state::tests::versions::upgraded;
     use crate::types::IncarnationId;
 
@@ -121,7 +116,6 @@ mod tests {
         script.by_hand("sole", &[&[1]], &[]);
         fitness.observe(0, &beat(1, 0, false), 0);
         assert!(fitness.demotes(&script.state, NodeId(1)));
-        assert!(!fitness.demotes(&Script::with_brokers(3).state, NodeId(1)), "gated");
         script.change(1, false, true).unwrap();
         assert_eq!(script.partition("t", 0).isr, [NodeId(2), NodeId(3)]);
         assert_eq!(script.partition("sole", 0).leader, Some(NodeId(1)));

@@ -15,7 +15,6 @@ use crate::security::access::{
     ResourceType, Rules, ScramCredential, ScramMechanism, WILDCARD,
 };
 use crate::types::text::shell_word;
-use crate::types::version::Feature;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _, Tree as _};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,7 +134,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    fn memberships(&mut self, theirs: &BTreeSet<Membership>, added: &Notes, can_store: bool) {
+    fn memberships(&mut self, theirs: &BTreeSet<Membership>, added: &Notes) {
         let administers = |acl: &&Acl| {
             acl.resource_type == ResourceType::Cluster
                 && acl.permission == Permission::Allow
@@ -147,7 +146,6 @@ impl<'a> Plan<'a> {
             added,
             shared: &self.shared,
             administrators: acls.filter(administers).filter_map(Acl::group).collect_tree(),
-            can_store,
         };
         let (changes, items) = target.follow(theirs);
         self.changes.extend(changes);
@@ -259,9 +257,8 @@ pub(super) async fn copy(
         ),
     };
     let mut plan = Plan::new(mirror, image.state().access(), shared);
-    let can_store = image.state().metadata_version().supports(Feature::GroupPrincipals);
     match members {
-        Ok(Some(theirs)) => plan.memberships(&theirs, added, can_store),
+        Ok(Some(theirs)) => plan.memberships(&theirs, added),
         Ok(None) => {}
         Err(error) => plan.items.push(Item::left_out("memberships", error.to_string()).firm()),
     }

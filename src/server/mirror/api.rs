@@ -60,9 +60,9 @@ pub enum Command {
     Delete,
     /// Copies topics and groups now. Replies with what could not be copied.
     Sync,
-    /// Starts or continues the [`Verification`] with this id. Items that are left out count as differences.
+    /// As `VerifyRecords`, for an older cluster that has no list of items. This one refuses it.
     Verify(i32),
-    /// The same, for only the records of the topics that match.
+    /// Starts or continues the [`Verification`] with this id, of the records of the topics that match.
     VerifyRecords(i32, Vec<String>),
     /// A [`Readiness`]. The stored waivers count too.
     Readiness(Scope),

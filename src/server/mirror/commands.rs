@@ -1,6 +1,6 @@
 //! Authorises and serves the requests of `purlin mirror`.
 
-use super::api::{Command, Lineage, Report, Request, Standing, Update, Verification};
+use super::api::{Command, Lineage, Report, Request, Standing, Update};
 use super::peers::{self, Call};
 use super::source::Source;
 use super::topics::Survey;
@@ -16,7 +16,6 @@ use crate::metadata::state;
 use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Sheet, Step};
 use crate::protocol::ErrorCode;
 use crate::security::access::{Operation, Resource, Session, audit};
-use crate::types::version::Feature;
 use crate::types::{Offset, TopicId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -93,11 +92,6 @@ async fn authorised(
             format!("{} needs {operation} on the cluster", session.principal),
         ));
     }
-    image
-        .state()
-        .metadata_version()
-        .require(Feature::Mirrors, "a mirror")
-        .map_err(|cause| (ErrorCode::UnsupportedVersion, cause))?;
     let outcome =
         timeout(COMMAND_TIMEOUT, run(&Task::new(node, &mirror), command, change.is_some()))
             .await
@@ -160,7 +154,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             return Ok(json!(readiness::notes(task, Sheet::AddedMemberships)));
         }
         Command::Expected => return expected(task, task.mirror(&image)?).await,
-        Command::Verify(id) => return Ok(json!(verify_with_gaps(task, id).await?)),
+        Command::Verify(_) => return fail("this command line is too old; upgrade it"),
         Command::VerifyRecords(id, patterns) => {
             return Ok(json!(verify::poll_all(task, id, &patterns).await?));
         }
@@ -216,16 +210,6 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
     };
     task.commit(step).await.map(|()| Value::Null)
-}
-
-/// For older command lines, which do not ask for the list of items.
-async fn verify_with_gaps(task: &Task, id: i32) -> Result<Verification> {
-    let mut found = verify::poll_all(task, id, &[]).await?;
-    if found.is_done {
-        let list = status::describe(task).await?.readiness.unwrap_or_default();
-        found.differences.extend(list.with(Standing::LeftOut).map(ToString::to_string));
-    }
-    Ok(found)
 }
 
 /// The director learns only which copies to promote. So this refuses patterns that also match a topic of the

@@ -4,7 +4,7 @@ use super::compare::{self, Difference};
 use super::fetcher::{self, Shared};
 use super::slot::Slot;
 use super::source::Source;
-use super::{Result, Task, on_thread, pace, site};
+use super::{Result, Task, on_thread, pace};
 use crate::limits::mirror::{
     CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
 };
@@ -226,7 +226,7 @@ impl Copier {
             .filter(|((topic, _), _)| lacks_id(*topic))
             .filter_map(|((topic, _), slot)| Some((*topic, slot.confirmed_id()?)))
             .collect_tree();
-        if found.is_empty() || !site::is_enabled(&image) {
+        if found.is_empty() {
             return Ok(());
         }
         task.commit(Step::Identify(found.into_iter().collect())).await

@@ -3,20 +3,17 @@
 use super::access::Preview;
 use super::api::Command;
 use super::commands::{add, admit, settled_ends};
-use super::site::{self, Split, TopicOffsets, Truncation};
+use super::site::{Split, TopicOffsets, Truncation};
 use super::source::{Source, Topics};
-use super::{
-    Error, Result, Task, compare, fail, memberships, peers, readiness, report, status, topics,
-};
+use super::{Error, Result, Task, compare, fail, memberships, peers, readiness, report, status};
 use crate::client::bulk::concurrently;
 use crate::env::spawn;
 use crate::metadata::Image;
+use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Mirror, Notes, Place, Return, Sheet, Step, splits_tier};
-use crate::metadata::state::{self, DeleteTopics, Topic, TopicSelector};
 use crate::tiering::{self, Tiering};
 use crate::types::Offset;
 use crate::types::tier::Pointer;
-use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -79,11 +76,7 @@ fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation
             afresh.extend((end < log.fork && end <= log.start).then_some(index.0));
             ends.push(end);
         }
-        let is_replaced = !site::is_enabled(image) && !topic.can_rewind(&ends);
-        if is_replaced {
-            ends.fill(Offset::ZERO);
-        }
-        Truncation { topic: name, id: topic.id, ends, afresh, is_replaced }
+        Truncation { topic: name, id: topic.id, ends, afresh, is_replaced: false }
     };
     let forks = split.forks.iter();
     forks.filter_map(|(id, forks)| Some(plan_topic(image.topic_by_id(*id)?, forks))).collect()
@@ -127,7 +120,7 @@ fn check(
     }
 }
 
-/// Returns the topics and partitions that are copied afresh.
+/// Returns the partitions that are copied afresh.
 pub(super) async fn run(
     task: &Task,
     source: &Source,
@@ -151,13 +144,11 @@ pub(super) async fn run(
         Preview { mirror: inherited.clone(), added_memberships: added_memberships.clone() };
     let waivers = report::check_failback(task, source, &survey, &returning, preview).await?;
     let image = task.node.image();
-    let (mut returns, mut deleted, mut afresh) = (Vec::new(), Vec::new(), Vec::new());
+    let mut returns = Vec::new();
+    let mut afresh = Vec::new();
     for it in truncations {
         check(&image, source, &listed, &it, dry_run)?;
-        if it.is_replaced {
-            deleted.push(TopicSelector::Id(it.id));
-            afresh.push(it.topic);
-        } else if let Some(theirs) = listed.get(&it.topic) {
+        if let Some(theirs) = listed.get(&it.topic) {
             afresh.extend(it.afresh.iter().map(|index| format!("{}-{index}", it.topic)));
             returns.push(Return { origin: survey.origin(it.id, theirs), ends: it.ends });
         }
@@ -170,20 +161,9 @@ pub(super) async fn run(
         }
         return Ok(afresh);
     }
-    if site::is_enabled(&image) && deleted.is_empty() {
-        truncate(task, source, &inherited, &returns).await?;
-    } else {
-        let command = state::Command::DeleteTopics(DeleteTopics { topics: deleted });
-        topics::propose(task, command).await?;
-        add(task, source, inherited, |it| Step::Create(it, returns)).await?;
-    }
-    if image.state().metadata_version().supports(Feature::GroupPrincipals) {
-        readiness::rewrite(task, Sheet::AddedMemberships, &Notes::new(), &added_memberships)
-            .await?;
-    }
-    if readiness::has_notes(task) {
-        readiness::waive(task, waivers, Vec::new()).await?;
-    }
+    truncate(task, source, &inherited, &returns).await?;
+    readiness::rewrite(task, Sheet::AddedMemberships, &Notes::new(), &added_memberships).await?;
+    readiness::waive(task, waivers, Vec::new()).await?;
     Ok(afresh)
 }
 

@@ -67,15 +67,12 @@ pub(super) async fn order(
     wish: Option<bool>,
 ) -> Result<()> {
     let (image, chosen) = (task.node.image(), chosen.map(BTreeSet::from_iter));
-    if wish == Some(true) {
-        site::require(&image, "--fence-source")?;
-    }
     let topics: Vec<_> = (image.state().mirrored(&task.name))
         .filter(|(_, link)| !link.is_promoted && (wish.is_some() || !is_cut_over(link)))
         .map(|(topic, _)| topic.id)
         .filter(|id| chosen.as_ref().is_none_or(|it| it.contains(id)))
         .collect();
-    if topics.is_empty() || !site::is_enabled(&image) {
+    if topics.is_empty() {
         return Ok(());
     }
     let mirror = task.mirror(&image)?.clone();

@@ -451,8 +451,7 @@ async fn send(
         let leader = coordinators.partition_of(&copy.group).and_then(|index| {
             task.node.image().topic_by_name(OFFSETS_TOPIC)?.partition(index)?.leader
         });
-        let call = |reply| match theirs.type_of(&copy.group).filter(|_| readiness::has_notes(task))
-        {
+        let call = |reply| match theirs.type_of(&copy.group) {
             Some(group_type) => Call::TypedGroup(copy.clone(), group_type, reply),
             None => Call::Group(copy.clone(), reply),
         };

@@ -7,7 +7,6 @@ use crate::limits::mirror::STALL_TIMEOUT;
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
 use crate::partition::{Isolation, ReadRequest};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, ProducerId};
 use bytes::Bytes;
 use purlin_base::ordered::CollectTree as _;
@@ -31,8 +30,7 @@ pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
     let open = partition.producers()?.into_iter().filter(|it| it.transaction_start.is_some());
     let open =
         open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect_tree();
-    let has_keys = partition.ask_log(|log| log.home().supports(Feature::IdempotencyKeys));
-    Ok(Rewriter::continuing(end, open).keeping_keys(has_keys))
+    Ok(Rewriter::continuing(end, open).keeping_keys(true))
 }
 
 /// Waits until this node leads each partition, or knows that it will not. The metadata names a leader

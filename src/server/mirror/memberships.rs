@@ -47,7 +47,6 @@ pub(super) struct Target<'a> {
     pub(super) shared: &'a Notes,
     /// The groups that administer this cluster, whose members the source must not choose.
     pub(super) administrators: BTreeSet<&'a str>,
-    pub(super) can_store: bool,
 }
 
 impl Target<'_> {
@@ -84,10 +83,6 @@ impl Target<'_> {
         if membership.check().is_err() {
             return Some("it is not valid here".to_owned());
         }
-        if !self.can_store {
-            let cause = "this cluster cannot store it yet; run purlin cluster upgrade finalize";
-            return Some(cause.to_owned());
-        }
         self.administrators.contains(&*membership.group).then(|| {
             format!(
                 "its group administers this cluster, so it is not copied; run {}",
@@ -120,7 +115,6 @@ mod tests {
             added: &notes("added", one.key()),
             shared: &notes("shared", name_of(&one)),
             administrators: is_in("administrators").then_some("g:2").into_iter().collect(),
-            can_store: !is_in("old"),
         };
         let (changes, items) =
             target.follow(&is_in("theirs").then(|| one.clone()).into_iter().collect());
@@ -138,7 +132,6 @@ mod tests {
         assert_eq!(follow("own added shared"), (vec![false], 0));
         assert_eq!(follow("own"), (vec![], 0), "this cluster's own");
         assert_eq!(follow("own shared"), (vec![], 1), "an earlier mirror's");
-        assert_eq!(follow("theirs old"), (vec![], 1));
         assert_eq!(follow("theirs administrators"), (vec![], 1));
         assert_eq!(follow("theirs own administrators"), (vec![], 0));
     }

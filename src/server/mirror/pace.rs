@@ -1,8 +1,8 @@
 //! What holds back a mirror's reading on one node: its `--max-rate`, which copies and comparisons
 //! share, and the source's quota. Whoever waits for a copy allows for both.
 
+use super::Task;
 use super::peers::{self, Call};
-use super::{Task, site};
 use crate::backup::THROTTLED_MAX;
 use crate::env::sync::Mutex;
 use crate::limits::mirror::STALL_TIMEOUT;
@@ -111,7 +111,7 @@ pub(super) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -
         return is_stall(idle, !is_failing);
     }
     let image = task.node.image();
-    let nodes = image.brokers_alive().filter(|_| site::is_enabled(&image));
+    let nodes = image.brokers_alive();
     let held = join_all(nodes.map(|it| peers::call(task, it.id, Call::Held))).await;
     is_stall(idle, held.contains(&Ok(true)))
 }

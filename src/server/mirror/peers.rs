@@ -1,4 +1,4 @@
-//! Calls between nodes about mirrors. They need `Feature::Mirrors`.
+//! Calls between nodes about mirrors.
 
 use super::api::{Readiness, Scope, Verification};
 use super::logs::{self, End};
@@ -30,11 +30,8 @@ pub(super) enum Call {
     },
     Group(groups::Copy, Reply<Option<String>>),
     Verify(i32, Vec<Place>, Reply<Verification>),
-    /// Needs `Feature::MirrorSites`.
     Sizes(Vec<(Place, Offset)>, Reply<Vec<(Place, Size)>>),
-    /// Needs `Feature::MirrorSites`.
     Held(Reply<bool>),
-    /// Needs `Feature::MirrorNotes`, like the next one.
     Items(Scope, Reply<Readiness>),
     TypedGroup(groups::Copy, GroupType, Reply<Option<String>>),
 }

@@ -2,14 +2,13 @@
 //! waivers and the gaps that have to outlast a controller.
 
 use super::api::{State, TopicRow};
-use super::items::{GAP_SEPARATOR, Item, Names, Readiness, Scope, Standing, check_waiver};
+use super::items::{Item, Names, Readiness, Scope, Standing, check_waiver};
 use super::peers::{self, Call};
 use super::source::Source;
 use super::status::{self, Board, Duty};
 use super::{Error, Result, Task, fail, group_items};
 use crate::limits::mirror::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use crate::metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
-use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,15 +37,11 @@ pub(super) async fn or_gap(
     Ok(vec![Item::left_out(plural, cause).firm()])
 }
 
-pub(super) fn has_notes(task: &Task) -> bool {
-    task.node.image().state().metadata_version().supports(Feature::MirrorNotes)
-}
-
 pub(super) fn notes(task: &Task, sheet: Sheet) -> Notes {
     task.node.image().state().mirrors().notes(&task.name, sheet).clone()
 }
 
-/// Commits the difference between two states of a sheet, once the cluster can store it.
+/// Commits the difference between two states of a sheet.
 pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes) -> Result<()> {
     let removed = old.keys().filter(|it| !new.contains_key(*it)).map(|it| (it.clone(), None));
     let changed = new.iter().filter(|(item, text)| old.get(*item) != Some(*text));
@@ -54,10 +49,8 @@ pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes)
     let rows = Vec::from_iter(
         removed.chain(changed.map(|(item, text)| (item.clone(), Some(text.clone())))),
     );
-    if has_notes(task) {
-        for part in rows.chunks(ROWS_MAX) {
-            task.commit(Step::Note(sheet, part.to_vec())).await?;
-        }
+    for part in rows.chunks(ROWS_MAX) {
+        task.commit(Step::Note(sheet, part.to_vec())).await?;
     }
     Ok(())
 }
@@ -67,19 +60,9 @@ pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
     Scope { topics, waivers: notes(task, Sheet::Waivers).into_keys().collect() }
 }
 
-fn check_waivers(task: &Task) -> Result<()> {
-    task.node
-        .image()
-        .state()
-        .metadata_version()
-        .require(Feature::MirrorNotes, "a waiver")
-        .map_err(Error)
-}
-
 pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) -> Result<()> {
     let (image, old) = (task.node.image(), notes(task, Sheet::Waivers));
     task.mirror(&image)?;
-    check_waivers(task)?;
     let mut new = old.clone();
     if let Some(name) = remove.iter().find(|it| new.remove(*it).is_none()) {
         return fail(format!("'{name}' is not waived; see purlin mirror describe"));
@@ -105,12 +88,7 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
 /// to all who may describe the mirror.
 pub(super) fn require(task: &Task, items: &[Item], scope: &Scope, mildest: Standing) -> Result<()> {
     let list = Readiness::of(items, scope).without_values();
-    let Some(refusal) = list.refusal(&task.name, mildest) else { return Ok(()) };
-    let is_waivable = list.items.iter().any(|it| it.state <= mildest && it.is_waivable);
-    match check_waivers(task) {
-        Err(Error(cause)) if is_waivable => fail(format!("{refusal}{GAP_SEPARATOR}{cause}")),
-        _ => fail(refusal),
-    }
+    list.refusal(&task.name, mildest).map_or(Ok(()), fail)
 }
 
 fn stored_gaps(task: &Task, duty: Duty) -> Notes {
@@ -146,7 +124,7 @@ fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
     })
 }
 
-/// Adds the gaps to the board's problems, which health and older nodes read.
+/// Adds the gaps to the board's problems, which health reads.
 pub(super) fn add_problems(task: &Task, board: &mut Board) {
     let scope = scope(task, Vec::new());
     for (duty, items) in &board.sections {
@@ -186,24 +164,12 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     Readiness::of(sections.values().flat_map(|it| it.iter()).chain(&unknown), scope)
 }
 
-async fn of_director(task: &Task, board: &Board, scope: &Scope) -> Readiness {
+async fn of_director(task: &Task, scope: &Scope) -> Readiness {
     let Some(node) = task.node.image().controller().filter(|it| *it != task.node.host.node) else {
         return local(task, scope);
     };
-    if has_notes(task) {
-        let asked = peers::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
-        return asked.unwrap_or_else(|_| local(task, scope));
-    }
-    // During an upgrade, the controller may know only the older calls.
-    if is_closed(task) {
-        return local(task, scope);
-    }
-    let problems = SECTIONS.iter().filter_map(|(duty, _)| board.problems.get(duty)).flatten();
-    let named =
-        problems.map(|it| it.split_once(": ").unwrap_or((it, "see purlin mirror describe")));
-    let gaps =
-        as_items(named.map(|(name, cause)| (name.to_owned(), cause.to_owned())).collect_tree());
-    Readiness::of(&Vec::from_iter(gaps), scope)
+    let asked = peers::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
+    asked.unwrap_or_else(|_| local(task, scope))
 }
 
 /// The whole list. `topics` are sorted by name.
@@ -223,7 +189,7 @@ pub(super) async fn gather(
         for gap in &mut gaps {
             gap.cause = "it was missing at the failover; see purlin mirror describe, and waive it once that is handled".to_owned();
         }
-        return Ok(of_director(task, board, scope).await.and(
+        return Ok(of_director(task, scope).await.and(
             gaps.iter().filter(|it| !it.name.strip_prefix("topic:").is_some_and(has_copy)),
             scope,
         ));
@@ -247,7 +213,7 @@ pub(super) async fn gather(
         });
     }
     items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).firm()));
-    Ok(of_director(task, board, scope).await.and(&items, scope))
+    Ok(of_director(task, scope).await.and(&items, scope))
 }
 
 pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {

@@ -1,10 +1,8 @@
 //! The requests that concern the two sites of a mirror after a cut-over, and their replies.
 
-use super::{Error, Result, Task, fail, failback, sizes};
+use super::{Result, Task, fail, failback, sizes};
 use crate::limits::mirror::NAME_BYTES_MAX;
-use crate::metadata::Image;
 use crate::metadata::state::mirror::Step;
-use crate::types::version::Feature;
 use crate::types::{Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -46,7 +44,7 @@ pub struct Truncation {
     pub ends: Vec<Offset>,
     /// The partitions that keep none of their records.
     pub afresh: Vec<i32>,
-    /// The metadata version cannot truncate it, so it is deleted and created again.
+    /// It is deleted and created again. Only an older cluster that cannot truncate it says so.
     pub is_replaced: bool,
 }
 
@@ -79,14 +77,6 @@ pub fn is_unsupported(cause: &str) -> bool {
     cause.contains(UNKNOWN_REQUEST) || cause.contains("needs metadata version")
 }
 
-pub(super) fn is_enabled(image: &Image) -> bool {
-    image.state().metadata_version().supports(Feature::MirrorSites)
-}
-
-pub(super) fn require(image: &Image, what: &str) -> Result<()> {
-    image.state().metadata_version().require(Feature::MirrorSites, what).map_err(Error)
-}
-
 pub(super) async fn serve(task: &Task, request: Request) -> Result<Value> {
     match request {
         Request::Truncations(split) => Ok(json!(failback::preview(task, &split).await)),
@@ -95,11 +85,7 @@ pub(super) async fn serve(task: &Task, request: Request) -> Result<Value> {
             fail("the name is too long")
         }
         Request::Fence { topics, to } => {
-            let step = match is_enabled(&task.node.image()) {
-                true => Step::Fenced(topics, to),
-                false => Step::Move(topics, Some(to)),
-            };
-            task.commit(step).await.map(|()| Value::Null)
+            task.commit(Step::Fenced(topics, to)).await.map(|()| Value::Null)
         }
     }
 }

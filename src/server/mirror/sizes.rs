@@ -1,7 +1,7 @@
 //! How much of a topic lies beyond given offsets, for the plan of a failback.
 
 use super::peers::{self, Call};
-use super::site::{self, Size, TopicOffsets};
+use super::site::{Size, TopicOffsets};
 use super::{Error, Node, Result, Task, fail};
 use crate::metadata::state::mirror::Place;
 use crate::types::Offset;
@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 /// Asks the leaders. Topics that do not exist are left out.
 pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
     let (image, mut by_leader) = (task.node.image(), BTreeMap::<_, Vec<_>>::new());
-    site::require(&image, "measuring topics")?;
     for (name, starts) in starts {
         let Some(topic) = image.topic_by_name(name) else { continue };
         for (at, (index, decided)) in topic.partitions().enumerate() {

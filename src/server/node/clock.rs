@@ -18,7 +18,6 @@ use crate::limits::{CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS};
 use crate::metadata::Image;
 use crate::rpc::Pool;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -261,9 +260,8 @@ impl CheckedClock {
 
     /// Follows the cluster's membership, and returns the nodes whose clocks should be read now.
     pub(super) fn due(&self, image: &Image, node: NodeId) -> Vec<NodeId> {
-        let is_enabled = image.state().metadata_version().supports(Feature::ReplicaAudit);
         let ids = image.brokers().map(|broker| broker.id);
-        let mut others: Vec<NodeId> = ids.filter(|id| is_enabled && *id != node).collect();
+        let mut others: Vec<NodeId> = ids.filter(|id| *id != node).collect();
         let (at_ms, is_trusted) = (self.own.monotonic_ms(), self.verdict() == Verdict::Trusted);
         let age_ms = |reading: &Reading| at_ms - reading.taken_at_ms;
 
@@ -345,7 +343,7 @@ pub(super) async fn compare(
     mut shutdown: Shutdown,
 ) {
     let comparing = async {
-        // Until then, the metadata may lack nodes or the current version.
+        // Until then, the metadata may lack nodes.
         let mut changes = broker.metadata.subscribe();
         let is_current = |image: &Image| {
             image

@@ -13,7 +13,6 @@ use crate::types::health::Finding;
 use crate::types::queues::ClusterQueues;
 use axum::Router;
 use futures::future::BoxFuture;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,8 +58,6 @@ impl Host for Probes {
                 .iter()
                 .map(|it| current(it).unwrap_or_else(|| it.clone()))
                 .collect(),
-            bound: services.listeners.get().cloned().unwrap_or_default(),
-            data_dir: services.reconciler.logs_dir.parent().unwrap_or(Path::new(".")).to_owned(),
         })
     }
 

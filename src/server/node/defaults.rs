@@ -31,7 +31,7 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &metadata::Handle
     }
 }
 
-/// Publishes again after a reload or an upgrade of the metadata version, until the shutdown.
+/// Publishes again after a reload, until the shutdown.
 pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
     let (reconciler, metadata) = (&services.reconciler, &services.metadata);
     let publishing = async {

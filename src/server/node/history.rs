@@ -16,7 +16,6 @@ use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
 use crate::metadata::{self, Image};
 use crate::partition::{self, Partition, Table};
 use crate::types::bounds::LogBounds;
-use crate::types::version::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -72,8 +71,7 @@ async fn commit(
 }
 
 /// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
-/// Before the metadata holds log starts, a leader with a lease deletes at once. With `saved`, a topic
-/// that has snapshots loses only records that the bucket has.
+/// With `saved`, a topic that has snapshots loses only records that the bucket has.
 pub(super) fn retain<P>(
     node: &Reconciler<P>,
     image: &Image,
@@ -84,10 +82,6 @@ pub(super) fn retain<P>(
     adopt(table, image);
     let mut advances = Vec::new();
     for partition in table.all().iter().filter(|one| has_lease && one.is_leader()) {
-        if !image.state().holds_bounds() {
-            report(partition, partition.apply_retention());
-            continue;
-        }
         let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
         // Its retention spans both tiers, and waits for uploads.
         let Some(topic) = image.topic_by_id(topic_id).filter(|topic| !image.is_tiered(topic))
@@ -149,9 +143,6 @@ pub(super) fn horizons(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
         matches!(expiry(image, &partition), Expiry::Below(_)).then_some(())?;
         let (horizon, epochs) = partition.wanted_horizon()?;
         let index = partition.topic_partition().partition;
-        if !image.state().metadata_version().supports(Feature::KeyOrder) {
-            return Some(Advance::horizon(partition.topic_id(), index, epochs, horizon));
-        }
         let bound = Bound::Horizons(horizon, epochs.1, partition.tombstones_below(horizon));
         Some(Advance::new(partition.topic_id(), index, epochs.0, bound))
     };
@@ -164,9 +155,6 @@ pub(super) fn expiry(image: &Image, partition: &Partition) -> Expiry {
     let decided = image.partition(partition.topic_partition());
     if decided.is_none_or(|decided| decided.isr.len() < decided.replicas.len()) {
         return Expiry::Deferred;
-    }
-    if !image.state().holds_bounds() {
-        return Expiry::Allowed;
     }
     // The reconciler may not have seen this image yet.
     let bounds = bounds(image, partition);

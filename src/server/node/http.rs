@@ -19,9 +19,8 @@ use crate::security::tls::Pipe;
 use crate::security::trust::Trust;
 use crate::settings::broker;
 use crate::types::findings as codes;
-use crate::types::health::{Finding, Impact};
+use crate::types::health::Finding;
 use crate::types::memory::Pool;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicId};
 use futures::future::BoxFuture;
 use purlin_http::{Host, Port, TopicFacts};
@@ -157,13 +156,6 @@ impl Gateway {
 
     pub(super) fn finding(&self) -> Option<Finding> {
         let port = self.address.get().and(self.port.get())?;
-        if !self.node.is_upgraded() {
-            // A rolling upgrade waits for health before it can be finalized.
-            return Some(codes::HTTP_REFUSING.with_impact(Impact::Notice).finding(
-                "the HTTP port refuses clients until the upgrade is complete; upgrade every node, \
-                 then run `purlin cluster upgrade finalize`",
-            ));
-        }
         port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
         let (total, each) = self.node.connection_caps(None);
         Some(codes::HTTP_REFUSING.finding(format!(
@@ -198,20 +190,12 @@ impl Host for Node {
         &self.handles.config
     }
 
-    fn is_upgraded(&self) -> bool {
-        self.handles.metadata.image().state().metadata_version().supports(Feature::Tunnels)
-    }
-
     fn rules(&self) -> Option<Arc<Rules>> {
         self.handles.current_rules()
     }
 
     fn applies_groups(&self) -> bool {
         self.handles.enforced(&self.handles.metadata.image()).applies_groups
-    }
-
-    fn can_state_groups(&self) -> bool {
-        self.handles.metadata.image().state().metadata_version().supports(Feature::GroupPrincipals)
     }
 
     fn topic(&self, name: &str) -> Option<TopicFacts> {

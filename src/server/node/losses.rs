@@ -6,7 +6,6 @@ use crate::log::{self, Shared};
 use crate::metadata::Handle;
 use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
 use crate::types::TopicPartition;
-use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +38,6 @@ pub(super) async fn acknowledge(
 
 async fn in_metadata(metadata: &Handle, chosen: &Chosen) -> Result<Vec<TopicPartition>, String> {
     let image = metadata.image();
-    image.state().metadata_version().require(Feature::Witnesses, "acknowledging a loss")?;
     let all =
         image.topics().flat_map(|topic| topic.partitions().map(move |(index, _)| (topic, index)));
     let risky = all.filter(|(topic, index)| topic.had_unacknowledged_risk(*index)).filter_map(

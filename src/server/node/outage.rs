@@ -172,7 +172,9 @@ async fn switch(services: &Services) {
         }
         // A node that never registered holds nothing.
         let has_served = image.broker(services.broker.node_id()).is_some();
-        let is_due = is_lost && has_served && !*state.accepts_clients.borrow();
+        // Only a quorum can migrate an old state, and no client may read it before that.
+        let is_current = !image.state().metadata_version().needs_migration();
+        let is_due = is_lost && has_served && is_current && !*state.accepts_clients.borrow();
         // One whose start is failing may hold another history than the cluster.
         let opens = is_due && services.metadata.status().failure.is_none();
         if opens {
@@ -216,7 +218,7 @@ fn outage(services: &Services) -> Option<Outage> {
 }
 
 /// Records the high watermarks whenever they change, until the shutdown. Losing the quorum records
-/// them at once, and also writes the checkpoints, which are durable and exist at every metadata version.
+/// them at once, and also writes the checkpoints, which are durable.
 pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
     let look = Duration::from_millis(WATERMARKS_MS_MIN);
     let (mut file, mut pace, mut was_lost) = (WatermarkFile::default(), Pace::default(), false);

@@ -15,7 +15,6 @@ use crate::metadata::ownership::{AddressRecord, Start};
 use crate::rpc::{self, Identity};
 use crate::security::trust::Trust;
 use crate::types::text::shell_word;
-use crate::types::version::{Feature, VersionGate};
 use crate::types::{IncarnationId, NodeId};
 use futures::future::LocalBoxFuture;
 use search::Search;
@@ -184,14 +183,9 @@ impl Ownership {
     }
 
     /// Makes this process's address the stored one.
-    pub(super) fn registered(&mut self, gate: &VersionGate) {
-        let is_unchanged = !self.record.is_barred()
-            && self.record.stored().is_none_or(|stored| *stored == self.address);
+    pub(super) fn registered(&mut self) {
         self.record.registered_at(self.address.clone());
-        // Until the upgrade is finalised, a node that stays in place writes no new file.
-        if gate.supports(Feature::CopyDetection) || !is_unchanged {
-            self.save("");
-        }
+        self.save("");
     }
 
     fn bar(&mut self, evidence: &str) -> Error {

@@ -66,9 +66,8 @@ impl Schedule {
         }
         if wait_ms > 0 && !admin.metadata_version().await?.supports(Feature::DelaysByDefault) {
             warn(&format!(
-                "below metadata version {}, nodes may run a release before 0.2.0, \
-                 which delivers these records at once unless their share group has {}=true",
-                Feature::DelaysByDefault.since(),
+                "until its upgrade is finalised, this cluster may deliver these records at once \
+                 unless their share group has {}=true",
                 SHARE_DELAY_ENABLE.name
             ));
         }

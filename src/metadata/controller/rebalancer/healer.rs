@@ -153,7 +153,7 @@ impl Handle {
         HealingStatus { down, disks, racks, ..known }
     }
 
-    /// Needs `Feature::SelfHealing`.
+    /// Stores how full a node's disk is.
     pub async fn report_disk(&self, node: NodeId, disk: Disk) -> Result<(), Error> {
         self.propose_rebalance(Change::Heal(Heal::Disk(node, disk))).await.map(drop)
     }

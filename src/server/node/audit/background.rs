@@ -8,7 +8,6 @@ use crate::env::shutdown::Shutdown;
 use crate::limits::audit::{PARTITION_COST_BYTES, SETTINGS_CHECK_MS};
 use crate::settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
 use crate::settings::{ClusterWide, Key};
-use crate::types::version::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -65,9 +64,7 @@ impl Auditor {
 
     /// Bytes per second, unless the background audit is off.
     fn rate(&self) -> Option<u64> {
-        let version = self.host.metadata.image().state().metadata_version();
-        Some(self.setting(AUDIT_BYTES_PER_SECOND))
-            .filter(|rate| *rate > 0 && version.supports(Feature::ReplicaAudit))
+        Some(self.setting(AUDIT_BYTES_PER_SECOND)).filter(|rate| *rate > 0)
     }
 
     fn setting(&self, key: Key<u64, ClusterWide>) -> u64 {

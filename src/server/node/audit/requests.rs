@@ -10,7 +10,6 @@ use crate::metadata::Image;
 use crate::tiering::{self, Tiering};
 use crate::types::PartitionIndex;
 use crate::types::audit::{Outcome, Reply, Request, Target, TierCheck};
-use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,10 +38,6 @@ impl Auditor {
         request: Request,
     ) -> Reply {
         let image = self.host.metadata.image();
-        let version = image.state().metadata_version();
-        if let Err(message) = version.require(Feature::ReplicaAudit, "verifying replicas") {
-            return Reply::Refused(message);
-        }
         match request {
             Request::List { topic } => Reply::Partitions(targets(&image, topic.as_deref())),
             Request::AcknowledgeLoss { partitions } => {

@@ -102,14 +102,6 @@ impl Leaders {
 
     /// Waits for all responses, as [`tell`] does.
     async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, Failure> {
-        if !super::keeps_history(&services.metadata.image()) {
-            let shards = |led: &[Led]| led.iter().map(|it| (it.index, it.epoch)).collect();
-            tell(services, &self.transactions, |led, it| {
-                Call::PauseCommits(point, shards(led), it)
-            })
-            .await?;
-            return Ok(Ends::new());
-        }
         let calls = self.transactions.iter().map(|(node, led)| {
             call(services, *node, move |it| {
                 Call::PauseBeside(point, led.clone(), self.lag.topic_names(), it)
@@ -167,7 +159,7 @@ impl Leaders {
         };
         let read: Result<_, Failure> = read.await;
         let resumed =
-            tell(services, &self.transactions, |_, it| Call::ResumeCommits(point, it)).await;
+            tell(services, &self.transactions, |reply| Call::ResumeCommits(point, reply)).await;
         read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
@@ -181,7 +173,7 @@ impl Leaders {
 
     /// Lets the leaders compact again. Those that do not hear it give up by themselves.
     pub(super) async fn abandon(&self, services: &Arc<Services>, point: u64) {
-        let _ = tell(services, &self.partitions, |_, it| Call::Abandon(point, it)).await;
+        let _ = tell(services, &self.partitions, |reply| Call::Abandon(point, reply)).await;
     }
 }
 
@@ -189,10 +181,7 @@ impl Leaders {
 async fn tell(
     services: &Arc<Services>,
     nodes: &ByLeader,
-    message: impl Fn(&[Led], Reply) -> Call,
+    message: impl Fn(Reply) -> Call,
 ) -> Result<(), String> {
-    join_all(nodes.iter().map(|(node, led)| call(services, *node, |reply| message(led, reply))))
-        .await
-        .into_iter()
-        .collect()
+    join_all(nodes.keys().map(|node| call(services, *node, &message))).await.into_iter().collect()
 }

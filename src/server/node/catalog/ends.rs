@@ -1,4 +1,4 @@
-//! Tells any node how far the stored restore point reaches. Needs `Feature::SavedDeletions`.
+//! Tells any node how far the stored restore point reaches.
 
 use super::super::running::Services;
 use super::peers::{Call, call};

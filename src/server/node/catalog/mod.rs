@@ -32,7 +32,6 @@ use crate::limits::backup::{
 use crate::limits::remote::LOOK_MS;
 use crate::metadata::Image;
 use crate::types::tier::TierSettings;
-use crate::types::version::Feature;
 use peers::Call;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -101,10 +100,6 @@ fn duty(services: &Services) -> Option<TierSettings> {
         .then(|| image.tier_settings(node, &services.reconciler.statics()))
 }
 
-fn keeps_history(image: &Image) -> bool {
-    image.state().metadata_version().supports(Feature::PointHistory)
-}
-
 /// The metadata with all that was committed before the call.
 async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
     let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
@@ -114,24 +109,16 @@ async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
 
 /// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
 pub(super) async fn flush(services: &Arc<Services>) {
-    if services.metadata.image().state().claims_bucket() {
-        let (is_taken, ()) = tokio::join!(ask_for_point(services), services.tiering.flush());
-        if !is_taken {
-            purlin_base::warn!("stopping without a new restore point");
-        }
-    } else {
-        // First, so that no offset is ahead of the records.
-        flush_here(services).await;
+    let (is_taken, ()) = tokio::join!(ask_for_point(services), services.tiering.flush());
+    if !is_taken {
+        purlin_base::warn!("stopping without a new restore point");
     }
     services.tiering.flush().await;
 }
 
 async fn pass_doubt_on(services: &Arc<Services>) {
     let image = services.metadata.image();
-    if let Some(keeper) = image
-        .bucket_keeper()
-        .filter(|_| image.state().claims_bucket() && services.tiering.bucket().is_some())
-    {
+    if let Some(keeper) = image.bucket_keeper().filter(|_| services.tiering.bucket().is_some()) {
         // Otherwise its next sweep does.
         let _ = peers::call(services, keeper, Call::Doubt).await;
     }
@@ -140,11 +127,7 @@ async fn pass_doubt_on(services: &Arc<Services>) {
 /// Passes this node's requests for a restore point on to the keeper.
 async fn relay_requests(services: &Arc<Services>) {
     loop {
-        let take = async {
-            let has_points = services.metadata.image().state().claims_bucket();
-            has_points && ask_for_point(services).await
-        };
-        services.tiering.points().serve_requests(take).await;
+        services.tiering.points().serve_requests(ask_for_point(services)).await;
     }
 }
 

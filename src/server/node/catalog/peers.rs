@@ -1,8 +1,7 @@
-//! Calls between nodes about restore points and the bucket. They need `Feature::BucketClaims`.
+//! Calls between nodes about restore points and the bucket.
 
 use super::super::running::Services;
 use super::ends::{self, Wanted};
-use super::failure::Failure;
 use super::ties;
 use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
@@ -18,13 +17,17 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+const RETIRED: &str = "this call is no longer served";
+
 pub(super) type Reply<T = ()> = rpc::Reply<Result<T, String>>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
+    /// No node sends this. It keeps the indexes of the later calls.
     PauseCommits(u64, Vec<(PartitionIndex, LeaderEpoch)>, Reply),
     ResumeCommits(u64, Reply),
     Survey(Option<u64>, Vec<Led>, Reply<Vec<Surveyed>>),
+    /// No node sends this either.
     Save(u64, Vec<Order>, Reply<Option<Vec<Saved>>>),
     Abandon(u64, Reply),
     /// Asks the keeper for a restore point now.
@@ -32,16 +35,16 @@ pub(super) enum Call {
     Probe(Reply),
     /// Asks the keeper to check the stored catalog.
     Doubt(Reply),
-    /// With the milliseconds for which to refuse writes. Needs `Feature::SavedDeletions`.
+    /// With the milliseconds for which to refuse writes.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(Wanted, Reply<Vec<Offset>>),
-    /// As `PauseCommits`, without waiting for commits to these lagging topics. Returns the shards'
-    /// ends, or `None` if a commit is stuck. It needs `Feature::PointHistory`, as do the later calls.
+    /// Pauses commits, without waiting for those to these lagging topics. Returns the shards' ends, or
+    /// `None` if a commit is stuck.
     PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
     Ties(Led, Range<Offset>, Reply<ties::Page>),
-    /// As `Save`, and also reports gaps.
+    /// Has a leader upload its part of a point. Returns `None` while that goes on.
     Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
-    /// The topics whose uploads for a point run. It needs `Feature::SlowUploads`, as does the next call.
+    /// The topics whose uploads for a point run.
     Uploading(u64, Reply<Vec<TopicId>>),
     /// Lets the uploads of these topics outlast their points, and returns the outcome of those that ended.
     Follow(Vec<(u64, TopicId)>, Reply<Vec<Option<Outcome>>>),
@@ -93,12 +96,9 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
     let (transactions, tiering) =
         (services.coordinators.transactions(), Arc::clone(&services.tiering));
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
-    let copy = |point, orders| tiering.points().save(&tiering, point, orders);
     Some(match call {
-        Call::PauseCommits(point, shards, reply) => reply.with(&unless(
-            transactions.pause_commits(point, &shards, &BTreeSet::new()).await,
-            &Failure::StuckCommit.to_string(),
-        )),
+        Call::PauseCommits(.., reply) => reply.with(&Err(RETIRED.to_owned())),
+        Call::Save(.., reply) => reply.with(&Err(RETIRED.to_owned())),
         Call::PauseBeside(point, led, lagging, reply) => {
             let shards = Vec::from_iter(led.iter().map(|it| (it.index, it.epoch)));
             if !transactions.pause_commits(point, &shards, &lagging).await {
@@ -121,11 +121,9 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             let survey = move || tiering.points().survey(&tiering, point, &led);
             reply.with(&spawn::blocking("restore point", survey).await?)
         }
-        Call::Save(point, orders, reply) => {
-            let copied = copy(point, orders).await;
-            reply.with(&copied.map(|all| Some(all?.iter().map(|it| it.saved).collect())))
+        Call::Copy(point, orders, reply) => {
+            reply.with(&tiering.points().save(&tiering, point, orders).await)
         }
-        Call::Copy(point, orders, reply) => reply.with(&copy(point, orders).await),
         Call::Uploading(point, reply) => reply.with(&Ok(tiering.points().uploading(point))),
         Call::Follow(jobs, reply) => {
             let follow = |(point, topic)| tiering.points().follow(point, topic);

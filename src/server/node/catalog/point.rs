@@ -15,8 +15,7 @@ use crate::limits::backup::{
 };
 use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
-use crate::tiering::{Copied, Led, Order};
-use crate::types::version::Feature;
+use crate::tiering::{Led, Order};
 use crate::types::{ClusterId, NodeId};
 use futures::future::{join_all, try_join_all};
 use purlin_base::ordered::{CollectTree as _, Tree as _};
@@ -90,20 +89,6 @@ fn upload_interval(services: &Services, image: &Image) -> Duration {
     Duration::from_millis(settings.upload_interval_ms)
 }
 
-/// Has a leader upload its part of the point. `None` while that goes on.
-async fn copy(
-    services: &Arc<Services>,
-    node: NodeId,
-    point: &Point,
-    orders: Vec<Order>,
-) -> Result<Option<Vec<Copied>>, String> {
-    if point.cut_ms.is_some() {
-        return call(services, node, |reply| Call::Copy(point.id, orders, reply)).await;
-    }
-    let saved = call(services, node, |reply| Call::Save(point.id, orders, reply)).await?;
-    Ok(saved.map(|all| all.into_iter().map(Copied::from).collect()))
-}
-
 /// What the next point is made of, besides offsets.
 struct Basis<'a> {
     services: &'a Arc<Services>,
@@ -152,7 +137,7 @@ impl Basis<'_> {
         if let Some(lag) = point.lag.as_ref().filter(|it| it.tie_count() > super::ties::TIES_MAX) {
             return Err(format!("{}, and too many transactions", lag.describe()).into());
         }
-        point.cut_ms = super::keeps_history(self.image).then_some(cut_ms);
+        point.cut_ms = Some(cut_ms);
         point.transaction_ends = ends;
         last.iter().for_each(|last| point.inherit_gaps(last));
         let mut orders = Orders::new();
@@ -236,7 +221,7 @@ impl Taker {
                 self.slow.note_point(&pending.orders);
                 self.laggards.note_success(&point);
                 self.lag.clone_from(&point.lag);
-                if let Some(last) = catalog.point.as_ref().filter(|_| point.cut_ms.is_some()) {
+                if let Some(last) = &catalog.point {
                     catalog.history.push(
                         ClusterId(rng::id_bytes()),
                         last,
@@ -329,12 +314,8 @@ impl Taker {
         let committed = image.state().bucket().point();
         let last = catalog.point.clone().filter(|it| is_of_history(it, committed));
         // A point of another history has no cut that a lagging topic could keep.
-        let allows_lag = last.is_some() == catalog.point.is_some()
-            && image.state().metadata_version().supports(Feature::SlowUploads);
-        let mut lag = last
-            .as_ref()
-            .filter(|_| super::keeps_history(image))
-            .and_then(|_| self.laggards.lag(image));
+        let allows_lag = last.is_some() == catalog.point.is_some();
+        let mut lag = last.as_ref().and_then(|_| self.laggards.lag(image));
         let mut unsaved = BTreeSet::new();
         self.backlog = None;
         let slow = BTreeSet::of(self.slow.topics().filter(|_| allows_lag));
@@ -405,10 +386,9 @@ impl Taker {
         pending: &Pending,
     ) -> Result<Option<Point>, String> {
         let mut point = pending.point.clone();
-        let calls = pending
-            .orders
-            .iter()
-            .map(|(node, orders)| copy(services, *node, &pending.point, orders.clone()));
+        let calls = pending.orders.iter().map(|(node, orders)| {
+            call(services, *node, |reply| Call::Copy(pending.point.id, orders.clone(), reply))
+        });
         let Some(saved) = try_join_all(calls).await?.into_iter().collect::<Option<Vec<_>>>() else {
             return Ok(None);
         };

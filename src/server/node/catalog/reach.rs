@@ -16,7 +16,7 @@ pub(super) async fn watch(services: &Arc<Services>) {
         let (is_recorded, can_yield) = {
             let image = services.metadata.image();
             let state = image.state();
-            (state.bucket().is_cut_off(node), state.claims_bucket() && state.broker_count() > 1)
+            (state.bucket().is_cut_off(node), state.broker_count() > 1)
         };
         if !(is_recorded || (can_yield && has_trouble(services, &mut errors))) {
             streak = 0;

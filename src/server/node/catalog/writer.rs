@@ -154,10 +154,8 @@ impl Writer {
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
 
-        if image.state().claims_bucket() {
-            let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
-            self.update_points(services, look, &mut next, grace_ms, busy).await;
-        }
+        let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
+        self.update_points(services, look, &mut next, grace_ms, busy).await;
         next.taken_ms = self.known.taken_ms;
         // Offsets wait for the next point, unless points fail.
         let is_late = now.0.abs_diff(self.known.taken_ms.0) >= upload_interval_ms;
@@ -188,7 +186,7 @@ impl Writer {
                 self.sequence,
                 node,
             );
-            let stored = self.store(name, super::keeps_history(&image), grace_ms, busy).await;
+            let stored = self.store(name, grace_ms, busy).await;
             stored.inspect_err(|_| self.sweeper.expect_orphans()).map_err(|it| it.to_string())?;
         }
         let own_point = services.metadata.image().state().bucket().point();
@@ -256,21 +254,11 @@ impl Writer {
         next.deleted.extend(gone.cloned());
     }
 
-    async fn store(
-        &mut self,
-        name: String,
-        has_parts: bool,
-        grace_ms: u64,
-        busy: &mut Duration,
-    ) -> io::Result<()> {
+    async fn store(&mut self, name: String, grace_ms: u64, busy: &mut Duration) -> io::Result<()> {
         let (versions, begun) = (self.versions.take(), Instant::now());
-        let bytes = if has_parts {
-            let split = self.parts.split(&self.known)?;
-            *busy += begun.elapsed();
-            self.parts.store(&self.bucket, self.cluster, &mut self.known, split).await?
-        } else {
-            self.known.encode().inspect(|_| *busy += begun.elapsed())?
-        };
+        let split = self.parts.split(&self.known)?;
+        *busy += begun.elapsed();
+        let bytes = self.parts.store(&self.bucket, self.cluster, &mut self.known, split).await?;
         self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
         self.taker.note_stored(&self.known);

@@ -7,7 +7,7 @@ use crate::log::{DamageKind, Reason, WAL_DIR};
 use crate::metadata::Image;
 use crate::types::findings as codes;
 use crate::types::health::Finding;
-use crate::types::{NodeId, Offset, TimestampMs};
+use crate::types::{NodeId, Offset};
 use purlin_base::ordered::SortDyn as _;
 use std::fmt::Display;
 
@@ -21,7 +21,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
         let (image, node) = (services.metadata.image(), services.broker.node_id());
         all.extend(replication(&image, node));
         all.extend(restores(&image, node));
-        all.extend(elections(&image, node, services.reconciler.clock.now()).into_iter().flatten());
+        all.extend(elections(&image, node).into_iter().flatten());
     }
     all
 }
@@ -151,14 +151,14 @@ fn restores(image: &Image, node: NodeId) -> Option<Finding> {
 }
 
 /// Elections of this node's partitions that wait for a replica, or that may have lost records.
-fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>; 2] {
+fn elections(image: &Image, node: NodeId) -> [Option<Finding>; 2] {
     let waiting = image.state().awaited_replicas().filter_map(|(topic, index, absent)| {
         let is_replica = topic.partition(index)?.replicas.contains(&node);
         let nodes: Vec<String> = absent.iter().map(|id| format!("node {id}")).collect();
         (is_replica && !nodes.is_empty())
             .then(|| format!("{}-{index} for {}", topic.name, nodes.join(" and ")))
     });
-    let risky = image.state().risky_elections(now).filter(|(topic, index, _)| {
+    let risky = image.state().risky_elections().filter(|(topic, index, _)| {
         // The replica that was elected may be gone.
         topic.partition(*index).is_some_and(|now| {
             now.leader.map_or(now.replicas.contains(&node), |leader| leader == node)

@@ -1,4 +1,4 @@
-//! What a coordinator asks the leaders of partitions. The calls need `Feature::GroupPositions`.
+//! What a coordinator asks the leaders of partitions.
 
 use super::{Extents, Place};
 use crate::env::spawn;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 /// Partitions that one call asks about.
-pub(super) const CALL_PARTITIONS_MAX: usize = 2_000;
+const CALL_PARTITIONS_MAX: usize = 2_000;
 /// Offsets whose next record one call asks for. The next look asks for the rest.
 const CALL_OFFSETS_MAX: usize = 10_000;
 /// Both calls together fit into the time for which the console waits for a node.
@@ -61,7 +61,7 @@ pub(super) struct Extent {
 
 impl Extent {
     /// Of a partition that this node leads.
-    pub(super) fn of(node: &Handles, (topic, index): Place) -> Option<Self> {
+    fn of(node: &Handles, (topic, index): Place) -> Option<Self> {
         let partition = node.table.by_id(topic, index)?;
         let offsets = partition.led_offsets(LeaderEpoch::NONE).ok()?;
         let tier = node.metadata.image().topic_by_id(topic)?.bounds(index).pointer();
@@ -74,11 +74,6 @@ impl Extent {
                 .ask_log(|log| log.segments().live_bytes())
                 .max(tier.map_or(0, |pointer| pointer.bytes)),
         })
-    }
-
-    /// Of a partition of which no more is known.
-    pub(super) fn between(start: Offset, end: Offset) -> Self {
-        Self { start, last_stable: end, end, compacted: Offset::ZERO, bytes: 0 }
     }
 
     pub(super) fn range(&self) -> (Offset, Offset) {
@@ -94,7 +89,7 @@ pub(super) enum Next {
 }
 
 /// Leaves out the rows of partitions without a leader.
-pub(super) fn by_leader<T>(
+fn by_leader<T>(
     image: &Image,
     rows: impl IntoIterator<Item = T>,
     place: fn(&T) -> Place,

@@ -6,13 +6,11 @@
 //! | where | what |
 //! |---|---|
 //! | `leader` | what a partition's leader responds |
-//! | `older` | the ends of partitions, before those calls are enabled |
 //! | `next_records` | the cache of each offset's next record |
 //! | `threat` | whether retention is about to overtake a group |
 
 mod leader;
 mod next_records;
-mod older;
 mod threat;
 
 pub(super) use leader::serve_peer;
@@ -29,7 +27,6 @@ use crate::metadata::state::Topic;
 use crate::metadata::state::configs::TopicConfig;
 use crate::protocol::Str;
 use crate::types::lag::{Detail, GroupPosition};
-use crate::types::version::Feature;
 use crate::types::{PartitionIndex, TimestampMs, TopicId};
 use leader::Extent;
 use next_records::NextRecords;
@@ -78,9 +75,6 @@ impl Lags {
         node: &Handles,
         offsets: &[CommittedAt],
     ) -> Vec<Option<i64>> {
-        if !has_calls(&node.metadata.image()) {
-            return Vec::new();
-        }
         let places = offsets.iter().map(|(place, _)| *place).collect_tree();
         let extents = leader::extents(node, places).await;
         self.read_missing(node, &extents, offsets.iter().copied()).await;
@@ -113,13 +107,8 @@ impl Lags {
         });
         let mut places = BTreeSet::new();
         places.extend(rows(&all).map(|(place, _)| place));
-        let extents = if has_calls(&image) {
-            let extents = leader::extents(node, places).await;
-            self.read_missing(node, &extents, rows(&all)).await;
-            extents
-        } else {
-            older::extents(node, places).await
-        };
+        let extents = leader::extents(node, places).await;
+        self.read_missing(node, &extents, rows(&all)).await;
 
         let mut known = self.next_records.lock();
         known.forget_unused();
@@ -141,10 +130,6 @@ impl Lags {
         };
         *self.readings.lock() = Arc::new(all.iter().filter_map(reading).collect());
     }
-}
-
-fn has_calls(image: &Image) -> bool {
-    image.state().metadata_version().supports(Feature::GroupPositions)
 }
 
 fn rows(all: &[TopicOffsets]) -> impl Iterator<Item = CommittedAt> {

@@ -62,7 +62,13 @@ mod tests {
         lag: i64,
         age_ms: Option<i64>,
     ) -> Option<(&'static str, Option<i64>)> {
-        let extent = Extent { bytes: 1_000, ..Extent::between(Offset(100), Offset(200)) };
+        let extent = Extent {
+            start: Offset(100),
+            last_stable: Offset(200),
+            end: Offset(200),
+            compacted: Offset::ZERO,
+            bytes: 1_000,
+        };
         let position = GroupPosition { lag: Some(lag), age_ms, deleted_unread: None };
         Threat::within(limits, &extent, position).map(|threat| (threat.limit, threat.left_ms))
     }

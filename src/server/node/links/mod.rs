@@ -7,7 +7,6 @@ use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::links::{PING_MS_MAX, PING_MS_MIN, PINGS_PER_S_MAX};
 use crate::metadata::{self, Image};
 use crate::rpc::{Declined, Hop, Payload, Pool};
-use crate::types::version::Feature;
 use crate::types::{IncarnationId, NodeId};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -91,9 +90,6 @@ impl Task {
     /// Follows the cluster's membership.
     fn follow(&mut self, image: &Image) {
         let state = image.state();
-        if !state.metadata_version().supports(Feature::SelfHealing) {
-            return;
-        }
         let mut routes = self.monitor.routes();
         for node in state.nodes().filter(|node| node.id != self.pool.own().node_id) {
             if node.removed {

@@ -6,7 +6,6 @@ use crate::limits::DISK_RESERVE_BYTES;
 use crate::metadata::state::rebalance::Disk;
 use crate::metadata::{self, Image};
 use crate::settings::broker::{REBALANCE_DISK_CAPACITY_BYTES, REBALANCE_DISK_THRESHOLD_PERCENT};
-use crate::types::version::Feature;
 use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,10 +18,7 @@ pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &metadata::Ha
     loop {
         let image = metadata.image();
         // A single node has nowhere else to put a replica.
-        if image.state().metadata_version().supports(Feature::SelfHealing)
-            && image.state().broker_count() > 1
-            && image.is_alive(reconciler.node)
-        {
+        if image.state().broker_count() > 1 && image.is_alive(reconciler.node) {
             let local = Arc::clone(reconciler);
             if let Some(Some(disk)) =
                 spawn::blocking("disk usage", move || news(&local, &image)).await

@@ -1,5 +1,5 @@
 //! Passes the administrator's login to a node that has none that works, such as a pod with a new volume
-//! whose Secret is stale. The calls need `Feature::SharedLogin`.
+//! whose Secret is stale.
 //!
 //! Every member can already set that password. The node that asks stores only one that still works.
 
@@ -8,7 +8,6 @@ use crate::rpc::{Declined, Payload};
 use crate::rpc::{Message, Peers, Reply, Request, Service};
 use crate::security::tls::Secret;
 use crate::types::NodeId;
-use crate::types::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -42,7 +41,6 @@ impl Borrower {
 
     /// The password that the next node has stored, if it responds with one.
     pub(super) async fn ask(&mut self, image: &Image) -> Option<Secret> {
-        image.state().metadata_version().supports(Feature::SharedLogin).then_some(())?;
         self.calls += 1;
         (self.asked < EAGER_ASKS || self.calls.is_multiple_of(EAGER_ASKS)).then_some(())?;
         let alive = image.brokers_alive().map(|other| other.id);

@@ -22,7 +22,6 @@ use crate::security::trust::{
 };
 use crate::settings::broker;
 use crate::types::NodeId;
-use crate::types::version::Feature;
 use purlin_base::ordered::SortDyn as _;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -152,9 +151,16 @@ impl Security {
             return Err(Error::Removed(reason.to_owned()));
         }
         let is_new = dir.is_initialising() || dir.joining().is_some();
-        if !is_new && !store::is_secure(dir.root()) {
-            let enabled = dir.version_gate().version().require(Feature::Security, "--secure");
-            enabled.map_err(|cause| misuse(cause, "until then, start without it"))?;
+        // A secure node could not tell whether plaintext nodes of an older release still run.
+        if !is_new
+            && !store::is_secure(dir.root())
+            && dir.version_gate().version().needs_migration()
+        {
+            return Err(misuse(
+                "a node cannot be secured before its data is migrated",
+                "start it once without the security flags; if the other nodes are secure already, \
+                 remove it, and join with an empty --data-dir",
+            ));
         }
         let seeds = dir.joining().map_or(&config.seeds, |joining| &joining.seeds).clone();
         let plan = match (&options.files, options.pass()) {

@@ -212,22 +212,16 @@ impl Services {
     ///
     /// # Errors
     /// Why nothing is deleted.
-    pub async fn delete_records(
+    pub fn delete_records(
         &self,
         partition: &Arc<Partition>,
         upto: Offset,
     ) -> Result<(Offset, Vec<AdvanceBounds>), Error> {
         let (upto, epoch) = partition.deletion(upto)?;
-        if self.surroundings.image().state().holds_bounds() {
-            let index = partition.topic_partition().partition;
-            let advance = Advance::log_start(partition.topic_id(), index, epoch, upto);
-            let advances = advance.with_commit(|start| partition.commit_deleted_by(start));
-            return Ok((upto, AdvanceBounds::batches(advances.collect())));
-        }
-        if !self.surroundings.has_lease() {
-            return Err(Error::NotLeader);
-        }
-        Ok((partition.delete_records(upto).await?, Vec::new()))
+        let index = partition.topic_partition().partition;
+        let advance = Advance::log_start(partition.topic_id(), index, epoch, upto);
+        let advances = advance.with_commit(|start| partition.commit_deleted_by(start));
+        Ok((upto, AdvanceBounds::batches(advances.collect())))
     }
 
     /// TxnOffsetCommit, in a version that names topics.
