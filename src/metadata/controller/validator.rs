@@ -58,10 +58,9 @@ impl Turn {
         proposer: &Proposer,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let metrics = proposer.raft.server_metrics();
-        let vote = metrics.borrow().vote;
+        let vote = proposer.raft.roles().vote;
         let plan = self.run(work).await?;
-        let is_current = metrics.borrow().vote == vote;
+        let is_current = proposer.raft.roles().vote == vote;
         if is_current { Ok(plan) } else { Err(proposer.not_controller()) }
     }
 }
