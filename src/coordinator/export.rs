@@ -61,7 +61,6 @@ impl Runtime<Groups> {
 }
 
 impl Coordinators {
-    /// Needs `Feature::Tiering`.
     pub async fn export(&self) -> Export {
         let mut all = self.export_shards().await;
 

@@ -14,17 +14,12 @@ use crate::protocol::messages::streams_group_heartbeat::{
 };
 use crate::protocol::messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest;
 use crate::protocol::{ErrorCode, Message as _, Str, Writer};
-use crate::types::version::Feature;
 
 async fn ask(
     Coordinators { groups, .. }: &Coordinators,
     group: &Str,
     request: StreamsRequest,
 ) -> Result<StreamsResponse, Refusal> {
-    let version = groups.local.metadata.image().state().metadata_version();
-    version
-        .require(Feature::StreamsGroups, "a streams group")
-        .map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
     if group.is_empty() || group.len() > GROUP_NAME_BYTES_MAX {
         return Err(ErrorCode::InvalidGroupId.into());
     }

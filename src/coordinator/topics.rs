@@ -9,7 +9,6 @@ use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
 
 /// The topics of one image.
@@ -44,10 +43,6 @@ impl Topics for ImageTopics<'_> {
     fn leader_epochs(&self, topic: TopicId) -> Vec<LeaderEpoch> {
         let partitions = self.0.topic_by_id(topic).into_iter().flat_map(|it| it.partitions());
         partitions.map(|(_, partition)| partition.leader_epoch).collect()
-    }
-
-    fn supports(&self, feature: Feature) -> bool {
-        self.0.state().metadata_version().supports(feature)
     }
 
     fn has_mirrored(&self) -> bool {

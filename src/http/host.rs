@@ -26,17 +26,11 @@ pub trait Host: Send + Sync {
 
     fn config(&self) -> &BrokerConfig;
 
-    /// Whether all nodes run a release that has the HTTP port.
-    fn is_upgraded(&self) -> bool;
-
     /// ACLs, users and quotas; `None` while those of a restarted node may be outdated.
     fn rules(&self) -> Option<Arc<Rules>>;
 
     /// Whether this node applies the ACLs of groups.
     fn applies_groups(&self) -> bool;
-
-    /// Whether all nodes understand a caller that has a token's groups.
-    fn can_state_groups(&self) -> bool;
 
     fn topic(&self, name: &str) -> Option<TopicFacts>;
 

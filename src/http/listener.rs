@@ -141,10 +141,6 @@ impl Listener {
                 self.authenticate(header, peer, page).await?
             }
         };
-        if !self.port.host().is_upgraded() {
-            let next = "Upgrade every node, then run `purlin cluster upgrade finalize`.";
-            return Err(Error::unavailable("the cluster's upgrade is not finalized").next(next));
-        }
         route.call(request, caller, Arrival { is_tls: peer.is_tls, is_forwarded: false }).await
     }
 
@@ -155,10 +151,7 @@ impl Listener {
         page: &Page,
     ) -> Result<Caller, Error> {
         let rules = || self.port.host().rules();
-        let mut login = self.guard.authenticate(&rules, peer, header).await?;
-        if !login.session.groups.is_none() && !self.port.host().can_state_groups() {
-            login.session.groups = Default::default();
-        }
+        let login = self.guard.authenticate(&rules, peer, header).await?;
         // A browser adds passwords and certificates by itself, but never a token.
         let has_token =
             header.and_then(|it| it.get(..7)).is_some_and(|it| it.eq_ignore_ascii_case(b"bearer "));

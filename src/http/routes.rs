@@ -109,7 +109,7 @@ fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
 
 /// Who takes turns with other callers.
 fn owner(caller: &Caller) -> String {
-    format!("{}@{}", caller.principal().name(), caller.address())
+    purlin_net::http::owner(caller.principal().name(), caller.address())
 }
 
 fn segments(path: &str) -> impl Iterator<Item = &str> {

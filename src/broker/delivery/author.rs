@@ -13,14 +13,13 @@ use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::types::version::{Feature, MetadataVersion};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// What releases before 0.2.0 stored for a super user, who may have lost that status since.
+/// What was stored for a super user before `Feature::NamedAuthors`. They may have lost that status since.
 const UNNAMED: &str = "";
 
 /// Whether letters have only the rights of anonymous clients, by the text that is stored as their author.
 pub fn lacks_author(text: Option<&str>, version: MetadataVersion) -> bool {
     match text {
-        // Nobody can take the letters over until an author can be stored.
-        None => version.supports(Feature::Isolation),
+        None => true,
         Some(UNNAMED) => version.supports(Feature::NamedAuthors),
         Some(_) => false,
     }
@@ -36,9 +35,9 @@ impl Author {
 
     /// The author of a group's letters, from the text that is stored for it.
     pub(super) fn stored(text: Option<&str>, version: MetadataVersion) -> Self {
-        match text {
-            _ if lacks_author(text, version) => Self::anybody(),
-            None | Some(UNNAMED) => Self(None),
+        match text.filter(|_| !lacks_author(text, version)) {
+            None => Self::anybody(),
+            Some(UNNAMED) => Self(None),
             Some(text) => Self::decode(text),
         }
     }
@@ -50,11 +49,11 @@ impl Author {
 
     /// The stored form: the address, a space and the user's name; or nothing. With a token's groups,
     /// it is a JSON array of the three.
-    pub(crate) fn encode(&self, version: MetadataVersion) -> String {
+    pub(crate) fn encode(&self) -> String {
         let Some(Session { address, principal, groups, .. }) = &self.0 else {
             return String::new();
         };
-        if groups.is_none() || !version.supports(Feature::GroupPrincipals) {
+        if groups.is_none() {
             return format!("{address} {}", principal.name());
         }
         serde_json::json!([address, principal.name(), groups]).to_string()
@@ -130,7 +129,7 @@ pub(crate) fn check_upgrade(
     });
     let Some((group, topic)) = unnamed.next() else { return Ok(()) };
     Err(format!(
-        "an earlier release did not store which super user set up the dead letters of group \
+        "the cluster has no record of which super user set up the dead letters of group \
          {group:?} (and of {} more groups); have a user who may write them run `purlin group alter \
          {group} -c {DEAD_LETTER_TOPIC}={topic}`",
         unnamed.count()
@@ -147,21 +146,21 @@ mod tests {
             let session = Author::stored(text, MetadataVersion(level)).0;
             session.map(|session| session.principal.name().to_owned())
         };
-        assert_eq!([name(None, 8), name(Some(UNNAMED), 11)], [None, None]);
-        for anybody in [name(None, 9), name(Some(UNNAMED), 12)] {
+        assert_eq!(name(Some(UNNAMED), 11), None);
+        for anybody in [name(None, 11), name(None, 12), name(Some(UNNAMED), 12)] {
             assert_eq!(anybody.as_deref(), Some("ANONYMOUS"));
         }
         assert_eq!(name(Some("10.0.0.1 admin"), 12).as_deref(), Some("admin"));
     }
 
     #[test]
-    fn a_tokens_groups_are_stored_once_every_node_can_read_them() {
+    fn an_author_is_stored_with_the_groups_of_a_token() {
         let plain = Session::new(Principal::user("a b"), [10, 0, 0, 1].into(), "".into());
         let session = Session { groups: TokenGroups::new(["c d"], false), ..plain.clone() };
         let author = Author(Some(session.clone()));
-        assert_eq!(author.encode(MetadataVersion(10)), "10.0.0.1 a b");
+        assert_eq!(Author::of(&plain).encode(), "10.0.0.1 a b");
         assert_eq!(Author::decode("10.0.0.1 a b").0, Some(plain));
-        assert_eq!(Author::decode(&author.encode(MetadataVersion(11))).0, Some(session));
+        assert_eq!(Author::decode(&author.encode()).0, Some(session));
         assert_eq!(Author::decode("").0, None);
     }
 }

@@ -13,7 +13,6 @@ use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::configs::share::dead_letter_flag;
 use crate::partition::Partition;
 use crate::settings::broker::DEAD_LETTER_PREFIX;
-use crate::types::version::Feature;
 use crate::types::{NodeId, Offset};
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,8 +34,7 @@ impl<'a> DeadLetterTopics<'a> {
     fn contains(&self, partition: &Partition) -> bool {
         let (state, topic) = (self.image.state(), &partition.topic_partition().topic);
         let has_prefix = self.prefix.as_ref().is_some_and(|it| topic.as_str().starts_with(it));
-        state.metadata_version().supports(Feature::ShareGroups)
-            && !topic.as_str().starts_with("__")
+        !topic.as_str().starts_with("__")
             && (has_prefix || dead_letter_flag(state, topic).is_some())
     }
 

@@ -91,9 +91,6 @@ impl Delivery {
     }
 
     async fn discover(self: &Arc<Self>, round: usize) {
-        if self.host.coordinators.shares().check_enabled().is_err() {
-            return;
-        }
         let mut listed = self.host.coordinators.shares().led_here().await;
         {
             let queues = self.queues.lock();

@@ -1,4 +1,4 @@
-//! Calls between partition leaders. Only a cluster with `Feature::ShareGroups` makes them.
+//! Calls between partition leaders.
 
 use super::Delivery;
 use super::deposit::{Deposit, Deposited, Failure};
@@ -7,7 +7,6 @@ use crate::rpc::{self, Declined, Message, Payload, Reply, Request, Service};
 use crate::types::NodeId;
 use crate::types::queues::Waits;
 use crate::types::queues::{ClusterQueues, QueueFigures};
-use crate::types::version::Feature;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -20,8 +19,8 @@ const DEPOSIT_LIMIT: Duration = Duration::from_millis(DEAD_LETTER_CALL_MS);
 #[derive(Debug, Serialize, Deserialize)]
 enum Call {
     Deposit(Deposit, Reply<Result<Deposited, Failure>>),
+    /// Replaced by `FiguresWithWaits`. It keeps its index, and is declined.
     Figures(Reply<Vec<QueueFigures>>),
-    /// Needs `Feature::WaitingJobs`.
     FiguresWithWaits(Reply<Vec<(Waits, QueueFigures)>>),
 }
 
@@ -46,7 +45,7 @@ impl Delivery {
         let respond = async move |call| {
             Some(match call {
                 Call::Deposit(deposit, reply) => reply.with(&this.deposit_here(deposit).await),
-                Call::Figures(reply) => reply.with(&this.figures()),
+                Call::Figures(_) => return None,
                 Call::FiguresWithWaits(reply) => reply.with(&Vec::from_iter(
                     this.figures().into_iter().map(|it| (it.waits.clone(), it)),
                 )),
@@ -86,9 +85,6 @@ impl Delivery {
     }
 
     async fn figures_of(&self, node: NodeId) -> Result<Vec<QueueFigures>, rpc::Error> {
-        if !self.host.coordinators.shares().has_waiting_jobs() {
-            return self.host.peers.call(node, Request::new(Call::Figures)).await;
-        }
         let all = self.host.peers.call(node, Request::new(Call::FiguresWithWaits)).await?;
         Ok(all.into_iter().map(|(waits, figures)| QueueFigures { waits, ..figures }).collect())
     }
@@ -97,9 +93,6 @@ impl Delivery {
     pub async fn cluster_figures(&self) -> ClusterQueues {
         let image = self.host.metadata.image();
         let mut all = ClusterQueues { partitions: self.figures(), unreachable: Vec::new() };
-        if !image.state().metadata_version().supports(Feature::ShareGroups) {
-            return all;
-        }
         let others = image.brokers_alive().map(|broker| broker.id);
         let calls = others
             .filter(|node| *node != self.host.node)

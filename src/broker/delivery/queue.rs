@@ -13,11 +13,10 @@ use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
 use crate::env::{rng, spawn};
-use crate::limits::delivery::{SEARCH_RETRY_MS, TRACKED_RECORDS_MIN};
+use crate::limits::delivery::SEARCH_RETRY_MS;
 use crate::metadata;
 use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
 use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
-use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -118,13 +117,7 @@ fn isolation(settings: &ShareSettings) -> Isolation {
     if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
-fn policy(
-    settings: &ShareSettings,
-    has_delays: bool,
-    memory: &Account,
-    version: MetadataVersion,
-) -> Policy {
-    let has_waiting_jobs = version.supports(Feature::WaitingJobs);
+fn policy(settings: &ShareSettings, has_delays: bool, memory: &Account) -> Policy {
     Policy {
         lock_ms: settings.lock_duration_ms,
         delivery_limit: settings.delivery_limit,
@@ -134,9 +127,7 @@ fn policy(
         backoff_ms_max: settings.backoff_ms_max,
         is_ordered: settings.key_order,
         has_delays,
-        stores_locks: has_waiting_jobs,
-        stores_index: version.supports(Feature::JobIndex),
-        tracked_max: if has_waiting_jobs { memory.records_max() } else { TRACKED_RECORDS_MIN },
+        tracked_max: memory.records_max(),
         has_dead_letters: settings.dead_letters.is_some(),
     }
 }
@@ -231,14 +222,10 @@ impl Queue {
                 .await?;
         }
         let offsets = partition.led_offsets(epoch)?;
-        let version = host.metadata.image().state().metadata_version();
-        let index = match version.supports(Feature::JobIndex) {
-            true => host.coordinators.shares().read_index(&key, token).await?,
-            false => Vec::new(),
-        };
+        let index = host.coordinators.shares().read_index(&key, token).await?;
         let mut memory = delivery.waiting_memory.account();
         let delay_watch = DelayWatch::new(start, index.iter().any(pages::has_times));
-        let policy = policy(&settings, delay_watch.reads_times(&settings), &memory, version);
+        let policy = policy(&settings, delay_watch.reads_times(&settings), &memory);
         // Loads that run side by side must not count on the same free memory.
         memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
         let stamps = || index.iter().filter_map(pages::stamp_of);
@@ -376,7 +363,7 @@ impl Queue {
         let has_delays = inner.reads_times();
         let Inner { state, settings, memory, .. } = &mut *inner;
         memory.set(state.waiting_records());
-        state.set_policy(policy(settings, has_delays, memory, image.state().metadata_version()));
+        state.set_policy(policy(settings, has_delays, memory));
         // The earliest of the cluster's clocks, if this node's is in doubt.
         if has_delays && let Some(time) = self.clock.expiry_time(self.clock.now()) {
             state.set_time(time);

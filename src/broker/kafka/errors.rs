@@ -36,9 +36,6 @@ impl From<ErrorCode> for ProduceFailure {
 impl From<KeyError> for ProduceFailure {
     fn from(error: KeyError) -> Self {
         let (code, message) = match error {
-            KeyError::Disabled => {
-                (ErrorCode::InvalidRecord, "idempotency keys need metadata version 10")
-            }
             KeyError::TooMany { age_ms } => {
                 return Self {
                     message: Some(TOO_MANY_KEYS.to_owned()),

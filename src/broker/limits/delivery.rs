@@ -7,7 +7,7 @@ pub(crate) const ACTIVE_RECORDS_MAX: i64 = 16_000;
 /// ranges.
 pub(crate) const TRACKED_RECORDS_MAX: i64 = 1_500_000;
 
-/// The same without free memory, or before `Feature::WaitingJobs`.
+/// The same without free memory.
 pub(crate) const TRACKED_RECORDS_MIN: i64 = 16_000;
 
 /// The memory that a waiting record is charged.

@@ -21,8 +21,8 @@ pub(super) struct Caller {
     user: String,
     address: IpAddr,
     listener: Arc<str>,
-    /// Those of its token, if that node applies groups. Older nodes know no such field, so it
-    /// travels beside the caller.
+    /// Those of its token, if that node applies groups. The encoding of a caller has no such
+    /// field, so they travel beside it.
     #[serde(skip)]
     pub(super) groups: Option<TokenGroups>,
 }

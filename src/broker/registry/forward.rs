@@ -12,7 +12,6 @@ use crate::limits::registry::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_
 use crate::rpc::{self, Declined, Message, Payload, Reply, Service};
 use crate::security::access::TokenGroups;
 use crate::types::registry::Request;
-use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -28,7 +27,7 @@ pub(super) enum Call {
         request: Request,
     },
     Lookup(Lookup),
-    /// From a node that applies the ACLs of groups, which needs `Feature::GroupPrincipals`.
+    /// From a node that applies the ACLs of groups.
     ApiWithGroups {
         caller: Caller,
         request: Request,
@@ -153,9 +152,6 @@ impl Registry {
             if matches!(needs, Needs::Read | Needs::Lookup) {
                 return self.execute(&View::EMPTY, call, deadline).await;
             }
-            let version = self.host.metadata.image().state().metadata_version();
-            let enabled = version.require(Feature::Schemas, "the schema registry");
-            enabled.map_err(|message| Error::new(code::NOT_PERMITTED, message))?;
             self.schemas.ensure_topic().await.map_err(no_leader)?;
         }
         let leader = self.leader().ok_or_else(|| no_leader("its topic has no leader"))?;

@@ -67,7 +67,6 @@ pub(super) struct Task<'a> {
     pub(super) work: &'a Work,
     pub(super) route: &'a Route,
     pub(super) rights: Rights,
-    pub(super) version: crate::types::version::MetadataVersion,
     pub(super) user: &'a str,
     pub(super) coordinators: &'a Coordinators,
     pub(super) body: &'a str,
@@ -147,12 +146,10 @@ impl Registry {
         };
         let route = Route::parse(&request.method, &request.path)?;
         let rights = caller.rights(&self.host.metadata);
-        let version = self.host.metadata.image().state().metadata_version();
         let task = Task {
             view,
             work: &self.work,
             route: &route,
-            version,
             rights,
             user: caller.user(),
             coordinators: &self.host.coordinators,

@@ -17,7 +17,6 @@ use crate::limits::schema::TEXT_BYTES_MAX;
 use crate::schema::{self, Format, Guid, Level, Reference, Schema};
 use crate::security::access::Principal;
 use crate::security::access::{Operation, Resource};
-use crate::types::version::Feature;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -320,16 +319,7 @@ impl Task<'_> {
         let conflicts = match (id, &candidate.unparsable) {
             (None, _) => self.conflicts(&candidate.schema.clone()?, predecessors, config).await?,
             (Some(_), Some(error)) if !self.route.flag("keepInvalid") => return Err(error.clone()),
-            (Some(_), Some(error)) => {
-                // Older nodes would fail every later request that has to parse it.
-                let kept = self.version.require(Feature::UnparsedSchemas, "keeping it");
-                kept.map_err(|why| Error {
-                    message: format!("{}; {why}", error.message),
-                    ..error.clone()
-                })?;
-                Vec::new()
-            }
-            (Some(_), None) => Vec::new(),
+            (Some(_), _) => Vec::new(),
         };
         if !conflicts.is_empty() {
             let message = format!(

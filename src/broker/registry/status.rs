@@ -7,8 +7,7 @@ use crate::limits::registry::{FAILURE_SHOWN_MS, STORE_BYTES_MAX};
 use crate::metadata::state::configs::validation::Validation;
 use crate::metrics::Page;
 use crate::types::findings as codes;
-use crate::types::health::{Finding, Impact};
-use crate::types::version::Feature;
+use crate::types::health::Finding;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -61,11 +60,6 @@ impl Registry {
         if let Some(cause) = cause {
             let message = format!("the schema registry does not work: {cause}");
             add(codes::SCHEMA_REGISTRY_UNAVAILABLE, message);
-        }
-        let enabled =
-            image.state().metadata_version().require(Feature::Schemas, "--schema-registry");
-        if let (Some(_), Err(message)) = (&self.url, enabled) {
-            add(codes::SCHEMA_REGISTRY_UNAVAILABLE.with_impact(Impact::Degraded), message);
         }
         if self.schemas.figures().is_some_and(|it| it.bytes > STORE_BYTES_MAX / 10 * 9) {
             let message = "the schema registry is over 90% full; hard-delete unused versions";

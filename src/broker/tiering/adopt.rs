@@ -7,7 +7,6 @@ use crate::metadata::Image;
 use crate::partition::{LocalLog, Partition};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store, heads, rebuild};
 use crate::types::tier::{Attachment, Pointer};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,9 +54,7 @@ impl Tiering {
         let mut change = target.change(manifest);
         change.manifest.raise_start(start);
         change.truncate(attachment.end).await?;
-        change
-            .manifest
-            .restore(image.state().metadata_version().supports(Feature::IdempotencyKeys));
+        change.manifest.restore(true);
         change.commit(true).await.map(drop)
     }
 }

@@ -9,7 +9,7 @@ use crate::metadata::state::bucket::Change;
 use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Home, Inventory, Objects, Store, newest_pointer};
 use crate::types::{PartitionIndex, TopicId};
-use purlin_base::ordered::{CollectTree as _, Tree as _};
+use purlin_base::ordered::Tree as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -23,10 +23,6 @@ const KINDS: [&str; 3] = ["heads", "retired", "topics"];
 struct Collector {
     /// When each topic was cleared first and last.
     cleared: BTreeMap<TopicId, (Instant, Instant)>,
-    /// Before `Feature::BucketClaims`, the tiered topics, as of a count of applied entries.
-    known: (u64, BTreeSet<TopicId>),
-    /// Those that this node saw disappear. Older metadata has no other record of a deletion.
-    vanished: BTreeSet<TopicId>,
 }
 
 impl Tiering {
@@ -48,10 +44,9 @@ impl Collector {
             Duration::from_millis(settings.sweep_interval_ms),
             Duration::from_millis(SWEEP_SOON_MS),
         );
-        if !image.state().claims_bucket() {
-            self.note_vanished(image);
-        }
-        let (mut due, mut new, mut done) = (self.vanished.clone(), Vec::new(), Vec::new());
+        let mut due = BTreeSet::<TopicId>::new();
+        let mut new = Vec::new();
+        let mut done = Vec::new();
         let grace = Grace::new(settings.grace_ms, clock);
         let is_keeper = image.bucket_keeper() == Some(tiering.host.node);
         for (id, topic) in bucket.deleted().iter().filter(|_| is_keeper) {
@@ -83,20 +78,11 @@ impl Collector {
             clear(store, image, id).await?;
             let first = times.map_or_else(Instant::now, |(first, _)| first);
             self.cleared.insert(id, (first, Instant::now()));
-            if first.elapsed() >= soon && !self.vanished.remove(&id) {
+            if first.elapsed() >= soon {
                 done.push(id);
             }
         }
         if done.is_empty() { Ok(()) } else { tiering.decide(Change::Collected(done)).await }
-    }
-
-    fn note_vanished(&mut self, image: &Image) {
-        if self.known.0 != image.applied_count() {
-            let tiered = image.topics().filter(|it| it.has_tier() || image.is_tiered(it));
-            let now = (image.applied_count(), tiered.map(|it| it.id).collect_tree());
-            let (_, before) = std::mem::replace(&mut self.known, now);
-            self.vanished.extend(before.into_iter().filter(|id| image.topic_by_id(*id).is_none()));
-        }
     }
 }
 

@@ -11,11 +11,9 @@ use super::fence::Intent;
 use super::{Error, Tiering};
 use crate::env::sync::Mutex;
 use crate::limits::remote::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
-use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
 use crate::remote::{Store, format};
 use crate::types::ClusterId;
-use crate::types::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -88,10 +86,6 @@ impl Rivals {
     }
 }
 
-pub(super) fn is_enabled(image: &Image) -> bool {
-    image.state().metadata_version().supports(Feature::BucketDisputes)
-}
-
 pub(super) fn name(prefix: ClusterId) -> String {
     format!("{prefix}/dispute")
 }
@@ -108,9 +102,6 @@ impl Tiering {
         store: &Store,
         prefix: ClusterId,
     ) -> Result<u64, Error> {
-        if !is_enabled(&self.metadata.image()) {
-            return Ok(0);
-        }
         let found = store.get(&format!("{prefix}/notice")).await?;
         let found_ms = found.map_or(0, |bytes| format::unseal(&bytes).unwrap_or(NOTICE_MS_MAX));
         self.rivals.0.lock().stated_ms = found_ms;
@@ -119,7 +110,7 @@ impl Tiering {
     }
 
     async fn state_notice(&self, store: &Store, prefix: ClusterId, ms: u64) -> Result<(), Error> {
-        if is_enabled(&self.metadata.image()) && self.rivals.0.lock().stated_ms != ms {
+        if self.rivals.0.lock().stated_ms != ms {
             store.put(&format!("{prefix}/notice"), vec![format::seal(&ms)]).await?;
             self.rivals.0.lock().stated_ms = ms;
         }
@@ -146,9 +137,6 @@ impl Tiering {
     }
 
     async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<Found, Error> {
-        if !is_enabled(&self.metadata.image()) {
-            return Ok(Found::None);
-        }
         let Some(bytes) = store.get(&name(prefix)).await? else { return Ok(Found::None) };
         let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(Found::Foreign) };
         let is_own = || self.metadata.image().state().bucket().made(dispute.number);
@@ -197,7 +185,7 @@ impl Tiering {
             Found::None => is_ousted,
         };
         let image = self.metadata.image();
-        if !is_enabled(&image) || image.bucket_prefix() != prefix {
+        if image.bucket_prefix() != prefix {
             return Ok(());
         }
         let own = self.rivals.0.lock().own.filter(|it| image.state().bucket().made(*it));

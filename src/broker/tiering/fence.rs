@@ -11,7 +11,6 @@ use crate::metadata::state::bucket::{Change, Comparison};
 use crate::remote::{self, Store, format, heads};
 use crate::types::mutant::Mutant;
 use crate::types::tier::{Effects, Resolution};
-use crate::types::version::Feature;
 use crate::types::{ClusterId, TopicId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::sync::Arc;
@@ -168,11 +167,9 @@ async fn claim(
     if image.bucket_prefix() != prefix {
         return Err(Error::Superseded);
     }
-    if image.state().claims_bucket() {
-        let new = tiering.random();
-        tiering.decide(Change::Claim { found, new }).await?;
-        store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
-    }
+    let new = tiering.random();
+    tiering.decide(Change::Claim { found, new }).await?;
+    store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
     Ok(Proof { claimed: now, image, checked: now, failure: None })
 }
 
@@ -183,8 +180,6 @@ pub async fn resolve(
     is_dry_run: bool,
 ) -> Result<Effects, Error> {
     let image = tiering.metadata.image();
-    let version = image.state().metadata_version();
-    version.require(Feature::BucketClaims, "this command").map_err(Error::Refused)?;
     let (access, prefix) = (tiering.access.lock().clone(), image.bucket_prefix());
     let Some((url, store)) = access.url.zip(access.link) else {
         return Err(Error::Refused(
@@ -222,7 +217,7 @@ pub async fn resolve(
         if is_own {
             let warning = "this cluster holds the bucket, and should leave only if it is the clone";
             sentences.insert(0, warning.to_owned());
-        } else if dispute::is_enabled(&image) {
+        } else {
             let warning =
                 "if this is the original, the other copy must leave too, or never start again";
             sentences.extend([objection, warning].map(str::to_owned));
@@ -253,18 +248,14 @@ pub async fn resolve(
     effects
         .sentences
         .push("any other running copy of this cluster stops using the bucket".to_owned());
-    if dispute::is_enabled(&image) {
-        let sentence = "such a copy objects, so repeat this once it is stopped or has left";
-        effects.sentences.push(sentence.to_owned());
-    }
+    let sentence = "such a copy objects, so repeat this once it is stopped or has left";
+    effects.sentences.push(sentence.to_owned());
     if !is_dry_run {
         for batch in adoptions.chunks(ADOPTIONS_MAX) {
             tiering.decide(Change::Adopt(batch.to_vec())).await?;
         }
         claim(tiering, &store, prefix, found).await?;
-        if dispute::is_enabled(&image) {
-            overrule(tiering, &store, prefix, false).await?;
-        }
+        overrule(tiering, &store, prefix, false).await?;
     }
     Ok(effects)
 }

@@ -5,7 +5,6 @@ use super::{Error, Tiering};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
 use crate::metadata::state::receipts::{Obstacle, Receipts};
-use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -66,8 +65,7 @@ impl Tiering {
 
     /// Even without a grace period, since that can be raised before the objects are gone.
     pub fn keeps_receipts(&self, image: &Image) -> bool {
-        image.state().metadata_version().supports(Feature::SavedDeletions)
-            && self.settings(image).url.is_some()
+        self.settings(image).url.is_some()
     }
 
     /// Starts the upload unless it runs. If the topic is to be deleted, the partition refuses

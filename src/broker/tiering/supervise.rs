@@ -1,8 +1,7 @@
 //! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
 
 use super::handle::Orders;
-use super::{Access, Error, Tiering};
-use super::{dispute, leader};
+use super::{Access, Error, Tiering, leader};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -15,7 +14,6 @@ use crate::remote::Store;
 use crate::settings::broker::REMOTE_CACHE_BYTES;
 use crate::types::memory::Pool;
 use crate::types::tier::{ATTACH_MARKER, TierSettings};
-use crate::types::version::Feature;
 use crate::types::{ClusterId, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -108,9 +106,7 @@ impl Tiering {
         let (mut threads, mut connection) = (Threads::default(), None);
         loop {
             let (image, begun) = (self.metadata.image(), Instant::now());
-            if image.state().metadata_version().supports(Feature::Tiering)
-                && let Err(error) = self.follow(&image, &mut threads, &mut connection)
-            {
+            if let Err(error) = self.follow(&image, &mut threads, &mut connection) {
                 self.set_problem(Some(format!("cannot start threads: {error}")));
             }
             let applied = image.applied_count();
@@ -197,7 +193,7 @@ impl Tiering {
         self.access.lock().link = Some(store.clone());
         let mut held = None;
         loop {
-            let proven @ (prefix, ..) = self.prove(&store, held).await;
+            let prefix = self.prove(&store, held).await;
             held = Some(prefix);
             *self.access.lock() = Access {
                 url: Some(url.clone()),
@@ -205,7 +201,7 @@ impl Tiering {
                 is_proven: true,
                 ..Access::default()
             };
-            let is_void = || self.store().is_err() || scope(&self.metadata.image()) != proven;
+            let is_void = || self.store().is_err() || self.metadata.image().bucket_prefix() != prefix;
             tokio::select! {
                 biased;
                 () = self.collect_topics(&store) => {}
@@ -215,9 +211,9 @@ impl Tiering {
         }
     }
 
-    /// Waits until this node may write to the bucket, and returns the [`scope`] of that. `held` is the
-    /// prefix that it last wrote under.
-    async fn prove(&self, store: &Store, held: Option<ClusterId>) -> Scope {
+    /// Waits until this node may write to the bucket, and returns the prefix for which that holds.
+    /// `held` is the prefix that it last wrote under.
+    async fn prove(&self, store: &Store, held: Option<ClusterId>) -> ClusterId {
         let (mut pause_ms, mut tried) = (LOOK_MS / 5, held);
         loop {
             let before = self.metadata.image();
@@ -234,7 +230,7 @@ impl Tiering {
                 self.withdraw_dispute(store, prefix).await
             };
             match proven.await {
-                Ok(()) => return scope(&before),
+                Ok(()) => return prefix,
                 Err(Error::Fenced(cause)) => {
                     self.set_fenced(&cause);
                     self.stay_fenced(store, &before, held == Some(prefix)).await;
@@ -298,13 +294,6 @@ impl Tiering {
             "the bucket lacks this cluster's marker {name}; every node must reach the same bucket"
         )))
     }
-}
-
-/// What a proof is valid for: the prefix, and whether claims and disputes are enabled.
-type Scope = (ClusterId, bool, bool);
-
-fn scope(image: &Image) -> Scope {
-    (image.bucket_prefix(), image.state().claims_bucket(), dispute::is_enabled(image))
 }
 
 async fn until(is_done: impl Fn() -> bool) {

@@ -130,7 +130,6 @@ pub(super) async fn remove_old_heads(
     // Turning tiering off needs no bucket, so its last head is retired only now. Even without a
     // grace period: nothing else lists the attached objects.
     if bounds.pointer().is_none()
-        && tiering.metadata.image().state().claims_bucket()
         && let Some(last) = heads::newest(store, home, *index).await?
     {
         Retired::write(store, home, *index, &Head { written: tiering.host.clock.now(), ..last })

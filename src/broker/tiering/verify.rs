@@ -21,8 +21,7 @@ pub async fn verify(
     check: TierCheck,
     pacer: Pacer<'_>,
 ) -> Option<(TierStatus, Option<String>)> {
-    let partition =
-        tiering.host.table.by_id(topic, index).filter(|_| check != TierCheck::Nothing)?;
+    let partition = tiering.host.table.by_id(topic, index)?;
     let led = Led { topic, index, epoch: partition.leader_epoch() };
     let bounds = || Some(tiering.metadata.image().topic_by_id(topic)?.bounds(index));
     let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led)?.pointer));

@@ -49,9 +49,6 @@ pub trait Topics {
     fn leader_epochs(&self, _: TopicId) -> Vec<crate::types::LeaderEpoch> {
         Vec::new()
     }
-    fn supports(&self, _: crate::types::version::Feature) -> bool {
-        true
-    }
     /// Whether a mirror has ever copied a topic into this cluster.
     fn has_mirrored(&self) -> bool {
         false

@@ -18,7 +18,7 @@ pub(crate) const ASSIGNMENT_REPEAT_MS: i64 = 30_000;
 /// Ranges in the state of one share-partition: two for each unfinished record.
 pub(crate) const RANGES_MAX: usize = 3_200_000;
 
-/// The same before `Feature::WaitingJobs`. A record with more ranges has them packed.
+/// Ranges that a record lists one by one. A record with more has them packed.
 pub(crate) const PLAIN_RANGES_MAX: usize = 32_768;
 
 /// Bytes of the packed ranges of one share-partition, which a snapshot has in one record.

@@ -7,14 +7,13 @@ use super::Shares;
 use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
 use crate::coordinator::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
 use crate::coordinator::groups::{GroupRequest, GroupResponse};
-use crate::limits::share::{PLAIN_RANGES_MAX, RANGES_MAX};
+use crate::limits::share::RANGES_MAX;
 use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUP_NAME_BYTES_MAX};
 use crate::protocol::messages::share_group_describe::DescribedShareGroup;
 use crate::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::tags::RECEIPT_TAG;
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -63,19 +62,18 @@ pub struct Reset {
     pub start: Offset,
     /// Inclusive ranges to skip.
     pub finished: Vec<(Offset, Offset)>,
-    /// Whether what is finished stays so. Ignored before `Feature::WaitingJobs`.
+    /// Whether what is finished stays so.
     pub keeps_finished: bool,
 }
 
 impl Reset {
-    fn into_operation(self, group: Arc<str>, has_waiting_jobs: bool) -> Result<Operation, Refusal> {
+    fn into_operation(self, group: Arc<str>) -> Result<Operation, Refusal> {
         let Self { topic, partition, start, finished, keeps_finished } = self;
-        let ranges_max = if has_waiting_jobs { RANGES_MAX } else { PLAIN_RANGES_MAX };
-        let is_valid = finished.len() <= ranges_max
+        let is_valid = finished.len() <= RANGES_MAX
             && finished.iter().all(|(first, last)| first <= last && last.0 < i64::MAX)
             && finished.is_sorted_by(|before, after| before.1 < after.0);
         if !is_valid {
-            let message = format!("finished ranges must ascend, and number at most {ranges_max}");
+            let message = format!("finished ranges must ascend, and number at most {RANGES_MAX}");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         let range =
@@ -83,27 +81,24 @@ impl Reset {
         let (key, finished) =
             (Key { group, topic, partition }, finished.into_iter().map(range).collect());
         Ok(match (start.0 >= 0).then_some(start) {
-            Some(start) if keeps_finished && has_waiting_jobs => {
-                Operation::Finish { key, start, finished }
-            }
+            Some(start) if keeps_finished => Operation::Finish { key, start, finished },
             start => Operation::Reset { key, start, finished },
         })
     }
 }
 
-impl Shares {
-    fn check_group(&self, group: &str) -> Result<(), Refusal> {
-        self.check_enabled().map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
-        if group.is_empty() || group.len() > GROUP_NAME_BYTES_MAX {
-            let message = format!("a group id has 1 to {GROUP_NAME_BYTES_MAX} bytes");
-            return Err(Refusal::new(ErrorCode::InvalidGroupId, message));
-        }
-        Ok(())
+fn check_group(group: &str) -> Result<(), Refusal> {
+    if group.is_empty() || group.len() > GROUP_NAME_BYTES_MAX {
+        let message = format!("a group id has 1 to {GROUP_NAME_BYTES_MAX} bytes");
+        return Err(Refusal::new(ErrorCode::InvalidGroupId, message));
     }
+    Ok(())
+}
 
+impl Shares {
     /// Calls the group's coordinator, which has to be this node.
     async fn ask(&self, group: &str, request: ShareRequest) -> Result<ShareResponse, Refusal> {
-        self.check_group(group)?;
+        check_group(group)?;
         let call =
             async { self.groups.shard_of(group).await?.call(GroupRequest::Share(request)).await };
         match call.await.map_err(crate::coordinator::Error::code)? {
@@ -124,10 +119,6 @@ impl Shares {
         let group = request.group_id.clone();
         if group.trim().is_empty() {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "the group id is empty"));
-        }
-        if request.unknown_tagged_fields.get(RECEIPT_TAG).is_some() {
-            self.check_receipts()
-                .map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
         }
         let settings = self.settings(&group);
         let limits = MemberLimits {
@@ -180,7 +171,7 @@ impl Shares {
         if group.is_empty() {
             return Ok(Vec::new());
         }
-        self.check_group(group)?;
+        check_group(group)?;
         let mut all: Vec<Progress> = Vec::new();
         let mut is_done = self.runtime.partition_of(group).is_none();
         while !is_done {
@@ -189,7 +180,7 @@ impl Shares {
                 return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
             }
             let after = all.last().map(|row| (row.topic, row.partition));
-            let operation = if with_finished || !self.has_waiting_jobs() {
+            let operation = if with_finished {
                 Operation::Describe { group: group.into(), after }
             } else {
                 Operation::Summarize { group: group.into(), after }
@@ -244,10 +235,8 @@ impl Shares {
         let name: Arc<str> = group.as_str().into();
         let created = self.ensure_topic().await;
         let reset = |reset: Reset| {
-            let (this, operation) = (
-                Arc::clone(self),
-                reset.into_operation(Arc::clone(&name), self.has_waiting_jobs()),
-            );
+            let this = Arc::clone(self);
+            let operation = reset.into_operation(Arc::clone(&name));
             async move {
                 created?;
                 this.run(operation?).await?;

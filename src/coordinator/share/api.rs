@@ -33,11 +33,11 @@ pub enum RecordState {
     /// Its dead letter is not known to be written yet.
     Archiving,
     Archived,
-    /// Locked to the member whose id has this hash. Needs `Feature::WaitingJobs`.
+    /// Locked to the member whose id has this hash.
     Acquired([u8; 8]),
-    /// Like `Archiving`, for a job that left the log while it waited. Needs `Feature::JobIndex`.
+    /// Like `Archiving`, for a job that left the log while it waited.
     Removed,
-    /// Locked to the receipts with this holder. Needs `Feature::Receipts`.
+    /// Locked to the receipts with this holder.
     Held([u8; 8]),
 }
 
@@ -112,24 +112,13 @@ pub struct Token(pub(super) i64);
 
 /// A share-partition's state, as its new owner receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claimed<R = Ranges> {
+pub struct Claimed {
     pub token: Token,
     /// `None` until a leader has resolved `share.auto.offset.reset`.
     pub start: Option<Offset>,
     /// Sorted, disjoint and at or above the start. An offset in no range was never delivered.
-    pub ranges: R,
+    pub ranges: Ranges,
     pub mark: Option<DeadLetterMark>,
-}
-
-impl<R> Claimed<R> {
-    pub(super) fn map<T>(self, convert: impl FnOnce(R) -> T) -> Claimed<T> {
-        Claimed {
-            token: self.token,
-            start: self.start,
-            ranges: convert(self.ranges),
-            mark: self.mark,
-        }
-    }
 }
 
 /// The unfinished offsets that retention, compaction or DeleteRecords has removed.
@@ -211,6 +200,7 @@ pub enum Operation {
         group: Arc<str>,
         topics: Vec<TopicId>,
     },
+    /// Replaced by `Load`. It keeps its index, and is refused.
     Claim {
         key: Key,
         leader_epoch: LeaderEpoch,
@@ -236,7 +226,7 @@ pub enum Operation {
         group: Arc<str>,
         after: Option<(TopicId, PartitionIndex)>,
     },
-    /// Reads the ranges in Archiving, if the owner may write their letters to this topic now.
+    /// Replaced by `DueLettersIn`. It keeps its index, and is refused.
     DueLetters {
         key: Key,
         token: Token,
@@ -244,7 +234,7 @@ pub enum Operation {
     },
     /// Reads the shard's `Holds`. It belongs to no group.
     Holds,
-    /// A claim whose ranges come packed. This and the following need `Feature::WaitingJobs`.
+    /// Claims a share-partition: reads its state, and fences its earlier owner.
     Load {
         key: Key,
         leader_epoch: LeaderEpoch,
@@ -254,7 +244,8 @@ pub enum Operation {
         group: Arc<str>,
         after: Option<(TopicId, PartitionIndex)>,
     },
-    /// Like `DueLetters`, for the offsets from `first` to `last`.
+    /// Reads the ranges in Archiving from `first` to `last`, if the owner may write their letters
+    /// to this topic now.
     DueLettersIn {
         key: Key,
         token: Token,
@@ -271,7 +262,6 @@ pub enum Operation {
     /// A write that also replaces the count of expired records.
     Expire(Write, Expired),
     /// Like `Expire`, and replaces pages too. [`Outcome::Unfinished`] means that some had no space.
-    /// This and the following need `Feature::JobIndex`.
     WriteIndex(Write, Expired, Vec<IndexPage>),
     /// Reads some of the pages from an offset on.
     ReadIndex {
@@ -290,7 +280,8 @@ pub enum Operation {
 pub enum Outcome {
     Done,
     Unfinished,
-    Claimed(Claimed<Vec<Range>>),
+    /// No operation has this outcome. It keeps the indexes of the later ones.
+    Claimed,
     Described { rows: Vec<Progress>, is_last: bool },
     DueLetters(Vec<Range>),
     Holds(Holds),
@@ -356,8 +347,7 @@ impl Outcome {
     /// An upper bound of its encoded size.
     pub(super) fn bytes(&self) -> usize {
         match self {
-            Self::Done | Self::Unfinished | Self::InitialEpoch(_) => 0,
-            Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
+            Self::Done | Self::Unfinished | Self::Claimed | Self::InitialEpoch(_) => 0,
             Self::Loaded(claimed, _) => ROW_BYTES + claimed.ranges.packed_bytes(),
             Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,
             Self::Index { pages, .. } => pages.iter().map(IndexPage::size).sum(),

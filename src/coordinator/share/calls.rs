@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// A call to another node. Variants are only ever appended. Needs `Feature::ShareGroups`.
+/// A call to another node. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::coordinator) enum ShareCall {
     Apply {
@@ -40,7 +40,6 @@ pub(in crate::coordinator) enum ShareCall {
         reply: rpc::Reply<Vec<Listed>>,
     },
     Bounds(Vec<(TopicId, PartitionIndex)>, rpc::Reply<Vec<Option<Bounds>>>),
-    /// Needs `Feature::WaitingJobs`.
     Backlogs(Vec<Key>, rpc::Reply<()>),
 }
 
@@ -255,12 +254,10 @@ impl Shares {
             }
         }
         self.backlogs.note(by_node.remove(&self.runtime.local.node_id).unwrap_or_default());
-        if self.has_waiting_jobs() {
-            let calls = by_node
-                .into_iter()
-                .map(|(node, keys)| self.call(node, |reply| ShareCall::Backlogs(keys, reply)));
-            futures::future::join_all(calls).await;
-        }
+        let calls = by_node
+            .into_iter()
+            .map(|(node, keys)| self.call(node, |reply| ShareCall::Backlogs(keys, reply)));
+        futures::future::join_all(calls).await;
     }
 
     /// Serves another node's call.

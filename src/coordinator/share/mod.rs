@@ -48,7 +48,6 @@ use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::configs::share::ShareSettings;
 use crate::settings::{Only, broker};
 use crate::types::Offset;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicId};
 use api::{Operation, Outcome};
 use futures::future::join_all;
@@ -91,29 +90,6 @@ impl Shares {
         }
     }
 
-    /// Fails with the operator's next step until the metadata version enables share groups.
-    pub fn check_enabled(&self) -> Result<(), String> {
-        let version = self.runtime.local.metadata.image().state().metadata_version();
-        version.require(Feature::ShareGroups, "a share group")
-    }
-
-    /// The same for locks that belong to receipts.
-    pub fn check_receipts(&self) -> Result<(), String> {
-        let version = self.runtime.local.metadata.image().state().metadata_version();
-        version.require(Feature::Receipts, "a queue over HTTP")
-    }
-
-    /// Whether the metadata version enables `Feature::WaitingJobs`.
-    pub fn has_waiting_jobs(&self) -> bool {
-        self.runtime
-            .local
-            .metadata
-            .image()
-            .state()
-            .metadata_version()
-            .supports(Feature::WaitingJobs)
-    }
-
     /// The settings in force for a group.
     pub fn settings(&self, group: &str) -> ShareSettings {
         let local = &self.runtime.local;
@@ -133,16 +109,8 @@ impl Shares {
         key: Key,
         leader_epoch: LeaderEpoch,
     ) -> Result<(Claimed, Expired), StateError> {
-        let operation = if self.has_waiting_jobs() {
-            Operation::Load { key, leader_epoch }
-        } else {
-            Operation::Claim { key, leader_epoch }
-        };
-        match self.run(operation).await? {
+        match self.run(Operation::Load { key, leader_epoch }).await? {
             Outcome::Loaded(claimed, expired) => Ok((claimed, expired)),
-            Outcome::Claimed(claimed) => {
-                Ok((claimed.map(|ranges| Ranges::from(&*ranges)), Expired::default()))
-            }
             _ => Err(StateError::Unavailable),
         }
     }
@@ -152,17 +120,13 @@ impl Shares {
         self: &Arc<Self>,
         key: &Key,
     ) -> Result<Option<LeaderEpoch>, StateError> {
-        let version = self.runtime.local.metadata.image().state().metadata_version();
-        if !version.supports(Feature::JobIndex) {
-            return Ok(None);
-        }
         match self.run(Operation::InitialEpoch { key: key.clone() }).await? {
             Outcome::InitialEpoch(epoch) => Ok(epoch),
             _ => Err(StateError::Unavailable),
         }
     }
 
-    /// The pages of a share-partition's job index, in ascending order. Needs `Feature::JobIndex`.
+    /// The pages of a share-partition's job index, in ascending order.
     pub async fn read_index(
         self: &Arc<Self>,
         key: &Key,
@@ -189,7 +153,7 @@ impl Shares {
     ) -> Result<bool, StateError> {
         let operation = if !pages.is_empty() {
             Operation::WriteIndex(write, expired, pages)
-        } else if expired.count > 0 && self.has_waiting_jobs() {
+        } else if expired.count > 0 {
             Operation::Expire(write, expired)
         } else {
             Operation::Write(write)
@@ -211,12 +175,7 @@ impl Shares {
         topic: TopicId,
         [first, last]: [Offset; 2],
     ) -> Result<Vec<Range>, StateError> {
-        let operation = if self.has_waiting_jobs() {
-            Operation::DueLettersIn { key, token, topic, first, last }
-        } else {
-            Operation::DueLetters { key, token, topic }
-        };
-        match self.run(operation).await? {
+        match self.run(Operation::DueLettersIn { key, token, topic, first, last }).await? {
             Outcome::DueLetters(ranges) => Ok(ranges),
             _ => Err(StateError::Unavailable),
         }

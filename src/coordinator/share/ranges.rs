@@ -234,14 +234,6 @@ impl Ranges {
     }
 }
 
-impl From<&[Range]> for Ranges {
-    fn from(ranges: &[Range]) -> Self {
-        let mut all = Self::default();
-        all.replace(0..0, &merge(std::iter::empty(), ranges, Offset::ZERO));
-        all
-    }
-}
-
 impl PartialEq for Ranges {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())

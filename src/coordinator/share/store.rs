@@ -16,7 +16,6 @@ use crate::limits::share::{
     PACKED_BYTES_MAX, PLAIN_RANGES_MAX, RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL,
     STEP_BYTES, SUMMARY_RANGES_MAX, UPDATES_PER_SNAPSHOT,
 };
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +42,7 @@ pub struct Store {
 struct TopicState {
     /// Partitions at or above this count were added while the group read the topic.
     initial_count: i64,
-    /// The leader epoch of each of the others at that time. Empty below metadata version 10.
+    /// The leader epoch of each of the others at that time. Old records have none.
     initial_epochs: Vec<LeaderEpoch>,
     partitions: BTreeMap<PartitionIndex, Stored>,
 }
@@ -116,7 +115,7 @@ impl Stored {
 
     /// The record for `changes`, which are applied already. A snapshot comes when the updates have
     /// cost about as much.
-    fn record(&mut self, key: &Key, changes: &[Range], may_pack: bool) -> Encoded {
+    fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
         let ([least, most], len) = (UPDATES_PER_SNAPSHOT, self.ranges.len());
         self.updated_ranges += changes.len();
         if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
@@ -128,7 +127,7 @@ impl Stored {
         let layout = KeyLayout::of(key, self.updates);
         self.updates += 1;
         self.slots = self.slots.max(self.updates);
-        let value = match may_pack.then(|| Ranges::pack_changes(changes)).flatten() {
+        let value = match Ranges::pack_changes(changes) {
             Some(packed) => self.packed_value(packed),
             None => self.value(changes.iter().copied()),
         };
@@ -221,25 +220,19 @@ impl Store {
                 }
                 Outcome::Done
             }
-            Operation::Claim { key, leader_epoch } => {
-                // The caller has yet to learn of the metadata version.
-                if self.stored(&key).is_some_and(|it| it.ranges.len() > PLAIN_RANGES_MAX) {
-                    return Err(StateError::Unavailable);
-                }
-                Outcome::Claimed(
-                    self.claim(&key, leader_epoch, batch)?.map(|it| it.iter().collect()),
-                )
+            Operation::Claim { .. } | Operation::DueLetters { .. } => {
+                return Err(StateError::Unavailable);
             }
             Operation::Load { key, leader_epoch } => {
                 let expired = self.stored(&key).map(|it| it.expired).unwrap_or_default();
                 Outcome::Loaded(self.claim(&key, leader_epoch, batch)?, expired)
             }
-            Operation::Write(write) => self.write(topics, &write, None, Vec::new(), batch)?,
+            Operation::Write(write) => self.write(&write, None, Vec::new(), batch)?,
             Operation::Expire(write, expired) => {
-                self.write(topics, &write, Some(expired), Vec::new(), batch)?
+                self.write(&write, Some(expired), Vec::new(), batch)?
             }
             Operation::WriteIndex(write, expired, pages) => {
-                self.write(topics, &write, Some(expired), pages, batch)?
+                self.write(&write, Some(expired), pages, batch)?
             }
             Operation::ReadIndex { key, token, from } => {
                 self.owned(&key, token).map(|_| self.indexes.read(&key, from))?
@@ -264,9 +257,6 @@ impl Store {
             }
             Operation::Summarize { group, after } => {
                 self.describe(topics, &group, after, SUMMARY_RANGES_MAX)
-            }
-            Operation::DueLetters { key, token, topic } => {
-                self.due_letters(&key, token, topic, Offset::ZERO..=Offset(i64::MAX), batch)?
             }
             Operation::DueLettersIn { key, token, topic, first, last } => {
                 self.due_letters(&key, token, topic, first..=last, batch)?
@@ -298,10 +288,8 @@ impl Store {
         let known = topics.by_id(topic).filter(|_| !batch.is_full());
         let count = i64::from(known.ok_or(StateError::Unavailable)?.partition_count);
         let key = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
-        let mut value = Count { count, ..Default::default() };
-        if topics.supports(Feature::JobIndex) {
-            value.leader_epochs = topics.leader_epochs(topic);
-        }
+        let leader_epochs = topics.leader_epochs(topic);
+        let value = Count { count, leader_epochs, ..Default::default() };
         batch.push(KeyLayout::of(&key, 0).with(record::TOPIC, &value));
         self.set_initial(&key, value);
         Ok(())
@@ -329,9 +317,9 @@ impl Store {
         let claimed =
             Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
         let mut new = Stored { token, leader_epoch, sequence: 0, ..old };
-        self.check_capacity(key, &new, RANGES_MAX)?;
+        self.check_capacity(key, &new)?;
         // Deliveries wait for this record, and a snapshot may have megabytes.
-        batch.push(new.record(key, &[], false));
+        batch.push(new.record(key, &[]));
         self.put(key, new);
         self.last_token = token.0;
         self.write_last_token(batch);
@@ -380,7 +368,6 @@ impl Store {
 
     fn write(
         &mut self,
-        topics: &dyn Topics,
         write: &Write,
         expired: Option<Expired>,
         pages: Vec<IndexPage>,
@@ -394,24 +381,21 @@ impl Store {
         let start = write.start.max(old.start.unwrap_or(Offset(0)));
         let mut changes = write.ranges.clone();
         changes.retain(|range| range.first <= range.last);
-        // Release 0.1.1 would read a packed record as empty.
-        let may_pack = topics.supports(Feature::WaitingJobs);
-        let ranges_max = if may_pack { RANGES_MAX } else { PLAIN_RANGES_MAX };
         // A change adds at most two ranges. Only near a limit is it worth trying on a copy.
         let added = 2 * changes.len();
         if self.bytes >= SHARD_BYTES_MAX
-            || old.ranges.len() + added > ranges_max
+            || old.ranges.len() + added > RANGES_MAX
             || old.ranges.packed_bytes() + added * RANGE_BYTES > PACKED_BYTES_MAX
         {
             let mut trial = old.clone();
             trial.ranges.overlay(&changes, start);
-            self.check_capacity(key, &trial, ranges_max)?;
+            self.check_capacity(key, &trial)?;
         }
         let mut new = self.remove(key).ok_or(StateError::Fenced)?;
         new.start = Some(new.ranges.overlay(&changes, start));
         (new.sequence, new.mark) = (*sequence, *mark);
         new.expired = expired.unwrap_or(new.expired);
-        batch.push(new.record(key, &changes, may_pack));
+        batch.push(new.record(key, &changes));
         self.put(key, new);
         let mut outcome = Outcome::Done;
         for page in pages {
@@ -443,14 +427,14 @@ impl Store {
         mut new: Stored,
         batch: &mut Batch,
     ) -> Result<(), StateError> {
-        self.check_capacity(key, &new, RANGES_MAX)?;
+        self.check_capacity(key, &new)?;
         batch.push(new.snapshot(key));
         self.put(key, new);
         Ok(())
     }
 
     /// A full shard still accepts changes that do not grow it.
-    fn check_capacity(&self, key: &Key, new: &Stored, ranges_max: usize) -> Result<(), StateError> {
+    fn check_capacity(&self, key: &Key, new: &Stored) -> Result<(), StateError> {
         let grows = || {
             self.stored(key).is_none_or(|old| {
                 old.bytes() < new.bytes()
@@ -458,7 +442,7 @@ impl Store {
             })
         };
         let is_too_large =
-            new.ranges.len() > ranges_max || new.ranges.packed_bytes() > PACKED_BYTES_MAX;
+            new.ranges.len() > RANGES_MAX || new.ranges.packed_bytes() > PACKED_BYTES_MAX;
         if (is_too_large || self.bytes >= SHARD_BYTES_MAX) && grows() {
             return Err(StateError::Full);
         }

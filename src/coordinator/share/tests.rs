@@ -4,10 +4,10 @@ use super::api::{
     Expired, IndexPage, Key, Operation, Outcome, Progress, Range, RecordState, StateError, Token,
     Write,
 };
+use super::record::{self, Count, KeyLayout, RangeLayout, StateValue};
 use super::store::{Batch, Store};
 use crate::coordinator::group::record::Encoded;
 use crate::coordinator::group::{Topic, Topics};
-use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ const STATES: [RecordState; 7] = [
     RecordState::Held([9; 8]),
 ];
 
-struct OneTopic(MetadataVersion);
+struct OneTopic;
 
 impl Topics for OneTopic {
     fn by_name(&self, _: &str) -> Option<Topic> {
@@ -33,10 +33,6 @@ impl Topics for OneTopic {
 
     fn by_id(&self, id: TopicId) -> Option<Topic> {
         Some(Topic { name: "jobs".into(), id, partition_count: 2 })
-    }
-
-    fn supports(&self, feature: Feature) -> bool {
-        self.0.supports(feature)
     }
 
     fn each_name(&self, _: &mut dyn FnMut(&str)) {}
@@ -59,7 +55,7 @@ fn accepted(first: i64, last: i64) -> Range {
 impl Shard {
     fn apply(&mut self, operation: Operation) -> Result<Outcome, StateError> {
         let mut batch = Batch::default();
-        let outcome = self.store.apply(&OneTopic(MetadataVersion::LATEST), operation, &mut batch);
+        let outcome = self.store.apply(&OneTopic, operation, &mut batch);
         self.log.extend(batch.records);
         outcome
     }
@@ -68,14 +64,10 @@ impl Shard {
         self.apply(Operation::Initialize { group: key(0).group, topics: vec![TOPIC] }).unwrap();
     }
 
-    fn claim(
-        &mut self,
-        partition: i32,
-        epoch: i32,
-    ) -> Result<super::Claimed<Vec<Range>>, StateError> {
-        let operation = Operation::Claim { key: key(partition), leader_epoch: LeaderEpoch(epoch) };
+    fn claim(&mut self, partition: i32, epoch: i32) -> Result<super::Claimed, StateError> {
+        let operation = Operation::Load { key: key(partition), leader_epoch: LeaderEpoch(epoch) };
         match self.apply(operation)? {
-            Outcome::Claimed(claimed) => Ok(claimed),
+            Outcome::Loaded(claimed, _) => Ok(claimed),
             other => panic!("{other:?}"),
         }
     }
@@ -137,7 +129,8 @@ fn a_late_write_does_not_undo_an_accept() {
     let token = shard.claim(0, 0).unwrap().token;
     shard.write(token, 2, vec![accepted(3, 4)]).unwrap();
     shard.write(token, 1, vec![Range { state: RecordState::Available, ..accepted(3, 4) }]).unwrap();
-    assert_eq!(shard.claim(0, 0).unwrap().ranges, [Range { deliveries: 0, ..accepted(3, 4) }]);
+    let ranges = Vec::from_iter(shard.claim(0, 0).unwrap().ranges.iter());
+    assert_eq!(ranges, [Range { deliveries: 0, ..accepted(3, 4) }]);
 }
 
 #[test]
@@ -182,50 +175,77 @@ fn a_large_state_is_packed_and_a_change_to_it_stays_small() {
 }
 
 #[test]
-fn no_state_is_packed_while_an_older_release_may_read_it() {
-    let mut shard = Shard::default();
-    shard.initialize();
-    let token = shard.claim(0, 0).unwrap().token;
-    shard.write(token, 1, (5..32_773).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
-    let mut write = |range| {
-        let write = Write {
-            key: key(0),
-            token,
-            sequence: 2,
-            start: Offset(0),
-            ranges: vec![range],
-            mark: None,
-        };
-        shard.store.apply(
-            &OneTopic(Feature::ShareGroups.since()),
-            Operation::Write(write),
-            &mut Batch::default(),
-        )
+fn records_without_packed_ranges_epochs_or_an_index_load_whole_and_take_new_writes() {
+    let scattered = |all: std::ops::Range<i64>| all.map(|at| accepted(2 * at, 2 * at));
+    let plain = |sequence, slots, all: std::ops::Range<i64>| StateValue {
+        token: 1,
+        leader_epoch: LeaderEpoch(0),
+        sequence,
+        slots,
+        start: Offset(0),
+        ranges: scattered(all).map(RangeLayout::from).collect(),
+        mark: None,
+        ..Default::default()
     };
-    assert_eq!(write(accepted(1, 1)), Err(StateError::Full));
-    assert_eq!(write(accepted(0, 1)), Ok(Outcome::Done));
+    let count = |count| Count { count, ..Default::default() };
+    let layout = KeyLayout::of(&key(0), 0);
+    let log = vec![
+        layout.with(record::TOPIC, &count(2)),
+        KeyLayout::default().with(record::TOKENS, &count(1)),
+        layout.with(record::SNAPSHOT, &plain(1, 0, 1..1_000)),
+        layout.with(record::UPDATE, &plain(2, 1, 1_000..1_100)),
+    ];
+    let mut store = Store::default();
+    for Encoded { key, value } in log.clone() {
+        store.replay(key, value).unwrap();
+    }
+    let mut shard = Shard { store, log };
+
+    let claimed = shard.claim(0, 1).unwrap();
+    let token = claimed.token;
+    assert_eq!((token, claimed.start), (Token(2), Some(Offset(0))));
+    let firsts = Vec::from_iter(claimed.ranges.iter().map(|range| range.first));
+    assert_eq!(firsts, Vec::from_iter(scattered(1..1_100).map(|range| range.first)));
+    let epoch = shard.apply(Operation::InitialEpoch { key: key(0) });
+    assert_eq!(epoch, Ok(Outcome::InitialEpoch(None)));
+    let index = shard.apply(Operation::ReadIndex { key: key(0), token, from: Offset::ZERO });
+    assert_eq!(index, Ok(Outcome::Index { pages: Vec::new(), next: None }));
+
+    shard.write(token, 1, scattered(1_100..1_200).collect()).unwrap();
+    assert_eq!(shard.claim(0, 1).unwrap().ranges.len(), 1_199);
+    shard.assert_replays();
 }
 
 #[test]
-fn an_update_is_packed_unless_an_older_release_may_read_it() {
-    for (version, bytes) in
-        [(MetadataVersion::LATEST, 200..300), (Feature::ShareGroups.since(), 2_000..2_100)]
-    {
-        let mut shard = Shard::default();
-        shard.initialize();
-        let token = shard.claim(0, 0).unwrap().token;
-        let scattered = |all: std::ops::Range<i64>| all.map(|at| accepted(2 * at, 2 * at));
-        shard.write(token, 1, scattered(1..1_000).collect()).unwrap();
-        let cleared = Range { state: RecordState::Available, deliveries: 0, ..accepted(2, 2) };
-        let ranges = [cleared].into_iter().chain(scattered(1_000..1_099)).collect();
-        let write = Write { key: key(0), token, sequence: 2, start: Offset(0), ranges, mark: None };
-        let mut batch = Batch::default();
-        shard.store.apply(&OneTopic(version), Operation::Write(write), &mut batch).unwrap();
-        let written = batch.records[0].value.as_ref().unwrap().len();
-        assert!(bytes.contains(&written), "{written}");
-        shard.log.extend(batch.records);
-        shard.assert_replays();
+fn a_replaced_operation_is_refused_and_fences_nobody() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    let before = shard.log.len();
+    for operation in [
+        Operation::Claim { key: key(0), leader_epoch: LeaderEpoch(1) },
+        Operation::DueLetters { key: key(0), token, topic: TOPIC },
+    ] {
+        assert_eq!(shard.apply(operation), Err(StateError::Unavailable));
     }
+    assert_eq!(shard.log.len(), before);
+    assert_eq!(shard.write(token, 1, vec![accepted(0, 0)]), Ok(()));
+}
+
+#[test]
+fn an_update_is_packed() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    let scattered = |all: std::ops::Range<i64>| all.map(|at| accepted(2 * at, 2 * at));
+    shard.write(token, 1, scattered(1..1_000).collect()).unwrap();
+    let cleared = Range { state: RecordState::Available, deliveries: 0, ..accepted(2, 2) };
+    let ranges = [cleared].into_iter().chain(scattered(1_000..1_099)).collect();
+    let before = shard.log.len();
+    shard.write(token, 2, ranges).unwrap();
+    let written = shard.log[before].value.as_ref().unwrap().len();
+    assert!((200..300).contains(&written), "{written}");
+    shard.assert_replays();
 }
 
 #[test]
@@ -346,7 +366,7 @@ proptest! {
         shard.assert_replays();
         model.retain(|_, kept| *kept != (RecordState::Available, 0));
         let claimed = shard.claim(0, 0).unwrap();
-        let each = |it: &Range| {
+        let each = |it: Range| {
             let kept = (it.state, it.deliveries);
             (it.first.0..=it.last.0).map(move |offset| (offset, kept))
         };

@@ -14,9 +14,7 @@ use crate::metadata::Image;
 use crate::partition::late::Moment;
 use crate::partition::{self, Marker, Partition};
 use crate::protocol::ErrorCode;
-use crate::rpc::Reply;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicPartition};
 use futures::future::{BoxFuture, join_all};
 use std::collections::BTreeMap;
@@ -96,7 +94,18 @@ impl Markers {
             join_all(names.iter().map(|name| self.write_here(marker, name, None))).await
         } else {
             let Some(network) = &self.network else { return names };
-            let request = |reply| self.request(image, *marker, names.clone(), reply);
+            // A node that was removed coordinates nothing, and is about to unload its shards.
+            let Some(own) = image.broker(self.groups.local.node_id) else { return names };
+            let with_epoch = |name: &TopicPartition| {
+                let state = image.partition(name);
+                (name.clone(), state.map_or(LeaderEpoch::NONE, |state| state.leader_epoch))
+            };
+            let request = |reply| PeerRequest::WriteFencedMarkers {
+                marker: *marker,
+                attempt: self.attempts.current(own.id, own.epoch),
+                partitions: names.iter().map(with_epoch).collect(),
+                reply,
+            };
             let codes = tokio::select! {
                 biased;
                 codes = network.call(leader, request) => codes,
@@ -111,26 +120,6 @@ impl Markers {
         let is_done = |code| matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch);
         let mut codes = codes.into_iter();
         names.into_iter().filter(|_| !codes.next().is_some_and(is_done)).collect()
-    }
-
-    fn request(
-        &self,
-        image: &Image,
-        marker: Marker,
-        names: Vec<TopicPartition>,
-        reply: Reply<Vec<i16>>,
-    ) -> PeerRequest {
-        let is_fenced = image.state().metadata_version().supports(Feature::ReplicaAudit);
-        let Some(own) = image.broker(self.groups.local.node_id).filter(|_| is_fenced) else {
-            return PeerRequest::WriteMarkers { marker, partitions: names, reply };
-        };
-        let with_epoch = |name: TopicPartition| {
-            let epoch = image.partition(&name).map_or(LeaderEpoch::NONE, |one| one.leader_epoch);
-            (name, epoch)
-        };
-        let attempt = self.attempts.current(own.id, own.epoch);
-        let partitions = names.into_iter().map(with_epoch).collect();
-        PeerRequest::WriteFencedMarkers { marker, attempt, partitions, reply }
     }
 
     /// Resolves once a node has lost its leaderships, so that a call need not run to its deadline.

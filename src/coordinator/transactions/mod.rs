@@ -31,7 +31,6 @@ use crate::protocol::{ErrorCode, Str};
 use crate::rpc::{Declined, Payload};
 use crate::settings::broker;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -92,12 +91,6 @@ impl Transactions {
         }
     }
 
-    /// Fails with the operator's next step until the metadata version enables transactions.
-    pub fn check_enabled(&self) -> Result<(), String> {
-        let version = self.runtime.local.metadata.image().state().metadata_version();
-        version.require(Feature::Transactions, "a transactional producer")
-    }
-
     /// Creates `__transaction_state` unless it exists.
     pub async fn ensure_topic(&self) -> Result<(), metadata::Error> {
         self.runtime.ensure_topic().await
@@ -123,7 +116,6 @@ impl Transactions {
         fresh: Option<ProducerId>,
         connection: Option<&Connection>,
     ) -> Result<txn::Response, ErrorCode> {
-        self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -266,7 +258,6 @@ impl Transactions {
         version: i16,
         request: OffsetCommitRequest,
     ) -> Result<OffsetCommitResponse, ErrorCode> {
-        self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
         let name = self.offsets_partition(&request.group_id)?;
         let shard = self.markers.groups.loaded_shard(name.partition).await.map_err(Error::code)?;
         let mut guard =
@@ -284,8 +275,7 @@ impl Transactions {
             }
         }
         // Whichever node took this transaction's first offsets has made sure that they were not late.
-        let cluster = self.runtime.local.metadata.image().state().metadata_version();
-        if version >= COMMIT_REPEATED_SINCE && cluster.supports(Feature::OffsetsAfterAborts) {
+        if version >= COMMIT_REPEATED_SINCE {
             guard.trust_opening();
         }
         writer.screen(shard.partition(), &mut guard, &|stored| repeats(&request, stored)).map_err(
@@ -313,10 +303,7 @@ impl Transactions {
 
     /// Appends a marker to a partition that this node leads, and waits until it is replicated.
     pub async fn write_marker(&self, marker: &Marker, name: &TopicPartition) -> ErrorCode {
-        match self.check_enabled() {
-            Ok(()) => self.markers.write_here(marker, name, None).await,
-            Err(_) => ErrorCode::UnsupportedVersion,
-        }
+        self.markers.write_here(marker, name, None).await
     }
 
     /// Serves another node's call.
@@ -339,10 +326,8 @@ impl Transactions {
                     reply.with(&this.markers.groups.export_page(shard, &from).await)
                 }
                 PeerRequest::Share(call) => this.shares.serve_peer(call).await,
-                PeerRequest::WriteMarkers { marker, partitions, reply } => {
-                    let writes = partitions.iter().map(|name| this.write_marker(&marker, name));
-                    let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
-                    reply.with(&codes.collect())
+                PeerRequest::WriteMarkers { partitions, reply, .. } => {
+                    reply.with(&vec![ErrorCode::UnsupportedVersion.to_i16(); partitions.len()])
                 }
                 PeerRequest::WriteFencedMarkers { marker, attempt, partitions, reply } => {
                     let writes = partitions.iter().map(|(name, epoch)| {

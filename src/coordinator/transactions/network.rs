@@ -26,18 +26,18 @@ const LIMIT: Duration = Duration::from_millis(PEER_CALL_MS);
 pub(in crate::coordinator) enum PeerRequest {
     /// From a partition leader to a coordinator, which names the partitions that are not in the transaction.
     Enlist(Enlistment, Reply<Result<Vec<TopicPartition>, i16>>),
-    /// From a coordinator to a partition leader, which gives one code per partition.
+    /// Replaced by `WriteFencedMarkers`. It keeps its index, and is refused.
     WriteMarkers { marker: Marker, partitions: Vec<TopicPartition>, reply: Reply<Vec<i16>> },
-    /// As `WriteMarkers`, but rejected once it was retried. Needs `Feature::ReplicaAudit`.
+    /// From a coordinator to a partition leader, which gives one code per partition. The leader
+    /// rejects a call that was retried since.
     WriteFencedMarkers {
         marker: Marker,
         attempt: Attempt,
         partitions: Vec<(TopicPartition, LeaderEpoch)>,
         reply: Reply<Vec<i16>>,
     },
-    /// Needs `Feature::ShareGroups`.
     Share(ShareCall),
-    /// From the controller to a group coordinator. Needs `Feature::Tiering`.
+    /// From the controller to a group coordinator.
     Offsets { shard: PartitionIndex, from: OffsetsCursor, reply: Reply<Option<OffsetsPage>> },
 }
 

@@ -294,7 +294,7 @@ fn verdict(link: &Link, row: &PartitionProduceResponse) -> Result<Stored, Client
     Err(link.refusal(row.index.0, row.error_code, detail.or(row.error_message.as_deref())))
 }
 
-/// For a partition that has too many idempotency keys. An older leader does not say how old they are.
+/// For a partition that has too many idempotency keys.
 fn time_until_room(topic: &TopicRules, row: &PartitionProduceResponse) -> Duration {
     let age_ms = row.unknown_tagged_fields.count(KEY_AGE_TAG).unwrap_or(0) as u64;
     Duration::from_millis(topic.key_lifetime_ms.unsigned_abs().saturating_sub(age_ms))

@@ -5,7 +5,6 @@ use super::{
     Acl, Acls, DecoyKey, Entity, EntityName, Limit, Membership, Memberships, Quota, QuotaKind,
     Rate, ScramCredential, ScramMechanism,
 };
-use crate::types::version::Feature;
 use aws_lc_rs::digest;
 use rpds::RedBlackTreeMapSync as Map;
 use serde::{Deserialize, Serialize};
@@ -29,13 +28,6 @@ pub enum Change {
 }
 
 impl Change {
-    /// The feature that must be enabled before these changes are proposed.
-    pub fn feature_of(changes: &[Self]) -> Option<Feature> {
-        let is_membership =
-            |change: &Self| matches!(change, Self::AddMembership(_) | Self::RemoveMembership(_));
-        changes.iter().any(is_membership).then_some(Feature::GroupPrincipals)
-    }
-
     /// The change that removes what this one sets.
     pub fn removal(&self) -> Self {
         match self.clone() {

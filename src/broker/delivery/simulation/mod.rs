@@ -80,7 +80,7 @@ fn a_letter_repeats_without_any_one_of_its_defences() {
 fn a_planned_move_breaks_key_order_without_stored_locks() {
     let breaks = |seed| {
         let mut world = World::new(seed);
-        world.policy.stores_locks = false;
+        world.omitted = Some(Defence::StoredLocks);
         world.run().is_err_and(|violation| violation.contains("during a lock"))
     };
     assert!((1..=SEEDS).any(breaks));

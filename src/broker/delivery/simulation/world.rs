@@ -5,7 +5,8 @@ mod receipts;
 
 use super::super::deposit::is_due;
 use super::super::state::{
-    AckKind, Batch, Mark, Owner, Policy, Route, SharePartition, Take, is_missing,
+    AckKind, Batch, Mark, Owner, Policy, Route, SharePartition, Stored, StoredRange, StoredState,
+    Take, is_missing,
 };
 use super::super::{pages, stored};
 use super::judge::{Delivery, Judge, Verdict};
@@ -74,6 +75,8 @@ pub(super) enum Defence {
     FencedClose,
     /// A redrive fences a batch that it skips whole.
     FencedBatch,
+    /// The locks that key order rests on outlive their leader.
+    StoredLocks,
 }
 
 #[derive(Default)]
@@ -204,8 +207,6 @@ impl World {
             is_ordered: random.chance(50),
             has_dead_letters: true,
             has_delays: random.chance(50),
-            stores_locks: true,
-            stores_index: true,
             tracked_max: if random.chance(30) { 12 } else { 1_000 },
         };
         let mut world = Self {
@@ -339,7 +340,15 @@ impl World {
         self.epoch += i32::from(self.random.chance(80));
         let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
         let Ok(Outcome::Loaded(claimed, _)) = self.apply(claim) else { panic!("no claim") };
-        let stored = stored::of_claim(&claimed, claimed.start.unwrap());
+        let Stored { start, ranges, mark } = stored::of_claim(&claimed, claimed.start.unwrap());
+        let forgets_locks = self.omitted == Some(Defence::StoredLocks);
+        let ranges = ranges.map(move |range| match range.state {
+            StoredState::Acquired { .. } if forgets_locks => {
+                StoredRange { state: StoredState::Available, ..range }
+            }
+            _ => range,
+        });
+        let stored = Stored { start, ranges, mark };
         let read = Operation::ReadIndex { key: key(), token: claimed.token, from: Offset::ZERO };
         let Ok(Outcome::Index { pages, .. }) = self.apply(read) else { panic!("no index") };
         let end = Offset(self.log_end);
@@ -683,7 +692,6 @@ impl World {
                             self.step,
                         );
                     } else if self.policy.is_ordered
-                        && self.policy.stores_locks
                         && matches!(kind, AckKind::Accept | AckKind::Gap)
                     {
                         self.judge.confirm((id, member, offset), false, self.step);
@@ -774,7 +782,14 @@ impl World {
             let searched_to = Offset(to as i64);
             return Ok(Message::Deposited { written, finished, searched_to, has_left: false });
         }
-        let due = match self.apply(Operation::DueLetters { key: key(), token, topic }) {
+        let ask = Operation::DueLettersIn {
+            key: key(),
+            token,
+            topic,
+            first: Offset::ZERO,
+            last: Offset(i64::MAX),
+        };
+        let due = match self.apply(ask) {
             Ok(Outcome::DueLetters(due)) => Some(due),
             _ => None,
         };

@@ -57,7 +57,7 @@ impl SharePartition {
                     let until_ms = now_ms.saturating_add(policy.lock_ms);
                     run.state = State::Acquired(Lock { until_ms, ..lock });
                     // A successor's copy of the lock must not have started before the renewal.
-                    needs_write |= policy.stores_lock(run);
+                    needs_write |= run.stores_lock();
                     return;
                 }
                 AckKind::Accept if Mutant::ShareAcceptNotStored.is_active() => {

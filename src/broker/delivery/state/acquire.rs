@@ -159,7 +159,7 @@ impl SharePartition {
         self.repeat_fetches =
             if take.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
         let mut runs = take.acquired.iter().flat_map(|it| self.runs.overlapping(&it.offsets));
-        runs.any(|run| self.policy.stores_lock(run) && run.durability != Durability::Stored)
+        runs.any(|run| run.stores_lock() && run.durability != Durability::Stored)
     }
 
     /// Takes back records that were not sent. That uses up no delivery.
@@ -408,13 +408,13 @@ impl SharePartition {
     fn lock(&mut self, take: &Take, picks: &[(Range<Offset>, ())], now_ms: i64) {
         let lock = Lock { owner: take.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
         let among = u16::try_from(take.records()).unwrap_or(u16::MAX);
-        let (totals, policy) = (&mut self.totals, self.policy);
+        let totals = &mut self.totals;
         self.runs.update(picks, |run, ()| {
             if run.deliveries > 0 {
                 totals.redelivered += run.len().unsigned_abs();
             }
             run.state = State::Acquired(lock);
-            if policy.stores_lock(run) {
+            if run.stores_lock() {
                 run.durability = Durability::Unwritten;
             }
             run.deliveries = run.deliveries.saturating_add(1);

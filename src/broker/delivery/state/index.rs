@@ -215,7 +215,7 @@ impl SharePartition {
     pub(crate) fn refresh_index(&mut self) {
         let index = &mut self.index;
         index.pause = index.pause.saturating_sub(1);
-        if !self.policy.stores_index || index.pause > 0 || index.is_due || index.writing.is_some() {
+        if index.pause > 0 || index.is_due || index.writing.is_some() {
             return;
         }
         let unfinished = self.waiting.len() + self.runs.iter().map(Run::len).sum::<i64>();

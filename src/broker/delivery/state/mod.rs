@@ -65,10 +65,6 @@ pub(crate) struct Policy {
     pub(crate) is_ordered: bool,
     pub(crate) has_dead_letters: bool,
     pub(crate) has_delays: bool,
-    /// Whether the locks that key order rests on outlive their leader.
-    pub(crate) stores_locks: bool,
-    /// Whether the store takes the job index, and the dead letters of removed jobs.
-    pub(crate) stores_index: bool,
     /// Unfinished records beyond which no more are read.
     pub(crate) tracked_max: i64,
 }
@@ -97,18 +93,10 @@ impl Policy {
     fn discard(&self, run: &mut Run, log_start: Offset) -> u64 {
         let is_job = run.turn == Turn::Removed;
         // A member that has the job may still complete it.
-        let needs_letter = is_job && run.lock().is_none() && self.stores_index;
+        let needs_letter = is_job && run.lock().is_none();
         run.change(if needs_letter { self.given_up(Cause::Removed) } else { State::Finished });
         let end = if is_job { run.offsets.end } else { run.offsets.end.min(log_start) };
         len(&(run.offsets.start..end)).unsigned_abs()
-    }
-
-    /// Whether the run has a lock that outlives its leader. Others are not stored, as in Kafka.
-    fn stores_lock(&self, run: &Run) -> bool {
-        run.lock().is_some_and(|lock| {
-            lock.owner.is_receipt()
-                || (self.stores_locks && (run.key.is_some() || lock.is_inherited()))
-        })
     }
 
     /// Ends a lock without a result. A member's inherited one never gives its record up, because members

@@ -189,7 +189,7 @@ impl SharePartition {
                 State::Acquired(lock) if lock.owner.is_receipt() => {
                     (StoredState::Held(Holder(lock.owner.member)), run.deliveries)
                 }
-                State::Acquired(lock) if self.policy.stores_lock(run) => {
+                State::Acquired(lock) if run.stores_lock() => {
                     (StoredState::Acquired { member: lock.owner.member }, run.deliveries)
                 }
                 State::Acquired(_) => (StoredState::Available, run.deliveries.saturating_sub(1)),
@@ -222,11 +222,7 @@ impl SharePartition {
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Writing) {
             run.durability = outcome;
             // The store may have moved its start past the record, and would then drop its next lock.
-            if !is_stored
-                && run.state == State::Finished
-                && self.policy.stores_locks
-                && self.policy.is_ordered
-            {
+            if !is_stored && run.state == State::Finished && self.policy.is_ordered {
                 continue;
             }
             match run.undo.take() {

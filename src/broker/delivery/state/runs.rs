@@ -197,6 +197,13 @@ impl Run {
         }
     }
 
+    /// Whether it has a lock that outlives its leader. Others are not stored, as in Kafka.
+    pub(super) fn stores_lock(&self) -> bool {
+        self.lock().is_some_and(|lock| {
+            lock.owner.is_receipt() || self.key.is_some() || lock.is_inherited()
+        })
+    }
+
     /// Whether `other` continues it.
     fn is_like(&self, other: &Self) -> bool {
         if self.key.or(other.key).is_some() || self.offsets.end != other.offsets.start {

@@ -21,8 +21,6 @@ const KAFKA: Policy = Policy {
     is_ordered: false,
     has_dead_letters: false,
     has_delays: false,
-    stores_locks: true,
-    stores_index: true,
     tracked_max: 20_000,
 };
 const ORDERED: Policy = Policy { is_ordered: true, ..KAFKA };
@@ -594,16 +592,14 @@ fn a_trickle_makes_few_pages_and_jobs_that_do_not_wait_make_none() {
 }
 
 #[test]
-fn the_index_and_the_letters_of_removed_jobs_wait_for_the_metadata_version() {
-    for (stores_index, count) in [(false, 0), (true, 10)] {
-        let mut it = delayed(Policy { has_dead_letters: true, stores_index, ..DELAYED }, 10);
-        assert_eq!(it.store_index(), count);
-        it.fail_over(it.state.policy);
-        it.fetch(ANN, 1);
-        it.state.advance(0, Offset(25));
-        it.write(true);
-        assert_eq!((it.state.dead_letters().count(), it.state.totals().expired), (count, 25));
-    }
+fn the_index_gives_removed_jobs_their_letters_after_a_failover() {
+    let mut it = delayed(Policy { has_dead_letters: true, ..DELAYED }, 10);
+    assert_eq!(it.store_index(), 10);
+    it.fail_over(it.state.policy);
+    it.fetch(ANN, 1);
+    it.state.advance(0, Offset(25));
+    it.write(true);
+    assert_eq!((it.state.dead_letters().count(), it.state.totals().expired), (10, 25));
 }
 
 #[test]

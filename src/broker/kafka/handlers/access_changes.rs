@@ -13,7 +13,6 @@ use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::security::access::{
     Acl, AclFilter, Change, NameMatch, Operation, PatternType, Permission, ResourceType, Rules,
 };
-use crate::types::version::Feature;
 
 /// In filters: every value.
 const ANY: i8 = 1;
@@ -44,19 +43,8 @@ pub(super) fn applied(broker: &Broker) -> Arc<Rules> {
 
 /// The rules with every change that was acknowledged so far, so that a removal misses nothing.
 pub(super) async fn latest(broker: &Broker) -> Result<Arc<Rules>, Refused> {
-    require_version(broker)?;
     broker.context.metadata.alter_access(Vec::new()).await?;
     Ok(applied(broker))
-}
-
-fn require_version(broker: &Broker) -> Result<(), Refused> {
-    require(broker, Feature::Security, "managing users, ACLs and quotas")
-}
-
-fn require(broker: &Broker, feature: Feature, what: &str) -> Result<(), Refused> {
-    let version = broker.context.metadata.image().state().metadata_version();
-    let enabled = version.require(feature, what);
-    enabled.map_err(|message| Refused { code: ErrorCode::UnsupportedVersion, message })
 }
 
 pub(super) fn check_count(items: usize) -> Result<(), Refused> {
@@ -76,14 +64,6 @@ pub(super) async fn commit(
 ) -> Result<(), Refused> {
     if changes.is_empty() {
         return Ok(());
-    }
-    require_version(broker)?;
-    let is_on_subject = |it: &Change| matches!(it, Change::AddAcl(acl) if acl.resource_type == ResourceType::Subject);
-    if changes.iter().any(is_on_subject) {
-        require(broker, Feature::Schemas, "an ACL on a subject")?;
-    }
-    if let Some(feature) = Change::feature_of(&changes) {
-        require(broker, feature, "a membership of a group")?;
     }
     check_count(changes.len())?;
     check_room(&applied(broker), &changes)?;

@@ -144,22 +144,14 @@ async fn released(
     may_delete.then_some(deletion).ok_or(ErrorCode::RequestTimedOut)
 }
 
-/// Commits the new log starts, so that no later leader serves the records again. Returns whether
-/// the metadata holds them; before it can, a leader with a lease decides alone.
+/// Commits the new log starts, so that no later leader serves the records again.
 async fn decide(
     broker: &Broker,
     image: &Image,
     deletions: &[&Deletion],
     deadline: Instant,
-) -> Result<bool, ErrorCode> {
+) -> Result<(), ErrorCode> {
     let metadata = &broker.context.metadata;
-    if !image.state().holds_bounds() {
-        return if metadata.may_be_fenced() {
-            Err(ErrorCode::NotLeaderOrFollower)
-        } else {
-            Ok(false)
-        };
-    }
     let mut advances = Vec::new();
     for deletion in deletions {
         if deletion.bounds(image).is_some_and(|bounds| bounds.start() < deletion.upto) {
@@ -172,29 +164,26 @@ async fn decide(
     // As in Kafka, a timeout of zero only means not to wait for the followers.
     let deadline = deadline.max(Instant::now() + Duration::from_millis(CONTROL_CALL_MS_MAX));
     let committed = metadata.advance_bounds(AdvanceBounds::batches(advances), deadline).await;
-    committed.map(|()| true).map_err(|_| ErrorCode::RequestTimedOut)
+    committed.map_err(|_| ErrorCode::RequestTimedOut)
 }
 
 async fn delete(
     broker: &Broker,
     call: &Call,
     deletion: Deletion,
-    decided: Result<bool, ErrorCode>,
+    decided: Result<(), ErrorCode>,
     deadline: Instant,
 ) -> Result<Offset, ErrorCode> {
     let context = &broker.context;
     let code = |error| errors::partition_code(&error);
     let (partition, wanted) = (&deletion.partition, deletion.upto);
-    if decided? {
-        // The controller skips the decision of a deposed leader.
-        let bounds = deletion.bounds(&context.metadata.image());
-        let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
-        partition.set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
-        let partition = Arc::clone(partition);
-        spawn::blocking("delete records", move || partition.adopt_log_start()).await;
-    } else {
-        partition.delete_records(wanted).await.map_err(code)?;
-    }
+    decided?;
+    // The controller skips the decision of a deposed leader.
+    let bounds = deletion.bounds(&context.metadata.image());
+    let bounds = bounds.filter(|bounds| bounds.start() >= wanted);
+    partition.set_bounds(bounds.ok_or(ErrorCode::NotLeaderOrFollower)?);
+    let adopting = Arc::clone(partition);
+    spawn::blocking("delete records", move || adopting.adopt_log_start()).await;
     let wake = Arc::new(Notify::new());
     let _watch = partition.watch(Arc::clone(&wake));
     loop {

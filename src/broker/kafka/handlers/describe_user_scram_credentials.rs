@@ -13,7 +13,6 @@ use crate::protocol::messages::describe_user_scram_credentials::{
 use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::security::access::{MembershipList, Rules, ScramMechanism, audit};
 use crate::types::tags::{CREDENTIAL_TAG, MEMBERSHIP_TAG};
-use crate::types::version::Feature;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -55,18 +54,15 @@ pub(in crate::kafka) async fn handle(
     DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
-/// Until the cluster can store memberships, the response lacks the field, as an older release's does.
 fn memberships(Broker { context, .. }: &Broker) -> DescribeUserScramCredentialsResponse {
     let image = context.metadata.image();
     let mut response = DescribeUserScramCredentialsResponse::default();
-    if image.state().metadata_version().supports(Feature::GroupPrincipals) {
-        let list = MembershipList {
-            is_enforced: image.applies_groups(context.node_id, &context.config),
-            memberships: image.state().access().memberships().iter().cloned().collect(),
-        };
-        let json = serde_json::to_vec(&list).expect("invariant: plain data encodes");
-        response.unknown_tagged_fields.push(MEMBERSHIP_TAG, json.into());
-    }
+    let list = MembershipList {
+        is_enforced: image.applies_groups(context.node_id, &context.config),
+        memberships: image.state().access().memberships().iter().cloned().collect(),
+    };
+    let json = serde_json::to_vec(&list).expect("invariant: plain data encodes");
+    response.unknown_tagged_fields.push(MEMBERSHIP_TAG, json.into());
     response
 }
 

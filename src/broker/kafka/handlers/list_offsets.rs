@@ -70,7 +70,7 @@ pub(in crate::kafka) async fn handle(
         for partition in &topic.partitions {
             let listed = look_ups.next().await.expect("invariant: one result for each partition");
             let mut row = row(partition.partition_index, listed);
-            if wants_horizon && listed.is_ok() && image.state().holds_bounds() {
+            if wants_horizon && listed.is_ok() {
                 add_horizon(broker, image, &topic.name, &mut row);
             }
             partitions.push(row);

@@ -25,7 +25,6 @@ use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::security::access::{Operation, Resource, audit};
 use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
 use crate::types::tier::{ATTACH_MARKER, Attachment};
-use crate::types::version::Feature;
 use crate::types::{Offset, TopicName, TopicPartition};
 
 /// The rest of an accepted request. An attachment appends nothing.
@@ -85,8 +84,6 @@ fn admit<'a>(
     request: &'a ProduceRequest,
 ) -> Result<(Arc<Partition>, &'a [u8]), ProduceFailure> {
     let image = broker.context.metadata.image();
-    let enabled = image.state().metadata_version().require(Feature::Restore, "a restore");
-    enabled.map_err(|message| failure(ErrorCode::UnsupportedVersion, message))?;
     let (topic, data) = match &request.topic_data[..] {
         [topic] if topic.partition_data.len() == 1 && request.acks == -1 => {
             (topic, &topic.partition_data[0])
@@ -171,8 +168,6 @@ fn attach(
         return Err(failure(ErrorCode::ClusterAuthorizationFailed, message));
     }
     let metadata = broker.context.metadata.clone();
-    let enabled = metadata.image().state().metadata_version().require(Feature::Tiering, "a tier");
-    enabled.map_err(|message| failure(ErrorCode::UnsupportedVersion, message))?;
     let tiering = broker.hooks.tiering.clone().ok_or(ErrorCode::UnsupportedVersion)?;
     let call = call.clone();
     Ok(Box::pin(async move {

@@ -9,7 +9,6 @@ use crate::metadata::state::receipts::Receipts;
 use crate::protocol::ErrorCode;
 use crate::tiering::Removal;
 use crate::types::TopicId;
-use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +22,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// The metadata by which to judge a deletion. The caller may just have set or lifted a topic's
 /// protection through another node.
 pub(super) async fn image_for_deletion(broker: &Broker) -> Arc<Image> {
-    let metadata = &broker.context.metadata;
-    let image = metadata.image();
-    if !image.state().metadata_version().supports(Feature::DeletionProtection) {
-        return image;
-    }
-    metadata.current_image(CATCH_UP_MAX).await
+    broker.context.metadata.current_image(CATCH_UP_MAX).await
 }
 
 /// What a request would remove that did not reach the bucket.

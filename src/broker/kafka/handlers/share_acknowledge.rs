@@ -40,7 +40,7 @@ async fn acknowledge(
     let (delivery, group, member) =
         admit(broker, call, request.group_id.as_ref(), request.member_id.as_ref(), &acks)?;
     let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch: None };
-    let member = match receipts::mode(broker, &request.unknown_tagged_fields)? {
+    let member = match receipts::mode(&request.unknown_tagged_fields)? {
         Some(mode) => Member::with_receipts(group, mode, &[]),
         None => delivery.begin(&call.shares, &session)?,
     };

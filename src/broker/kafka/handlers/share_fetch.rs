@@ -80,7 +80,7 @@ async fn fetch(
         forgotten.extend(topic.partitions.iter().map(|index| (topic.topic_id, *index)));
     }
     let named: Vec<_> = acks.keys().copied().collect();
-    let mode = receipts::mode(broker, &request.unknown_tagged_fields)?;
+    let mode = receipts::mode(&request.unknown_tagged_fields)?;
     let member = if let Some(mode) = mode {
         if std::mem::take(&mut acks).values().any(|batches| !batches.is_empty()) {
             return Err(Refusal::invalid("a fetch with receipts cannot acknowledge records"));

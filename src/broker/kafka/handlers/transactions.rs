@@ -58,25 +58,24 @@ pub(super) fn abortable_as(error: ErrorCode, knows_abortable: bool) -> ErrorCode
 }
 
 /// Why FindCoordinator of this version can never succeed for `id`, in a form that stops the client.
-pub(super) fn refusal(broker: &Broker, version: i16, id: &str) -> Option<(ErrorCode, String)> {
-    let (code, message) = match broker.context.coordinators.transactions().check_enabled() {
-        Err(message) => (ErrorCode::UnsupportedVersion, message),
-        Ok(()) if id.len() > ID_BYTES_MAX => {
-            (ErrorCode::InvalidRequest, format!("a transactional id may have {ID_BYTES_MAX} bytes"))
-        }
-        Ok(()) => return None,
-    };
+pub(super) fn refusal(version: i16, id: &str) -> Option<(ErrorCode, String)> {
+    if id.len() <= ID_BYTES_MAX {
+        return None;
+    }
     // librdkafka retries every other code until it times out. It prints the message with this one.
-    let is_old = version < FIND_BATCHED_SINCE;
-    Some((if is_old { ErrorCode::TransactionalIdAuthorizationFailed } else { code }, message))
+    let code = if version < FIND_BATCHED_SINCE {
+        ErrorCode::TransactionalIdAuthorizationFailed
+    } else {
+        ErrorCode::InvalidRequest
+    };
+    Some((code, format!("a transactional id may have {ID_BYTES_MAX} bytes")))
 }
 
 /// Creates `__transaction_state` on first use, and waits a little for its leaders.
 pub(super) async fn make_topic(broker: &Broker) {
     let context = &broker.context;
     let transactions = context.coordinators.transactions();
-    let exists = context.metadata.image().topic_by_name(TRANSACTIONS_TOPIC).is_some();
-    if exists || transactions.check_enabled().is_err() {
+    if context.metadata.image().topic_by_name(TRANSACTIONS_TOPIC).is_some() {
         return;
     }
     match transactions.ensure_topic().await {

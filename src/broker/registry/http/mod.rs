@@ -95,7 +95,7 @@ impl Port {
         media_type: &'static str,
     ) -> Result<Response, Error> {
         let (session, request, slot) = self.receive(peer, request).await?;
-        let owner = format!("{}@{}", session.principal.name(), session.address);
+        let owner = http::owner(session.principal.name(), session.address);
         let responses = &self.registry.responses;
         if request.method != "GET" {
             let response = render(self.registry.serve(&session, request).await, media_type);

@@ -14,7 +14,6 @@ use crate::protocol::messages::offset_commit::{
     OffsetCommitTopic, OffsetCommitTopicResult,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, ProducerId, TimestampMs};
 
 /// The first version whose topics are named by id.
@@ -232,8 +231,7 @@ impl Groups {
             // A consumer that fetched this epoch would take the whole log for rewritten.
             value.leader_epoch = LeaderEpoch::NONE;
         }
-        if step.topics.supports(Feature::GroupPositions)
-            && let Some(old) = self.offsets.store.get(&key.group, &key.topic, partition)
+        if let Some(old) = self.offsets.store.get(&key.group, &key.topic, partition)
             && may_be_same(old.topic_id(), topic.id)
         {
             old.unread().carry(old.offset, step.topics.log_start(topic.id, partition), &mut value);

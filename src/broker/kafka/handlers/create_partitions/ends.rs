@@ -10,7 +10,6 @@ use crate::metadata::state::{
     Response, State, Topic,
 };
 use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
-use crate::types::version::Feature;
 use crate::types::{NodeId, Offset, TopicPartition};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -23,9 +22,6 @@ const TOPICS_AT_ONCE: usize = 16;
 /// A failure does not keep a topic from growing: its sinks then order keys without the ends.
 pub(super) async fn record(context: &Context, wanted: &[MorePartitions]) {
     let image = context.metadata.image();
-    if !image.state().metadata_version().supports(Feature::KeyOrder) {
-        return;
-    }
     let mut jobs = Vec::new();
     for more in wanted {
         let grows = |count: usize| usize::try_from(more.count).is_ok_and(|wanted| wanted > count);

@@ -44,7 +44,7 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
         names::MAX_CONNECTIONS_PER_IP => layers(None).connection_limits().1.to_string(),
-        // Its default depends on the cluster's age.
+        // Until the upgrade is finalised, the defaults of these two can differ from the table's.
         names::REMOTE_DELETE_GRACE_MS if entry.value.is_none() => {
             image.tier_settings(context.node_id, &statics).grace_ms.to_string()
         }

@@ -80,12 +80,9 @@ impl Verified {
             return Self { verdicts, writer, keeps_times: call.can_repeat };
         };
         let coordinator = broker.context.coordinators.transactions();
-        let (rejected, why) = match coordinator.check_enabled() {
-            Err(message) => (unopened, failure(ErrorCode::InvalidTxnState, message)),
-            Ok(()) => match coordinator.enlist(asking, unopened.clone()).await {
-                Ok(missing) => (missing, explain(ErrorCode::TransactionAbortable, call.version)),
-                Err(error) => (unopened, explain(error, call.version)),
-            },
+        let (rejected, why) = match coordinator.enlist(asking, unopened.clone()).await {
+            Ok(missing) => (missing, explain(ErrorCode::TransactionAbortable, call.version)),
+            Err(error) => (unopened, explain(error, call.version)),
         };
         verdicts.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
         Self { verdicts, writer, keeps_times: call.can_repeat }

@@ -7,7 +7,6 @@ use crate::metadata::state::ConfigChange;
 use crate::metadata::state::configs::share::DeadLetters;
 use crate::protocol::ErrorCode;
 use crate::settings::group::DEAD_LETTER_TOPIC;
-use crate::types::version::Feature;
 
 /// The author to store. A change that sends letters or copies to a new place needs the rights for
 /// that. Setting the same topic again takes the letters over, if the caller has them.
@@ -42,7 +41,7 @@ async fn check(
 ) -> Result<Option<String>, Refused> {
     let (image, shares) = (broker.context.metadata.image(), broker.context.coordinators.shares());
     let mut sources = Vec::new();
-    if call.access.is_restricted() && letters.copies_record && shares.check_enabled().is_ok() {
+    if call.access.is_restricted() && letters.copies_record {
         let rows = shares.progress(group, false).await;
         let rows = rows.map_err(|it| Refused { code: it.code, message: it.message.to_string() })?;
         sources.extend(
@@ -53,7 +52,5 @@ async fn check(
     let denied = |message| Refused { code: ErrorCode::TopicAuthorizationFailed, message };
     let enforced = image.enforced(broker.context.node_id, &broker.context.config);
     author.check(&broker.policy, &image, enforced, letters, &sources).map_err(denied)?;
-    let version = image.state().metadata_version();
-    let is_stored = broker.policy.is_enabled() && version.supports(Feature::Isolation);
-    Ok(is_stored.then(|| author.encode(version)))
+    Ok(broker.policy.is_enabled().then(|| author.encode()))
 }

@@ -11,21 +11,17 @@ use tokio::time::timeout;
 use super::request::{Acks, Refusal, Scope};
 use crate::delivery::state::{ReceiptAck, Redemption};
 use crate::delivery::{Error, PartitionId};
-use crate::kafka::dispatch::Broker;
 use crate::limits::delivery::STORE_WAIT_MS;
+use crate::protocol::TaggedFields;
 use crate::protocol::messages::share_fetch::AcknowledgementBatch;
-use crate::protocol::{ErrorCode, TaggedFields};
 use crate::types::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
 use crate::types::tags::RECEIPT_TAG;
 
 /// `None` for a request in a share session. The tag of a ShareAcknowledge is empty.
 pub(in crate::kafka::handlers) fn mode(
-    broker: &Broker,
     tags: &TaggedFields,
 ) -> Result<Option<FetchMode>, Refusal> {
     let Some(tag) = tags.get(RECEIPT_TAG) else { return Ok(None) };
-    let enabled = broker.context.coordinators.shares().check_receipts();
-    enabled.map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
     FetchMode::decode(tag).map(Some).ok_or_else(|| Refusal::invalid("the receipt tag is malformed"))
 }
 
