@@ -236,8 +236,7 @@ impl Session<'_> {
         Ok(additions)
     }
 
-    /// Checks that the target can store the memberships, and warns if groups will have no effect there
-    /// after the restore has set `configs`.
+    /// Warns if groups will have no effect on the target after the restore has set `configs`.
     pub(super) async fn plan_groups(
         &self,
         saved: &Access,
@@ -254,12 +253,6 @@ impl Session<'_> {
         }
         let read = async || self.admin.memberships().await;
         let target = self.retrying(Some(&[]), read).await.map_err(explain)?;
-        if target.is_none() && !saved.memberships.is_empty() {
-            return Err(Error::refused(
-                "the target cannot store the memberships of groups",
-                "a target whose upgrade is finalized, or --without-access",
-            ));
-        }
         let was_enforced = target.is_some_and(|target| target.is_enforced);
         let is_enforced = setting.unwrap_or(was_enforced);
         if is_enforced {

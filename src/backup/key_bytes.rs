@@ -1,8 +1,9 @@
 //! Keeps the keys of Confluent's HTTP routes in their partitions after a restore.
 //!
-//! The default of `purlin.http.confluent.bytes.enable` depends on a cluster's age. So a snapshot has the
-//! value in force, besides the configs that are set.
+//! The default of `purlin.http.confluent.bytes.enable` was not always `true`. So a snapshot has the value
+//! in force, besides the configs that are set.
 
+use super::format::Snapshot;
 use super::plan::Job;
 use super::{Error, Session};
 use crate::client::bulk::{Change, Resource, described};
@@ -16,7 +17,7 @@ pub(super) const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum KeyBytes {
-    /// As they were sent. Releases before 0.1.4 had no other.
+    /// As they were sent. A snapshot without the value is from a cluster that had no other.
     #[default]
     Native,
     Confluent,
@@ -31,6 +32,12 @@ impl KeyBytes {
 
     fn named(value: &str) -> Self {
         Self::of(value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    /// Those of the snapshot's cluster, and whether a config of that cluster set them.
+    fn of_source(snapshot: &Snapshot) -> (Self, bool) {
+        let saved = snapshot.configs.iter().find_map(|saved| saved.values.get(SETTING));
+        (saved.map_or(snapshot.key_bytes, |value| Self::named(value)), saved.is_some())
     }
 
     /// Those of the session's cluster.
@@ -63,11 +70,10 @@ pub(super) async fn plan(
     warnings: &mut Vec<String>,
 ) -> Result<Option<Change>, Error> {
     let (session, snapshot) = (job.session, job.snapshot);
-    let saved = snapshot.configs.iter().find_map(|saved| saved.values.get(SETTING));
-    let wanted = saved.map_or(snapshot.key_bytes, |value| KeyBytes::named(value));
+    let (wanted, was_set) = KeyBytes::of_source(snapshot);
     // An older command's backup of a new cluster lacks the value, so the cluster itself knows better.
     if wanted == KeyBytes::Unknown
-        || (saved.is_none() && snapshot.cluster == target_cluster)
+        || (!was_set && snapshot.cluster == target_cluster)
         || [wanted, KeyBytes::Unknown].contains(&KeyBytes::in_force(session).await?)
     {
         return Ok(None);
@@ -95,4 +101,28 @@ pub(super) async fn plan(
          can go to other partitions here"
     ));
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::bulk::ResourceConfigs;
+
+    #[test]
+    fn a_snapshot_means_the_value_of_its_source_whatever_the_default_is() {
+        let of_new = Snapshot { key_bytes: KeyBytes::of(true), ..Default::default() };
+        let mut json = serde_json::to_value(&of_new).unwrap();
+        let read = |json: &serde_json::Value| Snapshot::deserialize(json).unwrap();
+        assert_eq!(KeyBytes::of_source(&read(&json)), (KeyBytes::Confluent, false));
+
+        assert!(json.as_object_mut().unwrap().remove("key_bytes").is_some());
+        assert_eq!(KeyBytes::of_source(&read(&json)), (KeyBytes::Native, false));
+
+        // A migration stores the value, which counts even if the backup could not read the one in force.
+        let values = [(SETTING.to_owned(), "false".to_owned())].into();
+        let stored = ResourceConfigs { resource: Resource::Cluster, name: String::new(), values };
+        let of_migrated =
+            Snapshot { key_bytes: KeyBytes::Unknown, configs: vec![stored], ..Default::default() };
+        assert_eq!(KeyBytes::of_source(&of_migrated), (KeyBytes::Native, true));
+    }
 }

@@ -7,7 +7,6 @@ use super::{Error, Session};
 use crate::client;
 use crate::client::bulk::{Change, Resource};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::protocol::ErrorCode;
 use crate::types::TimestampMs;
 use crate::types::former_ends::{ENDS_CONFIG, FormerEnds};
 use crate::types::idempotency::GROWTH_CONFIG;
@@ -40,12 +39,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Gives the loaded topics their former ends, if the target `keeps_ends`.
-    pub(super) async fn restore_former_ends(
-        &self,
-        topics: &[&Topic],
-        keeps_ends: bool,
-    ) -> Result<(), Error> {
+    /// Gives the loaded topics their former ends.
+    pub(super) async fn restore_former_ends(&self, topics: &[&Topic]) -> Result<(), Error> {
         let change = |topic: &&Topic| {
             let mut ends =
                 FormerEnds::parse(topic.configs.get(ENDS_CONFIG)?, topic.partitions.len());
@@ -54,45 +49,22 @@ impl Session<'_> {
             Some(Change { resource: Resource::Topic, name: topic.name.clone(), values })
         };
         let changes: Vec<Change> = topics.iter().filter_map(change).collect();
-        if keeps_ends {
-            self.alter(&changes, false).await?;
-        } else if !changes.is_empty() {
-            self.meter.warn(
-                "the target's metadata version is below 11, so it does not record where partitions \
-                 ended when topics grew; keyed sinks may stop on those topics"
-                    .to_owned(),
-            );
-        }
-        Ok(())
+        Ok(self.alter(&changes, false).await?)
     }
 
     /// Marks the loaded topics as continuations of the saved ones.
-    pub(super) async fn restore_lineage(
-        &self,
-        topics: &[&Topic],
-        keeps_keys: bool,
-    ) -> Result<(), Error> {
+    pub(super) async fn restore_lineage(&self, topics: &[&Topic]) -> Result<(), Error> {
         let change = |topic: &&Topic| {
             let ends = topic.partitions.iter().map(|partition| partition.end).collect();
             let inherited = topic.configs.get(LINEAGE_CONFIG).map_or("", String::as_str);
             let value =
                 Ancestor { id: topic.source_id(), ends }.value(inherited, CONFIG_VALUE_BYTES_MAX);
             let mut values = vec![(LINEAGE_CONFIG.to_owned(), Some(value))];
-            let growths = topic.configs.get(GROWTH_CONFIG).filter(|_| keeps_keys);
+            let growths = topic.configs.get(GROWTH_CONFIG);
             values.extend(growths.map(|it| (GROWTH_CONFIG.to_owned(), Some(it.clone()))));
             Change { resource: Resource::Topic, name: topic.name.clone(), values }
         };
         let changes: Vec<Change> = topics.iter().map(change).collect();
-        match self.alter(&changes, false).await {
-            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
-                self.meter.warn(
-                    "the target's metadata version is below 8, so file and PostgreSQL sinks will \
-                     read the restored topics from their start"
-                        .to_owned(),
-                );
-                Ok(())
-            }
-            result => Ok(result?),
-        }
+        Ok(self.alter(&changes, false).await?)
     }
 }

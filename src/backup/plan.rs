@@ -131,7 +131,7 @@ impl Session<'_> {
         };
         match self.retrying(Some(&[]), async || self.admin.create_topic(&probe, true).await).await {
             Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => Err(Error::refused(
-                format!("{user} needs a target with purlin.remote.url, at metadata version 8"),
+                format!("{user} needs a target with purlin.remote.url"),
                 next,
             )),
             // Validating the real topics reports any other obstacle.
@@ -148,9 +148,16 @@ impl<'a> Job<'a> {
         let describe = async || session.admin.describe_cluster().await;
         let target = session.retrying(Some(&[]), describe).await?;
         let version = session.retrying(Some(&[]), async || session.admin.metadata_version().await);
+        let version = version.await?;
+        if version.needs_migration() {
+            return Err(Error::refused(
+                "the target is not a Purlin cluster, or is too old for this command",
+                "upgrade the target, or restore into a new cluster",
+            ));
+        }
         let brokers = Brokers {
             count: i16::try_from(target.brokers.len()).unwrap_or(i16::MAX),
-            raise_factors: version.await?.supports(Feature::GrowingReplication),
+            raise_factors: version.supports(Feature::GrowingReplication),
         };
         let survey = self.survey().await?;
         let is_tiered =

@@ -18,7 +18,6 @@ use crate::client::{self};
 use crate::protocol::ErrorCode;
 use crate::settings::broker::ACL_GROUPS_ENABLE;
 use crate::types::restore::RESTORE_CONFIG;
-use crate::types::version::Feature;
 use crate::types::{Offset, TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
 use purlin_base::ordered::CollectTree as _;
@@ -264,11 +263,8 @@ impl<'a> Job<'a> {
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
 
-        let version = async || session.admin.metadata_version().await;
-        let version = session.retrying(Some(&[]), version).await?;
         // A key's id depends on its topic's name.
-        let keeps_keys =
-            version.supports(Feature::IdempotencyKeys) && self.options.rename.is_none();
+        let keeps_keys = self.options.rename.is_none();
 
         let (summary, ends) = (self.snapshot.summary(), &ends);
         match origin {
@@ -290,10 +286,10 @@ impl<'a> Job<'a> {
         }))
         .await?;
 
-        session.restore_former_ends(&topics, version.supports(Feature::KeyOrder)).await?;
+        session.restore_former_ends(&topics).await?;
         // A copy under another name continues no topic: the original may live on.
         if self.options.rename.is_none() {
-            session.restore_lineage(&topics, keeps_keys).await?;
+            session.restore_lineage(&topics).await?;
         }
         Ok((topics, loaded))
     }

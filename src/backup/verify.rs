@@ -51,8 +51,8 @@ pub(super) fn warn_unless_caught_up(snapshot: &Snapshot, meter: &Meter<'_>) {
     let names: Vec<&str> = topics.map(|topic| topic.name.as_str()).collect();
     if !snapshot.caught_up && !names.is_empty() {
         meter.warn(format!(
-            "snapshot {} is from a release before 0.1.1, and lacks any keys that were updated and \
-             compacted while it was taken: {}",
+            "snapshot {} did not catch up with compaction, so it lacks any keys that were updated \
+             and compacted while it was taken: {}",
             snapshot.number,
             listed(&names)
         ));

@@ -44,7 +44,7 @@ pub struct Catalog {
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
     pub(super) access: Access,
-    /// From metadata version 9 on.
+    /// Old catalogs lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<Point>,
     /// Why later points have failed, for long or while a node stopped.
@@ -53,7 +53,7 @@ pub struct Catalog {
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<Former>,
-    /// From metadata version 10 on, as is the next field.
+    /// Old catalogs lack this field and the next.
     #[serde(default, skip_serializing_if = "History::is_unused")]
     pub history: History,
     /// By id, the deleted topics that are within their grace period.

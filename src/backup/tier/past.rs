@@ -26,7 +26,7 @@ pub(super) struct Stage {
     pub(super) topic: PointTopic,
     /// Later stages may have other records at the same offsets.
     pub(super) ends_history: bool,
-    /// From before metadata version 10, which added receipts and `gaps_ms`.
+    /// Whether the catalog is an old one, without receipts and `gaps_ms`.
     pub(super) is_legacy: bool,
 }
 

@@ -21,7 +21,7 @@ pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 pub struct Point {
     pub id: u64,
     pub taken_ms: TimestampMs,
-    /// As in `Moment`. From metadata version 10 on, as are the last two fields.
+    /// As in `Moment`. Old points lack it, and the last two fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_ms: Option<TimestampMs>,
     /// All topics of that moment, by id.
