@@ -83,9 +83,7 @@ impl Shutdown {
 /// The report that a node has yet to send.
 pub fn unsent_report(world: &World, node: &Node) -> Option<LogReport> {
     let image = &world.images[node.image];
-    let is_electing = image.partition.leader.is_none()
-        && image.partition.replicas.len() > 1
-        && image.state.holds_recovery_elections();
+    let is_electing = image.partition.leader.is_none() && image.partition.replicas.len() > 1;
     let replica = node.replica().filter(|_| is_electing)?;
     if node.process.reported == Some(replica.leader_epoch()) {
         return None;
