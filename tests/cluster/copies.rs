@@ -83,7 +83,7 @@ fn staging_copies_stay_out_while_production_restarts_and_become_their_own_cluste
     production.fill_with("single", &[3], RECORDS);
     production.fill_with("triple", &[1, 2, 3], RECORDS);
     let dirs: Vec<PathBuf> = production.nodes().iter().map(image).collect();
-    // The image of an earlier release, or from before the upgrade was finalised, lacks this file.
+    // The image of an earlier release lacks this file.
     std::fs::remove_file(dirs[2].join("address")).unwrap();
     production.produce("single", "three\n");
     let ports: Vec<Ports> = dirs.iter().map(|_| Ports::reserve()).collect();

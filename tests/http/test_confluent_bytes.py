@@ -112,7 +112,7 @@ def test_a_new_cluster_has_confluents_bytes(single: Cluster, name: str) -> None:
 
 @pytest.fixture
 def upgraded(tmp_path) -> Iterator[Cluster]:
-    """The node that release 0.1.3 has left."""
+    """The node that release 0.1.3 has left, which migrates as it starts."""
     with Cluster.of_release(tmp_path, "c8bc0fc", "node-9") as cluster:
         yield cluster
 
@@ -124,7 +124,6 @@ def test_an_upgraded_cluster_keeps_its_bytes_until_the_setting_changes(upgraded:
 
     upgraded.create_topic("keys")
     assert eventually(key_of_a_write) == r'"m\u00fcller"'
-    upgraded.run("cluster", "upgrade", "finalize")
     check_table(upgraded, "table", "former")
     upgraded.run("cluster", "config", "set", f"{SETTING}=true")
     eventually(lambda: key_of_a_write() == '"müller"')

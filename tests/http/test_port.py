@@ -137,25 +137,6 @@ def test_a_full_port_keeps_its_streams_and_says_so(small: Cluster, name: str) ->
             assert any(b"for all" in line for line in stream)
 
 
-def test_an_unfinished_upgrade_keeps_the_port_shut_and_says_so(tmp_path: Path) -> None:
-    cluster = Cluster.of_release(tmp_path, "497593f", "node-6")
-    url = f"{cluster.url}/v1/topics/new/records"
-
-    def health() -> str:
-        """Expects exit code 0, which a rolling upgrade waits for."""
-        return cluster.run("cluster", "health", "-o", "json").stdout
-
-    with cluster:
-        cluster.create_topic("new")
-        eventually(lambda: all(words in health() for words in ("http_refusing", "purlin cluster upgrade finalize")))
-        refused, later = web.post(url), web.get(url, headers=[("Accept", "text/plain"), *EVENTS.items()])
-        assert (refused.status_code, "upgrade finalize" in refused.text) == (503, True), refused.text
-        assert (later.status_code, later.text[0]) == (200, ":")
-        cluster.run("cluster", "upgrade", "finalize")
-        eventually(lambda: "http_refusing" not in health())
-        assert web.post(url).json() == {"offsets": [{"partition": 0, "offset": 0}]}
-
-
 def test_a_stop_ends_streams_and_finishes_requests(small: Cluster, name: str) -> None:
     node, path = small.node(1), f"/v1/topics/{small.create_topic(name)}/records"
     stream, post = get(node, path, EVENTS), announce(node, path, 4)

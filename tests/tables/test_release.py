@@ -61,9 +61,10 @@ def test_what_a_release_stored_goes_on(release: str, tmp_path: Path, readers: Re
         assert_retries_store_nothing(cluster)
         cluster.run("connect", "run", "prices.toml", "--exit-at-end")
         assert prices() == {1: 10, 2: 22, 5: 51, 6: 60}
-        # Metadata version 10 records no ends, and the sink has caught up.
         grow(3, 70)
-        cluster.run("cluster", "upgrade", "finalize")
+        # The older release's node has migrated as it started.
+        if release == "25835bc8":
+            cluster.run("cluster", "upgrade", "finalize")
     with cluster:
         assert_retries_store_nothing(cluster)
         assert_webhook_resumes(cluster)

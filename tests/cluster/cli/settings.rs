@@ -99,17 +99,20 @@ fn a_key_of_unknown_origin_in_an_old_node_toml_stays_and_is_named() {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn node_toml_has_only_keys_that_the_first_release_accepts() {
+fn node_toml_has_only_keys_that_the_previous_release_accepts() {
     let rack = "a \"b\"\n\\ # from file";
-    let mut node = Node::init(&["--set", "purlin.scrub.bytes.per.second=7", "--rack", rack]);
+    let released = "purlin.scrub.bytes.per.second";
+    let added = "purlin.rpc.without.login.enable";
+    let settings = [format!("{released}=7"), format!("{added}=true")];
+    let mut node = Node::init(&["--set", &settings[0], "--set", &settings[1], "--rack", rack]);
     node.kill_nine();
     let text = std::fs::read_to_string(node.data().join("node.toml")).expect("read");
     let table: toml::Table = text.parse().expect("TOML");
-    // Every node of this suite is given the sizes of the internal topics.
-    let keys = table.keys().filter(|key| !key.ends_with(".num.partitions"));
-    assert_eq!(Vec::from_iter(keys), ["admin", "kafka", "rack", "rpc"]);
+    assert!(table.contains_key(released) && table.contains_key("rack"), "{text}");
+    assert!(!table.contains_key(added), "{text}");
     let (rows, _) = shown(config(&["show", "--data-dir"]).arg(node.data()));
-    assert_eq!(rows["purlin.scrub.bytes.per.second"].0, "7");
+    assert_eq!(rows[released].0, "7");
+    assert_eq!(rows[added].0, "true");
     assert_eq!(rows["rack"].0, rack);
     assert!(rows["rack"].1.ends_with("(saved from a flag)"), "{rows:?}");
 }
