@@ -6,7 +6,6 @@ use crate::security::access::Enforced;
 use crate::settings::broker::ACL_GROUPS_ENABLE;
 use crate::settings::{Only, ReadOnly, Source, Value};
 use crate::types::NodeId;
-use crate::types::version::Feature;
 
 impl Image {
     /// Whether ACLs for groups apply on `node`, whose own settings are `settings`.
@@ -14,11 +13,10 @@ impl Image {
         // Requests ask, so this avoids the copy of the reloaded settings that `config_layers` needs.
         let stored = |resource| ACL_GROUPS_ENABLE.given(&Only(self.state.configs(&resource)));
         let own = || <bool as Value>::read(settings.lookup(ACL_GROUPS_ENABLE.row)?.trim());
-        self.state.metadata_version().supports(Feature::GroupPrincipals)
-            && stored(ConfigResource::Broker(node))
-                .or_else(|| stored(ConfigResource::BrokerDefault))
-                .or_else(own)
-                .unwrap_or_else(|| ACL_GROUPS_ENABLE.default())
+        stored(ConfigResource::Broker(node))
+            .or_else(|| stored(ConfigResource::BrokerDefault))
+            .or_else(own)
+            .unwrap_or_else(|| ACL_GROUPS_ENABLE.default())
     }
 
     /// The rules by which `node` decides requests.

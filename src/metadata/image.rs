@@ -3,14 +3,13 @@
 use super::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
 };
-use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, features, record};
+use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use crate::types::mutant::Mutant;
 use crate::types::pauses::{PartitionPauses, Pauses};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{TierConfig, TierSettings};
-use crate::types::version::Feature;
 use crate::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -215,11 +214,9 @@ impl Image {
         if self.follows_source_start(topic) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
-        // Topics that are synced depend on their records. A follower of an older release caches
-        // them anyway, and a leader would wait in vain for its flush.
+        // Topics that are synced depend on their records.
         if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
-            config.write_caching = !features::is_installed(&self.state, Feature::SyncedMarkers)
-                || Mutant::InternalTopicsCached.is_active();
+            config.write_caching = Mutant::InternalTopicsCached.is_active();
         }
         config
     }

@@ -1,7 +1,7 @@
 //! ACLs, users, memberships and quotas in the metadata, and their records.
 //!
 //! A record's value is the change that sets the item. Its key is the change that removes it, which
-//! names the item and holds nothing else. Before `Feature::Security` there are no such records.
+//! names the item and holds nothing else.
 
 use super::codec::{self, CodecError};
 use super::record::{RecordChange, VERSION};
@@ -105,16 +105,6 @@ mod tests {
         for (item, bytes) in items(2).iter().zip(expected) {
             assert_eq!(codec::encode(VERSION, item), bytes, "{item}");
         }
-    }
-
-    #[test]
-    fn only_a_membership_needs_the_version_that_has_groups() {
-        use super::super::proposal::{Extension, Proposal};
-        use crate::types::version::Feature;
-        let feature =
-            |changes: &[Change]| Proposal::from(Extension::AlterAccess(changes.into())).feature();
-        assert_eq!(feature(&items(1)), Some(Feature::GroupPrincipals));
-        assert_eq!(feature(&items(1)[..4]), Some(Feature::Security));
     }
 
     #[test]

@@ -2,13 +2,13 @@
 //! (decision 080). It is stored in the Raft log, so the order of fields is a format.
 
 use super::delta::Delta;
+use super::migration::OldRule;
 use super::model::{State, Topic};
 use super::recovery::RiskyElection;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use crate::types::bounds::{Commit, LogBounds};
 use crate::types::mutant::Mutant;
 use crate::types::tier::{Pointer, Tier};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -35,11 +35,11 @@ pub enum Bound {
     LocalStart(Offset, TimestampMs),
     /// Replaces the manifest of this generation, or gives up the remote tier.
     Pointer(u64, Option<Pointer>),
-    /// A high watermark, with the epoch of the record before it. From `Feature::Witnesses` on.
+    /// A high watermark, with the epoch of the record before it.
     Commit(Offset, LeaderEpoch),
-    /// An operator accepts the risk of the elections so far. From the same version on.
+    /// An operator accepts the risk of the elections so far.
     LossAcknowledged,
-    /// As `Horizon`, with the offset after the last tombstone that it passes. From `Feature::KeyOrder` on.
+    /// As `Horizon`, with the offset after the last tombstone that it passes.
     Horizons(Offset, PartitionEpoch, Offset),
 }
 
@@ -82,27 +82,9 @@ impl Advance {
         };
         commit.map(|it| Self::commit(self.topic_id, self.partition, it)).into_iter().chain([self])
     }
-
-    pub fn horizon(
-        topic_id: TopicId,
-        partition: PartitionIndex,
-        (leader_epoch, partition_epoch): (LeaderEpoch, PartitionEpoch),
-        offset: Offset,
-    ) -> Self {
-        Self { topic_id, partition, leader_epoch, bound: Bound::Horizon(offset, partition_epoch) }
-    }
 }
 
 impl AdvanceBounds {
-    pub(super) fn feature(&self) -> Feature {
-        let is_newer =
-            |one: &Advance| matches!(one.bound, Bound::Commit(..) | Bound::LossAcknowledged);
-        if self.0.iter().any(|one| matches!(one.bound, Bound::Horizons(..))) {
-            return Feature::KeyOrder;
-        }
-        if self.0.iter().any(is_newer) { Feature::Witnesses } else { Feature::SharedHistory }
-    }
-
     /// Splits decisions into commands that each fit a Raft entry.
     pub fn batches(advances: Vec<Advance>) -> Vec<Self> {
         advances.chunks(BATCH_PARTITIONS_MAX).map(|batch| Self(batch.to_vec())).collect()
@@ -131,17 +113,10 @@ impl Topic {
     }
 }
 
-impl State {
-    /// Whether log starts and compaction horizons are decided through the metadata.
-    pub fn holds_bounds(&self) -> bool {
-        self.metadata_version().supports(Feature::SharedHistory)
-    }
-}
-
 /// Applies the command. The decisions of a deposed leader are skipped, and so is a horizon if a
 /// replica has restarted or joined since.
 pub fn advance(state: &mut State, command: AdvanceBounds, delta: &mut Delta) {
-    if state.holds_bounds() {
+    if !state.old_rules().has(OldRule::BoundsIgnored) {
         for one in command.0 {
             advance_one(state, one, delta);
         }

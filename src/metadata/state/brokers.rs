@@ -3,6 +3,7 @@
 use super::command::{ChangeFencing, FencingChange, RegisterBroker};
 use super::delta::Delta;
 use super::election::Standings;
+use super::migration::OldRule;
 use super::model::{Broker, Partition, State};
 use super::nodes;
 use super::response::{Refusal, RefusalKind};
@@ -127,7 +128,7 @@ fn change_one(
     broker.fenced = change.fenced;
     broker.in_controlled_shutdown = change.in_controlled_shutdown;
     state.brokers.insert_mut(change.node_id, Arc::new(broker));
-    if !change.fenced && state.holds_recovery_elections() {
+    if !change.fenced && !state.old_rules().has(OldRule::ServedEpochsForgotten) {
         state.served.insert_mut(change.node_id, change.broker_epoch);
     }
     delta.brokers.insert(change.node_id);

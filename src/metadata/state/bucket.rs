@@ -3,22 +3,23 @@
 
 use super::configs::{ConfigResource, tier};
 use super::delta::Delta;
+use super::migration::OldRule;
 use super::model::{State, Topic};
 use super::receipts::{self, Receipts};
 use super::sweep;
 use crate::limits::storage::{BUCKET_CLAIMS_KEPT, DELETED_TIERS_MAX};
 use crate::types::bounds::LogBounds;
 use crate::types::tier::{Effects, Head, Pointer, Tier};
-use crate::types::version::Feature;
 use crate::types::{ClusterId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// All defaults before `Feature::BucketClaims`.
+/// The decisions that outlast a controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BucketState {
-    has_grace_by_default: bool,
+    /// See [`super::migration`].
+    pub(super) has_grace_by_default: bool,
     /// Stands in for the cluster id in the bucket, after this copy has left its original.
     prefix: Option<ClusterId>,
     /// Unlike `prefix`, it outlasts a forced recovery.
@@ -72,15 +73,6 @@ pub enum Change {
     ForgetReceipts(TimestampMs),
 }
 
-impl Change {
-    pub(super) fn feature(&self) -> Feature {
-        match self {
-            Self::Receipts(_) | Self::ForgetReceipts(_) => Feature::SavedDeletions,
-            _ => Feature::BucketClaims,
-        }
-    }
-}
-
 impl BucketState {
     pub fn prefix(&self, cluster: ClusterId) -> ClusterId {
         self.prefix.unwrap_or(cluster)
@@ -111,10 +103,6 @@ impl BucketState {
         &self.deleted
     }
 
-    pub(super) fn has_grace_by_default(&self) -> bool {
-        self.has_grace_by_default
-    }
-
     /// The state under another prefix, where nothing is written yet.
     pub(super) fn moved(&self, prefix: Option<ClusterId>) -> Self {
         let has_left = self.has_left || prefix.is_some();
@@ -130,11 +118,6 @@ impl BucketState {
 impl State {
     pub fn bucket(&self) -> &Arc<BucketState> {
         &self.bucket
-    }
-
-    /// Whether `Feature::BucketClaims` is enabled.
-    pub fn claims_bucket(&self) -> bool {
-        self.metadata_version().supports(Feature::BucketClaims)
     }
 }
 
@@ -257,7 +240,8 @@ fn adopt(state: &mut State, one: Adoption, local_start: Offset, delta: &mut Delt
 /// Call before a topic's configs are removed.
 pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
     let may_have_objects = topic.has_tier() || tier::is_tiered(state, &topic.name);
-    if may_have_objects && state.claims_bucket() && state.bucket.deleted.len() < DELETED_TIERS_MAX {
+    let is_listed = may_have_objects && !state.old_rules().has(OldRule::DeletedTiersUnlisted);
+    if is_listed && state.bucket.deleted.len() < DELETED_TIERS_MAX {
         let configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
         let deleted = DeletedTier {
             name: topic.name.clone(),
@@ -265,12 +249,5 @@ pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
             since: None,
         };
         Arc::make_mut(&mut state.bucket).deleted.insert(topic.id, deleted);
-    }
-}
-
-/// Call after the metadata version changed. An upgraded cluster keeps deleting at once.
-pub(super) fn note_finalized(state: &mut State) {
-    if state.nodes.is_empty() && state.claims_bucket() {
-        Arc::make_mut(&mut state.bucket).has_grace_by_default = true;
     }
 }

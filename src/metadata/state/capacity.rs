@@ -4,12 +4,12 @@
 //! moves that relieve another node are exempt, so that groups and repairs keep working.
 
 use super::command::{Command, CreateTopics, MorePartitions, NewTopic};
+use super::migration::OldRule;
 use super::model::{Partition, State};
 use super::response::{Refusal, RefusalKind, Response, TopicResult};
 use super::{partitions, topics};
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
 use crate::limits::storage::NODE_PARTITIONS_MAX;
-use crate::types::version::Feature;
 use crate::types::{NodeId, TopicId};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -33,8 +33,7 @@ impl Load {
         topic: &str,
         more: usize,
     ) -> Option<&BTreeMap<NodeId, usize>> {
-        // Reassignments are checked while they are applied, so all nodes must know the limit.
-        let applies = state.metadata_version().supports(Feature::SelfHealing)
+        let applies = !state.old_rules().has(OldRule::NodesUnlimited)
             && state.partition_count() + more > NODE_PARTITIONS_MAX
             && !INTERNAL_TOPICS.contains(&topic);
         let all = || state.topics().flat_map(|topic| topic.partitions()).map(|(_, one)| one);

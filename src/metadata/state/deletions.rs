@@ -3,10 +3,10 @@
 //! That the metadata lacks a topic proves nothing: it may have been rolled back.
 
 use super::codec::{self, CodecError};
+use super::migration::OldRule;
 use super::model::State;
 use super::record::{RecordChange, VERSION};
 use crate::types::TopicId;
-use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const KEPT_MIN: usize = 1_024;
 /// Ids kept while a broker is away.
 const KEPT_MAX: usize = 16_384;
 
-/// Each id with its number in the order of deletion. Empty before `Feature::ProvenDeletions`.
+/// Each id with its number in the order of deletion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct Deletions(Arc<BTreeMap<TopicId, u64>>);
 
@@ -50,7 +50,7 @@ impl Deletions {
 
 /// Records the deletions of one command, and forgets the oldest.
 pub(super) fn note(state: &mut State, ids: &[TopicId]) {
-    if ids.is_empty() || !state.metadata_version().supports(Feature::ProvenDeletions) {
+    if ids.is_empty() || state.old_rules().has(OldRule::DeletionsUnlisted) {
         return;
     }
     let kept = match state.brokers().all(|broker| broker.is_active()) {

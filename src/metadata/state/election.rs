@@ -9,24 +9,24 @@
 //! changes of the leader, and replicas that are taken away: a leader must forget what it knew of
 //! them, should they come back (case 14).
 //!
-//! From `Feature::RecoveryElections` on, a replicated partition with an empty ISR stays leaderless
-//! here, and [`super::recovery`] compares its replicas' logs.
+//! A replicated partition with an empty ISR stays leaderless here, and [`super::recovery`] compares
+//! its replicas' logs. So the ELR and the last leader decide only for a single replica, and in old logs.
 //!
 //! Invariants: ISR and ELR are disjoint parts of the replicas, in their order, without offline
 //! ones; the leader is in the ISR; nobody fenced is in the ISR; the ELR is empty while the ISR has
 //! `min.insync.replicas` members, and below that takes in everybody who leaves it, so that what was
 //! committed stays with someone who may lead.
 //!
-//! From `Feature::RetainedReplicas` on, there is one exception. An ISR that has its minimum but no
-//! majority of the replicas *retains* in the ELR those that stop by plan. Its leader commits nothing
-//! without them until it has released them, so they can lead after a stop of the whole cluster.
+//! There is one exception. An ISR that has its minimum but no majority of the replicas *retains* in
+//! the ELR those that stop by plan. Its leader commits nothing without them until it has released
+//! them, so they can lead after a stop of the whole cluster.
 
 use super::command::LeaderRecoveryState;
 use super::configs::condition::Condition;
 use super::handover::Clearance;
+use super::migration::OldRule;
 use super::model::{Partition, State};
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -75,8 +75,9 @@ impl Standings {
         let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect_tree();
         Self {
             brokers,
-            need_reports: state.holds_recovery_elections(),
-            retains_stopped: state.metadata_version().supports(Feature::RetainedReplicas)
+            need_reports: !state.old_rules().has(OldRule::ElectsWithoutReports)
+                && !Mutant::RestartedIsrTrusted.is_active(),
+            retains_stopped: !state.old_rules().has(OldRule::StoppedReplicasDropped)
                 && !Mutant::StoppedReplicaDropped.is_active(),
             clearance: state.clearance.clone(),
         }
@@ -292,7 +293,10 @@ impl Election<'_> {
         if partition.leader.is_some() || !partition.isr.is_empty() {
             return;
         }
-        if self.standings.need_reports && partition.replicas.len() > 1 {
+        if self.standings.need_reports
+            && partition.replicas.len() > 1
+            && !Mutant::UncleanReplicaElected.is_active()
+        {
             return;
         }
         let online = |id: &NodeId| !partition.offline.contains(id);
@@ -302,8 +306,7 @@ impl Election<'_> {
         // members that may come back.
         let last = || {
             let last = before.leader.or(partition.leader_last_known);
-            let elr_waits = !partition.elr.is_empty() && !Mutant::LastLeaderBeforeElr.is_active();
-            let last = last.filter(|id| !elr_waits && online(id));
+            let last = last.filter(|id| partition.elr.is_empty() && online(id));
             last.filter(|id| partition.replicas.contains(id) && self.standings.is_active(*id))
         };
         let anybody = || {

@@ -3,6 +3,7 @@
 use super::command::{ElectLeaders, ElectionKind};
 use super::delta::Delta;
 use super::election::{Election, Standings};
+use super::migration::OldRule;
 use super::model::{Partition, State};
 use super::recovery::{Risk, RiskyElection};
 use super::response::{ElectionResult, Refusal, RefusalKind};
@@ -77,8 +78,8 @@ fn elect_one(
         ));
     }
     // No replica has reported its log, so nothing confirms this one.
-    let risky =
-        next.leader.filter(|_| anyhow && next.replicas.len() > 1 && state.weighs_witnesses());
+    let is_recorded = !state.old_rules().has(OldRule::WitnessesIgnored);
+    let risky = next.leader.filter(|_| anyhow && next.replicas.len() > 1 && is_recorded);
     let risky = risky.and_then(|id| state.broker(id)).map(|leader| RiskyElection {
         risk: Risk::NoEligibleLog,
         leader: leader.id,

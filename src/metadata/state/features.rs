@@ -6,7 +6,7 @@ use super::model::State;
 use super::response::{Refusal, RefusalKind};
 use crate::limits::FEATURES_MAX;
 use crate::types::NodeId;
-use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use std::ops::RangeInclusive;
 
 /// A registration holds one level per name, so the low end of the range has a name of its own.
@@ -16,7 +16,7 @@ const MINIMUM_NAME: &str = "purlin.metadata.version.min";
 pub fn advertised() -> Vec<(String, i16)> {
     vec![
         (FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level()),
-        (MINIMUM_NAME.to_owned(), MetadataVersion::INITIAL.level()),
+        (MINIMUM_NAME.to_owned(), MetadataVersion::PREVIOUS.level()),
     ]
 }
 
@@ -28,12 +28,6 @@ pub fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive<Metada
         found.map_or(MetadataVersion::INITIAL, |(_, level)| MetadataVersion(*level))
     };
     Some(level(MINIMUM_NAME)..=level(FEATURE_NAME))
-}
-
-/// Whether every registered node runs a release that has the feature, finalised or not.
-pub(crate) fn is_installed(state: &State, feature: Feature) -> bool {
-    let mut ranges = state.brokers().filter_map(|broker| supported_by(state, broker.id));
-    state.metadata_version().supports(feature) || ranges.all(|range| range.end().supports(feature))
 }
 
 /// The update that finalises a metadata version.
@@ -52,10 +46,6 @@ pub(crate) fn check_upgrade(state: &State, command: &UpdateFeatures) -> Result<(
         let target = MetadataVersion(*level);
         if target < current {
             return refuse(format!("metadata version {current} is final and cannot be lowered"));
-        }
-        // Storing level 1 would lock out the first release, which advertises no level.
-        if target == MetadataVersion::INITIAL {
-            return refuse(format!("the cluster is at metadata version {current} already"));
         }
         if target == current {
             continue;
@@ -90,8 +80,7 @@ pub(super) fn update(
     if !command.validate_only && copy != *state {
         *state = copy;
         delta.features = true;
-        super::rebalance::note_finalized(state);
-        super::bucket::note_finalized(state);
+        super::migration::note_finalized(state, delta);
     }
     results
 }

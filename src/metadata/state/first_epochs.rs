@@ -4,10 +4,10 @@
 //! starts above every epoch of the deleted topics of its name.
 
 use super::codec::{self, CodecError};
+use super::migration::OldRule;
 use super::model::{State, Topic};
 use super::record::{RecordChange, VERSION};
 use crate::types::LeaderEpoch;
-use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ const ANY_NAME: &str = "";
 /// Beyond this many entries, the lowest are merged into [`ANY_NAME`].
 const NAMES_MAX: usize = 512;
 
-/// The lowest unused epoch by name. Empty before `Feature::RisingEpochs`.
+/// The lowest unused epoch by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct FirstEpochs(Arc<BTreeMap<String, LeaderEpoch>>);
 
@@ -73,7 +73,7 @@ impl FirstEpochs {
 }
 
 pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
-    if state.metadata_version().supports(Feature::RisingEpochs) {
+    if !state.old_rules().has(OldRule::EpochsRestart) {
         state.first_epochs.raise(topic.name.as_str(), topic.unused_epoch());
     }
 }
@@ -149,9 +149,8 @@ mod tests {
             assert_stored(&before, &script.state);
 
             let recovered = forced::recover(&script.state, NodeId(1), &[NodeId(1)].into());
-            let gap = if version == 10 { FORCED_EPOCH_GAP } else { 0 };
             let next = ["orders", "unheard-of"].map(|name| recovered.first_epochs.of(name).0);
-            assert_eq!(next, [first + gap, gap]);
+            assert_eq!(next, [first + FORCED_EPOCH_GAP, FORCED_EPOCH_GAP]);
         }
     }
 

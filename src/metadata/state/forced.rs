@@ -1,12 +1,11 @@
 //! Forced recovery: the state that a new cluster generation starts with.
 
-use super::configs::{ConfigResource, defaults};
+use super::configs::{self, ConfigResource, defaults};
 use super::election::in_order_of;
 use super::mirror;
 use super::model::{Broker, Node, Partition, State, Topic};
 use super::recovery::{Risk, RiskyElection};
 use crate::limits::recovery::{FORCED_EPOCH_GAP, FORCED_PRODUCER_ID_GAP};
-use crate::types::version::Feature;
 use crate::types::{ClusterId, LeaderEpoch, NodeId, PartitionEpoch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,30 +48,29 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
             Broker { fenced: true, in_controlled_shutdown: false, ..Broker::clone(broker) };
         state.brokers.insert_mut(broker.id, Arc::new(fenced));
     }
-    if let Some(retention) = defaults::retention(before, &state) {
-        super::apply(&mut state, 0, retention, &mut super::Delta::default());
-    }
-    let compares_logs = before.holds_recovery_elections();
-    let replenishes = before.metadata_version().supports(Feature::ForcedRecovery);
+    // These are stored unchecked, because a state that has yet to migrate would refuse their key.
+    let kept = defaults::kept_by_removal(before, &state);
+    let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
+    cluster.extend(kept.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    let unread = &mut super::Delta::default();
+    configs::store(&mut state, &ConfigResource::BrokerDefault, cluster, unread);
     for topic in before.topics() {
-        let shrunk = |(_, partition)| Arc::new(shrink(partition, own, survivors, compares_logs));
+        let shrunk = |(_, partition)| Arc::new(shrink(partition, own, survivors));
         let mut next = Topic {
             partitions: topic.partitions().map(shrunk).collect(),
             // An earlier recovery may not have been made up for yet.
-            replenish_to: topic.replenish_to.max(replenishes.then(|| topic.replication_factor())),
+            replenish_to: topic.replenish_to.max(Some(topic.replication_factor())),
             ..topic.clone()
         };
         next.note_replenished(before.metadata_version());
-        for (index, partition) in topic.partitions().filter(|_| compares_logs) {
+        for (index, partition) in topic.partitions() {
             if fate(partition, |id| survivors.contains(&id)) != Fate::Kept {
                 next.risky_elections.insert_mut(index, accepted_loss(partition, own));
             }
         }
         state.topics.insert_mut(topic.name.clone(), next);
     }
-    if before.metadata_version().supports(Feature::RisingEpochs) {
-        state.first_epochs.skip(FORCED_EPOCH_GAP);
-    }
+    state.first_epochs.skip(FORCED_EPOCH_GAP);
     state.diverged.retain(|id| survivors.contains(id));
     state.bucket = Arc::new(before.bucket.moved(None));
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
@@ -114,12 +112,7 @@ fn accepted_loss(partition: &Partition, own: NodeId) -> RiskyElection {
     }
 }
 
-fn shrink(
-    before: &Partition,
-    own: NodeId,
-    survivors: &BTreeSet<NodeId>,
-    compares_logs: bool,
-) -> Partition {
+fn shrink(before: &Partition, own: NodeId, survivors: &BTreeSet<NodeId>) -> Partition {
     let surviving = |ids: &[NodeId]| -> Vec<NodeId> {
         ids.iter().copied().filter(|id| survivors.contains(id)).collect()
     };
@@ -136,9 +129,6 @@ fn shrink(
     if adding.len() == replicas.len() || removing.len() == replicas.len() {
         (adding, removing) = (Vec::new(), Vec::new());
     }
-    // Without a comparison of logs, and without an ELR, only the last leader can be elected.
-    let last = before.leader_last_known.filter(|id| replicas.contains(id));
-    let fallback = replicas.first().copied().filter(|_| !compares_logs);
     Partition {
         isr: Vec::new(),
         elr,
@@ -148,7 +138,7 @@ fn shrink(
         adding,
         removing,
         offline: Vec::new(),
-        leader_last_known: last.or(fallback),
+        leader_last_known: before.leader_last_known.filter(|id| replicas.contains(id)),
         recovery: before.recovery,
         replicas,
     }

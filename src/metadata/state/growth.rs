@@ -8,12 +8,10 @@ use super::validated::{self, AddedPartitions, unpinned};
 use super::{Delta, Refusal, State, Topic};
 use crate::types::TimestampMs;
 use crate::types::idempotency::{GROWTH_CONFIG, Growth};
-use crate::types::version::Feature;
 
-/// Adds the time to an entry that adds partitions, if every node can read that.
-pub(crate) fn dated(entry: Extension, state: &State, now: TimestampMs) -> Extension {
+/// Adds the time to an entry that adds partitions.
+pub(crate) fn dated(entry: Extension, now: TimestampMs) -> Extension {
     match entry {
-        _ if !state.metadata_version().supports(Feature::IdempotencyKeys) => entry,
         Extension::AddPartitions(added) => Extension::AddPartitionsAt(now, unpinned(added)),
         Extension::AddPartitionsWithPins(added) => Extension::AddPartitionsAt(now, added),
         _ => entry,

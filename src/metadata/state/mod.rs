@@ -31,6 +31,7 @@ pub mod growth;
 pub mod handover;
 mod isr;
 pub(crate) mod links;
+pub mod migration;
 pub mod mirror;
 mod model;
 mod move_throttles;

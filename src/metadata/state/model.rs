@@ -45,13 +45,12 @@ pub struct State {
     pub(super) features: RedBlackTreeMapSync<String, i16>,
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
-    /// The cluster was created with `Feature::KafkaReassignments`, not upgraded to it.
+    /// Whether soft pins and Confluent's bytes are on by default. See [`super::migration`].
     pub(super) has_defaults_of_version_11: bool,
     pub(super) healing: Arc<Healing>,
     pub(super) bucket: Arc<BucketState>,
     pub(super) deletions: super::deletions::Deletions,
     pub(super) first_epochs: super::first_epochs::FirstEpochs,
-    /// Empty before `Feature::DivergedNodes`.
     pub(super) diverged: BTreeSet<NodeId>,
     pub(super) receipts: Arc<super::receipts::Receipts>,
     pub(super) access: Arc<Rules>,
@@ -142,14 +141,12 @@ pub struct Topic {
     pub id: TopicId,
     /// When it was created.
     pub created_at: TimestampMs,
-    /// Zero before `Feature::RisingEpochs`.
     pub(super) first_epoch: LeaderEpoch,
     pub(super) partitions: VectorSync<Arc<Partition>>,
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
-    /// The [target](super::replenish) of its replication factor. Only from `Feature::ForcedRecovery` on.
+    /// The [target](super::replenish) of its replication factor.
     pub(super) replenish_to: Option<i16>,
     pub(super) pins: Arc<Pins>,
-    /// Only from `Feature::SharedHistory` on.
     pub(super) bounds: RedBlackTreeMapSync<PartitionIndex, LogBounds>,
 }
 
@@ -406,7 +403,7 @@ impl State {
         self.features.get(FEATURE_NAME).copied().map_or(MetadataVersion::INITIAL, MetadataVersion)
     }
 
-    /// `purlin.http.confluent.bytes.enable`, whose default depends on the cluster's age.
+    /// The value of `purlin.http.confluent.bytes.enable` that is in force.
     #[must_use]
     pub fn has_confluent_bytes(&self) -> bool {
         let cluster = crate::settings::Only(self.configs(&ConfigResource::BrokerDefault));

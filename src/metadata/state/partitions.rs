@@ -176,7 +176,7 @@ fn placed_on(
 ) -> Result<Vec<Partition>, Refusal> {
     let standings = Standings::of(state);
     // Old entries are placed while they are applied, so earlier versions keep their placement.
-    let is_racked = state.metadata_version().supports(Feature::StoredVoters)
+    let is_racked = state.metadata_version().supports(Feature::RackSpread)
         && candidates.iter().any(|node| node.rack.is_some());
     let earlier: Option<Vec<Vec<NodeId>>> = is_racked.then(|| {
         let partitions = state.topic_by_id(id).into_iter().flat_map(|topic| topic.partitions());

@@ -3,11 +3,11 @@
 use super::brokers::registered;
 use super::command::AllocateProducerIds;
 use super::delta::Delta;
+use super::migration::OldRule;
 use super::model::State;
 use super::record::fingerprint;
 use super::response::{ProducerIdBlock, Refusal, RefusalKind};
 use crate::limits::PRODUCER_ID_BLOCK;
-use crate::types::version::Feature;
 use crate::types::{IncarnationId, ProducerId};
 
 /// Takes the next block. What a broker does not use of it is lost, which never matters: there are
@@ -30,7 +30,7 @@ pub(super) fn allocate(
 /// Ids to skip. A producer that outlives its cluster must not share its id with a new one, whose
 /// batches would be taken for its duplicates. Only the process differs after a snapshot is restored.
 fn gap(state: &State, process: IncarnationId) -> i64 {
-    if !state.metadata_version().supports(Feature::RandomProducerIds) {
+    if state.old_rules().has(OldRule::ProducerIdsConsecutive) {
         return 0;
     }
     let next = state.producer_id_next.0;

@@ -52,6 +52,8 @@ pub(crate) enum Extension {
     Cleared(Clearance, Box<Proposal>),
     /// With the target of each topic's replication factor.
     AddTopicsThatGrow(WithPins<AddedTopic>, Vec<Option<i16>>),
+    /// Raises a cluster that is too old to run. See [`super::migration`].
+    Migrate,
 }
 
 /// For openraft's logs, which must not show the secrets in a command.
@@ -64,35 +66,17 @@ impl fmt::Display for Proposal {
 impl Proposal {
     /// The feature that must be enabled before this is proposed.
     pub(crate) fn feature(&self) -> Option<Feature> {
-        let Self::Extension(extension) = self else { return None };
-        Some(match extension {
-            Extension::AddTopics(_) | Extension::AddPartitions(_) | Extension::SetConfigs(_) => {
-                Feature::ValidatedCommands
-            }
-            Extension::ElectRecovered(_) => Feature::RecoveryElections,
-            Extension::SetNamedConfigs(_) => Feature::KafkaConfigs,
+        let Self::Extension(extension) = self.inner() else { return None };
+        match extension {
             Extension::Rebalance(rebalance::Change::Heal(rebalance::Heal::Spread(_))) => {
-                Feature::StoredVoters
+                Some(Feature::RackSpread)
             }
-            Extension::Rebalance(rebalance::Change::Heal(_)) => Feature::SelfHealing,
             Extension::AddTopicsThatGrow(..)
             | Extension::Rebalance(rebalance::Change::KeepFactor { .. }) => {
-                Feature::GrowingReplication
+                Some(Feature::GrowingReplication)
             }
-            Extension::AddTopicsWithPins(_)
-            | Extension::AddPartitionsWithPins(_)
-            | Extension::Rebalance(_) => Feature::Rebalance,
-            Extension::AlterAccess(changes) => {
-                Change::feature_of(changes).unwrap_or(Feature::Security)
-            }
-            Extension::AdvanceBounds(command) => command.feature(),
-            Extension::MoveLeaders(_) => Feature::SelfHealing,
-            Extension::Bucket(change) => change.feature(),
-            Extension::Mirror(change) => change.feature(),
-            Extension::Diverged(_) => Feature::DivergedNodes,
-            Extension::AddPartitionsAt(..) => Feature::IdempotencyKeys,
-            Extension::Cleared(..) => Feature::HandoverRefusals,
-        })
+            _ => None,
+        }
     }
 
     /// Whether it can take a right away from someone.
@@ -155,6 +139,10 @@ impl Proposal {
             }
             Extension::Diverged(node) => {
                 super::diverged::note(state, node);
+                Vec::new()
+            }
+            Extension::Migrate => {
+                super::migration::apply(state, delta);
                 Vec::new()
             }
             Extension::MoveLeaders(moves) => {

@@ -1,5 +1,5 @@
-//! Whether the records that a deletion removed had reached the bucket. Receipts are stored from
-//! `Feature::SavedDeletions` on, so the order of fields and variants is a format.
+//! Whether the records that a deletion removed had reached the bucket. Receipts are stored, so
+//! the order of fields and variants is a format.
 
 use super::model::State;
 use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};

@@ -19,7 +19,7 @@
 //! 'k' topic id 16, partition u32     latest commit of records from an older epoch
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
-//! 'm' 0                              present if the cluster was created with the defaults of version 11
+//! 'm' 0                              present if soft pins and Confluent's bytes are on by default
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'o' topic id 16, partition u32     remote tier
 //! 'p' topic id 16, partition u32     partition
@@ -114,7 +114,6 @@ fn new_defaults_key() -> Vec<u8> {
     b"m\0".to_vec()
 }
 
-// Both are empty before `Feature::KafkaReassignments`.
 fn stored_soft_pins(topic: &Topic) -> Option<&PinMap> {
     Some(&topic.pins.soft).filter(|pins| !pins.is_empty())
 }
@@ -127,7 +126,6 @@ fn rebalancing_key() -> Vec<u8> {
     b"m".to_vec()
 }
 
-// Before `Feature::Rebalance` both are empty, so older binaries never meet these records.
 fn stored_pins(topic: &Topic) -> Option<&PinMap> {
     Some(&topic.pins.hard).filter(|pins| !pins.is_empty())
 }
@@ -140,7 +138,6 @@ fn healing_key() -> Vec<u8> {
     b"h".to_vec()
 }
 
-// Empty before `Feature::SelfHealing`.
 fn stored_healing(state: &State) -> Option<&Healing> {
     Some(&*state.healing).filter(|stored| **stored != Healing::default())
 }

@@ -7,9 +7,9 @@ use super::capacity::INTERNAL_TOPICS;
 use super::configs::{ConfigResource, SharedConfig};
 use super::delta::Delta;
 use super::election::{Election, Standings};
+use super::migration::OldRule;
 use super::model::{ConfigMap, Partition, State, Topic};
 use super::response::{Refusal, RefusalKind};
-use crate::types::version::Feature;
 use crate::types::{PartitionIndex, TopicId, TopicName};
 use std::sync::Arc;
 
@@ -28,8 +28,7 @@ pub(super) fn shared_config_of(
 ) -> SharedConfig {
     let mut config = SharedConfig::of(own, default);
     if config.write_caching && INTERNAL_TOPICS.contains(&topic.as_str()) {
-        // Nodes of older releases cache these too.
-        config.write_caching = !state.metadata_version().supports(Feature::SyncedMarkers);
+        config.write_caching = state.old_rules().has(OldRule::InternalTopicsCached);
     }
     config
 }
@@ -92,7 +91,7 @@ pub(super) fn put(
     }
     delta.change_partitions(topic.id, changed.iter().map(|(index, _)| *index));
     super::move_throttles::end(state, delta, topic, &changed);
-    let weighs_witnesses = state.weighs_witnesses();
+    let weighs_witnesses = !state.old_rules().has(OldRule::WitnessesIgnored);
     let version = state.metadata_version();
     if let Some(topic) = state.topics.get_mut(&topic.name) {
         for (index, partition) in changed {

@@ -8,7 +8,6 @@ use super::proposal::Extension;
 use super::{Command, ConfigMap, Delta, Refusal, RefusalKind, Response, State, Topic};
 use super::{capacity, partitions, rebalance, topics};
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -39,12 +38,11 @@ pub(crate) struct ConfigUpdate {
 }
 
 /// Whether this command goes through [`validate`].
-pub(crate) fn needs_validation(state: &State, command: &Command) -> bool {
-    state.metadata_version().supports(Feature::ValidatedCommands)
-        && matches!(
-            command,
-            Command::CreateTopics(_) | Command::CreatePartitions(_) | Command::AlterConfigs(_)
-        )
+pub(crate) fn needs_validation(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::CreateTopics(_) | Command::CreatePartitions(_) | Command::AlterConfigs(_)
+    )
 }
 
 /// Runs a command that [`needs_validation`] on a copy of the state. Returns the entry that holds
@@ -113,7 +111,7 @@ pub(crate) fn validate(state: &State, command: &Command) -> (Extension, Response
 /// Items of a command, each with whether its new partitions are pinned.
 pub(crate) type WithPins<T> = Vec<(bool, T)>;
 
-/// Uses the older entry unless something is pinned, which needs `Feature::Rebalance`.
+/// Uses the shorter entry unless something is pinned.
 fn with_pins<T>(
     items: WithPins<T>,
     plain: fn(Vec<T>) -> Extension,

@@ -8,6 +8,7 @@ use crate::settings::broker::names;
 const ADDED: &[&str] = &[
     names::HTTP_ALLOWED_HOSTS,
     names::KAFKA_PROPERTIES_FILE,
+    names::KEPT_SETTINGS,
     names::METADATA_VOTERS_TARGET,
     names::REPLICA_FETCH_MIN_BYTES,
     names::RPC_WITHOUT_LOGIN_ENABLE,

@@ -34,8 +34,7 @@ pub const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
 
 super::key::table! {
     ADVERTISED_LISTENERS: PerBroker<Option<String>> = define("advertised.listeners", Text, None, Any,
-        "Where clients are told to connect, as NAME://HOST:PORT for each listener. A change to a running node lasts until its restart.")
-        .since(Feature::DynamicListeners);
+        "Where clients are told to connect, as NAME://HOST:PORT for each listener. A change to a running node lasts until its restart.");
     ALLOW_EVERYONE_IF_NO_ACL_FOUND: ReadOnly<bool> = define("allow.everyone.if.no.acl.found", Boolean, Some("false"), Any,
         "Whether everyone may use a resource that has no ACLs.");
     AUTHORIZER_CLASS_NAME: ReadOnly<String> = define("authorizer.class.name", Text, Some(""), OneOf(AUTHORIZERS),
@@ -47,7 +46,7 @@ super::key::table! {
         "Whether leadership goes back to preferred replicas by itself.");
     BACKGROUND_THREADS: ClusterWide<i32> = define("background.threads", Int, Some("10"), FROM_1,
         "Kafka's threads for background work. Not a setting here: that work is tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     BROKER_HEARTBEAT_INTERVAL_MS: ReadOnly<u64> = define("broker.heartbeat.interval.ms", Int, Some("100"), FROM_1,
         "Milliseconds between two heartbeats to the controller.")
         .warn_above(&[BROKER_SESSION_TIMEOUT_MS.row], "the node is fenced between heartbeats");
@@ -83,8 +82,7 @@ super::key::table! {
         "Whether a stopping node hands its partitions over first. Accepted, but has no effect.")
         .unused();
     CORDONED_LOG_DIRS: PerBroker<Vec<String>> = define("cordoned.log.dirs", List, Some(""), ListOf(&["*"]),
-        "With *, this broker gets no new replicas, and keeps those that it has.")
-        .since(Feature::KafkaReassignments);
+        "With *, this broker gets no new replicas, and keeps those that it has.");
     DEFAULT_REPLICATION_FACTOR: ReadOnly<i16> = define("default.replication.factor", Int, Some("1"), FROM_1,
         "Default replication factor of new topics. If unset, one replica per broker, up to 3, also for brokers that join later.")
         .reloadable().unset(Unset::Replicas);
@@ -92,25 +90,23 @@ super::key::table! {
         "Whether topics can be deleted.")
         .reloadable();
     DEAD_LETTER_CREATE: ClusterWide<bool> = define("errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("false"), Any,
-        "Create a share group's dead-letter topic when it is first needed.")
-        .since(Feature::ShareGroups);
+        "Create a share group's dead-letter topic when it is first needed.");
     DEAD_LETTER_PREFIX: ClusterWide<String> = define("errors.deadletterqueue.topic.name.prefix", Text, Some("dlq."), Any,
-        "The prefix that the names of dead-letter topics must have.")
-        .since(Feature::ShareGroups);
+        "The prefix that the names of dead-letter topics must have.");
     FETCH_MAX_BYTES: ReadOnly<usize> = define("fetch.max.bytes", Int, Some("57671680"), AtLeast(1024),
         "Bytes of the largest fetch response.");
     FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE: ClusterWide<bool> = define("follower.fetch.last.tiered.offset.enable", Boolean, Some("false"), Any,
         "Where an empty follower of a tiered partition starts. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     FOLLOWER_REPLICATION_THROTTLED_RATE: ClusterWide<u64> = define("follower.replication.throttled.rate", Long, Some("134217728"), FROM_1,
         "Bytes a second that replicas which are far behind may fetch. While any topic lists throttled replicas, it slows only those.")
         .reloadable();
     GROUP_CONSUMER_ASSIGNMENT_INTERVAL_MS: ClusterWide<i32> = define("group.consumer.assignment.interval.ms", Int, Some("1000"), FROM_0,
         "Accepted, but has no effect: consumer groups are assigned at once.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     GROUP_CONSUMER_ASSIGNOR_OFFLOAD_ENABLE: ClusterWide<bool> = define("group.consumer.assignor.offload.enable", Boolean, Some("true"), Any,
         "Accepted, but has no effect: the coordinator computes assignments itself.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     GROUP_CONSUMER_ASSIGNORS: ReadOnly<Vec<String>> = define("group.consumer.assignors", List, Some("uniform,range"), ListOf(ASSIGNORS),
         "How partitions can be spread over the members of consumer groups; the first is the default. Kafka's class names mean the same.")
         .aliases(ASSIGNOR_CLASSES);
@@ -137,7 +133,7 @@ super::key::table! {
         "Milliseconds of silence after which a member is put out of a consumer group.");
     GROUP_COORDINATOR_CACHED_BUFFER_MAX_BYTES: ClusterWide<i32> = define("group.coordinator.cached.buffer.max.bytes", Int, Some("1048588"), AtLeast(524_288),
         "Bytes of Kafka's buffer for the coordinator's writes. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     GROUP_COORDINATOR_REBALANCE_PROTOCOLS: ReadOnly<Vec<String>> = define("group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
         ListOf(&["classic", "consumer", "share", "streams"]),
         "The protocols by which members may join a group. It must have classic. Share groups are always served.");
@@ -152,11 +148,10 @@ super::key::table! {
         "Shortest session timeout that a group member may ask for, in milliseconds.")
         .warn_above(&[GROUP_MAX_SESSION_TIMEOUT_MS.row], "no classic member can join");
     GROUP_SHARE_ASSIGNMENT_INTERVAL_MS: ClusterWide<i32> = define("group.share.assignment.interval.ms", Int, Some("1000"), FROM_0,
-        "Default of the group config share.assignment.interval.ms.")
-        .since(Feature::KafkaReassignments);
+        "Default of the group config share.assignment.interval.ms.");
     GROUP_SHARE_ASSIGNOR_OFFLOAD_ENABLE: ClusterWide<bool> = define("group.share.assignor.offload.enable", Boolean, Some("true"), Any,
         "Accepted, but has no effect: the coordinator computes assignments itself.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     GROUP_SHARE_ASSIGNORS: ReadOnly<Vec<String>> = define("group.share.assignors", List, Some("simple"), Any,
         "Accepted, but has no effect: share groups always use the simple assignor.")
         .unused();
@@ -202,11 +197,10 @@ super::key::table! {
     GROUP_SHARE_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.share.session.timeout.ms", Int, Some("45000"), FROM_1,
         "Default of the group config share.session.timeout.ms.");
     GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS: ClusterWide<i32> = define("group.streams.assignment.interval.ms", Int, Some("1000"), FROM_0,
-        "Default of the group config streams.assignment.interval.ms.")
-        .since(Feature::KafkaReassignments);
+        "Default of the group config streams.assignment.interval.ms.");
     GROUP_STREAMS_ASSIGNOR_OFFLOAD_ENABLE: ClusterWide<bool> = define("group.streams.assignor.offload.enable", Boolean, Some("true"), Any,
         "Accepted, but has no effect: the coordinator computes assignments itself.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     GROUP_STREAMS_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
         "Default of the group config streams.heartbeat.interval.ms.");
     GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS: ReadOnly<i32> = define("group.streams.initial.rebalance.delay.ms", Int, Some("3000"), FROM_0,
@@ -261,10 +255,10 @@ super::key::table! {
         "Whether compacted topics are compacted.");
     LOG_CLEANER_IO_BUFFER_LOAD_FACTOR: ClusterWide<f64> = define("log.cleaner.io.buffer.load.factor", Double, Some("0.9"), Any,
         "How full compaction's table of keys may get. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     LOG_CLEANER_IO_BUFFER_SIZE: ClusterWide<i32> = define("log.cleaner.io.buffer.size", Int, Some("524288"), FROM_0,
         "Bytes of compaction's buffers for reading and writing. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     LOG_CLEANER_IO_MAX_BYTES_PER_SECOND: ClusterWide<f64> = define("log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"), BetweenFractions(1.0, f64::MAX),
         "Bytes a second that compaction reads and writes at most, both together.")
         .reloadable();
@@ -321,11 +315,9 @@ super::key::table! {
         "Default of the topic config preallocate.")
         .unused();
     LOG_REMOTE_COPY_LAG_BYTES: ClusterWide<i64> = define("log.remote.copy.lag.bytes", Long, Some("-1"), AtLeast(-1),
-        "Default of the topic config remote.copy.lag.bytes.")
-        .since(Feature::KafkaConfigs);
+        "Default of the topic config remote.copy.lag.bytes.");
     LOG_REMOTE_COPY_LAG_MS: ClusterWide<i64> = define("log.remote.copy.lag.ms", Long, Some("0"), AtLeast(-1),
-        "Default of the topic config remote.copy.lag.ms.")
-        .since(Feature::KafkaConfigs);
+        "Default of the topic config remote.copy.lag.ms.");
     LOG_RETENTION_BYTES: ClusterWide<i64> = define("log.retention.bytes", Long, Some("-1"), Any,
         "Default of the topic config retention.bytes.")
         .deletes(LARGEST);
@@ -356,7 +348,7 @@ super::key::table! {
         .unused();
     MAX_CONNECTION_CREATION_RATE: ClusterWide<u64> = define("max.connection.creation.rate", Int, Some("2147483647"), FROM_0,
         "New connections a second that this node's Kafka listeners accept together; further ones wait.")
-        .reloadable().since(Feature::KafkaReassignments).warn_below(1, "1 is used");
+        .reloadable().warn_below(1, "1 is used");
     MAX_CONNECTIONS: ClusterWide<usize> = define("max.connections", Int, Some("2147483647"), FROM_0,
         "Client connections that this node accepts; the open file limit may lower it.")
         .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
@@ -368,10 +360,9 @@ super::key::table! {
         .warn_below(1, "1 is used");
     MAX_CONNECTIONS_PER_IP_OVERRIDES: ClusterWide<String> = define("max.connections.per.ip.overrides", Text, Some(""), Any,
         "Addresses with a limit of their own in place of max.connections.per.ip, such as 10.0.0.7:200,[::1]:50.")
-        .reloadable().since(Feature::KafkaReassignments);
+        .reloadable();
     MAX_DECOMPRESSED_MESSAGE_BYTES: ClusterWide<i32> = define("max.decompressed.message.bytes", Int, Some("2147483639"), Between(1, RECORD_BYTES_UNLIMITED),
-        "Default of the topic config of this name.")
-        .since(Feature::KafkaConfigs);
+        "Default of the topic config of this name.");
     MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS: ReadOnly<i32> = define("max.incremental.fetch.session.cache.slots", Int, Some("1000"), FROM_0,
         "Fetch sessions that this node keeps. Accepted, but has no effect.")
         .unused();
@@ -387,10 +378,10 @@ super::key::table! {
         .owner(Owner::Derived);
     NUM_IO_THREADS: ClusterWide<i32> = define("num.io.threads", Int, Some("8"), FROM_1,
         "Kafka's threads for requests. Not a setting here: requests are tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     NUM_NETWORK_THREADS: ClusterWide<i32> = define("num.network.threads", Int, Some("3"), FROM_1,
         "Kafka's threads for connections. Not a setting here: connections are tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     NUM_PARTITIONS: ReadOnly<i32> = define("num.partitions", Int, Some("1"), FROM_1,
         "Default number of partitions of new topics.")
         .reloadable();
@@ -424,16 +415,16 @@ super::key::table! {
         .reloadable().deletes(LARGEST);
     ACL_GROUPS_ENABLE: ClusterWide<bool> = define("purlin.acl.groups.enable", Boolean, Some("false"), Any,
         "Whether ACLs for a principal Group:NAME apply to the members of that group.")
-        .reloadable().since(Feature::GroupPrincipals);
+        .reloadable();
     ADVERTISED_PROXY_ENABLE: ClusterWide<bool> = define("purlin.advertised.proxy.enable", Boolean, Some("false"), Any,
         "Whether the advertised addresses belong to a proxy that routes each request to the right node, so that nodes may share one.")
-        .reloadable().since(Feature::SelfHealing);
+        .reloadable();
     AUDIT_BYTES_PER_SECOND: ClusterWide<u64> = define("purlin.audit.bytes.per.second", Long, Some("4194304"), FROM_0,
         "Read rate of each node for the background audit, which compares replicas; 0 turns it off.")
-        .reloadable().since(Feature::ReplicaAudit);
+        .reloadable();
     AUDIT_INTERVAL_MS: ClusterWide<u64> = define("purlin.audit.interval.ms", Long, Some("300000"), FROM_0,
         "Milliseconds between the end of one pass of the background audit and the next.")
-        .reloadable().since(Feature::ReplicaAudit);
+        .reloadable();
     CONSOLE_ACTIONS_ENABLE: ReadOnly<Option<bool>> = define("purlin.console.actions.enable", Boolean, None, Any,
         "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`.");
     CONSOLE_REMOTE_RECORDS_ENABLE: ReadOnly<bool> = define("purlin.console.remote.records.enable", Boolean, Some("false"), Any,
@@ -442,40 +433,42 @@ super::key::table! {
         "The replicas whose large writes bypass the page cache while no reader of their partition is behind. With `none`, the write-ahead log uses the page cache too.");
     DISK_TIMEOUT_MS: ClusterWide<u64> = define("purlin.disk.timeout.ms", Long, Some("3000"), AtLeast(500),
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs.")
-        .reloadable().since(Feature::DiskDemotion);
+        .reloadable();
     DRAIN: PerBroker<bool> = define("purlin.drain", Boolean, Some("false"), Any,
         "Whether this broker is being drained: it leads nothing that another in-sync replica can lead.")
         .owner(Owner::Command("purlin node drain"));
     ELECTION_WAIT_MS: ClusterWide<i64> = define("purlin.election.wait.ms", Long, Some("300000"), AtLeast(-1),
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever.")
-        .owner(Owner::Cluster).since(Feature::Witnesses);
+        .owner(Owner::Cluster);
     HTTP_ADVERTISED_URL: ClusterWide<Option<String>> = define("purlin.http.advertised.url", Text, None, Any,
         "URL at which clients reach the HTTP port, such as https://api.example/kafka, for links such as base_uri. If not set, they follow the request's Host.")
-        .reloadable().since(Feature::KafkaReassignments);
+        .reloadable();
     HTTP_ALLOWED_HOSTS: ClusterWide<Vec<String>> = define("purlin.http.allowed.hosts", List, Some(""), Any,
         "Host names, such as api.example or *.shop.example, by which clients may address the HTTP port, the console and the schema registry while those need no login. Addresses, local names and advertised names always work. * allows all names, and so lets web pages in.")
         .reloadable().since(Feature::AllowedHosts);
     HTTP_ALLOWED_ORIGINS: ClusterWide<Vec<String>> = define("purlin.http.allowed.origins", List, Some(""), Any,
         "Web pages that may use the HTTP port, such as https://shop.example. * allows all pages, but without the browser's stored logins.")
-        .reloadable().since(Feature::Tunnels);
+        .reloadable();
     HTTP_CONFLUENT_BYTES_ENABLE: ClusterWide<Option<bool>> = define("purlin.http.confluent.bytes.enable", Boolean, None, Any,
-        "Whether Confluent's routes store and return the bytes and field names of Confluent's proxy. A change can move keys to other partitions. If not set: true in new clusters, false in those upgraded from before metadata version 11.")
-        .owner(Owner::Cluster).since(Feature::KafkaReassignments);
+        "Whether Confluent's routes store and return the bytes and field names of Confluent's proxy. A change can move keys to other partitions. If not set: true.")
+        .owner(Owner::Cluster);
     HTTP_IDEMPOTENCY_MS: ClusterWide<i64> = define("purlin.http.idempotency.ms", Long, Some("600000"), AtLeast(1000),
-        "Milliseconds for which a repeated request with the same Idempotency-Key is stored only once.")
-        .since(Feature::Tunnels);
+        "Milliseconds for which a repeated request with the same Idempotency-Key is stored only once.");
     HTTP_LISTENER: ReadOnly<Option<String>> = define("purlin.http.listener", Text, None, Any,
         "HOST:PORT of the HTTP port for records and queues, as set by --http. Without it the port is closed.");
     HTTP_MAX_CONNECTIONS: ClusterWide<usize> = define("purlin.http.max.connections", Int, Some("10000"), FROM_1,
         "Connections that the HTTP port accepts; the open file limit and the memory budget may lower it.")
-        .reloadable().since(Feature::Tunnels);
+        .reloadable();
     KAFKA_PROPERTIES_FILE: ReadOnly<Option<String>> = define("purlin.kafka.properties.file", Text, None, Any,
         "A server.properties that the node reads along with the KAFKA_* variables. The image sets it for a new node if one is mounted where Kafka's images have it.");
     KAFKA_VARIABLES_ENABLE: ReadOnly<bool> = define("purlin.kafka.variables.enable", Boolean, Some("false"), Any,
         "Whether the node reads the KAFKA_* variables of Kafka's images. The image sets it for the nodes that it creates.");
+    KEPT_SETTINGS: ClusterWide<Vec<String>> = define("purlin.kept.settings", List, Some(""), Any,
+        "The configs of the cluster that an upgrade has stored and no user has set since. A node's own setting overrides them.")
+        .owner(Owner::Cluster).listed(Listed::Never).since(Feature::UniformDefaults);
     MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
-        .owner(Owner::Command("purlin node maintenance")).since(Feature::SelfHealing);
+        .owner(Owner::Command("purlin node maintenance"));
     MEMORY_BYTES: ReadOnly<Option<u64>> = define("purlin.memory.bytes", Long, None, AtLeast(crate::types::memory::BYTES_MIN.cast_signed()),
         "Memory that the node's caches, buffers and pools are sized for. If not set: three quarters of the container's limit, or of the machine.");
     METADATA_COLD_START_QUORUM: ReadOnly<String> = define("purlin.metadata.cold.start.quorum", Text, Some("known"),
@@ -500,51 +493,50 @@ super::key::table! {
         "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides.");
     PUBLISHED_CONDITION: PerBroker<Option<String>> = define("purlin.published.condition", Text, None, Any,
         "The faults that this broker reports about itself.")
-        .listed(Listed::Never).since(Feature::Isolation);
+        .listed(Listed::Never);
     PUBLISHED_DEFAULTS: PerBroker<Option<String>> = define("purlin.published.defaults", Text, None, Any,
         "The settings for retention, cleanup and expiry that this broker runs with.")
-        .listed(Listed::Never).since(Feature::ReplicaAudit);
+        .listed(Listed::Never);
     PUBLISHED_REMOTE_URL: PerBroker<Option<String>> = define("purlin.published.remote.url", Text, None, Any,
         "The object store that this broker is set to.")
-        .listed(Listed::Never).since(Feature::Tiering);
+        .listed(Listed::Never);
     PUBLISHED_REMOTE_URL_INHERITED: PerBroker<Option<String>> = define("purlin.published.remote.url.inherited", Text, None, Any,
         "The object store that this broker has taken from the others.")
-        .listed(Listed::Never).since(Feature::Tiering);
+        .listed(Listed::Never);
     READS_WITHOUT_QUORUM_ENABLE: ReadOnly<bool> = define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Any,
         "Whether a node that reaches no controller serves the records that it knows to be committed.");
     REBALANCE_AUTO_ENABLE: ClusterWide<Option<bool>> = define("purlin.rebalance.auto.enable", Boolean, None, Any,
-        "Whether a join starts a rebalance, and replicas that share a rack move apart. If not set: true in new clusters, false in those upgraded from before metadata version 4.")
-        .since(Feature::Rebalance);
+        "Whether a join starts a rebalance, and replicas that share a rack move apart. If not set: true.");
     REBALANCE_DISK_CAPACITY_BYTES: ClusterWide<Option<u64>> = define("purlin.rebalance.disk.capacity.bytes", Long, None, FROM_1,
         "Bytes of logs that placement and rebalancing allow a node, for a shared disk or a quota. If not set, the file system decides.")
-        .reloadable().since(Feature::SelfHealing);
+        .reloadable();
     REBALANCE_DISK_THRESHOLD_PERCENT: ClusterWide<Option<i64>> = define("purlin.rebalance.disk.threshold.percent", Int, None, DefaultOrBetween(-1, 10, 99),
-        "Disk usage at which a node sheds replicas; -1 turns that off. If not set: 85 in new clusters, -1 in those upgraded from before metadata version 8.")
-        .reloadable().since(Feature::SelfHealing);
+        "Disk usage at which a node sheds replicas; -1 turns that off. If not set: 85.")
+        .reloadable();
     REBALANCE_NODE_TIMEOUT_MS: ClusterWide<Option<i64>> = define("purlin.rebalance.node.timeout.ms", Long, None, AtLeast(-1),
-        "Milliseconds that a node is down before its replicas go to other nodes, and after a clean stop its vote. A voter that crashes loses its vote sooner. -1 turns both off. If not set: 900000 in new clusters, -1 in those upgraded from before metadata version 8.")
-        .reloadable().since(Feature::SelfHealing);
+        "Milliseconds that a node is down before its replicas go to other nodes, and after a clean stop its vote. A voter that crashes loses its vote sooner. -1 turns both off. If not set: 900000.")
+        .reloadable();
     REBALANCE_SOFT_PINS_ENABLE: ClusterWide<Option<bool>> = define("purlin.rebalance.soft.pins.enable", Boolean, None, Any,
-        "Whether a manual assignment stops only rebalancing, so that its replicas are still rebuilt and shed. If not set: true in new clusters, false in those upgraded from before metadata version 11.")
-        .owner(Owner::Cluster).since(Feature::KafkaReassignments);
+        "Whether a manual assignment stops only rebalancing, so that its replicas are still rebuilt and shed. If not set: true.")
+        .owner(Owner::Cluster);
     REMOTE_CACHE_BYTES: ReadOnly<u64> = define("purlin.remote.cache.bytes", Long, Some("268435456"), AtLeast(1_048_576),
         "Bytes of memory for records that were downloaded from the object store. If not set, a small purlin.memory.bytes lowers it.");
     REMOTE_DELETE_GRACE_MS: ClusterWide<Option<i64>> = define("purlin.remote.delete.grace.ms", Long, None, FROM_0,
-        "Milliseconds that deleted records stay in the object store. The default is a day, or 0 in a cluster that was created before metadata version 9.")
-        .reloadable().since(Feature::BucketClaims);
+        "Milliseconds that deleted records stay in the object store. If not set: a day.")
+        .reloadable();
     REMOTE_INSTANCE_CREDENTIALS: ReadOnly<bool> = define("purlin.remote.instance.credentials", Boolean, Some("false"), Any,
         "Whether a node without keys for the object store asks the metadata service of its machine or container.");
     REMOTE_SWEEP_INTERVAL_MS: ClusterWide<u64> = define("purlin.remote.sweep.interval.ms", Long, Some("21600000"), AtLeast(100),
         "Milliseconds between two searches for orphaned objects in the object store.")
-        .reloadable().since(Feature::Tiering);
+        .reloadable();
     REMOTE_UPLOAD_INTERVAL_MS: ClusterWide<u64> = define("purlin.remote.upload.interval.ms", Long, Some("300000"), AtLeast(100),
         "Milliseconds after which a tiered partition uploads its new records, however few they are.")
-        .reloadable().since(Feature::Tiering);
+        .reloadable();
     REMOTE_URL: ReadOnly<Option<String>> = define("purlin.remote.url", Text, None, Any,
         "The object store of tiered topics: an s3://, gs://, az:// or file:/// URL. The one that most nodes have applies to all.");
     RETAINED_DEFAULTS: ClusterWide<Option<String>> = define("purlin.retained.defaults", Text, None, Any,
         "Defaults of removed nodes that keep more, as KEY=VALUE;… They apply until this is unset, or their key is set for the cluster.")
-        .owner(Owner::Cluster).since(Feature::RetainedDefaults);
+        .owner(Owner::Cluster);
     RPC_WITHOUT_LOGIN_ENABLE: ReadOnly<bool> = define("purlin.rpc.without.login.enable", Boolean, Some("false"), Any,
         "Whether a node that is not secure may open its rpc port beyond the loopback although its clients need logins or ACLs. Whoever reaches that port needs neither.");
     SASL_PLAIN_WITHOUT_TLS_ENABLE: ReadOnly<bool> = define("purlin.sasl.plain.without.tls.enable", Boolean, Some("false"), Any,
@@ -566,36 +558,36 @@ super::key::table! {
         .unused();
     REMOTE_FETCH_MAX_WAIT_MS: ClusterWide<i32> = define("remote.fetch.max.wait.ms", Int, Some("500"), FROM_1,
         "Milliseconds that a fetch waits for the object store. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS: ClusterWide<i64> = define("remote.list.offsets.request.timeout.ms", Long, Some("30000"), FROM_1,
         "Milliseconds that ListOffsets waits for the object store. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LOG_INDEX_FILE_CACHE_TOTAL_SIZE_BYTES: ClusterWide<i64> = define("remote.log.index.file.cache.total.size.bytes", Long, Some("1073741824"), FROM_1,
         "Accepted, but has no effect: purlin.remote.cache.bytes sizes the cache of the object store.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE: ClusterWide<i32> = define("remote.log.manager.copier.thread.pool.size", Int, Some("10"), FROM_1,
         "Kafka's threads for uploads. Not a setting here: tiering runs as tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND: ClusterWide<u64> = define("remote.log.manager.copy.max.bytes.per.second", Long, Some(NEVER), FROM_1,
         "Bytes a second that each node may upload to the object store.")
-        .reloadable().since(Feature::Tiering);
+        .reloadable();
     REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE: ClusterWide<i32> = define("remote.log.manager.expiration.thread.pool.size", Int, Some("10"), FROM_1,
         "Kafka's threads for remote retention. Not a setting here: tiering runs as tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND: ClusterWide<u64> = define("remote.log.manager.fetch.max.bytes.per.second", Long, Some(NEVER), FROM_1,
         "Bytes a second that each node may download from the object store.")
-        .reloadable().since(Feature::Tiering);
+        .reloadable();
     REMOTE_LOG_MANAGER_FOLLOWER_THREAD_POOL_SIZE: ClusterWide<i32> = define("remote.log.manager.follower.thread.pool.size", Int, Some("2"), FROM_1,
         "Kafka's threads for tiered followers. Not a setting here: tiering runs as tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LOG_READER_THREADS: ClusterWide<i32> = define("remote.log.reader.threads", Int, Some("10"), FROM_1,
         "Kafka's threads for remote reads. Not a setting here: tiering runs as tasks.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE: ReadOnly<Option<bool>> = define("remote.log.storage.system.enable", Boolean, None, Any,
         "Not needed: purlin.remote.url turns tiered storage on. A node that has the URL refuses false.");
     REPLICA_ALTER_LOG_DIRS_IO_MAX_BYTES_PER_SECOND: ClusterWide<i64> = define("replica.alter.log.dirs.io.max.bytes.per.second", Long, Some(NEVER), FROM_0,
         "Accepted, but has no effect: a node has one data directory, so no replica moves between two.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     REPLICA_FETCH_MAX_BYTES: ReadOnly<i32> = define("replica.fetch.max.bytes", Int, Some("1048576"), FROM_0,
         "Bytes per partition that a follower asks for. Accepted, but has no effect.")
         .unused();
@@ -633,7 +625,7 @@ super::key::table! {
         .per_listener();
     SHARE_COORDINATOR_CACHED_BUFFER_MAX_BYTES: ClusterWide<i32> = define("share.coordinator.cached.buffer.max.bytes", Int, Some("1048588"), AtLeast(524_288),
         "Bytes of Kafka's buffer for the coordinator's writes. Accepted, but has no effect.")
-        .unused().since(Feature::KafkaReassignments);
+        .unused();
     SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR: ReadOnly<i32> = define("share.coordinator.state.topic.min.isr", Short, Some("2"), FROM_1,
         "min.insync.replicas of __share_group_state when it is created; if unset, it follows the replica count.")
         .unset(Unset::InsyncMin);

@@ -4,7 +4,6 @@ use super::ConfigKind::{self, Boolean, Int, List, Long, String as Text};
 use super::Valid::{self, Any, AtLeast, Between, OneOf};
 use super::broker;
 use super::setting::{FROM_0, FROM_1, Listed, Setting, Str, define, inherit};
-use crate::types::version::Feature;
 
 /// A config of a feature that Purlin lacks. It is stored, so that tools which manage it work.
 const fn stored(name: Str, kind: ConfigKind, default: Option<Str>, valid: Valid) -> Setting {
@@ -29,17 +28,13 @@ super::key::table! {
     DEAD_LETTER_TOPIC: Group<String> = define("errors.deadletterqueue.topic.name", Text, Some(""), Any,
         "The topic for records that this share group rejects, or fails to process within the delivery limit.");
     SHARE_DELAY_ENABLE: Group<bool> = define("purlin.share.delay.enable", Boolean, Some("true"), Any,
-        "Whether a record with the header purlin-deliver-at waits until that time. If unset, a leader reads ahead for such records only once it has met one.")
-        .since(Feature::WaitingJobs);
+        "Whether a record with the header purlin-deliver-at waits until that time. If unset, a leader reads ahead for such records only once it has met one.");
     SHARE_ORDERING: Group<String> = define("purlin.share.ordering", Text, Some("none"), OneOf(&["none", "key"]),
-        "With key, at most one record per key and partition is in flight, in log order.")
-        .since(Feature::ShareGroups);
+        "With key, at most one record per key and partition is in flight, in log order.");
     SHARE_RETRY_BACKOFF_MAX_MS: Group<i64> = define("purlin.share.retry.backoff.max.ms", Int, Some("300000"), FROM_0,
-        "The longest delay before a redelivery, in milliseconds.")
-        .since(Feature::ShareGroups);
+        "The longest delay before a redelivery, in milliseconds.");
     SHARE_RETRY_BACKOFF_MS: Group<i64> = define("purlin.share.retry.backoff.ms", Int, Some("0"), FROM_0,
-        "Milliseconds before the first redelivery of a record. The delay doubles with each further one.")
-        .since(Feature::ShareGroups);
+        "Milliseconds before the first redelivery of a record. The delay doubles with each further one.");
     SHARE_ASSIGNMENT_INTERVAL_MS: Group<i32> = inherit("share.assignment.interval.ms", broker::GROUP_SHARE_ASSIGNMENT_INTERVAL_MS.row,
         "The shortest time between two assignments of this share group, in milliseconds.")
         .bounded(broker::GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS, broker::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS);

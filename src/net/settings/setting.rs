@@ -27,7 +27,7 @@ pub struct Setting {
     pub doc: Str,
     pub listed: Listed,
     pub owner: Owner,
-    /// What the metadata version must support to store it. An older binary would reject the command.
+    /// What the metadata version must support to store it, if the previous release lacks it.
     pub since: Option<Feature>,
     /// Set if it decides what is deleted.
     pub safer: Option<Safer>,

@@ -51,22 +51,21 @@ super::key::table! {
         "The level used when the leader recompresses a batch with zstd.");
     CONFLUENT_KEY_SCHEMA_VALIDATION: Topic<bool> = define("confluent.key.schema.validation", Boolean, Some("false"), Any,
         "Reject records whose key does not name a schema that is registered under its subject.")
-        .listed(Listed::WhereSet).since(Feature::Schemas);
+        .listed(Listed::WhereSet);
     CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: Topic<String> = define("confluent.key.subject.name.strategy", Text, Some("TopicNameStrategy"), OneOf(SUBJECT_STRATEGIES),
         "How the subject of a key's schema is named.")
-        .listed(Listed::WhereSet).since(Feature::Schemas);
+        .listed(Listed::WhereSet);
     CONFLUENT_VALUE_SCHEMA_VALIDATION: Topic<bool> = define("confluent.value.schema.validation", Boolean, Some("false"), Any,
         "Reject records whose value does not name a schema that is registered under its subject.")
-        .listed(Listed::WhereSet).since(Feature::Schemas);
+        .listed(Listed::WhereSet);
     CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: Topic<String> = define("confluent.value.subject.name.strategy", Text, Some("TopicNameStrategy"), OneOf(SUBJECT_STRATEGIES),
         "How the subject of a value's schema is named.")
-        .listed(Listed::WhereSet).since(Feature::Schemas);
+        .listed(Listed::WhereSet);
     DELETE_RETENTION_MS: Topic<i64> = inherit("delete.retention.ms", broker::LOG_CLEANER_DELETE_RETENTION_MS.row,
         "How long a compacted topic keeps tombstones, in milliseconds, so that readers get to see \
          them.");
     DEAD_LETTER_TOPIC_FLAG: Topic<bool> = define("errors.deadletterqueue.group.enable", Boolean, Some("false"), Any,
-        "Whether share groups may write dead letters to this topic.")
-        .since(Feature::KafkaConfigs);
+        "Whether share groups may write dead letters to this topic.");
     FILE_DELETE_DELAY_MS: Topic<i64> = inherit("file.delete.delay.ms", broker::LOG_SEGMENT_DELETE_DELAY_MS.row,
         "Accepted, but has no effect: readers finish with files that are removed at once.");
     FLUSH_MESSAGES: Topic<i64> = inherit("flush.messages", broker::LOG_FLUSH_INTERVAL_MESSAGES.row,
@@ -84,7 +83,7 @@ super::key::table! {
         "Bytes of records between two entries of a segment's offset index.");
     INTERNAL_SEGMENT_BYTES: Topic<Option<i32>> = define("internal.segment.bytes", Int, None, AtLeast(14),
         "Overrides segment.bytes.")
-        .listed(Listed::Internal).since(Feature::KafkaConfigs);
+        .listed(Listed::Internal);
     LEADER_REPLICATION_THROTTLED_REPLICAS: Topic<Vec<String>> = define("leader.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
         "Replicas, as PARTITION:BROKER or *, that follower.replication.throttled.rate slows. While any topic lists some, it slows no others.")
         .local();
@@ -98,8 +97,7 @@ super::key::table! {
         "The longest that a record may stay uncompacted, in milliseconds.");
     MAX_DECOMPRESSED_MESSAGE_BYTES: Topic<i32> = inherit("max.decompressed.message.bytes", broker::MAX_DECOMPRESSED_MESSAGE_BYTES.row,
         "The largest record that a compressed batch may hold, in decompressed bytes. Checked on \
-         produce.")
-        .since(Feature::KafkaConfigs);
+         produce.");
     MAX_MESSAGE_BYTES: Topic<i32> = inherit("max.message.bytes", broker::MESSAGE_MAX_BYTES.row,
         "Bytes of the largest record batch, as stored.")
         .pinned();
@@ -126,42 +124,42 @@ super::key::table! {
         "Accepted, but has no effect.");
     DELETION_PROTECTION: Topic<bool> = define("purlin.deletion.protection", Boolean, Some("false"), Any,
         "Refuses to delete the topic or its records, and any change of configs by which it would keep fewer records.")
-        .listed(Listed::WhereSet).local().since(Feature::DeletionProtection);
+        .listed(Listed::WhereSet).local();
     FORMER_ENDS: Topic<String> = define(ENDS_CONFIG, Text, Some(""), Any,
         "Where the topic's partitions ended before partitions were added.")
-        .listed(Listed::Internal).local().since(Feature::KeyOrder);
+        .listed(Listed::Internal).local();
     FORMER_PARTITIONS: Topic<String> = define(GROWTH_CONFIG, Text, Some(""), Any,
         "The topic's earlier partition counts, under which an HTTP write may have been stored.")
-        .listed(Listed::Internal).local().since(Feature::IdempotencyKeys);
+        .listed(Listed::Internal).local();
     MOVE_THROTTLES: Topic<Vec<String>> = define("purlin.move.throttles", List, Some(""), PartitionRates,
         "Bytes a second for the new replicas of moving partitions, as PARTITION:RATE. An entry is deleted when its move ends.")
         .listed(Listed::WhereSet).local().since(Feature::MoveThrottles);
     REMOTE_DELETE_ATTACHED: Topic<bool> = define("purlin.remote.delete.attached", Boolean, Some("false"), Any,
         "Whether retention also deletes the objects that a restore attached from another cluster.")
-        .listed(Listed::WhereSet).local().since(Feature::Tiering);
+        .listed(Listed::WhereSet).local();
     REMOTE_SNAPSHOT_ENABLE: Topic<bool> = define("purlin.remote.snapshot.enable", Boolean, Some("false"), Any,
         "Whether restore points include the topic although it is not tiered, as a compacted one cannot be.")
-        .listed(Listed::WhereSet).local().since(Feature::BucketClaims);
+        .listed(Listed::WhereSet).local();
     RESTORE: Topic<String> = define(RESTORE_CONFIG, Text, Some(""), Any,
         "Marks a topic that a restore is filling.")
-        .listed(Listed::Internal).local().since(Feature::Restore);
+        .listed(Listed::Internal).local();
     RESTORED_FROM: Topic<String> = define(LINEAGE_CONFIG, Text, Some(""), Any,
         "The topics that this one was restored from.")
-        .listed(Listed::Internal).local().since(Feature::SharedHistory);
+        .listed(Listed::Internal).local();
     RETENTION_PAUSES: Topic<String> = define(PAUSES_CONFIG, Text, Some(""), Any,
         "The times that do not count towards the retention of the topic's records, such as those in a backup.")
         .listed(Listed::Internal).local().since(Feature::RestoredRetention);
     SCHEMA_VALIDATION_MODE: Topic<String> = define("purlin.schema.validation.mode", Text, Some("id"), OneOf(&["id", "full"]),
         "What schema validation checks: the schema id, or also the payload.")
-        .listed(Listed::WhereSet).since(Feature::Schemas);
+        .listed(Listed::WhereSet);
     REMOTE_COPY_LAG_BYTES: Topic<i64> = inherit("remote.copy.lag.bytes", broker::LOG_REMOTE_COPY_LAG_BYTES.row,
         "Newer bytes after which a segment is uploaded, unless remote.copy.lag.ms is reached \
          first; 0 for no delay, -1 follows local.retention.bytes.")
-        .local().since(Feature::KafkaConfigs);
+        .local();
     REMOTE_COPY_LAG_MS: Topic<i64> = inherit("remote.copy.lag.ms", broker::LOG_REMOTE_COPY_LAG_MS.row,
         "Age at which a segment is uploaded, unless remote.copy.lag.bytes is reached first; 0 for \
          no delay, -1 follows local.retention.ms.")
-        .local().since(Feature::KafkaConfigs);
+        .local();
     REMOTE_LOG_COPY_DISABLE: Topic<bool> = define("remote.log.copy.disable", Boolean, Some("false"), Any,
         "Stops the uploads of a tiered topic. Its remote records stay readable.")
         .local();

@@ -2,6 +2,7 @@
 
 use super::super::command::{AlterConfigs, ConfigChange, ConfigOp, ConfigOpKind};
 use super::super::delta::Delta;
+use super::super::migration::{self, OldRule};
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
@@ -15,7 +16,6 @@ use crate::settings::{
     self, ConfigKind, Dynamic, Listed, Only, Owner, Setting, Verdict, address_limits,
 };
 use crate::types::restore::HIDDEN_CONFIGS;
-use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -130,7 +130,10 @@ pub(in super::super) fn changed(
     change: &ConfigChange,
 ) -> Result<ConfigMap, Refusal> {
     let version = state.metadata_version();
-    let next = merged(current, change, |name| setting(resource, name))?;
+    let old_rules = state.old_rules();
+    let mut base = current.clone();
+    migration::note_chosen(&mut base, change);
+    let next = merged(&base, change, |name| setting(resource, name))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
@@ -141,6 +144,7 @@ pub(in super::super) fn changed(
                 super::advertised::check(broker, value)
                     .map_err(|message| Refusal::new(RefusalKind::InvalidRequest, message))?;
             }
+            old_rules.check_key(resource, name)?;
             if let Some(feature) = setting(resource, name)?.since {
                 let enabled = version.require(feature, name);
                 enabled.map_err(|message| Refusal::new(RefusalKind::InvalidConfig, message))?;
@@ -151,7 +155,7 @@ pub(in super::super) fn changed(
     if let ConfigResource::Topic(name) = resource {
         tier::check(state, name, current, &next)?;
     }
-    if version.supports(Feature::Schemas) {
+    if !old_rules.has(OldRule::CompactionOptional) {
         check_stays_compacted(resource, current, &next)?;
     }
     Ok(next)

@@ -7,7 +7,6 @@ use super::super::{Command, State};
 use super::{ConfigResource, defaults};
 use crate::settings::broker::PUBLISHED_CONDITION;
 use crate::types::NodeId;
-use crate::types::version::Feature;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
@@ -40,9 +39,8 @@ impl Condition {
         (found == Self::Failed || 2 * alike() <= state.broker_count()).then_some(found)
     }
 
-    /// The command that publishes a node's condition, unless the metadata has it or is too old.
+    /// The command that publishes a node's condition, unless the metadata has it.
     pub fn publication(state: &State, node: NodeId, condition: Option<Self>) -> Option<Command> {
-        state.metadata_version().supports(Feature::Isolation).then_some(())?;
         defaults::publish(state, node, vec![(PUBLISHED_CONDITION.name, condition.map(Self::name))])
     }
 }

@@ -12,10 +12,9 @@ use super::super::model::{ConfigMap, State};
 use super::effective::{ConfigLayers, StaticConfigs};
 use super::{ConfigResource, remote_url};
 use crate::settings::broker::{PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
-use crate::settings::{self, Dynamic, Key, Listed, Only, ReadOnly, Safer, Setting};
+use crate::settings::{self, Key, Listed, Only, ReadOnly, Safer, Setting};
 use crate::types::NodeId;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -31,14 +30,12 @@ struct Compared {
     safer: Safer,
     /// The topic config that it is the default of.
     topic: Option<&'static Setting>,
-    is_dynamic: bool,
 }
 
 static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
     let compared = |it: &'static Setting| {
         let topic = it.topic_config();
-        let is_dynamic = it.dynamic != Dynamic::ReadOnly;
-        Some(Compared { name: it.name(), safer: it.safer?, topic, is_dynamic })
+        Some(Compared { name: it.name(), safer: it.safer?, topic })
     };
     settings::BROKER.iter().filter_map(compared).collect()
 });
@@ -145,15 +142,12 @@ pub(crate) fn layers<'a>(
     }
 }
 
-/// The command that publishes a node's settings, unless the metadata has them or is too old.
+/// The command that publishes a node's settings, unless the metadata has them.
 pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
     let text = own_text(statics);
-    let version = state.metadata_version();
     let mut wanted = vec![(PUBLISHED_DEFAULTS.name, Some(text.as_str()))];
-    if version.supports(Feature::Tiering) {
-        wanted.extend(remote_url::publication(state, statics));
-    }
-    version.supports(Feature::ReplicaAudit).then(|| publish(state, node, wanted))?
+    wanted.extend(remote_url::publication(state, statics));
+    publish(state, node, wanted)
 }
 
 /// The command that sets or deletes those of a node's published configs that differ.
@@ -210,31 +204,41 @@ pub(super) fn check_retained(text: &str) -> Result<(), String> {
 
 /// The command that keeps the defaults as they are, if a removal of nodes would change them.
 pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
+    let kept = kept_by_removal(before, after);
+    let values = kept.iter().map(|(name, value)| (*name, Some(value.as_str())));
+    (!kept.is_empty()).then(|| alter(ConfigResource::BrokerDefault, values.collect()))
+}
+
+/// The configs of the cluster that [`retention`] sets.
+pub(in super::super) fn kept_by_removal(
+    before: &State,
+    after: &State,
+) -> Vec<(&'static str, String)> {
     let values = |state| {
         in_cluster(state, &ConfigMap::new(), |layers| {
             Vec::from_iter(retainable().map(|it| it.value_in(layers)))
         })
     };
-    let can_retain = before.metadata_version().supports(Feature::RetainedDefaults);
     let mut changed = retainable()
         .zip(values(before).into_iter().zip(values(after)))
-        .filter(|(it, (old, new))| old != new && (can_retain || it.is_dynamic))
+        .filter(|(_, (old, new))| old != new)
         .map(|(it, (old, _))| (it.name, old))
         .peekable();
-    changed.peek()?;
+    if changed.peek().is_none() {
+        return Vec::new();
+    }
     let (mut kept, mut set) = (retained(before), Vec::new());
     let cluster = before.configs(&ConfigResource::BrokerDefault);
     for (name, value) in changed {
         // A value of the cluster, which the node overrode, would in turn override a retained one.
-        if !can_retain || cluster.is_some_and(|cluster| cluster.contains_key(name)) {
+        if cluster.is_some_and(|cluster| cluster.contains_key(name)) {
             set.push((name, value));
         } else {
             kept.insert(name.to_owned(), value);
         }
     }
     set.extend((!kept.is_empty()).then(|| (RETAINED_DEFAULTS.name, encode(&StaticConfigs(kept)))));
-    let values = set.iter().map(|(name, value)| (*name, Some(value.as_str())));
-    Some(alter(ConfigResource::BrokerDefault, values.collect()))
+    set
 }
 
 /// The differences among `node`, which runs with `statics`, and all others that have published.
@@ -444,11 +448,5 @@ mod tests {
         let found = differences(&script.state, NODES[1], &StaticConfigs::default());
         assert_eq!(found[0].nodes["5"], [NODES[0]]);
         assert_eq!(defaults_on(&script.state, NODES[0]).retention_ms, 604_800_000);
-    }
-
-    #[test]
-    fn nothing_is_published_before_the_upgrade() {
-        let old = Script::with_brokers(1).state;
-        assert_eq!(publication(&old, NODES[0], &StaticConfigs::default()), None);
     }
 }

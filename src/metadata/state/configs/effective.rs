@@ -1,6 +1,7 @@
 //! The value that counts, and where it comes from.
 
 use super::super::election::insync_min_of;
+use super::super::migration;
 use super::super::model::ConfigMap;
 use crate::limits;
 use crate::settings::broker::{
@@ -144,12 +145,14 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The layers of broker configs that count for a config of this name: what all nodes must
-    /// agree on is not taken from one of them.
+    /// agree on is not taken from one of them, and what an upgrade has stored yields to a node's setting.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
         let own = settings::owner(name) != Owner::TopicOrCluster;
+        let yields =
+            migration::is_kept(self.broker_default, name) && self.statics.0.contains_key(name);
         [
             (self.broker.filter(|_| own), ConfigSource::Broker),
-            (self.broker_default, ConfigSource::BrokerDefault),
+            (self.broker_default.filter(|_| !yields), ConfigSource::BrokerDefault),
             (own.then_some(&self.statics.0), ConfigSource::StaticBroker),
         ]
     }

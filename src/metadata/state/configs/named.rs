@@ -12,7 +12,6 @@ use super::group_layers::GroupLayers;
 use super::{change, share};
 use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
 use crate::settings::{self, ConfigKind, Listed, Setting, group};
-use crate::types::version::Feature;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -46,7 +45,7 @@ impl NamedUpdate {
         [&self.before, &self.after].map(|own| share::DeadLetters::of(own, broker))
     }
 
-    /// `Some` needs `Feature::Isolation`.
+    /// Sets or removes the user whose rights the dead letters have.
     pub fn set_author(&mut self, author: Option<String>) {
         self.after.remove(share::DEAD_LETTER_AUTHOR);
         self.after.extend(author.map(|it| (share::DEAD_LETTER_AUTHOR.to_owned(), it)));
@@ -132,8 +131,6 @@ pub fn validate(
     if resource.name().len() > GROUP_NAME_BYTES_MAX {
         return Err(invalid_request(format!("the name is over {GROUP_NAME_BYTES_MAX} bytes")));
     }
-    let subject = format!("configuring {resource}");
-    state.metadata_version().require(Feature::KafkaConfigs, &subject).map_err(invalid_config)?;
     let unknown = |name: &str| format!("{resource} has no config named {name:?}");
     let before = state.named_configs(resource).cloned().unwrap_or_default();
     let mut after = change::merged(&before, change, |name| {
@@ -219,7 +216,7 @@ pub(in super::super) fn set(
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::tests::{Script, versions::upgraded};
+    use super::super::super::tests::versions::upgraded;
     use super::super::super::{Delta, record};
     use super::super::StaticConfigs;
     use super::*;
@@ -235,14 +232,6 @@ mod tests {
         let broker = super::super::defaults::layers(state, crate::types::NodeId(1), &statics);
         let change = ConfigChange::Replace(vec![(key.to_owned(), Some(text.to_owned()))]);
         validate(state, &broker, resource, &change)
-    }
-
-    #[test]
-    fn named_configs_need_their_metadata_version() {
-        let old = Script::with_brokers(1).state;
-        let refusal =
-            update(&old, &Named::Group("g".into()), SESSION_TIMEOUT, "50000").unwrap_err();
-        assert!(refusal.message.contains("purlin cluster upgrade finalize"), "{refusal:?}");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The configs of tiered storage, and Kafka's rules between them (KIP-405, KIP-950, KIP-1241).
 
 use super::super::capacity::INTERNAL_TOPICS;
+use super::super::migration::OldRule;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::effective::ConfigLayers;
@@ -16,7 +17,6 @@ use crate::types::TopicName;
 use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Retention, TierConfig, TierSettings};
-use crate::types::version::Feature;
 
 const UNLIMITED: i64 = -1;
 /// A local retention that follows the total one.
@@ -92,9 +92,8 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
 /// A quota that is not set is `i64::MAX`.
 pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings {
     let url = remote_url::in_force(state).or_else(|| remote_url::own(layers.statics));
-    let by_default = state.bucket().has_grace_by_default().then_some(DELETE_GRACE_MS);
-    let grace_ms =
-        broker::REMOTE_DELETE_GRACE_MS.get(layers).or(by_default).filter(|_| state.claims_bucket());
+    let by_default = state.bucket().has_grace_by_default.then_some(DELETE_GRACE_MS);
+    let grace_ms = broker::REMOTE_DELETE_GRACE_MS.get(layers).or(by_default);
     TierSettings {
         url: url.map(str::to_owned),
         instance_credentials: broker::REMOTE_INSTANCE_CREDENTIALS.get(layers),
@@ -115,9 +114,10 @@ pub(super) fn check(
     next: &ConfigMap,
 ) -> Result<(), Refusal> {
     let refusal = |message| Refusal::new(RefusalKind::InvalidConfig, message);
-    // Older binaries refuse every other spelling, even `FALSE`.
-    if next.get(ENABLE.name).is_some_and(|value| value.trim() != "false") {
-        state.metadata_version().require(Feature::Tiering, ENABLE.name).map_err(refusal)?;
+    if state.old_rules().has(OldRule::TieringRefused)
+        && next.get(ENABLE.name).is_some_and(|value| value.trim() != "false")
+    {
+        return Err(refusal(format!("{ENABLE} needs a later metadata version")));
     }
     let conflicts = |configs| defaults::in_cluster(state, configs, conflicts);
     let is_restored =

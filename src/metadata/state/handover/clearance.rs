@@ -1,6 +1,6 @@
 //! Keeps a running leader in place, unless its successor is known to have its records.
 //!
-//! From `Feature::HandoverRefusals` on, every entry that can change a leader carries a [`Clearance`].
+//! Every entry that can change a leader carries a [`Clearance`].
 //! The rule is applied with the entry, so it also holds if the state changed after the rehearsal.
 //!
 //! Invariant: such an entry takes a partition from an active leader with working storage only if its

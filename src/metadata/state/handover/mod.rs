@@ -18,7 +18,6 @@ use super::links::LeaderMove;
 use super::proposal::{Extension, Proposal};
 use super::{Command, Delta, Partition, Response, State, TopicChange, sweep};
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +70,7 @@ pub fn transfers(before: &State, after: &State, delta: &Delta) -> Vec<Transfer> 
 pub struct Due {
     /// Those that happen only if they are drained.
     pub optional: Vec<Transfer>,
-    /// Those of leaders that stop, and all before `Feature::HandoverRefusals`.
+    /// Those of leaders that stop.
     pub forced: Vec<Transfer>,
 }
 
@@ -90,7 +89,7 @@ impl PlannedChange {
     /// of leaders that a reassignment removes. Each `attempt` tries another of the possible successors.
     #[must_use]
     pub fn postponed(state: &State, attempt: usize) -> Option<Self> {
-        state.clears_transfers().then_some(())?;
+        state.hands_over().then_some(())?;
         let standings = Standings::of(state);
         let mut moves = Vec::new();
         for topic in state.topics() {
@@ -139,8 +138,7 @@ impl PlannedChange {
         let mut after = state.clone();
         let mut delta = Delta::default();
         self.0.clone().apply(&mut after, index, &mut delta);
-        let can_stay =
-            |transfer: &Transfer| state.clears_transfers() && after.is_active(transfer.leader);
+        let can_stay = |transfer: &Transfer| after.is_active(transfer.leader);
         let (optional, forced) = transfers(state, &after, &delta).into_iter().partition(can_stay);
         Due { optional, forced }
     }
@@ -158,14 +156,9 @@ impl PlannedChange {
 }
 
 impl State {
-    /// Whether leaders have anybody to drain to, and understand the request.
+    /// Whether leaders have anybody to drain to. Entries then carry a [`Clearance`].
     pub(crate) fn hands_over(&self) -> bool {
-        self.broker_count() > 1 && self.metadata_version().supports(Feature::Handover)
-    }
-
-    /// Whether entries carry a [`Clearance`].
-    pub(crate) fn clears_transfers(&self) -> bool {
-        self.broker_count() > 1 && self.metadata_version().supports(Feature::HandoverRefusals)
+        self.broker_count() > 1
     }
 }
 
@@ -194,7 +187,7 @@ impl Proposal {
                 self,
                 Self::Command(Command::RegisterBroker(_) | Command::ReplicasFailed(_))
             );
-        if elects && state.clears_transfers() {
+        if elects && state.hands_over() {
             Extension::Cleared(clearance, Box::new(self)).into()
         } else {
             self

@@ -145,7 +145,7 @@ impl Preparation {
         let forced = due.forced.iter().filter(can_drain);
         let forced = forced.filter(|transfer| is_awaited(transfer, self.forced_ms_max));
         let collector = due.forced.first().and_then(|transfer| state.broker(transfer.successor));
-        let question = match collector.filter(|_| self.is_collecting && state.clears_transfers()) {
+        let question = match collector.filter(|_| self.is_collecting) {
             Some(collector) => Question::Collect(collector.epoch),
             None => Question::Drain,
         };

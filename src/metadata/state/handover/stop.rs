@@ -170,10 +170,7 @@ impl StopSequence {
                 }
                 _ => self.enter(Stage::Saving, now_ms, StopStep::Save),
             },
-            // In an older cluster, leaders move only when the node asks.
-            Stage::Saving
-                if !facts.has_saved && facts.state.clears_transfers() && may_wait(SAVE_MS) =>
-            {
+            Stage::Saving if !facts.has_saved && facts.state.hands_over() && may_wait(SAVE_MS) => {
                 StopStep::Wait
             }
             Stage::Saving => self.enter(Stage::Asking, now_ms, StopStep::Ask),
@@ -233,7 +230,7 @@ impl StopSequence {
 
     /// The transfers that lose nothing, or when it is late, those that lose the least.
     fn transfers(&mut self, facts: &StopFacts<'_>, is_late: bool) -> Vec<Transfer> {
-        let can_pass = facts.has_quorum && facts.state.clears_transfers();
+        let can_pass = facts.has_quorum && facts.state.hands_over();
         if !can_pass || Mutant::StopIgnoresFurthest.is_active() {
             return Vec::new();
         }

@@ -4,12 +4,12 @@
 use super::truncation::truncated;
 use super::{Checkpoint, Fence, Fork, Intake, Link, Login, Mirror, Phase, Place, Settings, Sheet};
 use crate::metadata::state::configs::named::{self, NamedUpdate};
+use crate::metadata::state::migration::OldRule;
 use crate::metadata::state::{ConfigMap, Delta, State, Topic, sweep};
 use crate::security::access;
 use crate::types::bounds::{EPOCH_GAP, Rewind};
 use crate::types::restore::stand_in_id;
 use crate::types::tier::Pointer;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
@@ -90,25 +90,6 @@ pub enum Step {
     Identify(Vec<(TopicId, TopicId)>),
     /// Sets or removes the notes of these items.
     Note(Sheet, Vec<(String, Option<String>)>),
-}
-
-impl Change {
-    /// The feature that must be enabled before this is proposed.
-    pub(crate) fn feature(&self) -> Feature {
-        match &self.step {
-            Step::FailBack(..)
-            | Step::OrderFences(..)
-            | Step::AdvanceFences(_)
-            | Step::Fenced(..)
-            | Step::Identify(_) => Feature::MirrorSites,
-            Step::Note(Sheet::AddedMemberships, _) => Feature::GroupPrincipals,
-            Step::Note(..) => Feature::MirrorNotes,
-            Step::Access(changes) => {
-                access::Change::feature_of(changes).unwrap_or(Feature::Mirrors)
-            }
-            _ => Feature::Mirrors,
-        }
-    }
 }
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
@@ -565,7 +546,7 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
 pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
     state.mirrors.fences.remove_mut(&topic.id);
     // The zero id would retire every topic of a source that has no ids.
-    let has_stand_ins = state.metadata_version().supports(Feature::MirrorSites);
+    let has_stand_ins = !state.old_rules().has(OldRule::ZeroIdRetired);
     let named = |id: TopicId| match id.is_zero() && has_stand_ins {
         true => stand_in_id(topic.name.as_str()),
         false => id,

@@ -103,7 +103,7 @@ pub struct Mirror {
 impl Mirror {
     /// Whether the copy of this topic of the source was deleted here after its cut-over.
     pub fn has_retired(&self, name: &str, id: TopicId) -> bool {
-        // Before `Feature::MirrorSites`, the zero id was stored too, which names no topic.
+        // Old entries have stored the zero id too, which names no topic.
         (!id.is_zero() && self.retired.contains(&id)) || self.retired.contains(&stand_in_id(name))
     }
 }
@@ -220,13 +220,12 @@ pub enum Fence {
     Imposed,
 }
 
-/// Empty before `Feature::Mirrors`.
+/// The mirrors of a cluster, and the links of its topics to other clusters.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, Mirror>,
     notes: RedBlackTreeMapSync<(Sheet, String), Notes>,
     links: RedBlackTreeMapSync<TopicId, Link>,
-    /// Empty before `Feature::MirrorSites`.
     fences: RedBlackTreeMapSync<TopicId, Fence>,
 }
 

@@ -1,4 +1,4 @@
-//! What mirrors remember about single items, by the items' names. It needs `Feature::MirrorNotes`.
+//! What mirrors remember about single items, by the items' names.
 
 use super::Mirrors;
 use serde::{Deserialize, Serialize};
@@ -23,8 +23,7 @@ pub enum Sheet {
     SharedRights,
     /// The subjects whose versions all came from the source. Only those may be replaced.
     CopiedSubjects,
-    /// The keys of the memberships that the mirror has added, and may therefore remove. It needs
-    /// `Feature::GroupPrincipals`.
+    /// The keys of the memberships that the mirror has added, and may therefore remove.
     AddedMemberships,
 }
 

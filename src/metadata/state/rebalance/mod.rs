@@ -22,7 +22,7 @@ pub(super) use pins::{PinMap, Pins, pin_new};
 pub(crate) use plan::{Plan, Sizes};
 pub use racks::rack_findings;
 pub(crate) use run::Change;
-pub(super) use run::{Rebalancing, apply, note_finalized, note_first_topic};
+pub(super) use run::{Rebalancing, apply, note_first_topic};
 
 #[cfg(test)]
 mod tests;

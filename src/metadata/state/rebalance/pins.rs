@@ -4,11 +4,11 @@
 //! does not, because Kafka's tools must name the nodes even to change a replication factor.
 
 use super::super::configs::ConfigResource;
+use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
 use super::super::{AlterReassignments, Delta, State, Topic, reassignments, replenish, sweep};
 use crate::settings::Only;
 use crate::settings::broker::REBALANCE_SOFT_PINS_ENABLE;
-use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,6 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(in super::super) struct Pins {
     pub(in super::super) hard: PinMap,
-    /// Empty before `Feature::KafkaReassignments`.
     pub(in super::super) soft: PinMap,
 }
 
@@ -76,10 +75,9 @@ fn pins_mut(state: &mut State, id: TopicId, strength: Strength) -> Option<&mut P
     })
 }
 
-/// Pins a topic's manually assigned partitions from `first` on, if the metadata version records
-/// pins. The caller's delta names the topic.
+/// Pins a topic's manually assigned partitions from `first` on. The caller's delta names the topic.
 pub(in super::super) fn pin_new(state: &mut State, id: TopicId, first: usize) {
-    if state.metadata_version().supports(Feature::Rebalance) {
+    if !state.old_rules().has(OldRule::AssignmentsUnpinned) {
         pin_from(state, id, first, Strength::of_assignments(state));
     }
 }

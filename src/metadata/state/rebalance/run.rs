@@ -4,6 +4,7 @@
 //! partition is still as it was planned, so an outdated plan does no harm.
 
 use super::super::configs::ConfigResource;
+use super::super::migration::OldRule;
 use super::super::response::{Refusal, Response};
 use super::super::{
     AlterReassignments, Delta, ElectLeaders, ElectionKind, Partition, Reassignment, State, Topic,
@@ -12,7 +13,6 @@ use super::super::{
 use super::heal::{self, Heal};
 use super::pins;
 use crate::types::rebalance::{HealingStatus, MoveRow, Phase, Status, Work};
-use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use purlin_base::ordered::CollectTree as _;
 use serde::{Deserialize, Serialize};
@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in super::super) struct Rebalancing {
-    /// The cluster was created with `Feature::Rebalance`, not upgraded to it.
-    pub(super) auto_by_default: bool,
+    /// See [`super::super::migration`].
+    pub(in super::super) auto_by_default: bool,
     /// The nodes that the layout was made for. Any other usable node calls for a rebalance.
     pub(super) nodes: BTreeSet<NodeId>,
     pub(super) run: Run,
@@ -51,7 +51,7 @@ pub(crate) struct Move {
     pub(super) bytes: u64,
 }
 
-/// A command of `Feature::Rebalance`.
+/// A command of rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
     /// Starts a run. If one is running, this only changes its throttle.
@@ -68,7 +68,6 @@ pub(crate) enum Change {
     },
     /// Reassignments whose replicas an operator chose.
     Assign(AlterReassignments),
-    /// Needs `Feature::SelfHealing`.
     Heal(Heal),
     /// The named topic, or every one, stops growing. Needs `Feature::GrowingReplication`.
     KeepFactor {
@@ -161,8 +160,7 @@ impl State {
 
     /// Whether a join starts a rebalance, given the setting.
     pub(crate) fn rebalances_on_join(&self, setting: Option<bool>) -> bool {
-        self.metadata_version().supports(Feature::Rebalance)
-            && setting.unwrap_or(self.rebalancing.auto_by_default)
+        setting.unwrap_or(self.rebalancing.auto_by_default)
     }
 
     /// Whether there is a usable node that the partitions were not laid out for.
@@ -208,22 +206,9 @@ impl State {
     }
 }
 
-/// Call after the metadata version changed. Only `node init` sets it before any node is admitted.
-pub(in super::super) fn note_finalized(state: &mut State) {
-    if state.nodes.is_empty() && state.metadata_version().supports(Feature::Rebalance) {
-        Arc::make_mut(&mut state.rebalancing).auto_by_default = true;
-    }
-    if state.nodes.is_empty() && state.metadata_version().supports(Feature::SelfHealing) {
-        Arc::make_mut(&mut state.healing).on_by_default = true;
-    }
-    if state.nodes.is_empty() && state.metadata_version().supports(Feature::KafkaReassignments) {
-        state.has_defaults_of_version_11 = true;
-    }
-}
-
 /// Call before a topic is created. Nodes that joined an empty cluster need no rebalance.
 pub(in super::super) fn note_first_topic(state: &mut State) {
-    if state.topic_count() == 0 && state.metadata_version().supports(Feature::Rebalance) {
+    if state.topic_count() == 0 && !state.old_rules().has(OldRule::FirstNodesUnnoted) {
         let served = state.served.keys().copied().collect_tree();
         Arc::make_mut(&mut state.rebalancing).nodes = served;
     }

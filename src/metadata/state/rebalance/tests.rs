@@ -2,13 +2,14 @@
 
 mod healing;
 
-use super::super::configs::{ConfigResource, DRAIN};
+use super::super::configs::{ConfigResource, DRAIN, StaticConfigs, defaults};
 use super::super::plan::{Layout, plan_grown_leaders, plan_replication_factor};
 use super::super::proposal::{Extension, Proposal};
 use super::super::tests::{Script, admission, create_topics, registration};
 use super::super::*;
 use super::{Action, Change, Driver, Plan, Sizes};
 use crate::limits::rebalance::{COPIES_PER_NODE_MAX, SETTLE_MS, SETTLE_MS_MAX, STEP_MS};
+use crate::settings::broker::REBALANCE_AUTO_ENABLE;
 use crate::types::rebalance::{Phase, Status};
 use crate::types::version::MetadataVersion;
 use crate::types::{NodeId, PartitionIndex};
@@ -101,8 +102,15 @@ impl World {
         self.script.state.topic_by_name(topic).unwrap().pinned().map(|index| index.0).collect()
     }
 
+    /// The value that the controller reads, over its own setting.
+    fn auto(&self) -> Option<bool> {
+        let own = self.setting.map(|is_on| (REBALANCE_AUTO_ENABLE.to_string(), is_on.to_string()));
+        let statics = StaticConfigs(own.into_iter().collect());
+        REBALANCE_AUTO_ENABLE.get(&defaults::layers(&self.script.state, NodeId(1), &statics))
+    }
+
     fn status(&self) -> Status {
-        self.script.state.rebalance_status(self.setting)
+        self.script.state.rebalance_status(self.auto())
     }
 
     /// Runs the controller while no copy finishes.
@@ -110,7 +118,8 @@ impl World {
         for _ in 0..ms / STEP_MS {
             self.now_ms += STEP_MS;
             let state = &self.script.state;
-            match self.driver.next(self.now_ms, state, state.rebalances_on_join(self.setting)) {
+            let automatic = state.rebalances_on_join(self.auto());
+            match self.driver.next(self.now_ms, state, automatic) {
                 Action::Wait => {}
                 Action::Plan => self.driver.planned(Plan::new(state, &Sizes::default())),
                 Action::Propose(change) => self.change(change),

@@ -41,10 +41,10 @@ impl ElectRecovered {
 
 /// Applies the command and returns the elections that took effect. Outdated ones are skipped.
 pub fn elect(state: &mut State, command: ElectRecovered, delta: &mut Delta) -> Vec<ElectionResult> {
-    if !state.holds_recovery_elections() {
+    let standings = Standings::of(state);
+    if !standings.need_reports {
         return Vec::new();
     }
-    let standings = Standings::of(state);
     let elect = |one| elect_one(state, &standings, one, command.at, delta);
     command.elections.into_iter().filter_map(elect).collect()
 }

@@ -27,7 +27,6 @@ pub use tracker::Recovery;
 
 use super::model::State;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
@@ -52,19 +51,6 @@ impl State {
         let retains = partition.isr.len() >= self.insync_replicas_min(&topic.name, partition);
         let is_outnumbered = 2 * partition.isr.len() < partition.replicas.len()
             && partition.elr.iter().copied().any(has_left);
-        (retains || is_outnumbered)
-            && self.metadata_version().supports(Feature::CleanStops)
-            && !Mutant::MinorityAcknowledges.is_active()
-    }
-
-    /// Whether `Feature::Witnesses` is enabled.
-    pub fn weighs_witnesses(&self) -> bool {
-        self.metadata_version().supports(Feature::Witnesses)
-    }
-
-    /// Whether a replicated partition with an empty ISR waits for a recovery election.
-    pub fn holds_recovery_elections(&self) -> bool {
-        self.metadata_version().supports(Feature::RecoveryElections)
-            && !Mutant::RestartedIsrTrusted.is_active()
+        (retains || is_outnumbered) && !Mutant::MinorityAcknowledges.is_active()
     }
 }

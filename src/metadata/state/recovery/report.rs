@@ -27,10 +27,10 @@ pub enum Trust {
     Restarted,
     /// The log has lost durable records, or the disk was rolled back.
     Incomplete,
-    /// Recovery discarded a tail, which may have been durable. From `Feature::Witnesses` on.
+    /// Recovery discarded a tail, which may have been durable.
     Suspect,
     /// Every run since the log was in the ISR has stopped cleanly, the log ended where the last
-    /// one left it, and the metadata knows no later run. From `Feature::CleanStops` on.
+    /// one left it, and the metadata knows no later run.
     Stopped,
 }
 

@@ -1,5 +1,6 @@
 //! Recovery elections as any node's metadata shows them, for health checks.
 
+use super::super::migration::OldRule;
 use super::super::model::{Partition, State, Topic};
 use crate::limits::recovery::RISK_REPORTED_MS;
 use crate::types::bounds::Commit;
@@ -88,7 +89,7 @@ impl State {
         index: PartitionIndex,
         mut new: RiskyElection,
     ) {
-        let lasts = self.weighs_witnesses();
+        let lasts = !self.old_rules().has(OldRule::WitnessesIgnored);
         let Some(topic) = self.topics.get_mut(topic) else { return };
         if lasts {
             new.at = new.at.max(TimestampMs(1));
@@ -133,18 +134,13 @@ impl State {
         })
     }
 
-    /// The elections that may have lost records, until that is acknowledged or disproved. Before
-    /// metadata version 9 nothing can be acknowledged, so only those of the last day.
+    /// The elections that may have lost records, until that is acknowledged or disproved.
     pub fn risky_elections(
         &self,
-        now: TimestampMs,
     ) -> impl Iterator<Item = (&Topic, PartitionIndex, &RiskyElection)> {
-        self.topics().flat_map(move |topic| {
-            topic.risky_elections.keys().filter_map(move |index| {
-                let election = topic.open_risk(*index)?;
-                (self.weighs_witnesses() || election.is_recent(now))
-                    .then_some((topic, *index, election))
-            })
+        self.topics().flat_map(|topic| {
+            let indexes = topic.risky_elections.keys();
+            indexes.filter_map(move |index| Some((topic, *index, topic.open_risk(*index)?)))
         })
     }
 }

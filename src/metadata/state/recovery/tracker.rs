@@ -43,7 +43,7 @@ impl Recovery {
     pub fn report(&mut self, now_ms: u64, state: &State, reports: LogReports) {
         let LogReports { node_id, broker_epoch, logs } = reports;
         let registered = state.broker(node_id).is_some_and(|broker| broker.epoch == broker_epoch);
-        if !registered || !state.holds_recovery_elections() {
+        if !registered {
             return;
         }
         for (place, log) in logs {

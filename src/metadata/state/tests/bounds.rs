@@ -19,7 +19,12 @@ impl Script {
         let (id, now) = (self.state.topic_by_name("t").unwrap().id, self.partition("t", 0));
         vec![
             Advance::log_start(id, FIRST, now.leader_epoch, Offset(log_start)),
-            Advance::horizon(id, FIRST, (now.leader_epoch, now.partition_epoch), Offset(horizon)),
+            Advance::new(
+                id,
+                FIRST,
+                now.leader_epoch,
+                Bound::Horizon(Offset(horizon), now.partition_epoch),
+            ),
         ]
     }
 

@@ -4,6 +4,7 @@ use super::super::forced::{Fate, fate, recover, separate};
 use super::super::record::{Loader, visit};
 use super::super::replenish::plan as replenish;
 use super::*;
+use crate::settings::broker::RETAINED_DEFAULTS;
 use crate::types::ClusterId;
 use crate::types::version::MetadataVersion;
 use std::collections::BTreeSet;
@@ -59,18 +60,17 @@ fn a_separated_copy_knows_no_address_of_its_original() {
 }
 
 #[test]
-fn an_in_sync_survivor_is_awaited_and_a_stale_one_leads_only_without_any() {
-    let mut script = Script::with_brokers(5);
-    script.by_hand("t", &[&[1, 4, 5], &[1, 4, 5], &[1, 2, 3]], &[("min.insync.replicas", "1")]);
-    script.isr("t", 0, &[1, 5]);
-    script.isr("t", 1, &[1]);
-    script.reassign("t", 2, Some(&[1, 4, 5])).unwrap();
-    force(&mut script, &[4, 5]);
-    script.start_broker(4, 2, true);
-    let leaders = |script: &Script| [0, 1, 2].map(|i| script.partition("t", i).leader.map(|l| l.0));
-    assert_eq!(leaders(&script), [None, Some(4), Some(4)]);
-    script.start_broker(5, 2, true);
-    assert_eq!(leaders(&script), [Some(5), Some(4), Some(4)]);
+fn a_cluster_that_has_yet_to_migrate_retains_the_defaults_of_its_lost_nodes() {
+    let mut script = versions::founded(MetadataVersion(8));
+    let for_ever = [("log.retention.ms".to_owned(), "-1".to_owned())];
+    for (id, own) in [(1, for_ever.into()), (3, ConfigMap::new())] {
+        let statics = configs::StaticConfigs(own);
+        script.apply(configs::defaults::publication(&script.state, NodeId(id), &statics).unwrap());
+    }
+    force(&mut script, &[3]);
+    let cluster = script.state.configs(&configs::ConfigResource::BrokerDefault).unwrap();
+    assert_eq!(cluster[RETAINED_DEFAULTS.name], "log.retention.ms=-1");
+    assert!(migration::entry(&script.state).is_some());
 }
 
 #[test]
@@ -78,10 +78,6 @@ fn the_replication_factor_returns_as_nodes_join_and_is_then_the_operators_again(
     let mut script = Script::with_brokers(3);
     script.by_hand("t", &[&[1, 2, 3]], &[]);
     let latest = MetadataVersion::LATEST.level();
-    let old = script.state.clone();
-    force(&mut script, &[3]);
-    assert_eq!(script.state.topics().next().unwrap().replenish_to(), None, "a newer format");
-    script.state = old;
     script.state.features.insert_mut(crate::types::version::FEATURE_NAME.to_owned(), latest);
     force(&mut script, &[3]);
     force(&mut script, &[3]);

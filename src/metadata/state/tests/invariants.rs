@@ -1,8 +1,8 @@
 //! What must hold in every state.
 
+use super::super::migration::OldRule;
 use super::*;
 use crate::types::TopicName;
-use crate::types::version::Feature;
 use std::collections::BTreeSet;
 
 pub(crate) fn check(state: &State) {
@@ -59,12 +59,12 @@ fn check_partition(state: &State, topic: &TopicName, p: &Partition, what: &dyn F
     assert_eq!(p.leader.is_none(), p.isr.is_empty(), "who is in sync leads: {}", what());
 
     // The ELR is there for a small ISR only, and has nobody without storage.
-    let may_retain = state.metadata_version().supports(Feature::RetainedReplicas)
+    let may_retain = !state.old_rules().has(OldRule::StoppedReplicasDropped)
         && 2 * p.isr.len() <= p.replicas.len();
     assert!(p.isr.len() < insync_min || may_retain || p.elr.is_empty(), "{}", what());
     let only = p.replicas.len() == 1;
     assert!(only || p.elr.iter().all(online), "{}", what());
-    if p.leader.is_none() && (only || !state.holds_recovery_elections()) {
+    if p.leader.is_none() && (only || !super::super::election::Standings::of(state).need_reports) {
         assert!(!p.elr.iter().any(|id| active(id) && online(id)), "somebody may lead: {}", what());
         let last = p.leader_last_known.filter(|id| active(id) && online(id));
         assert!(last.is_none() || !p.elr.is_empty(), "who led last may lead: {}", what());

@@ -25,7 +25,8 @@ use crate::types::{
     BrokerEpoch, DirectoryId, IncarnationId, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 
-/// A cluster's metadata, with short words for commands.
+/// A cluster's metadata, with short words for commands. It starts at version 1, where entries apply by
+/// the old rules. [`versions::founded`] gives a cluster that can run.
 #[derive(Debug, Default)]
 pub(crate) struct Script {
     pub(crate) state: State,
@@ -163,7 +164,8 @@ impl Script {
         }
     }
 
-    fn set(&mut self, resource: configs::ConfigResource, name: &str, value: &str) {
+    /// An empty value deletes the config.
+    pub(super) fn set(&mut self, resource: configs::ConfigResource, name: &str, value: &str) {
         let kind = if value.is_empty() { ConfigOpKind::Delete } else { ConfigOpKind::Set };
         let op = ConfigOp { name: name.to_owned(), kind, value: Some(value.to_owned()) };
         let change = ConfigChange::Incremental(vec![op]);

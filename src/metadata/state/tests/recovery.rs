@@ -131,7 +131,7 @@ impl Outage {
     }
 
     fn risk(&self) -> Option<Risk> {
-        self.script.state.risky_elections(NOW).next().map(|(_, _, election)| election.risk)
+        self.script.state.risky_elections().next().map(|(_, _, election)| election.risk)
     }
 }
 
@@ -326,7 +326,7 @@ fn a_possible_loss_stays_until_it_is_acknowledged() {
     let mut outage = Outage::new(&[1, 2, 3]);
     outage.returns(3, &upto(10));
     assert_eq!(outage.after(WAIT_FOR_WITNESS_MS), Some(3));
-    assert_eq!(outage.script.state.risky_elections(TimestampMs(i64::MAX)).count(), 1);
+    assert_eq!(outage.script.state.risky_elections().count(), 1);
     outage.advance(Bound::LossAcknowledged);
     assert_eq!(outage.risk(), None);
 }
@@ -496,7 +496,7 @@ fn an_election_waits_for_a_replica_that_is_being_reopened() {
 fn a_replica_that_stays_offline_delays_an_election_only_for_a_while() {
     let mut outage = reopening();
     assert_eq!(outage.after(WAIT_FOR_SECOND_MS), Some(1));
-    let (_, _, election) = outage.script.state.risky_elections(NOW).next().expect("recorded");
+    let (_, _, election) = outage.script.state.risky_elections().next().expect("recorded");
     assert_eq!((election.risk, &election.absent[..]), (Risk::NoEligibleLog, &[NodeId(2)][..]));
 
     let mut outage = Outage::new(&[1, 2, 3]);

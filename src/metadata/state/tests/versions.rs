@@ -3,9 +3,9 @@
 use super::super::configs::ConfigResource;
 use super::super::proposal::{Extension, Proposal};
 use super::*;
-use crate::settings::broker::DISK_TIMEOUT_MS;
+use crate::settings::broker::{ELECTION_WAIT_MS, HTTP_ALLOWED_HOSTS};
 use crate::types::TopicName;
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::MetadataVersion;
 
 const LATEST: MetadataVersion = MetadataVersion::LATEST;
 
@@ -23,6 +23,20 @@ fn finalize(script: &mut Script, version: MetadataVersion) -> Result<(), String>
     Ok(())
 }
 
+/// The active brokers 1 to 3 of a cluster that was created at this version.
+pub(crate) fn founded(version: MetadataVersion) -> Script {
+    let mut script = Script::default();
+    if version > MetadataVersion::INITIAL {
+        script.apply(Command::UpdateFeatures(features::finalize(version)));
+    }
+    for id in 1..=3 {
+        script.admit(id);
+        upgrade_binary(&mut script, id);
+    }
+    script
+}
+
+/// The same brokers, in a cluster that was created at version 1 and is now at the latest.
 pub(crate) fn upgraded() -> Script {
     let mut script = Script::with_brokers(3);
     (1..=3).for_each(|id| upgrade_binary(&mut script, id));
@@ -49,7 +63,7 @@ fn finalising_needs_every_node_and_is_permanent() {
     upgrade_binary(&mut script, 1);
     assert!(finalize(&mut script, LATEST).unwrap_err().contains("node 2 supports"));
     upgrade_binary(&mut script, 2);
-    assert!(finalize(&mut script, MetadataVersion::INITIAL).is_err());
+    assert!(finalize(&mut script, MetadataVersion(10)).is_err());
     assert!(finalize(&mut script, MetadataVersion(LATEST.0 + 1)).is_err());
     script.admit(3);
     assert!(finalize(&mut script, LATEST).unwrap_err().contains("node 3 has not finished"));
@@ -62,25 +76,32 @@ fn finalising_needs_every_node_and_is_permanent() {
 }
 
 #[test]
-fn a_feature_is_installed_once_no_node_runs_an_older_release() {
-    let mut script = Script::with_brokers(2);
-    for (id, expected) in [(1, false), (2, true)] {
-        upgrade_binary(&mut script, id);
-        assert_eq!(features::is_installed(&script.state, Feature::SyncedMarkers), expected);
+fn a_newer_config_names_the_finalize_command_until_it_is_enabled() {
+    let command = set_config(ConfigResource::BrokerDefault, HTTP_ALLOWED_HOSTS.name, "api.example");
+    let mut script = founded(MetadataVersion::PREVIOUS);
+    let refused = format!("{:?}", script.apply(command.clone()));
+    assert!(
+        refused.contains("purlin cluster upgrade finalize") && script.delta.is_empty(),
+        "{refused}"
+    );
+    finalize(&mut script, LATEST).unwrap();
+    assert_eq!(script.apply(command), Response::AlterConfigs(vec![Ok(())]));
+}
+
+#[test]
+fn an_unvalidated_entry_stores_a_key_only_from_the_version_that_brought_it() {
+    let command = set_config(ConfigResource::BrokerDefault, ELECTION_WAIT_MS.name, "9000");
+    for (level, is_stored) in [(8, false), (9, true)] {
+        let mut script = founded(MetadataVersion(level));
+        script.apply(command.clone());
+        assert_eq!(script.state.configs(&ConfigResource::BrokerDefault).is_some(), is_stored);
     }
 }
 
 #[test]
-fn a_newer_config_names_the_finalize_command_until_it_is_enabled() {
-    let command = set_config(ConfigResource::BrokerDefault, DISK_TIMEOUT_MS.name, "9000");
-    let mut old = Script::with_brokers(1);
-    let refused = format!("{:?}", old.apply(command.clone()));
-    assert!(
-        refused.contains("purlin cluster upgrade finalize") && old.delta.is_empty(),
-        "{refused}"
-    );
-    assert!(!validated::needs_validation(&old.state, &command));
-    assert_eq!(upgraded().apply(command), Response::AlterConfigs(vec![Ok(())]));
+fn this_binary_advertises_the_two_versions_that_run() {
+    let range = features::supported_by(&upgraded().state, NodeId(1));
+    assert_eq!(range, Some(MetadataVersion::PREVIOUS..=LATEST));
 }
 
 #[test]

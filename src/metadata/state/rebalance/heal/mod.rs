@@ -14,6 +14,7 @@ mod moves;
 mod spread;
 mod timers;
 
+use super::super::migration::OldRule;
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::conflict;
 use super::super::{AlterReassignments, Delta, State, reassignments, succession};
@@ -23,7 +24,6 @@ use super::run::Move;
 use crate::limits::rebalance::SHED_PAUSE_MS;
 use crate::types::NodeId;
 use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
-use crate::types::version::Feature;
 use moves::Planner;
 use serde::{Deserialize, Serialize};
 use spread::Spreader;
@@ -34,8 +34,8 @@ use timers::Timers;
 /// The replicated state. The order of variants and fields here is the stored format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in super::super) struct Healing {
-    /// The cluster was created with `Feature::SelfHealing`, not upgraded to it.
-    pub(super) on_by_default: bool,
+    /// See [`super::super::migration`].
+    pub(in super::super) on_by_default: bool,
     absences: BTreeMap<NodeId, Absence>,
     pub(super) disks: BTreeMap<NodeId, Disk>,
 }
@@ -49,7 +49,7 @@ pub(crate) enum Absence {
     Dead,
 }
 
-/// A command of `Feature::SelfHealing`.
+/// A command of self-healing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Heal {
     /// A node reports its disk.
@@ -58,7 +58,7 @@ pub(crate) enum Heal {
     Absences(BTreeMap<NodeId, Absence>),
     /// Each `from` is the partition's target so far.
     Moves(Vec<Move>),
-    /// Moves to other racks. Needs `Feature::StoredVoters`.
+    /// Moves to other racks. Needs `Feature::RackSpread`.
     Spread(Vec<Move>),
 }
 
@@ -138,8 +138,7 @@ fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Absence>) {
 
 /// The node that may take over this one's pinned replicas.
 fn heir(state: &State, id: NodeId) -> Option<NodeId> {
-    succession::successor(state, id)
-        .filter(|_| state.metadata_version().supports(Feature::Successors))
+    succession::successor(state, id).filter(|_| !state.old_rules().has(OldRule::PinsStopSuccessors))
 }
 
 /// Whether the partition and the nodes of a rebuild or a shed are still as they were planned.

@@ -57,7 +57,7 @@ impl Spreader {
         let is_cancelled = run.phase == Phase::Cancelled && self.outlived_run != Some(run.number);
         self.is_automatic = rebalances_on_join
             && !is_cancelled
-            && state.metadata_version().supports(Feature::StoredVoters);
+            && state.metadata_version().supports(Feature::RackSpread);
         let mut is_due = false;
         self.progress = self.visit(state, &mut |_, _| {
             is_due = true;

@@ -5,7 +5,7 @@
 //! others still have the second half. A node that has a successor is dead at once.
 
 use super::super::super::configs::ConfigResource;
-use super::super::super::{State, succession};
+use super::super::super::{State, migration, succession};
 use super::Absence;
 use crate::limits::rebalance::{
     DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_DEFAULT, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX,
@@ -14,19 +14,17 @@ use crate::settings::Only;
 use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use crate::types::NodeId;
 use crate::types::rebalance::DownState;
-use crate::types::version::Feature;
 use purlin_base::ordered::CollectTree as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The timeout of one node or of the cluster, unless replacement is off.
 pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i64>) -> Option<u64> {
-    if !state.metadata_version().supports(Feature::SelfHealing) {
-        return None;
-    }
-    let mut layers =
-        node.map(ConfigResource::Broker).into_iter().chain([ConfigResource::BrokerDefault]);
-    let dynamic = layers.find_map(|it| REBALANCE_NODE_TIMEOUT_MS.get(&Only(state.configs(&it))));
-    match dynamic.or(setting) {
+    let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.get(&Only(configs));
+    let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
+    let cluster = state.configs(&ConfigResource::BrokerDefault);
+    let overriding =
+        setting.filter(|_| migration::is_kept(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
+    match own.or(overriding).or(stored(cluster)).or(setting) {
         Some(ms) => u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN)),
         None => state.healing.on_by_default.then_some(NODE_TIMEOUT_MS_DEFAULT),
     }

@@ -123,7 +123,7 @@ impl Cluster {
             self.world.change(Change::Heal(change));
         }
         let state = self.state().clone();
-        self.healer.note_racks(&state, state.rebalances_on_join(self.world.setting));
+        self.healer.note_racks(&state, state.rebalances_on_join(self.world.auto()));
         if self.healer.has_work(&state)
             && let Some(change) = self.healer.plan(now_ms, &state, &sizes)
             && let Heal::Moves(moves) | Heal::Spread(moves) = &change
@@ -135,7 +135,7 @@ impl Cluster {
             }
         }
         let state = self.state().clone();
-        let automatic = state.rebalances_on_join(self.world.setting)
+        let automatic = state.rebalances_on_join(self.world.auto())
             && !is_rebuilding(&self.healer.down_nodes(&state));
         match self.world.driver.next(now_ms, &state, automatic) {
             Action::Wait => {}
@@ -216,9 +216,6 @@ fn an_upgraded_cluster_opts_in_and_dynamic_configs_override_settings() {
     (1..=4).for_each(|id| cluster.world.join(id));
     cluster.world.script.by_hand("t", &[&[1, 2, 3]], &[]);
     cluster.kill(3);
-    cluster.settings.0 = Some(1_000);
-    assert_eq!(cluster.healer.tick(TIMEOUT, &cluster.world.script.state, Some(0)), None);
-    assert!(!records(cluster.state()).contains_key(&b"h"[..]), "older binaries read it");
     cluster.world.finalize();
     for (setting, dynamic) in [(None, None), (Some(-1), None), (Some(1_000), Some("-1"))] {
         cluster.settings.0 = setting;
@@ -505,13 +502,15 @@ fn a_node_is_not_succeeded_in_maintenance_nor_if_replacement_is_off_nor_from_ano
     }
 }
 
-/// Four nodes that replace dead ones, and a topic with one replica of one partition.
+/// Four nodes that replace dead ones, and a topic with one replica of one partition. An upgraded
+/// cluster has yet to finalise the latest version.
 fn before_an_assignment(is_upgraded: bool) -> Cluster {
     let mut cluster = Cluster::default();
     let first = if is_upgraded { MetadataVersion(10) } else { MetadataVersion::LATEST };
     cluster.world.script.apply(Command::UpdateFeatures(features::finalize(first)));
     (1..=4).for_each(|id| cluster.world.join(id));
-    cluster.world.finalize();
+    let last = first.max(MetadataVersion::PREVIOUS);
+    cluster.world.script.apply(Command::UpdateFeatures(features::finalize(last)));
     cluster.world.topic("t", 1, 1);
     cluster
 }
@@ -546,13 +545,13 @@ fn an_assignment_stops_a_rebuild_only_in_an_upgraded_cluster_or_by_the_setting()
 }
 
 #[test]
-fn a_hard_pin_outlasts_the_setting_and_a_later_reassignment() {
+fn a_hard_pin_outlasts_finalising_and_a_later_reassignment() {
     for is_stored in [false, true] {
         let mut cluster = before_an_assignment(is_stored);
         cluster.world.assign(0, Some(&[1, 2]));
         cluster.run(MINUTE);
         if is_stored {
-            cluster.set(None, REBALANCE_SOFT_PINS_ENABLE.name, "true");
+            cluster.world.finalize();
         } else {
             cluster.world.change(Change::Pin { topic: "t".to_owned(), pinned: true });
         }

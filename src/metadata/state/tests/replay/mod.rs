@@ -4,9 +4,11 @@
 //! fails, gate the new rule on a metadata version: those files never change.
 //!
 //! `recorder`, `rules` and `walk` run only to write a file that is missing, so no change to them, to
-//! validation or to a planner can move a digest. `fixtures` replays logs that the releases wrote.
+//! validation or to a planner can move a digest. `fixtures` replays logs that the releases wrote,
+//! and `migrated` raises the states of the frozen ones to the latest version.
 
 mod fixtures;
+mod migrated;
 mod recorder;
 mod rules;
 mod walk;
@@ -16,6 +18,7 @@ use crate::metadata::state::record::{self, Loader};
 use crate::metadata::state::{Delta, Refusal, Response, State, codec};
 use crate::protocol::records::Compression;
 use crate::protocol::records::codec::{compress, decompress};
+use crate::types::version::MetadataVersion;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
@@ -136,14 +139,22 @@ fn frozen(name: &str, content: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     })
 }
 
-/// Replays the frozen logs of this name, and compares them with their frozen digests.
-fn check(name: &str, record: impl FnOnce() -> Vec<Log>) {
+fn logs(name: &str, record: impl FnOnce() -> Vec<Log>) -> Vec<Log> {
     let pack = || compress(Compression::Zstd, &codec::encode(FORMAT, &record()));
     let packed = frozen(&format!("{name}.zst"), pack);
     let bytes = decompress(Compression::Zstd, &packed, 16 << 20).unwrap();
-    let logs: Vec<Log> = codec::decode(FORMAT, &bytes).unwrap();
+    codec::decode(FORMAT, &bytes).unwrap()
+}
+
+/// Stands in for the recording of a log that has versions which no longer run.
+fn unrecordable() -> Vec<Log> {
+    panic!("only an earlier release could record this log; restore its file from git")
+}
+
+/// Replays the frozen logs of this name, and compares them with their frozen digests.
+fn check(name: &str, record: impl FnOnce() -> Vec<Log>) {
     let line = |log: &Log| format!("{:016x} {:>5} {}\n", log.digest(), log.items.len(), log.name);
-    let found: String = logs.iter().map(line).collect();
+    let found: String = logs(name, record).iter().map(line).collect();
     let pinned = frozen(&format!("{name}.txt"), || found.clone().into_bytes());
     let pinned = String::from_utf8(pinned).unwrap();
     let changed: Vec<&str> = found.lines().filter(|line| !pinned.contains(*line)).collect();
@@ -153,6 +164,9 @@ fn check(name: &str, record: impl FnOnce() -> Vec<Log>) {
 #[test]
 fn the_logs_of_each_released_version_keep_their_digests() {
     let record = |level| {
+        if MetadataVersion(level).needs_migration() {
+            return unrecordable();
+        }
         let mut logs = rules::logs(level);
         logs.push(walk::at(level));
         logs
@@ -166,11 +180,12 @@ fn the_logs_of_each_released_version_keep_their_digests() {
 
 #[test]
 fn a_log_that_is_raised_through_the_versions_keeps_its_digest() {
-    check("raised-to-11", || vec![walk::up_to(11)]);
+    check("raised-to-11", unrecordable);
 }
 
+/// The limit on a node's partitions applies from version 8. One log has both sides, for its size.
 #[test]
 #[ignore = "tests/tier long"]
 fn a_log_that_fills_a_node_keeps_its_digest() {
-    check("full-node", || vec![rules::full_node()]);
+    check("full-node", unrecordable);
 }

@@ -1,4 +1,4 @@
-//! Writes a log as a controller would, so it holds only entries that a release could have stored.
+//! Writes a log as this controller would, so it can record only the versions that run.
 
 use super::super::{admission, create_topics, registration};
 use super::{FORMAT, Item, Log, RELEASED, records_of};
@@ -108,13 +108,13 @@ impl Recorder {
         self.append(Item::Entry(codec::encode(FORMAT, &entry)))
     }
 
-    /// Appends a command, or the outcome of its validation at the versions that validate it first.
+    /// Appends a command, or the outcome of its validation.
     pub(super) fn propose(&mut self, command: Command) -> Response {
-        if !validated::needs_validation(&self.state, &command) {
+        if !validated::needs_validation(&command) {
             return self.write(command);
         }
         let (entry, _) = validated::validate(&self.state, &command);
-        let entry = growth::dated(entry, &self.state, self.now());
+        let entry = growth::dated(entry, self.now());
         self.write(entry)
     }
 

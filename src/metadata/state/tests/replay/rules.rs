@@ -9,15 +9,11 @@ use crate::metadata::state::configs::ConfigResource;
 use crate::metadata::state::mirror::Step;
 use crate::metadata::state::recovery::Risk;
 use crate::metadata::state::{ConfigMap, ElectionKind, Response, forced, rebalance};
-use crate::settings;
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 const FIRST: PartitionIndex = PartitionIndex(0);
 const T: Place<'static> = ("t", FIRST);
-
-/// The version of a default that only new clusters get, for a cluster that was upgraded.
-const NEVER: i16 = i16::MAX;
 
 struct Rule {
     name: &'static str,
@@ -53,7 +49,7 @@ fn rules() -> Vec<Rule> {
         rule(11, "stopped replicas are retained", stopped_replica),
         rule(11, "a successor takes pinned replicas", successor),
         rule(11, "a new cluster pins softly", soft_pins),
-        Rule { cluster: Recorder::upgraded, ..rule(NEVER, "an upgrade pins softly", soft_pins) },
+        Rule { cluster: Recorder::upgraded, ..rule(12, "an upgrade pins softly", soft_pins) },
         rule(12, "a default factor has a target", default_factor),
         rule(12, "a target outlasts being reached", target_reached),
         rule(12, "an operator ends a target", target_overruled),
@@ -72,41 +68,7 @@ pub(super) fn logs(level: i16) -> Vec<Log> {
         logs.push(recorder.finish(rule.name));
     }
     assert!(missed.is_empty(), "at version {level}, these histories miss their rule: {missed:?}");
-    logs.extend((level == 1).then(later_configs));
     logs
-}
-
-/// The limit on a node's partitions applies from version 8. One log has both sides, for its size.
-pub(super) fn full_node() -> Log {
-    let mut recorder = Recorder::founded(7);
-    recorder.add_validated("a", 50_000, ConfigMap::new());
-    recorder.add_validated("b", 50_000, ConfigMap::new());
-    recorder.create("t", &[2], &[]);
-    let accepted = Response::AlterReassignments(vec![Ok(())]);
-    assert_eq!(recorder.reassign(T, Some(&[2, 1])), accepted);
-    assert_eq!(recorder.reassign(T, None), accepted);
-    recorder.raise(8);
-    assert_ne!(recorder.reassign(T, Some(&[2, 1])), accepted);
-    recorder.finish("a full node gets no replica")
-}
-
-/// Entries of version 1 are validated whenever they are replayed, so later configs stay refused.
-fn later_configs() -> Log {
-    let mut recorder = Recorder::founded(1);
-    recorder.create("t", &[1], &[]);
-    for row in settings::TOPIC.iter().filter(|row| row.since.is_some()) {
-        recorder.set(topic_resource("t"), row.name(), row.default.unwrap_or("1"));
-    }
-    for row in settings::BROKER.iter().filter(|row| row.since.is_some()) {
-        for resource in [ConfigResource::Broker(NodeId(1)), ConfigResource::BrokerDefault] {
-            recorder.set(resource, row.name(), row.default.unwrap_or("1"));
-        }
-    }
-    for value in ["true", "FALSE"] {
-        recorder.set(topic_resource("t"), "remote.storage.enable", value);
-    }
-    assert_eq!(recorder.state.all_configs().count(), 0);
-    recorder.finish("later configs are refused")
 }
 
 fn has_record(recorder: &Recorder, key: &[u8]) -> bool {
@@ -148,11 +110,8 @@ fn schemas_stay_compacted(recorder: &mut Recorder) -> bool {
 }
 
 fn deleted_tier(recorder: &mut Recorder) -> bool {
-    // No earlier version has tiered topics.
-    if recorder.level() >= 8 {
-        let configs = ConfigMap::from([("remote.storage.enable".to_owned(), "true".to_owned())]);
-        recorder.add_validated("t", 1, configs);
-    }
+    let configs = ConfigMap::from([("remote.storage.enable".to_owned(), "true".to_owned())]);
+    recorder.add_validated("t", 1, configs);
     recorder.delete("t");
     !recorder.state.bucket().deleted().is_empty()
 }
@@ -260,12 +219,12 @@ fn default_factor(recorder: &mut Recorder) -> bool {
     recorder.topic("t").replenish_to.is_some()
 }
 
-/// Only node 1 survives, which gives the topic a target from version 4 on. Two nodes then join.
+/// Only node 1 survives, which gives the topic a target. Two nodes then join.
 fn forced_recovery(recorder: &mut Recorder) {
     recorder.create("t", &[1, 2, 3], &[]);
     let recovered = forced::recover(&recorder.state, NodeId(1), &BTreeSet::from([NodeId(1)]));
     recorder.restore(&recovered);
-    assert_eq!(recorder.topic("t").replenish_to.is_some(), recorder.level() >= 4);
+    assert!(recorder.topic("t").replenish_to.is_some());
     recorder.register(1, true);
     recorder.unfence(1);
     recorder.join(5, 5);
@@ -282,5 +241,5 @@ fn target_reached(recorder: &mut Recorder) -> bool {
 fn target_overruled(recorder: &mut Recorder) -> bool {
     forced_recovery(recorder);
     recorder.assign(T, Some(&[1, 5]));
-    recorder.level() >= 4 && recorder.topic("t").replenish_to.is_none()
+    recorder.topic("t").replenish_to.is_none()
 }

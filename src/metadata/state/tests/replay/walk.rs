@@ -24,16 +24,6 @@ pub(super) fn at(level: i16) -> Log {
     walk.recorder.finish("random")
 }
 
-/// A history in which each version continues with the state that the one before it left.
-pub(super) fn up_to(last: i16) -> Log {
-    let mut walk = Walk { recorder: Recorder::founded(1), random: Seeded::new(0) };
-    for level in 1..=last {
-        walk.recorder.raise(level);
-        (0..150).for_each(|_| walk.step());
-    }
-    walk.recorder.finish("random")
-}
-
 struct Walk {
     recorder: Recorder,
     random: Seeded,

@@ -237,7 +237,7 @@ fn replicas_spread_again_after_a_changed_rack_and_a_rebuild() {
 #[test]
 fn the_repair_waits_for_metadata_version_12() {
     let spread = Extension::Rebalance(Change::Heal(Heal::Spread(Vec::new())));
-    assert_eq!(Proposal::from(spread).feature(), Some(Feature::StoredVoters));
+    assert_eq!(Proposal::from(spread).feature(), Some(Feature::RackSpread));
     let mut cluster = Cluster::default();
     cluster.world.script.apply(Command::UpdateFeatures(features::finalize(MetadataVersion(11))));
     for (id, rack) in (1..).zip("aabbcc".chars()) {

@@ -1,0 +1,107 @@
+//! The old defaults that stored data depends on, which an upgrade stores as configs of the cluster.
+//!
+//! The other old defaults just end. Soft pins affect only later assignments, a grace period keeps
+//! more, and self-healing respects the pins that clusters have had since version 4.
+//!
+//! Invariant: a value that a user has set stays in force. The metadata does not know the nodes' own
+//! settings, which a config of the cluster would override. So [`KEPT_SETTINGS`] lists the configs that
+//! yield to them, until a user sets or deletes such a config.
+
+use super::super::configs::{self, ConfigResource};
+use super::super::{ConfigChange, ConfigMap, Delta, State};
+use crate::settings::broker::{KEPT_SETTINGS, names};
+use crate::settings::{self, Owner};
+use std::fmt;
+
+/// A config of the cluster that keeps an old default in force.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Kept {
+    /// The setting.
+    pub name: &'static str,
+    /// Its old default.
+    pub value: &'static str,
+    /// What the new default would do, as a clause for people.
+    pub reason: &'static str,
+}
+
+impl fmt::Display for Kept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}, because {}", self.name, self.value, self.reason)
+    }
+}
+
+const NATIVE_BYTES: Kept = Kept {
+    name: names::HTTP_CONFLUENT_BYTES_ENABLE,
+    value: "false",
+    reason: "Confluent's bytes would send the keys of its HTTP routes to other partitions",
+};
+
+/// This also stops the repair of racks.
+const NO_REBALANCING: Kept = Kept {
+    name: names::REBALANCE_AUTO_ENABLE,
+    value: "false",
+    reason: "a rebalance would move manual assignments that are too old to be pinned",
+};
+
+const NO_SHEDDING: Kept = Kept {
+    name: names::REBALANCE_DISK_THRESHOLD_PERCENT,
+    value: "-1",
+    reason: "a full disk would shed manual assignments that are too old to be pinned",
+};
+
+const NO_REPLACEMENT: Kept = Kept {
+    name: names::REBALANCE_NODE_TIMEOUT_MS,
+    value: "-1",
+    reason: "replacing a node would move manual assignments that are too old to be pinned",
+};
+
+/// What the migration or the finalising would store for this state. Afterwards it is empty.
+#[must_use]
+pub fn kept_values(state: &State) -> Vec<Kept> {
+    if state.nodes.is_empty() {
+        return Vec::new();
+    }
+    let mut kept = Vec::new();
+    if !state.has_defaults_of_version_11 {
+        kept.push(NATIVE_BYTES);
+    }
+    // Pins came with the same version as this flag.
+    if !state.rebalancing.auto_by_default {
+        kept.extend([NO_REBALANCING, NO_SHEDDING, NO_REPLACEMENT]);
+    }
+    let cluster = state.configs(&ConfigResource::BrokerDefault);
+    kept.retain(|one| !cluster.is_some_and(|configs| configs.contains_key(one.name)));
+    kept
+}
+
+pub(super) fn store(state: &mut State, delta: &mut Delta) {
+    let kept = kept_values(state);
+    let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
+    cluster.extend(kept.iter().map(|one| (one.name.to_owned(), one.value.to_owned())));
+    let yielding =
+        kept.iter().map(|one| one.name).filter(|name| settings::owner(name) == Owner::Node);
+    let list = Vec::from_iter(yielding).join(",");
+    if !list.is_empty() {
+        cluster.insert(KEPT_SETTINGS.to_string(), list);
+    }
+    configs::store(state, &ConfigResource::BrokerDefault, cluster, delta);
+}
+
+/// Whether the cluster has this config only from an upgrade, so that a node's own setting overrides it.
+pub(in super::super) fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool {
+    let list = cluster.and_then(|configs| configs.get(KEPT_SETTINGS.name));
+    list.is_some_and(|list| settings::entries(list).any(|kept| kept == name))
+}
+
+/// Makes the configs that a change names the user's own, even if their values stay.
+pub(in super::super) fn note_chosen(configs: &mut ConfigMap, change: &ConfigChange) {
+    let is_named = |name: &str| match change {
+        ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == name),
+        ConfigChange::Replace(_) => true,
+    };
+    let Some(list) = configs.remove(KEPT_SETTINGS.name) else { return };
+    let rest = Vec::from_iter(settings::entries(&list).filter(|name| !is_named(name))).join(",");
+    if !rest.is_empty() {
+        configs.insert(KEPT_SETTINGS.to_string(), rest);
+    }
+}

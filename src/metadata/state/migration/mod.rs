@@ -1,0 +1,62 @@
+//! Everything that depends on a metadata version which no longer runs (decision 013).
+//!
+//! ```text
+//! versions 1 to 10 ──── Extension::Migrate ────┐
+//! version 11 ────────── UpdateFeatures ────────┼──> version 12, with one default for each setting
+//! no node yet ───────── UpdateFeatures ────────┘
+//! ```
+//!
+//! `old_rules` and `old_keys` say how the entries of those versions apply, because any log can still
+//! hold some. `defaults` has the defaults that depend on a cluster's age until version 12, and `kept`
+//! the configs that take their place.
+//!
+//! Invariant: nothing outside this module compares a version below 11 to decide how an entry applies.
+
+mod defaults;
+mod kept;
+mod old_keys;
+mod old_rules;
+
+pub use kept::{Kept, kept_values};
+pub(super) use kept::{is_kept, note_chosen};
+pub(super) use old_rules::OldRule;
+
+use super::proposal::{Extension, Proposal};
+use super::{Delta, State};
+use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
+
+// The entry is replayed for good, so these do not follow `PREVIOUS` and `LATEST`. A release that
+// migrates further needs an entry of its own.
+const MIGRATES_BELOW: MetadataVersion = MetadataVersion(11);
+const MIGRATES_TO: MetadataVersion = MetadataVersion(12);
+
+/// The entry that migrates this state, if it needs that.
+pub(crate) fn entry(state: &State) -> Option<Proposal> {
+    state.metadata_version().needs_migration().then(|| Extension::Migrate.into())
+}
+
+/// Applies the entry. Unlike finalising, it ignores what brokers have registered, because they all
+/// did so under an old release, and a dead one never registers again.
+pub(super) fn apply(state: &mut State, delta: &mut Delta) {
+    // The proposer may not have applied an earlier entry that finalised version 11. Such a cluster
+    // can still roll back, and only its operator may end that.
+    if state.metadata_version() < MIGRATES_BELOW {
+        state.features.insert_mut(FEATURE_NAME.to_owned(), MIGRATES_TO.level());
+        delta.features = true;
+        note_finalized(state, delta);
+    }
+}
+
+/// Call after the metadata version changed.
+pub(super) fn note_finalized(state: &mut State, delta: &mut Delta) {
+    // Only `node init` sets the version before any node is admitted.
+    if state.nodes.is_empty() {
+        defaults::note_founded(state);
+    } else if state.metadata_version().supports(Feature::UniformDefaults) {
+        kept::store(state, delta);
+        defaults::unify(state, delta);
+    }
+}
+
+#[cfg(test)]
+mod tests;
