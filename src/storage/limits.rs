@@ -70,13 +70,6 @@ pub const REMOVED_PIECE_PAUSE_MS: u64 = 1;
 /// Removed files that wait to be cut; they are open, and their room is not free yet.
 pub const REMOVED_FILES_WAITING_MAX: usize = 64;
 
-/// Logs waiting to be flushed from which on one `syncfs` is cheaper than syncing each.
-pub const FLUSH_FILE_SYSTEM_FROM: usize = 8;
-
-/// Milliseconds after which the measured cost of a sync of the file system counts half: one that
-/// took 4 s because of others' writes is tried again after about a minute for a hundred logs.
-pub const FLUSH_FILE_SYSTEM_HALF_LIFE_MS: u64 = 10_000;
-
 /// Bytes that a batch may unpack to for compaction to look into it; a larger one stays as it is.
 pub const COMPACT_BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 

@@ -54,7 +54,7 @@ impl Tiering {
         let mut change = target.change(manifest);
         change.manifest.raise_start(start);
         change.truncate(attachment.end).await?;
-        change.manifest.restore(true);
+        change.manifest.restore();
         change.commit(true).await.map(drop)
     }
 }

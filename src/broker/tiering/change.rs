@@ -91,7 +91,7 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn change(&self, mut manifest: Manifest) -> Change<'_> {
-        manifest.track_transactions(true);
+        manifest.track_transactions();
         let generation = self.bounds.generation() + 1;
         Change { target: self, generation, manifest, has_gaps: false, garbage: Vec::new() }
     }

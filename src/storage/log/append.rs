@@ -19,7 +19,6 @@ use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -74,9 +73,7 @@ impl Log {
             "appending in epoch {epoch} after {:?}",
             self.epochs.latest()
         );
-        if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header))
-            && self.dir.supports(Feature::IdempotencyKeys)
-        {
+        if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header)) {
             return self.probe(header);
         }
         let now = self.dir.clock.now();
@@ -207,9 +204,6 @@ impl Log {
         header: &BatchHeader,
         admit_new: impl FnOnce() -> Result<(), KeyError>,
     ) -> Result<(), KeyError> {
-        if !self.dir.supports(Feature::IdempotencyKeys) {
-            return Err(KeyError::Disabled);
-        }
         let keys = &self.producers.keys;
         if keys.knows(header.producer_id) {
             return Ok(());
@@ -384,9 +378,7 @@ impl Log {
         let written = whole_steps(active.size - bytes.len() as u64, active.size);
         active.files.passed(written, Access::Written, &self.readers);
         let has_news = !begun.is_empty() || !gap_rows.is_empty();
-        let Some(key) =
-            self.dir.key.filter(|_| has_news && self.dir.supports(Feature::CheckedHeaders))
-        else {
+        let Some(key) = self.dir.key.filter(|_| has_news && self.dir.has_full_layout()) else {
             return Ok(());
         };
         let backed_up = spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows));

@@ -94,12 +94,13 @@ impl MetaProperties {
         Ok(Some((identity, version)))
     }
 
-    /// Writes the file, durably.
+    /// Writes the file of a new directory, durably. That needs no migration, and the previous
+    /// release can open it.
     ///
     /// # Errors
     /// Those of the disk.
     pub fn write(&self, disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
-        self.write_versioned(disk, data_dir, MetadataVersion::INITIAL)
+        self.write_versioned(disk, data_dir, MetadataVersion::PREVIOUS)
     }
 
     /// Writes the file so that a binary without support for `version` refuses the directory.
@@ -317,7 +318,9 @@ mod tests {
         };
         assert_eq!(MetaProperties::read(&disk, Path::new("/")).expect("read"), None);
         properties.write(&disk, Path::new("/")).expect("write");
-        assert!(text(&disk, META_PROPERTIES).contains("version=1\n"));
+        assert!(text(&disk, META_PROPERTIES).contains("version=2\npurlin.metadata.version=11\n"));
+        properties.write_versioned(&disk, Path::new("/"), MetadataVersion::INITIAL).expect("write");
+        assert!(text(&disk, META_PROPERTIES).contains("\nversion=1\n"));
         let read = MetaProperties::read(&disk, Path::new("/")).expect("read");
         assert_eq!(read, Some(properties));
         let commented = "#\n# Fri\nversion=1\nnode.id=x\n";

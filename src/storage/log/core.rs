@@ -32,7 +32,7 @@ pub struct OpenHints {
     pub log_start_checkpoint: Option<Offset>,
     /// Whether the node said that it stopped in good order, with every log closed.
     pub clean_shutdown: bool,
-    /// What the logs of a data directory share; a private one when missing.
+    /// What the logs of a data directory share; a private one with the basic layout when missing.
     pub shared: Option<Arc<Shared>>,
     /// Whether other replicas hold what recovery truncates.
     pub redundancy: super::Redundancy,

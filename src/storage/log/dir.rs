@@ -42,6 +42,10 @@ impl LogDir {
         self.shared.supports(feature)
     }
 
+    pub(super) fn has_full_layout(&self) -> bool {
+        self.shared.has_full_layout()
+    }
+
     /// Links the log's idempotency keys to the node's index.
     pub(super) fn list_keys(&self, producers: &mut Producers) {
         if let Some((_, partition)) = self.key {

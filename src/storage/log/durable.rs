@@ -10,7 +10,6 @@ use super::dir::LogDir;
 use super::error::Error;
 use super::moves::MoveWatch;
 use super::slots::Row;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use bytes::{Buf as _, BufMut as _};
 use std::path::Path;
@@ -115,7 +114,7 @@ fn log_failure(written: Result<(), Error>) {
 impl Log {
     /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
     pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
-        if self.failure().is_some() || !self.dir.supports(Feature::CheckedFiles) {
+        if self.failure().is_some() || !self.dir.has_full_layout() {
             return None;
         }
         let synced = self.unsynced.in_flight().filter(|_| is_synced);

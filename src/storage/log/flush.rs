@@ -8,7 +8,7 @@
 //! Invariants:
 //! - The flushed offset moves only after a sync that began after the bytes were written.
 //! - One flush per log at a time.
-//! - A failed sync fails its log for good; with `sync_file_system`, every log that it was for.
+//! - A failed sync fails its log for good.
 
 pub use super::flusher::{FlushTarget, Flusher};
 

@@ -64,7 +64,6 @@ pub(super) fn hold(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::disk_memory::MemoryDisk;
     use crate::log::FlushJob;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -80,7 +79,7 @@ mod tests {
 
     #[test]
     fn requests_are_queued_when_the_outermost_small_batch_ends() {
-        let flusher = Flusher::manual(Arc::new(MemoryDisk::new()), "/".as_ref());
+        let flusher = Flusher::manual();
         let request = || {
             flusher.request(Arc::new(Idle));
             flusher.waiting_count()

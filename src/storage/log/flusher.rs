@@ -10,8 +10,6 @@ use super::flush_batch;
 use super::flush_delay::FlushDelay;
 use super::pipelining::Pipelining;
 use super::streams::{Lane, Logged, Next, Turn};
-use super::sync_costs::SyncCosts;
-use crate::env::disk::Disk;
 use crate::env::doorbell::Doorbell;
 use crate::env::running::RunningInstant;
 use crate::env::sync::{Condvar, Mutex, MutexGuard};
@@ -22,7 +20,6 @@ use std::fmt;
 use std::io;
 use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -75,8 +72,6 @@ enum Step {
     /// Commit the small flushes among these requests, along with these started ones.
     Collect(VecDeque<(RunningInstant, Target)>, Vec<(Target, FlushJob)>),
     Flush(Target),
-    /// Flush these with one sync of the file system.
-    FlushAll(Vec<Target>),
     /// Sync the segment, because the write-ahead log did not take the entry.
     Sync(Target, FlushJob),
     /// The entry is durable, but the log's lock was taken.
@@ -107,14 +102,6 @@ struct Queue {
     /// Threads that work on `waiting` and `handed_over`.
     syncing: usize,
     stopped: bool,
-    costs: SyncCosts,
-    /// Whether a thread is in `sync_file_system`; one is enough.
-    syncing_all: bool,
-    /// Whether `sync_file_system` is of no use: there is a write-ahead log, it is not honoured here,
-    /// or it failed once. The system tells such an error once, to whoever asks first, whatever file
-    /// it was about: a second call proves nothing. Files are then synced each by itself, which tells
-    /// the error of each.
-    each_only: bool,
 }
 
 impl Queue {
@@ -141,8 +128,6 @@ struct Work {
     /// How many may sync segments at once.
     threads: usize,
     is_threaded: bool,
-    disk: Arc<dyn Disk>,
-    data_dir: PathBuf,
     queue: Mutex<Queue>,
     more: Condvar,
     more_streams: Condvar,
@@ -193,10 +178,8 @@ impl Flusher {
     ///
     /// # Errors
     /// When the system refuses a thread.
-    pub fn start(disk: Arc<dyn Disk>, data_dir: &Path, threads: usize) -> io::Result<Self> {
-        let data_dir = data_dir.to_owned();
-        disk.watch_file_system(&data_dir)?;
-        let work = Arc::new(Work::new(disk, data_dir, threads));
+    pub fn start(threads: usize) -> io::Result<Self> {
+        let work = Arc::new(Work::new(threads));
         let flusher = Self(Arc::new(Handle(Arc::clone(&work))));
         let alternates = std::env::var_os(purlin_base::development::ALTERNATE_FLUSHES_VARIABLE);
         if alternates.is_some_and(|value| value == "1") {
@@ -212,8 +195,8 @@ impl Flusher {
     /// A flusher without threads: nothing is flushed until [`Self::flush_waiting`] is called. For
     /// simulations and tests, which decide when a flush happens.
     #[must_use]
-    pub fn manual(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
-        Self(Arc::new(Handle(Arc::new(Work::new(disk, data_dir.to_owned(), 0)))))
+    pub fn manual() -> Self {
+        Self(Arc::new(Handle(Arc::new(Work::new(0)))))
     }
 
     /// Leaves the wake-ups after a flush to the runtime of `doorbell`. Only the first call counts.
@@ -332,13 +315,11 @@ impl Flusher {
 }
 
 impl Work {
-    fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, threads: usize) -> Self {
+    fn new(threads: usize) -> Self {
         Self {
             started: RunningInstant::now(),
             threads: threads.max(1),
             is_threaded: threads > 0,
-            disk,
-            data_dir,
             queue: Mutex::default(),
             more: Condvar::new(),
             more_streams: Condvar::new(),
@@ -385,10 +366,6 @@ impl Work {
         {
             queue.due = queue.pipelining.due();
         }
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     fn serve(self: &Arc<Self>) {
@@ -518,13 +495,6 @@ impl Work {
         {
             return Some(step);
         }
-        let together = !queue.syncing_all && !queue.each_only;
-        if together && queue.costs.prefers_all(queue.waiting.len(), self.threads, self.now_ms()) {
-            queue.syncing_all = true;
-            let targets: Vec<_> = queue.waiting.drain(..).map(|(_, target)| target).collect();
-            targets.iter().for_each(|target| queue.set(target, Phase::Running));
-            return Some(Step::FlushAll(targets));
-        }
         let (_, target) = queue.waiting.pop_front()?;
         queue.set(&target, Phase::Running);
         Some(Step::Flush(target))
@@ -532,7 +502,6 @@ impl Work {
 
     /// Wakes nobody for the work that it leaves in the queue: the caller looks there next.
     fn run(self: &Arc<Self>, step: Step) {
-        let is_all = matches!(step, Step::FlushAll(_));
         let done = match step {
             Step::Collect(requested, started) => return self.collect(requested, started),
             Step::Flush(target) => match guarded(|| target.start_flush()).flatten() {
@@ -543,10 +512,6 @@ impl Work {
                 Some(job) => vec![self.sync(target, job)],
                 None => vec![target],
             },
-            Step::FlushAll(targets) => {
-                guarded(|| self.flush_together(&targets));
-                targets
-            }
             Step::Sync(target, job) => vec![self.sync(target, job)],
             Step::Finish(target, job) => {
                 guarded(|| self.announce(|| target.finish_flush(job, Ok(()))));
@@ -555,7 +520,6 @@ impl Work {
         };
         let mut queue = self.queue.lock();
         queue.syncing -= 1;
-        queue.syncing_all &= !is_all;
         done.iter().for_each(|target| self.done(&mut queue, target));
         // Before the targets: one may hold the last handle, whose drop takes the lock.
         self.unlock(queue);
@@ -618,40 +582,11 @@ impl Work {
 
     fn sync(&self, target: Target, job: FlushJob) -> Target {
         guarded(|| {
-            let began = RunningInstant::now();
             let result = job.run();
-            let mut queue = self.queue.lock();
-            queue.costs.synced_each(began.elapsed());
-            queue.each_only |= job.member.is_some();
-            queue.streams.note_lone(job.bytes);
-            drop(queue);
+            self.queue.lock().streams.note_lone(job.bytes);
             self.announce(|| target.finish_flush(job, result));
         });
         target
-    }
-
-    /// Only for logs without a write-ahead log, as before metadata version 7.
-    fn flush_together(&self, targets: &[Target]) {
-        let started = targets.iter().filter_map(|target| Some((target, target.start_flush()?)));
-        let jobs: Vec<_> = started.collect();
-        let began = RunningInstant::now();
-        let has_wal = jobs.iter().any(|(_, job)| job.member.is_some());
-        let synced = if has_wal { Ok(false) } else { self.disk.sync_file_system(&self.data_dir) };
-        {
-            let mut queue = self.queue.lock();
-            match synced {
-                Ok(true) => queue.costs.synced_all(began.elapsed(), self.now_ms()),
-                Ok(false) | Err(_) => queue.each_only = true,
-            }
-        }
-        for (target, job) in jobs {
-            let result = match &synced {
-                Ok(true) => Ok(()),
-                Ok(false) => job.run(),
-                Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
-            };
-            target.finish_flush(job, result);
-        }
     }
 }
 

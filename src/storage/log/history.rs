@@ -6,7 +6,6 @@ use super::dir::LogDir;
 use super::error::Error;
 use super::files;
 use crate::types::Offset;
-use crate::types::version::Feature;
 
 /// An empty file: the log's contents are wrong, although their checksums may be right.
 const COPY_AFRESH: &str = "copy-afresh";
@@ -34,10 +33,8 @@ impl Log {
     /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_damaged(self.segments.start());
-        if self.dir.supports(Feature::SharedHistory) {
-            let path = self.dir.join(COPY_AFRESH);
-            files::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
-        }
+        let path = self.dir.join(COPY_AFRESH);
+        files::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
         marked
     }
 

@@ -2,13 +2,12 @@
 
 use super::core::Log;
 use super::wal::{Entry, Place, Wal};
-use crate::types::version::Feature;
 use std::sync::Arc;
 
 impl Log {
     /// The write-ahead log, if this log may use it.
     pub(super) fn wal(&self) -> Option<&Arc<Wal>> {
-        let is_enabled = self.member.is_some() && self.dir.supports(Feature::WriteAheadLog);
+        let is_enabled = self.member.is_some() && self.dir.has_full_layout();
         self.dir.shared.wal.get().filter(|_| is_enabled)
     }
 

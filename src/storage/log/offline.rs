@@ -72,7 +72,7 @@ impl OfflineLogs {
         let mut logs = Self {
             missing: BTreeMap::new(),
             unnamed: Vec::new(),
-            shared: Shared::new(Arc::clone(&disk), data_dir),
+            shared: Shared::with_basic_layout(Arc::clone(&disk), data_dir),
             wal: Mutex::new(Contents::read(&*disk, &data_dir.join(wal::DIR))?),
             data_dir: data_dir.to_owned(),
             partitions: dirs.filter_map(|entry| TopicPartition::parse(&entry.name)).collect(),

@@ -13,6 +13,7 @@ use super::epochs::Epochs;
 use super::error::Error;
 use super::files::{FileKind, parse_name, unless_missing};
 use super::ledger::Ledger;
+use super::old_logs;
 use super::producers::Producers;
 use super::quarantine::Reason;
 use super::recover::unless_full;
@@ -25,7 +26,6 @@ use super::wal::Member;
 use super::walk::Hole;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
-use crate::types::version::Feature;
 use crate::types::{Offset, TopicId, TopicPartition};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
@@ -113,7 +113,8 @@ impl Log {
         hints: OpenHints,
     ) -> Result<(Self, RecoveryReport), Error> {
         let parent = dir.parent().unwrap_or(Path::new("."));
-        let shared = hints.shared.clone().unwrap_or_else(|| Shared::new(Arc::clone(&disk), parent));
+        let private = || Shared::with_basic_layout(Arc::clone(&disk), parent);
+        let shared = hints.shared.clone().unwrap_or_else(private);
         let key = key_of(hints.topic_id, dir);
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let mut member = None;
@@ -175,14 +176,16 @@ impl Recovery {
     fn run(mut self, is_new: bool, parent: &Path) -> Result<(Log, RecoveryReport), Error> {
         let unwritten_id = self.check_identity()?;
         let marks = end_replacements(&*self.log.dir.disk, &self.log.dir)?;
-        self.load_segments()?;
+        let listing = Listing::read(&*self.log.dir.disk, &self.log.dir)?;
+        let is_old = listing.names.contains(old_logs::MARK);
+        self.load_segments(listing, is_old)?;
         let has_txn_checksums = self.has_txn_checksums()?;
         let key = self.log.dir.key;
         let starts = self.log.dir.shared.epoch_starts.of(key)?;
         self.recover()?;
         self.log.departs_at = self.durable.and_then(|durable| self.departure(durable, &starts));
         self.log.dir.shared.epoch_starts.withdraw(key, self.log.segments.end())?;
-        if key.is_some() && self.log.dir.supports(Feature::CheckedHeaders) {
+        if key.is_some() && self.log.dir.has_full_layout() {
             unless_full(self.log.dir.shared.epoch_starts.prepare())?;
         }
         if !has_txn_checksums {
@@ -211,6 +214,9 @@ impl Recovery {
         unless_full(log.checkpoint())?;
         log.editor().settle_damage()?;
         log.record_flushed();
+        if is_old && log.dir.has_full_layout() {
+            unless_full(old_logs::remove_mark(&log.dir))?;
+        }
         report.damaged_from = log.damaged_from();
         report.lost_flushed |=
             log.missing_tail().is_some_and(|tail| tail.kind == DamageKind::Corrupt);
@@ -244,10 +250,10 @@ impl Recovery {
         }
     }
 
-    fn load_segments(&mut self) -> Result<(), Error> {
-        let listing = Listing::read(&*self.log.dir.disk, &self.log.dir)?;
-        let has_peers = self.evidence.redundancy == Redundancy::Replicated
-            && self.log.dir.supports(Feature::CheckedFiles);
+    fn load_segments(&mut self, listing: Listing, is_old: bool) -> Result<(), Error> {
+        // Only a log that records its start before each deletion can tell retention from a loss.
+        let records_start = self.log.dir.has_full_layout() && !is_old;
+        let has_peers = self.evidence.redundancy == Redundancy::Replicated && records_start;
         let missing_first = listing.missing_first(&self.hints, self.durable, has_peers);
         let Listing { names, bases } = listing;
         for name in &names {

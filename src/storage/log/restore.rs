@@ -7,7 +7,6 @@ use super::validate::invalid;
 use crate::limits;
 use crate::protocol::records::{BatchError, BatchHeader, BatchIter, scan_records};
 use crate::types::restore::RESTORED_PRODUCER_MIN;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::{Bytes, BytesMut};
 
@@ -22,7 +21,6 @@ pub struct RestoredBatches {
     starts: Vec<(Offset, usize)>,
     end: Offset,
     is_mirrored: bool,
-    has_keys: bool,
 }
 
 impl RestoredBatches {
@@ -39,7 +37,6 @@ impl RestoredBatches {
     fn new(bytes: BytesMut, is_mirrored: bool) -> Result<Self, AppendError> {
         let corrupt = |error: BatchError| AppendError::Corrupt(error.to_string());
         let (mut starts, mut position, mut end) = (Vec::new(), 0, None);
-        let mut has_keys = false;
         for batch in BatchIter::new(&bytes) {
             let (header, batch) = batch.map_err(corrupt)?;
             if !is_mirrored {
@@ -50,11 +47,10 @@ impl RestoredBatches {
             }
             starts.push((header.base_offset, position));
             position += batch.len();
-            has_keys |= header.has_idempotency_key();
             end = Some(header.next_offset());
         }
         let end = end.ok_or_else(|| invalid("there is no record batch"))?;
-        Ok(Self { bytes, starts, end, is_mirrored, has_keys })
+        Ok(Self { bytes, starts, end, is_mirrored })
     }
 
     /// The offset after the last batch.
@@ -104,10 +100,7 @@ impl Log {
                 "producer {id} wrote to the partition during the restore"
             )));
         }
-        let RestoredBatches { mut bytes, starts, end, is_mirrored, has_keys } = batches;
-        if has_keys && !self.dir.supports(Feature::IdempotencyKeys) {
-            return Err(invalid("idempotency keys need metadata version 10"));
-        }
+        let RestoredBatches { mut bytes, starts, end, is_mirrored } = batches;
         if end <= self.segments.end() {
             return Ok(());
         }

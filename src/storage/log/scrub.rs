@@ -19,7 +19,6 @@ use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::PathBuf;
@@ -39,7 +38,7 @@ pub struct ScrubJob {
     holes: Vec<Hole>,
     file: FileState,
     has_wrong_index: bool,
-    /// `None` while the metadata version forbids the file.
+    /// `None` in the basic layout.
     gap_index: Option<NewGapIndex>,
 }
 
@@ -175,7 +174,7 @@ impl Log {
             holes: Vec::new(),
             file: FileState::Present,
             has_wrong_index: false,
-            gap_index: self.dir.supports(Feature::CheckedHeaders).then(|| NewGapIndex {
+            gap_index: self.dir.has_full_layout().then(|| NewGapIndex {
                 disk: Arc::clone(&self.dir.disk),
                 path: self.dir.join(format!("gaps-{}.tmp", self.dir.shared.next_segment_id())),
                 written: None,

@@ -6,6 +6,7 @@ use super::epoch_starts::EpochStarts;
 use super::error::Error;
 use super::files::{OpenFiles, read_small};
 use super::job_memory::JobMemory;
+use super::layout::Layout;
 use super::page_window::PageWindow;
 use super::producers::KeyIndex;
 use super::quarantine::{Quarantine, Quarantined};
@@ -101,7 +102,8 @@ pub struct Shared {
     pub(super) counts: Counts,
     pub(super) read_errors: Arc<ReadErrors>,
     pub(super) wal: OnceLock<Arc<Wal>>,
-    gate: OnceLock<VersionGate>,
+    /// [`Layout::Basic`] unless it is set.
+    layout: OnceLock<Layout>,
     segments: AtomicU64,
     flushed_bytes: AtomicU64,
 }
@@ -111,6 +113,15 @@ impl Shared {
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
         Self::with_bounds(disk, data_dir, SharedBounds::default())
+    }
+
+    /// As [`Self::new`], for logs that any release may open next: they write only the files of the
+    /// first release, and miss no others. [`Self::gated`] does not change that.
+    #[must_use]
+    pub fn with_basic_layout(disk: Arc<dyn Disk>, data_dir: &Path) -> Arc<Self> {
+        let shared = Self::new(disk, data_dir);
+        shared.layout.get_or_init(|| Layout::Basic);
+        shared
     }
 
     /// For the logs under `data_dir`, with bounds of one's own.
@@ -139,7 +150,7 @@ impl Shared {
             counts: Counts::default(),
             read_errors: Arc::default(),
             wal: OnceLock::new(),
-            gate: OnceLock::new(),
+            layout: OnceLock::new(),
             space: Space::new(disk, data_dir, bounds.reserve_bytes),
             removed: RemovedFiles::new(),
             buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX.min(half)),
@@ -199,10 +210,11 @@ impl Shared {
         self.flushed_bytes.load(Ordering::Relaxed)
     }
 
-    /// Lets the logs use what `gate` enables. Without one they stay at the first metadata version.
+    /// Gives the logs the full layout of a running node, and the formats that `gate` enables.
+    /// Without this they have the [basic one](Self::with_basic_layout).
     #[must_use]
     pub fn gated(self: Arc<Self>, gate: VersionGate) -> Arc<Self> {
-        self.gate.get_or_init(|| gate);
+        self.layout.get_or_init(|| Layout::Full(gate));
         self
     }
 
@@ -247,12 +259,16 @@ impl Shared {
     }
 
     pub fn supports(&self, feature: Feature) -> bool {
-        self.gate.get().is_some_and(|gate| gate.supports(feature))
+        matches!(self.layout.get(), Some(Layout::Full(gate)) if gate.supports(feature))
     }
 
-    /// `None` while the metadata version forbids the file.
+    pub(super) fn has_full_layout(&self) -> bool {
+        matches!(self.layout.get(), Some(Layout::Full(_)))
+    }
+
+    /// `None` in the basic layout.
     pub fn discards(&self) -> Option<&Discards> {
-        self.supports(Feature::Witnesses).then_some(&self.discards)
+        self.has_full_layout().then_some(&self.discards)
     }
 
     /// Stops reporting the loss that a quarantined file records. Its bytes are kept.

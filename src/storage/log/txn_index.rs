@@ -21,7 +21,6 @@ use super::segment_files::SegmentFiles;
 use super::segments::Segments;
 use crate::env::disk::{DiskFile, OpenMode};
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{Offset, ProducerId};
 use bytes::Buf as _;
 use std::collections::BTreeMap;
@@ -177,8 +176,8 @@ impl TxnBasis {
 impl Derived<'_> {
     /// Precedes a snapshot, which must tell of the indexes even after their producers have expired.
     pub(super) fn note_txn_indexes(&mut self) {
-        let is_needed = self.dir.supports(Feature::CheckedHeaders)
-            && self.segments.iter().any(|segment| segment.has_txn_index);
+        let is_needed =
+            self.dir.has_full_layout() && self.segments.iter().any(|segment| segment.has_txn_index);
         self.producers.had_markers = is_needed && !self.producers.shows_markers();
     }
 
@@ -204,7 +203,7 @@ impl Derived<'_> {
     /// Records, durably, that producer state and transaction indexes from the segment at `place` on
     /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
     pub(super) fn owe_rebuild(&mut self, place: usize) -> Result<(), Error> {
-        if !self.dir.supports(Feature::Transactions) {
+        if !self.dir.has_full_layout() {
             return Ok(());
         }
         self.segments[place].files.set_txn_index_suspect(true);
@@ -224,7 +223,7 @@ impl Derived<'_> {
 
     /// Records the checksums. The next flush syncs them.
     pub(super) fn record_txn_checksums(&mut self) {
-        if !self.dir.supports(Feature::Transactions) {
+        if !self.dir.has_full_layout() {
             return;
         }
         let path = self.dir.join(CHECKSUMS_FILE);
@@ -283,7 +282,7 @@ impl Recovery {
             unless_full(written.map_err(Error::io(&path)))?;
             return Ok(Some(0));
         };
-        let needs_rows = self.log.dir.supports(Feature::Transactions);
+        let needs_rows = self.log.dir.has_full_layout();
         for (place, segment) in self.log.segments.iter_mut().enumerate() {
             let Some(entries) = stored(segment).map_err(segment.io())? else {
                 return Ok(Some(place));
@@ -308,7 +307,7 @@ impl Recovery {
     /// For a log that was opened without checksums. If it has markers, its indexes may have been
     /// deleted too. Earlier releases wrote no checksums for a log without aborts.
     pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
-        if !self.log.producers.has_markers() || !self.log.dir.supports(Feature::SharedHistory) {
+        if !self.log.producers.has_markers() || !self.log.dir.has_full_layout() {
             return Ok(());
         }
         unless_full(self.log.derived().owe_rebuild(0))?;

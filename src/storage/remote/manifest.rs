@@ -29,7 +29,7 @@ pub struct Manifest {
     /// No transactional batch lies at or after it. Sealed separately, behind the rest.
     #[serde(skip)]
     plain_from: Option<Offset>,
-    /// Sealed behind `plain_from` unless it is empty, which it is below metadata version 10.
+    /// Sealed behind `plain_from` unless it is empty.
     #[serde(skip)]
     keys: KeySpans,
 }
@@ -58,9 +58,9 @@ impl Manifest {
         Some(page)
     }
 
-    /// Sets whether it records where transactions end, which needs metadata version 9.
-    pub fn track_transactions(&mut self, tracks: bool) {
-        self.plain_from = tracks.then_some(self.plain_from());
+    /// Makes it record where transactions end. The manifests of early releases do not.
+    pub fn track_transactions(&mut self) {
+        self.plain_from = Some(self.plain_from());
     }
 
     /// No transactional batch lies at or after this offset.
@@ -191,13 +191,9 @@ impl Manifest {
         self.entries.iter_mut().for_each(|entry| entry.inherit(home));
     }
 
-    /// Forgets the leaders and producers of the cluster that wrote the blocks. `keeps_keys` needs
-    /// metadata version 10.
-    pub fn restore(&mut self, keeps_keys: bool) {
+    /// Forgets the leaders and producers of the cluster that wrote the blocks.
+    pub fn restore(&mut self) {
         self.epochs = vec![(LeaderEpoch(0), self.start)];
-        if !keeps_keys {
-            self.keys = KeySpans::default();
-        }
         // Until the markers that the restore appends are uploaded.
         self.unfinished.iter_mut().for_each(|one| one.producer_id.0 |= RESTORED_PRODUCER_MIN.0);
     }

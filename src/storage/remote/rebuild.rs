@@ -42,7 +42,7 @@ pub async fn rebuild(
             _ => {}
         }
     }
-    manifest.track_transactions(true);
+    manifest.track_transactions();
     manifest.raise_start(start);
     let mut rounds: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
     for object in &data[data.partition_point(|it| it.id.generation <= generation)..] {

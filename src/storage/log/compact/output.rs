@@ -11,7 +11,6 @@ use crate::log::index::Entry;
 use crate::log::segment::Indexed;
 use crate::log::{gap_index, txn_index};
 use crate::protocol::records::BatchHeader;
-use crate::types::version::Feature;
 use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -67,7 +66,7 @@ impl<'a> Output<'a> {
             buffer: Vec::new(),
             written: 0,
             unsynced: 0,
-            gaps: plan.shared.supports(Feature::CheckedHeaders).then(|| {
+            gaps: plan.shared.has_full_layout().then(|| {
                 let path = cleaned_path(&plan.dir, base, FileKind::GapIndex);
                 gap_index::Writer::new(Arc::clone(&plan.disk), path, base)
             }),

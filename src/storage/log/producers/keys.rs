@@ -21,8 +21,6 @@ const KEYS_PER_LOG_MAX: usize = 250_000;
 /// Why a leader does not accept a batch with an idempotency key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyError {
-    /// The metadata version is too low: another replica might apply other rules.
-    Disabled,
     /// The key is new, and the table is full until a key of this age has expired.
     TooMany { age_ms: u32 },
     /// The key is new, and its sender has not heard of the topic's added partitions.

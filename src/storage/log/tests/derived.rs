@@ -4,7 +4,6 @@ use super::compacting::{end_transaction, in_transaction};
 use super::*;
 use crate::protocol::records::ControlKind;
 use crate::types::TopicPartition;
-use crate::types::version::{MetadataVersion, VersionGate};
 
 const DIR: &str = "/data/logs/t-0";
 

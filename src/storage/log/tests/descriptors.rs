@@ -3,7 +3,6 @@
 use super::*;
 use crate::env::disk_memory::OpKind;
 use crate::env::file_cache::FileCache;
-use crate::types::version::{MetadataVersion, VersionGate};
 use std::io;
 
 struct Node {

@@ -8,6 +8,7 @@ use crate::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression
 use crate::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
+use crate::types::version::{MetadataVersion, VersionGate};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ mod flushing;
 mod headers;
 mod keys;
 mod lookups;
+mod old_logs;
 mod salvage;
 mod streaming;
 mod wal;
@@ -65,6 +67,14 @@ fn dir() -> PathBuf {
 
 fn log_file(base: i64) -> PathBuf {
     dir().join(format!("{base:020}.log"))
+}
+
+/// Gives the logs the layout that `version` wrote. The first one wrote the basic layout.
+fn in_layout_of(version: MetadataVersion, shared: Arc<Shared>) -> Arc<Shared> {
+    if version == MetadataVersion::INITIAL {
+        return shared;
+    }
+    shared.gated(VersionGate::new(version))
 }
 
 /// Reads then go to the disk.

@@ -5,7 +5,6 @@ use crate::env::disk_memory::OpKind;
 use crate::env::rng::Seeded;
 use crate::types::TopicPartition;
 use crate::types::mutant::Mutant;
-use crate::types::version::{MetadataVersion, VersionGate};
 use std::collections::BTreeMap;
 
 const DIR: &str = "/data/logs/t-0";
@@ -33,7 +32,7 @@ impl Node {
         let bounds =
             SharedBounds { tail_bytes_max: 0, open_files_max: 2, ..SharedBounds::default() };
         let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
-        let shared = Some(shared.gated(VersionGate::new(self.version)));
+        let shared = Some(in_layout_of(self.version, shared));
         let hints = OpenHints { shared, redundancy: Redundancy::Sole, ..self.room.hints.clone() };
         let (config, clock) = (self.room.config.clone(), Arc::new(self.room.clock.clone()));
         Ok(Log::open(disk, Path::new(DIR), config, clock, hints)?.0)

@@ -13,7 +13,6 @@ use crate::env::rng::Seeded;
 use crate::log::dump::{self, Entry};
 use crate::types::TopicPartition;
 use crate::types::mutant::Mutant;
-use crate::types::version::{MetadataVersion, VersionGate};
 use std::io;
 use std::sync::Mutex;
 use std::task::Poll;
@@ -55,7 +54,7 @@ impl Node {
         let shared = Shared::new(Arc::clone(&disk), Path::new(DATA));
         let env = (disk, Arc::new(self.room.clock.clone()) as Arc<dyn Clock>);
         let dirs = (Path::new(DATA), Path::new(LOGS));
-        self.shared = shared.gated(VersionGate::new(self.version)).with_wal(env, dirs, self.bounds);
+        self.shared = in_layout_of(self.version, shared).with_wal(env, dirs, self.bounds);
     }
 
     /// The same node after a power loss, and before its start.
@@ -150,8 +149,7 @@ fn targets(node: &Node, count: usize) -> Vec<Arc<Target>> {
 #[test]
 fn one_sync_makes_the_small_flushes_of_all_logs_durable() {
     let node = Node::new();
-    node.room.disk.support_sync_file_system(true);
-    let flusher = Flusher::manual(Arc::new(node.room.disk.clone()), Path::new(DATA));
+    let flusher = Flusher::manual();
     let targets = targets(&node, 20);
     targets.iter().for_each(|target| flusher.request(Arc::clone(target) as _));
     let before = node.room.disk.changes();
@@ -171,13 +169,11 @@ fn one_sync_makes_the_small_flushes_of_all_logs_durable() {
 }
 
 #[test]
-fn large_flushes_sync_their_own_segments_and_never_the_file_system() {
+fn large_flushes_sync_their_own_segments() {
     let node = Node::new();
-    node.room.disk.support_sync_file_system(true);
-    let flusher = Flusher::manual(Arc::new(node.room.disk.clone()), Path::new(DATA));
+    let flusher = Flusher::manual();
     let targets = targets(&node, 20);
     node.shared.clear_wal().expect("clear");
-    node.room.disk.fail(OpKind::SyncFileSystem, "", 0, io::ErrorKind::Other);
     for target in &targets {
         append(&mut target.0.lock().expect("lock"), plain(100));
         flusher.request(Arc::clone(target) as _);
@@ -190,8 +186,7 @@ fn large_flushes_sync_their_own_segments_and_never_the_file_system() {
 #[test]
 fn a_log_that_is_stuck_in_a_write_does_not_hold_up_the_others() {
     let node = Node::new();
-    let flusher =
-        Flusher::start(Arc::new(node.room.disk.clone()), Path::new(DATA), 1).expect("threads");
+    let flusher = Flusher::start(1).expect("threads");
     let targets = targets(&node, 2);
     let wait = |target: &Target| {
         while target.0.lock().expect("lock").flushed_offset() < Offset(2) {
@@ -208,8 +203,7 @@ fn a_log_that_is_stuck_in_a_write_does_not_hold_up_the_others() {
 #[test]
 fn a_flush_that_can_wait_happens_with_or_without_another() {
     let node = Node::new();
-    let flusher =
-        Flusher::start(Arc::new(node.room.disk.clone()), Path::new(DATA), 1).expect("threads");
+    let flusher = Flusher::start(1).expect("threads");
     let targets = targets(&node, 2);
     for round in 0..100 {
         flusher.note_leader_flush(false);
@@ -227,8 +221,8 @@ fn a_flush_that_can_wait_happens_with_or_without_another() {
 }
 
 #[test]
-fn nothing_new_is_written_before_the_metadata_version_allows_it() {
-    let node = Node::with(MetadataVersion(6), WalBounds::SIMULATED);
+fn the_basic_layout_does_not_use_it() {
+    let node = Node::with(MetadataVersion::INITIAL, WalBounds::SIMULATED);
     let mut log = node.open(0);
     produce(&mut log, 10);
     log.checkpoint().expect("checkpoint");

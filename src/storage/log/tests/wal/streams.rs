@@ -14,8 +14,7 @@ impl Streams {
     fn start(count: usize) -> Self {
         let node = Node::new();
         let targets = targets(&node, count);
-        let flusher =
-            Flusher::start(Arc::new(node.room.disk.clone()), Path::new(DATA), 2).expect("threads");
+        let flusher = Flusher::start(2).expect("threads");
         flusher.alternate_routes();
         Self { node, flusher, targets, deadline: Instant::now() + Duration::from_secs(60) }
     }

@@ -1,0 +1,72 @@
+//! What the logs of a migrated data directory lack.
+//!
+//! Such a log is first opened after its directory has the new version, perhaps long after, and
+//! perhaps as a crash left it. Most missing files only cost evidence or time:
+//!
+//! | Below version | A log has no | So |
+//! |---|---|---|
+//! | 3 | entry in `durable-offsets` or `replica-checkpoint` | it needs the mark of this module |
+//! | 4 | row in `high-watermarks` | readers see its newest records only once it has a leader |
+//! | 7 | `recovery-checkpoint`, write-ahead log | recovery reads whole segments |
+//! | 8 | `txnindex-checksums`, unless it has aborts | its transaction indexes are rebuilt once |
+//! | 9 | rows in `epoch-starts` or `.gapindex` | its batches confirm each other |
+//! | 9 | record of tails that earlier starts discarded | elections weigh only the later ones |
+//! | 10 | row in `clean-stop` | its first election waits as after a crash |
+//!
+//! The entry in `durable-offsets` is different. Without it, a first segment that retention deleted
+//! after the last checkpoint looks lost, and a directory without a topic id looks like another
+//! topic's. The metadata of that time has no record of elections that lost records, either.
+//!
+//! Invariant: a log from below version 3 has the mark from before its directory leaves that version
+//! until its entry is durable. A mark lies in the log's directory, so it outlasts any crash or delay.
+
+use super::checkpoint::MetaProperties;
+use super::dir::LogDir;
+use super::error::Error;
+use super::files::{remove, replace_small, unless_missing};
+use crate::env::disk::Disk;
+use crate::types::TopicPartition;
+use crate::types::version::MetadataVersion;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// An empty file.
+pub(super) const MARK: &str = "predates-durable-offsets";
+
+/// The first version whose logs have entries in `durable-offsets`.
+const DURABLE_OFFSETS_SINCE: MetadataVersion = MetadataVersion(3);
+
+/// Marks the logs of `data_dir` if its version requires that. `meta.properties` may record a later
+/// version once this has succeeded. It can be repeated after a crash, and older releases ignore it.
+pub fn prepare_old_logs(disk: &Arc<dyn Disk>, data_dir: &Path) -> Result<(), Error> {
+    let stored = MetaProperties::read_versioned(disk, data_dir)?;
+    if stored.is_none_or(|(_, version)| version >= DURABLE_OFFSETS_SINCE) {
+        return Ok(());
+    }
+    let logs_dir = data_dir.join("logs");
+    for entry in unless_missing(disk.list(&logs_dir)).map_err(Error::io(&logs_dir))? {
+        if entry.is_dir && TopicPartition::parse(&entry.name).is_some() {
+            let path = logs_dir.join(&entry.name).join(MARK);
+            replace_small(&**disk, &path, &[]).map_err(Error::io(&path))?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the log in `dir` has never had an entry in `durable-offsets`, because it is older.
+pub fn is_old_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
+    disk.exists(&dir.join(MARK))
+}
+
+/// Removes the mark of a log that has been recovered. It stays if the entry could not be written.
+pub(super) fn remove_mark(dir: &LogDir) -> Result<(), Error> {
+    if dir.shared.durable.get(dir.key)?.is_none() {
+        return Ok(());
+    }
+    // An earlier process may have written the entry, and been killed before it synced it.
+    dir.shared.durable.open()?;
+    dir.shared.durable.sync()?;
+    remove(&*dir.disk, &dir.join(MARK))?;
+    dir.sync()
+}
