@@ -39,13 +39,13 @@ pub const REPLICA_FETCH_WAIT_MS: u32 = 500;
 /// Milliseconds that a leader holds a follower's fetch whatever it asks for.
 pub const REPLICA_FETCH_WAIT_MS_MAX: u32 = 30_000;
 
-/// Milliseconds that a follower delays its next fetch, so that the fetch can report a flush.
+/// Milliseconds that a follower with other news delays its next fetch, so that it can report a flush.
 pub(crate) const REPLICA_PAIRING_MS_MAX: i64 = 3;
 
-/// The same in a pipelined session, while none of the response is flushed. Other fetches go on meanwhile.
+/// The same without other news, while none of the response is flushed. Other fetches go on meanwhile.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
 
-/// Fetches of a pipelined session that may wait at the leader. One more ends the wait of the oldest.
+/// Fetches of a session that may wait at the leader. One more ends the wait of the oldest.
 pub(crate) const REPLICA_PIPELINE_DEPTH: usize = 3;
 
 /// Small commit groups in flight. More would only split the follower's flushes.
@@ -53,9 +53,6 @@ pub(crate) const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
 /// Milliseconds that a moved high watermark waits for records to travel with.
 pub const REPLICA_WATERMARK_DELAY_MS: i64 = 10;
-
-/// Fetches of one follower under way at one leader: one that waits, and one that ends its wait.
-pub const REPLICA_FETCHES_IN_FLIGHT_MAX: usize = 2;
 
 /// Partitions that one fetch of a follower names; more are named by the next.
 pub const REPLICA_PARTITIONS_PER_REQUEST_MAX: usize = 10_000;

@@ -15,7 +15,6 @@ fn conforms(disk: &dyn Disk, root: &Path) {
     names_come_move_and_go(disk, root);
     open_files_outlive_their_names(disk, root);
     assert!(disk.space(root).expect("space").available_bytes > 0);
-    disk.sync_file_system(root).expect("supported or not, no error");
 }
 
 fn contents(file: &Arc<dyn DiskFile>) -> Vec<u8> {
@@ -123,8 +122,6 @@ fn the_disk_in_memory_conforms() {
     let disk = MemoryDisk::new();
     disk.create_dir_all(Path::new("/root")).expect("make");
     conforms(&disk, Path::new("/root"));
-    disk.support_sync_file_system(true);
-    assert!(disk.sync_file_system(Path::new("/root")).expect("sync"));
 }
 
 fn file_with(disk: &MemoryDisk, path: &str, bytes: &[u8]) -> Arc<dyn DiskFile> {

@@ -11,12 +11,14 @@ use purlin_base::env::clock::ManualClock;
 use purlin_base::env::disk::Disk;
 use purlin_base::env::disk_memory::MemoryDisk;
 use purlin_base::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch,
     ProducerId, Sequence, TimestampMs, TopicId, TopicName, TopicPartition,
 };
 use purlin_replication::partition::{
-    Acks, Appended, Assignment, Checkpoint, Isolation, Notices, OpenOptions, Partition, ReadRequest,
+    Acks, Appended, Assignment, Checkpoint, Error, Isolation, Notices, OpenOptions, Partition,
+    ReadRequest,
 };
 use purlin_replication::replica::{IsrProposal, Settings};
 use purlin_storage::log::flush::Flusher;
@@ -94,15 +96,19 @@ struct World {
     crashes: u64,
 }
 
-fn flusher(disk: &MemoryDisk) -> Flusher {
-    Flusher::start(Arc::new(disk.clone()), Path::new("/d"), 0).expect("no threads")
+/// Deletes on a leader as its node does, once the metadata has decided what it asked for.
+pub fn delete_records(partition: &Partition, upto: Offset) -> Result<(), Error> {
+    let (log_start, _) = partition.deletion(upto)?;
+    partition.set_bounds(LogBounds { log_start, ..LogBounds::default() });
+    partition.adopt_log_start();
+    Ok(())
 }
 
 fn open(
     disk: &MemoryDisk,
     flusher: &Flusher,
     checkpoint: Option<Checkpoint>,
-) -> Result<Arc<Partition>, purlin_replication::partition::Error> {
+) -> Result<Arc<Partition>, Error> {
     let options = OpenOptions {
         name: TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0)),
         topic_id: TOPIC,
@@ -131,7 +137,7 @@ impl World {
         // The node makes the data directory and its name durable before it opens a partition.
         disk.create_dir_all(Path::new("/d")).expect("made");
         disk.sync_dir(Path::new("/")).expect("synced");
-        let flusher = flusher(&disk);
+        let flusher = Flusher::manual();
         let partition = open(&disk, &flusher, None).expect("an empty disk opens");
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
@@ -234,7 +240,7 @@ impl World {
                 .block_on(self.partition.committed(&appended, Instant::now() + Duration::ZERO));
             match waited {
                 Ok(()) => self.acknowledge(&appended, &sent),
-                Err(purlin_replication::partition::Error::Timeout) => {
+                Err(Error::Timeout) => {
                     self.open.push((appended, sent))
                 }
                 // Its fate is unknown, as to a client.
@@ -266,7 +272,7 @@ impl World {
         let Ok(offsets) = self.partition.offsets() else { return };
         let span = u64::try_from(offsets.high_watermark.0 - offsets.log_start.0).expect("ordered");
         let upto = offsets.log_start.0 + i64::try_from(self.dice.below(span + 1)).expect("small");
-        let deleted = self.runtime.block_on(self.partition.delete_records(Offset(upto)));
+        let deleted = delete_records(&self.partition, Offset(upto));
         if deleted.is_ok() {
             self.log_start = self.log_start.max(upto);
         }
@@ -288,7 +294,7 @@ impl World {
         self.disk.crash(seed);
         // The checkpoint file is replaced in one durable step: the newest one, or none at all.
         let checkpoint = self.checkpoint.filter(|_| !self.dice.one_in(5));
-        self.flusher = flusher(&self.disk);
+        self.flusher = Flusher::manual();
         let opened = open(&self.disk, &self.flusher, checkpoint);
         self.partition = opened.expect("a crash leaves a log that opens");
         // Deletions are promised as far as a checkpoint holds them.

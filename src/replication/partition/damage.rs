@@ -1,7 +1,7 @@
 //! Damaged bytes: never served, and repaired from another replica.
 //!
-//! Where the metadata version allows it, a replica keeps its role and [`super::repair`] replaces the
-//! damaged range. The rest of this page is the fallback, which also covers compacted ranges.
+//! Usually a replica keeps its role, and [`super::repair`] replaces the damaged range. The rest of
+//! this page is the fallback, for compacted ranges and for contents that are wrong despite their checksums.
 //!
 //! A leader that finds some gives up, if another in-sync replica has the records. A follower asks
 //! its leader from the damage on, which makes the leader take it out of ISR and ELR; once it is out,
@@ -16,7 +16,6 @@ use crate::log::{self, Damage, Log, ReadPlan, Reason};
 use crate::replica::{FlushReport, Input};
 use crate::rpc::replica::ReplicaError;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use bytes::Bytes;
 
@@ -159,8 +158,7 @@ impl Inner {
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
-                log.home().supports(Feature::RangeRepair)
-                    && log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
+                log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
             })
     }
 
@@ -222,7 +220,7 @@ impl Inner {
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
-        let is_whole = self.replicas.are_all_in_sync() && log.home().supports(Feature::RangeRepair);
+        let is_whole = self.replicas.are_all_in_sync();
         let spared =
             is_whole || self.replicas.can_spare(node, self.replica.settings().min_insync_replicas);
         self.refetch_from(log).filter(|_| spared).unwrap_or(end)

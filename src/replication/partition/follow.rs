@@ -6,7 +6,6 @@ use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
 use crate::protocol::records::BatchIter;
 use crate::replica::short::{self, Extension};
 use crate::replica::{Answer, FlushReport, Input, LogView};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
 
@@ -356,11 +355,8 @@ impl Inner {
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
         let is_restart = matches!(order, Order::Restart { .. });
-        let own = if is_reset && !is_restart && log.home().supports(Feature::Witnesses) {
-            log.producer_state().snapshot_below(to)
-        } else {
-            None
-        };
+        let own =
+            if is_reset && !is_restart { log.producer_state().snapshot_below(to) } else { None };
         let seed: &[u8] = if is_restart { records } else { own.as_deref().unwrap_or_default() };
         let cut = saved
             .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })

@@ -9,7 +9,7 @@
 
 use super::follow::view_of;
 use super::{Aftermath, Error, Inner, Partition};
-use crate::log::{Log, Removed};
+use crate::log::Log;
 use crate::replica::Input;
 use crate::types::bounds::Writers;
 use crate::types::bounds::{Horizon, LogBounds, Tombstones};
@@ -172,12 +172,6 @@ impl Partition {
         // The local start says nothing about a remote tier.
         let is_new = start > inner.history.log_start() && inner.history.bounds.pointer().is_none();
         Ok(is_new.then_some((start, inner.replica.leader_epoch())))
-    }
-
-    /// Removes the segments below the log start, and forgets expired producers. May wait for the
-    /// disk.
-    pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
-        self.remove_segments(Log::remove_deleted)
     }
 
     /// The horizon that would let this leader drop its expired tombstones and markers, if it is

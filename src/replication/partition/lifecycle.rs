@@ -13,7 +13,7 @@ use crate::log::flush::Flusher;
 use crate::log::{self, Log, LogConfig, OpenHints, RecoveryReport, Removed};
 use crate::replica::{self, Input, Settings};
 use crate::types::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicId, TopicPartition,
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -241,19 +241,12 @@ impl Partition {
         self.finish(Aftermath { flush: true, ..Aftermath::default() });
     }
 
-    /// Removes what the topic's retention does not keep. May wait for the disk.
+    /// Removes the segments below the log start, and forgets expired producers. May wait for the
+    /// disk.
     ///
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`]; the replica is stopped if it could not remove.
-    pub fn apply_retention(&self) -> Result<Vec<Removed>, Error> {
-        self.remove_segments(Log::apply_retention)
-    }
-
-    /// Runs `remove` with the time and the high watermark.
-    pub(super) fn remove_segments(
-        &self,
-        remove: fn(&mut Log, TimestampMs, Offset) -> Result<Vec<Removed>, log::Error>,
-    ) -> Result<Vec<Removed>, Error> {
+    pub fn remove_deleted(&self) -> Result<Vec<Removed>, Error> {
         let now = self.clock.now();
         let mut inner = self.lock();
         if inner.condition.failure().is_some() {
@@ -262,7 +255,7 @@ impl Partition {
         let high_watermark = inner.replica.high_watermark();
         let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
         let before = log.log_start_offset();
-        let result = remove(log, now, high_watermark).map_err(Error::from);
+        let result = log.remove_deleted(now, high_watermark).map_err(Error::from);
         let start = log.log_start_offset();
         if result.is_err() {
             // What cannot be read just now may be read later; what cannot be written

@@ -83,7 +83,6 @@ use crate::env::spawn;
 use crate::log::flush::Flusher;
 use crate::log::{self, ActiveProducer, Log};
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
 use serve::{Batch, Update};
 use std::fmt;
@@ -424,7 +423,7 @@ impl Inner {
             && let Some(end) =
                 log.producer_state().marker_end().filter(|end| *end > self.replica.log().end)
         {
-            self.replica.note_markers(end, log.home().supports(Feature::SyncedMarkers));
+            self.replica.note_markers(end);
         }
     }
 

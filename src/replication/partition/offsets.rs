@@ -145,45 +145,17 @@ impl Partition {
         Ok(log.epoch_end_offset(asked_epoch))
     }
 
-    /// Moves the log start offset up to `upto`; [`Offset::NONE`] (-1) means the high watermark.
-    /// At or below the log start it succeeds and does nothing. Returns the log start offset.
+    /// Checks a deletion of the records below `upto`; [`Offset::NONE`] (-1) means the high watermark.
+    /// Returns the log start that the metadata has to decide, with the leader epoch.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Storage`]; [`Error::OffsetOutOfRange`] above the high
     /// watermark; [`Error::NotDeletable`] where the topic is compacted and nothing else.
-    pub async fn delete_records(self: &Arc<Self>, upto: Offset) -> Result<Offset, Error> {
-        let partition = Arc::clone(self);
-        let delete = move || partition.delete_records_now(upto);
-        spawn::blocking("delete records", delete).await.unwrap_or(Err(Error::NotLeader))
-    }
-
-    /// Checks a deletion as [`Self::delete_records`] does, and returns the log start that it would
-    /// lead to, with the leader epoch.
     pub fn deletion(&self, upto: Offset) -> Result<(Offset, LeaderEpoch), Error> {
         let inner = self.lock();
         let wanted = inner.deletable_upto(&self.name, upto)?;
         let start = inner.history.start_below(inner.replica.log().start);
         Ok((wanted.max(start), inner.replica.leader_epoch()))
-    }
-
-    fn delete_records_now(&self, upto: Offset) -> Result<Offset, Error> {
-        let mut inner = self.lock();
-        let wanted = inner.deletable_upto(&self.name, upto)?;
-        let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
-        let start = log.log_start_offset();
-        if wanted <= start {
-            return Ok(start);
-        }
-        let result = log.raise_log_start(wanted).map(|_| log.log_start_offset());
-        match &result {
-            Ok(start) => inner.start_raised(*start),
-            Err(error) if error.is_descriptor_shortage() => {}
-            Err(error) => inner.fail_with(error),
-        }
-        self.release(inner);
-        let start = result?;
-        self.notices.log_start_moved(&self.name);
-        Ok(start)
     }
 }
 

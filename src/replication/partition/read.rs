@@ -7,7 +7,6 @@ use crate::log::compact::occupied::{Audience, Occupied, occupied};
 use crate::log::{self, Cursors, Log, Outgoing, ReadPlan};
 use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
 use bytes::Bytes;
 use std::cmp::Reverse;
@@ -309,8 +308,7 @@ impl Inner {
         let log = self.copied_log(request.current_leader_epoch)?;
         let (start, end) = (self.log_start(log), log.log_end_offset());
         // A follower can hear of an eviction before it hears that the tier has those records.
-        let is_decided = request.offset < self.history.bounds().start()
-            || !log.home().supports(Feature::SharedHistory);
+        let is_decided = request.offset < self.history.bounds().start();
         if request.offset < start && is_decided {
             return Err(Error::OffsetOutOfRange { asked: request.offset, start, end });
         }

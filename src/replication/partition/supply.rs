@@ -5,7 +5,6 @@ use crate::log::{self, ReadPlan};
 use crate::replica::short::{News, Tallied};
 use crate::replica::{FetchClaim, Input, Verdict};
 use crate::rpc::replica::{ReplicaError, ReportPartition};
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -129,12 +128,7 @@ impl Partition {
     /// The producers that a follower misses if it restarts at the local start.
     pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
         let inner = self.lock();
-        let is_tiered = inner.history.bounds().tier.is_some();
-        let log = inner
-            .log
-            .as_ref()
-            .filter(|log| is_tiered || log.home().supports(Feature::Witnesses))?;
-        log.producer_state().snapshot_below(start).map(Bytes::from)
+        inner.log.as_ref()?.producer_state().snapshot_below(start).map(Bytes::from)
     }
 
     /// Answers one follower's fetch, and counts what it says of itself if its log agrees with

@@ -22,6 +22,7 @@ use crate::log::flush::FlushTarget;
 use crate::log::{AppendError, LogConfig, OpenHints, Origin, Shared};
 use crate::protocol::records::{BatchBuilder, BatchIter, Compression, ControlKind, ControlRecord};
 use crate::replica::Settings;
+use crate::types::bounds::LogBounds;
 use crate::types::version::{MetadataVersion, VersionGate};
 use crate::types::{
     BrokerEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, ProducerEpoch, ProducerId,
@@ -82,7 +83,8 @@ impl Fixture {
 
     /// The partition on a disk that may hold it already, flushed up to the checkpoint.
     fn on(disk: MemoryDisk, flushed_checkpoint: Option<Offset>) -> Self {
-        Self::at(disk, flushed_checkpoint, MetadataVersion::INITIAL)
+        let logs = Shared::with_basic_layout(Arc::new(disk.clone()), Path::new("/d"));
+        Self::sharing(disk, flushed_checkpoint, logs)
     }
 
     fn at(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, version: MetadataVersion) -> Self {
@@ -92,7 +94,7 @@ impl Fixture {
 
     fn sharing(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, logs: Arc<Shared>) -> Self {
         let shared: Arc<dyn crate::env::disk::Disk> = Arc::new(disk.clone());
-        let flusher = Flusher::start(Arc::clone(&shared), Path::new("/d"), 0).expect("no threads");
+        let flusher = Flusher::manual();
         let (heard, clock) = (Arc::new(Heard::default()), ManualClock::at(NOW));
         let name = TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0));
         let options = OpenOptions {
@@ -142,6 +144,14 @@ impl Fixture {
 
     fn lead(&self, epoch: i32) {
         self.partition.assign(ME, assignment(ME, epoch, &[ME], &[ME]));
+    }
+
+    /// Deletes as a node does, once the metadata has decided what the leader asked for.
+    fn delete_records(&self, upto: i64) -> Result<Offset, Error> {
+        let (log_start, _) = self.partition.deletion(Offset(upto))?;
+        self.partition.set_bounds(LogBounds { log_start, ..LogBounds::default() });
+        self.partition.adopt_log_start();
+        Ok(log_start)
     }
 
     fn append(&self, acks: Acks, values: &[&str]) -> Result<Appended, Error> {
@@ -318,7 +328,7 @@ async fn trap_05_range_out_of_range_only_outside_of_the_log() {
         let error = fixture.read(outside).expect_err("outside");
         assert!(matches!(error, Error::OffsetOutOfRange { .. }), "{outside}: {error}");
     }
-    fixture.partition.delete_records(Offset(2)).await.expect("deleted");
+    fixture.delete_records(2).expect("deleted");
     assert!(matches!(fixture.read(1), Err(Error::OffsetOutOfRange { .. })));
     assert!(!fixture.read(2).expect("reads").records.is_empty());
 }
@@ -568,20 +578,20 @@ async fn trap_06_linear_a_new_leader_gives_no_position_below_the_start_of_its_ep
     assert_eq!(latest.expect("known now").offset, Offset(1));
 }
 
-#[tokio::test]
-async fn trap_09_delete_records_up_to_the_high_watermark_and_no_further() {
+#[test]
+fn trap_09_delete_records_up_to_the_high_watermark_and_no_further() {
     let fixture = Fixture::led();
     fixture.append(Acks::Leader, &["a", "b", "c", "d"]).expect("appended");
     fixture.flusher.flush_waiting();
     fixture.append(Acks::Leader, &["not flushed"]).expect("appended");
-    let delete = async |upto| fixture.partition.delete_records(Offset(upto)).await;
+    let delete = |upto| fixture.delete_records(upto);
     for above in [5, i64::MAX, -2] {
-        let refused = delete(above).await;
+        let refused = delete(above);
         assert!(matches!(refused, Err(Error::OffsetOutOfRange { .. })), "{above}: {refused:?}");
     }
-    assert_eq!(delete(2).await.expect("deleted"), Offset(2));
-    assert_eq!(delete(1).await.expect("at or below the start is fine"), Offset(2));
-    assert_eq!(delete(-1).await.expect("-1 is the high watermark"), Offset(4));
+    assert_eq!(delete(2).expect("deleted"), Offset(2));
+    assert_eq!(delete(1).expect("at or below the start is fine"), Offset(2));
+    assert_eq!(delete(-1).expect("-1 is the high watermark"), Offset(4));
     assert_eq!(fixture.offsets().log_start, Offset(4));
     let heard = fixture.heard.0.lock().expect("not poisoned").join(",");
     assert_eq!(heard, "t-0 start moved,t-0 start moved");

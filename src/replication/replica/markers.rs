@@ -13,13 +13,10 @@ pub(super) struct Markers {
     pub(super) from: Offset,
     /// The offset after the last one.
     pub(super) end: Offset,
-    /// Whether followers are known to flush them. Those of older releases do not.
-    pub(super) are_awaited: bool,
 }
 
 impl Markers {
-    pub(super) const NONE: Self =
-        Self { from: Offset::ZERO, end: Offset::ZERO, are_awaited: false };
+    pub(super) const NONE: Self = Self { from: Offset::ZERO, end: Offset::ZERO };
 }
 
 /// The rule for one partition at one time.
@@ -37,8 +34,7 @@ impl Counting {
 
     /// Whether a commit waits for the flush of a replica that is on disk up to `flushed`.
     pub(super) fn awaits(self, flushed: Option<Offset>) -> bool {
-        let is_awaited = !self.is_cached || self.markers.are_awaited;
-        is_awaited && self.needs_flush(flushed.unwrap_or(Offset::ZERO))
+        self.needs_flush(flushed.unwrap_or(Offset::ZERO))
     }
 
     /// How far a replica outside the ISR has come. It may lack markers that are committed.

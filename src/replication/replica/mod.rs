@@ -204,11 +204,11 @@ impl State {
     }
 
     /// Announces that the next [`Input::Appended`] has transaction markers, the last of which ends
-    /// at `end`. With `are_awaited`, every release in the cluster flushes them.
-    pub(crate) fn note_markers(&mut self, end: Offset, are_awaited: bool) {
+    /// at `end`.
+    pub(crate) fn note_markers(&mut self, end: Offset) {
         let are_committed = self.markers.end <= self.high_watermark;
         let from = if are_committed { self.log.end } else { self.markers.from };
-        self.markers = Markers { from, end, are_awaited };
+        self.markers = Markers { from, end };
     }
 
     pub(crate) fn counting(&self) -> Counting {

@@ -109,13 +109,13 @@ fn write_caching_commits_what_is_appended() {
 }
 
 /// A leader with `write.caching` that has committed 4 records, and appended a marker and a record.
-fn cached_with_marker(isr: &[NodeId], are_awaited: bool) -> (Script, Vec<Effect>) {
+fn cached_with_marker(isr: &[NodeId]) -> (Script, Vec<Effect>) {
     let mut script = Script::new(0);
     script.step(Input::Configured(Settings { write_caching: true, ..Settings::default() }));
     script.lead(0, 0, &[ME, TWO, THREE], isr);
     script.append(4);
     script.fetch(TWO, 0, 4, 0);
-    script.state.note_markers(Offset(5), are_awaited);
+    script.state.note_markers(Offset(5));
     let effects = script.append(5);
     script.append(6);
     script.fetch(TWO, 0, 6, 0);
@@ -124,7 +124,7 @@ fn cached_with_marker(isr: &[NodeId], are_awaited: bool) -> (Script, Vec<Effect>
 
 #[test]
 fn write_caching_commits_a_marker_only_once_the_isr_has_flushed_it() {
-    let (mut script, effects) = cached_with_marker(&[ME, TWO], true);
+    let (mut script, effects) = cached_with_marker(&[ME, TWO]);
     assert_eq!((effects, script.watermark()), (vec![Effect::RequestFlush], 4));
     script.flush(5);
     assert_eq!(script.watermark(), 4, "the follower has not flushed it");
@@ -134,12 +134,6 @@ fn write_caching_commits_a_marker_only_once_the_isr_has_flushed_it() {
 
     assert_eq!(proposed(&script.fetch(THREE, 0, 7, 4)), None, "it could lose the marker");
     assert_eq!(proposed(&script.fetch(THREE, 0, 7, 5)), Some(vec![ME, TWO, THREE]));
-}
-
-#[test]
-fn a_marker_is_flushed_but_not_awaited_while_a_follower_may_be_of_an_older_release() {
-    let (script, effects) = cached_with_marker(&[ME, TWO], false);
-    assert_eq!((effects, script.watermark()), (vec![Effect::RequestFlush], 6));
 }
 
 #[test]

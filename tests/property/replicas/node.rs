@@ -99,7 +99,7 @@ impl Node {
     /// `applied`, the metadata that holds it.
     pub fn start(&mut self, broker_epoch: BrokerEpoch, applied: usize, clean: bool) {
         let disk = Arc::new(self.disk.clone()) as Arc<dyn Disk>;
-        let flusher = Flusher::manual(Arc::clone(&disk), Path::new("/d"));
+        let flusher = Flusher::manual();
         let ears = Arc::new(Ears::default());
         let table = Arc::new(Table::new());
         let clock = Arc::new(self.clock.clone()) as Arc<dyn Clock>;
@@ -198,12 +198,7 @@ impl Running {
                     let throttle = Arc::new(Mutex::new(Throttle::new(1 << 20, now_ms)));
                     let mut options = Options::new(me, broker_epoch, decided.leader, throttle);
                     options.bytes_max = 4096;
-                    // Pipelined sessions beside those of earlier releases.
-                    if me.0 % 2 == 1 {
-                        Core::with_paired_reports(options)
-                    } else {
-                        Core::new(options)
-                    }
+                    Core::new(options)
                 });
                 core.add(Arc::clone(partition), decided.leader_epoch);
             }

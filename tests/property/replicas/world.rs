@@ -328,9 +328,7 @@ impl World {
         let Ok(offsets) = partition.offsets() else { return };
         let span = offsets.high_watermark.since(offsets.log_start).max(0).unsigned_abs();
         let upto = offsets.log_start.plus(i64::try_from(self.dice.below(span + 1)).expect("small"));
-        // On its own thread pool in production; here the future is driven to its end.
-        let deleted = self.runtime.block_on(partition.delete_records(upto));
-        if deleted.is_ok() {
+        if crate::partition::delete_records(&partition, upto).is_ok() {
             let known = &mut self.known[index];
             known.deleted_to = known.deleted_to.max(upto.0);
         }

@@ -16,6 +16,14 @@ fn flip(trio: &mut Trio, id: NodeId, byte: u64) {
     trio.node(id).disk.flip_bit(Path::new(SEGMENT), byte, 3);
 }
 
+/// Restarts a node whose replica an audit then finds to differ. No repair of a range mends that.
+fn restart_with_wrong_contents(trio: &mut Trio, id: NodeId) {
+    trio.checkpoint(id);
+    trio.crash(id);
+    trio.start(id);
+    trio.partition(id).copy_afresh("it differs");
+}
+
 /// Reads from the disk: a restart has emptied the tail cache.
 fn read_cold(trio: &Trio, id: NodeId) -> Result<Bytes, Error> {
     let partition = trio.partition(id);
@@ -53,11 +61,7 @@ fn scenario_27_a_torn_tail_is_cut_and_copied_again() {
 fn scenario_28_a_follower_cuts_what_is_damaged_once_it_cannot_be_elected_and_copies_it() {
     let mut trio = Trio::led();
     trio.produce_each(&["a", "b", "c"]);
-    trio.checkpoint(TWO);
-    trio.crash(TWO);
-    flip(&mut trio, TWO, 64);
-    trio.start(TWO);
-    assert_eq!(trio.running(TWO).report.damaged_batches, 1);
+    restart_with_wrong_contents(&mut trio, TWO);
     assert_eq!(trio.partition(TWO).damaged_from(), Some(Offset(0)));
     // Still in the ISR, as far as it knows: it cuts nothing, and asks from the damage on.
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
@@ -65,7 +69,6 @@ fn scenario_28_a_follower_cuts_what_is_damaged_once_it_cannot_be_elected_and_cop
     assert_eq!(trio.offsets(TWO).log_end, Offset(3));
     trio.settle();
     assert_eq!(trio.proposals(ONE), [vec![ONE, THREE]], "the leader can do without it");
-    assert!(matches!(read_cold(&trio, TWO), Err(Error::Corrupt(_))));
     // Even a start that scans nothing knows.
     trio.crash(TWO);
     trio.start(TWO);
@@ -83,10 +86,7 @@ fn damaged_and_needed() -> Trio {
     trio.node(THREE).running = None;
     trio.elect(ONE, 1, &[ONE, TWO]);
     trio.produce_each(&["a", "b", "c"]);
-    trio.checkpoint(TWO);
-    trio.crash(TWO);
-    flip(&mut trio, TWO, 64);
-    trio.start(TWO);
+    restart_with_wrong_contents(&mut trio, TWO);
     trio.elect(ONE, 1, &[ONE, TWO]);
     trio.settle();
     assert_eq!(trio.proposals(ONE), Vec::<Vec<NodeId>>::new());
@@ -144,7 +144,7 @@ fn scenario_28_a_damaged_member_of_the_elr_leaves_it_and_then_repairs_itself() {
 }
 
 #[test]
-fn scenario_28_a_leader_with_damaged_bytes_serves_none_and_yields() {
+fn scenario_28_a_leader_with_wrong_contents_yields() {
     let mut trio = Trio::led();
     trio.produce_each(&["a", "b"]);
     trio.checkpoint(ONE);
@@ -152,8 +152,7 @@ fn scenario_28_a_leader_with_damaged_bytes_serves_none_and_yields() {
     trio.start(ONE);
     trio.elect(ONE, 2, &[ONE, TWO, THREE]);
     trio.settle();
-    flip(&mut trio, ONE, 64);
-    assert!(matches!(read_cold(&trio, ONE), Err(Error::Corrupt(_))));
+    trio.partition(ONE).copy_afresh("it differs");
     assert!(!trio.partition(ONE).is_leader());
     let failed = trio.running(ONE).ears.0.lock().expect("whole").failed.clone();
     assert_eq!(failed.len(), 1, "the node is told, so that another one leads");
@@ -166,14 +165,17 @@ fn scenario_28_a_leader_with_damaged_bytes_serves_none_and_yields() {
     assert_eq!(trio.values(ONE), ["a", "b"]);
 }
 
-/// Flips a bit in the leader epoch of a batch, which no checksum covers, while the node is down. All
-/// batches have the same size.
+/// Flips a bit in the leader epoch of a batch, which no checksum covers, while the node is down. The
+/// files that would correct it are missing, as in an old directory. All batches have the same size.
 fn flip_epoch(trio: &mut Trio, id: NodeId, batch: u64, batches: u64) {
     trio.checkpoint(id);
     trio.crash(id);
     let file = trio.node(id).disk.open(Path::new(SEGMENT), OpenMode::Read).expect("there");
     let length = file.len().expect("known") / batches;
     flip(trio, id, batch * length + 14);
+    for newer in ["/d/durable-offsets", "/d/epoch-starts"] {
+        trio.node(id).disk.remove_file(Path::new(newer)).expect("removed");
+    }
     trio.start(id);
 }
 

@@ -125,8 +125,11 @@ fn scenario_06_a_fetch_of_an_old_epoch_counts_for_nothing() {
         for id in [TWO, THREE] {
             trio.fetch(id);
         }
+        trio.flush(TWO);
+        trio.note_flushes(TWO);
         trio.ask(TWO).expect("it fetches")
     };
+    assert_eq!(old.request.partitions.len(), 1);
     trio.tell(ONE, ONE, 2, &[ONE, TWO, THREE]);
     trio.flush(ONE);
     let response = trio.answer(TWO, ONE, &old);

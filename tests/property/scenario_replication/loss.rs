@@ -1,6 +1,7 @@
 //! What must survive when nodes go down, and what must not come back.
 
 use super::trio::{ONE, THREE, TWO, Trio};
+use purlin_base::types::pauses::PartitionPauses;
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_replication::partition::Error;
 
@@ -126,8 +127,10 @@ fn scenario_34_a_wrong_clock_moves_no_leader_and_no_isr() {
         trio.settle();
         trio.partition(ONE).tick();
         assert!(trio.proposals(ONE).is_empty(), "nobody leaves the ISR");
+        let expired = trio.partition(ONE).retention_start(&PartitionPauses::default());
+        assert_eq!(expired.expect("works"), None);
         for id in [ONE, TWO, THREE] {
-            assert!(trio.partition(id).apply_retention().expect("works").is_empty());
+            assert!(trio.partition(id).remove_deleted().expect("works").is_empty());
         }
     }
     assert_eq!(trio.values(THREE).len(), 3);

@@ -1,6 +1,7 @@
 //! Sessions, and readers at followers.
 
 use super::trio::{ONE, THREE, TWO, Trio};
+use purlin_base::types::bounds::LogBounds;
 use purlin_base::types::{LeaderEpoch, Offset};
 use purlin_net::rpc::replica::{FetchResponse, ReplicaError};
 use purlin_replication::partition::{Error, Isolation, ReadRequest};
@@ -75,11 +76,12 @@ fn scenario_47_above_a_followers_high_watermark_is_not_available_rather_than_out
     }
     assert!(matches!(read(&trio, 0, 0), Err(Error::FencedEpoch)));
     assert!(matches!(read(&trio, 0, 2), Err(Error::UnknownEpoch)));
-    // Below the start it is out of range for good.
+    // Below the start it is out of range for good, once the follower knows of the decision.
     trio.settle();
-    let leader = trio.partition(ONE);
-    trio.block_on(leader.delete_records(Offset(1))).expect("deleted");
+    crate::partition::delete_records(&trio.partition(ONE), Offset(1)).expect("deleted");
     trio.settle();
+    assert!(matches!(read(&trio, 0, 1), Err(Error::NotLeader)));
+    trio.partition(TWO).set_bounds(LogBounds { log_start: Offset(1), ..LogBounds::default() });
     assert!(matches!(read(&trio, 0, 1), Err(Error::OffsetOutOfRange { .. })));
     // Only the leader may be asked for reads that must see everything.
     let partition = trio.partition(TWO);

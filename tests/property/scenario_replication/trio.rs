@@ -141,7 +141,7 @@ impl Trio {
         let (settings, topic_id, gate) = (self.settings, self.topic_id, self.gate.clone());
         let node = self.node(id);
         let disk = Arc::new(node.disk.clone()) as Arc<dyn Disk>;
-        let flusher = Flusher::manual(Arc::clone(&disk), Path::new("/d"));
+        let flusher = Flusher::manual();
         let logs = Shared::new(Arc::clone(&disk), Path::new("/d")).gated(gate);
         let ears = Arc::new(Ears::default());
         let checkpoint = node.checkpoint;
@@ -183,6 +183,7 @@ impl Trio {
 
     pub fn checkpoint(&mut self, id: NodeId) {
         self.partition(id).advance_recovery_point();
+        self.running(id).logs.sync_all_durable_offsets().expect("synced");
         let checkpoint = self.partition(id).checkpoint();
         self.node(id).checkpoint = checkpoint;
     }
@@ -297,14 +298,23 @@ impl Trio {
         }
     }
 
-    /// Carries a follower's reports to its leader.
-    pub fn report(&mut self, follower: NodeId) {
+    /// Tells a follower's fetcher what has been flushed. Returns whether there was anything.
+    pub fn note_flushes(&mut self, follower: NodeId) -> bool {
         let running = self.running(follower);
         let reports = std::mem::take(&mut running.ears.0.lock().expect("whole").reports);
-        let Some((leader, _, core)) = running.core.as_mut() else { return };
-        for report in reports {
-            core.flushed(TOPIC, PartitionIndex(0), report);
+        let Some((_, _, core)) = running.core.as_mut() else { return false };
+        for report in &reports {
+            core.flushed(TOPIC, PartitionIndex(0), *report);
         }
+        !reports.is_empty()
+    }
+
+    /// Carries a follower's flushed offset to its leader: with a fetch, or else with a report.
+    pub fn report(&mut self, follower: NodeId) {
+        if self.note_flushes(follower) {
+            self.fetch(follower);
+        }
+        let Some((leader, _, core)) = self.running(follower).core.as_mut() else { return };
         let (leader, report) = (*leader, core.flush_report());
         if let Some(report) = report
             && let Some(running) = self.node(leader).running.as_ref()

@@ -6,8 +6,8 @@ use super::flow::{Flow, is_plain};
 use super::pairing::Pairing;
 use crate::limits::{
     REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
-    REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_FETCHES_IN_FLIGHT_MAX,
-    REPLICA_PARTITIONS_PER_REQUEST_MAX, REPLICA_PIPELINE_DEPTH,
+    REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_PARTITIONS_PER_REQUEST_MAX,
+    REPLICA_PIPELINE_DEPTH,
 };
 use crate::partition::follow::Standing;
 use crate::partition::pipeline;
@@ -110,11 +110,12 @@ pub struct Core {
     rest_until_ms: i64,
     backoff_ms: i64,
     reports: BTreeMap<Key, FlushReport>,
-    pairing: Option<Pairing>,
+    pairing: Pairing,
 }
 
 impl Core {
-    /// A fetcher without partitions.
+    /// A fetcher without partitions. It briefly delays the fetch after a small response, so that the
+    /// fetch can carry the flush report. Call [`Self::next_request`] before [`Self::flush_report`].
     #[must_use]
     pub fn new(options: Options) -> Self {
         Self {
@@ -131,15 +132,8 @@ impl Core {
             rest_until_ms: 0,
             backoff_ms: 0,
             reports: BTreeMap::new(),
-            pairing: None,
+            pairing: Pairing::default(),
         }
-    }
-
-    /// A fetcher that briefly delays the fetch after a small response, so that it can carry the
-    /// flush report. It pipelines its fetches if the leader can. Call [`Self::next_request`] before [`Self::flush_report`].
-    #[must_use]
-    pub fn with_paired_reports(options: Options) -> Self {
-        Self { pairing: Some(Pairing::default()), ..Self::new(options) }
     }
 
     /// Copies a partition from now on, in `leader_epoch`. Again with a newer epoch: begins anew.
@@ -238,15 +232,13 @@ impl Core {
             .map(|(key, _)| *key)
     }
 
-    /// The next request to send, if it is time for one: when none is under way, or when there is
-    /// something that the one under way does not know (the leader then ends that one's wait).
+    /// The next request to send, if it is time for one: when the pipeline has room, or when there is
+    /// something that the requests under way do not know.
     pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
-        if let Some(pairing) = &mut self.pairing {
-            if !self.changed.is_empty() {
-                pairing.hurry();
-            }
-            pairing.advance(now_ms);
+        if !self.changed.is_empty() {
+            self.pairing.hurry();
         }
+        self.pairing.advance(now_ms);
         if now_ms < self.rest_until_ms {
             return None;
         }
@@ -263,11 +255,9 @@ impl Core {
         {
             return None;
         }
-        if let Some(pairing) = &mut self.pairing {
-            pairing.sent();
-            if self.session_id == 0 {
-                self.session_epoch = pipeline::OFFER;
-            }
+        self.pairing.sent();
+        if !self.has_session() {
+            self.session_epoch = pipeline::FIRST_EPOCH;
         }
         let forgotten = std::mem::take(&mut self.forgotten).into_iter().collect();
         let (session_id, session_epoch) = (self.session_id, self.session_epoch);
@@ -292,7 +282,7 @@ impl Core {
     /// only an answer or a new partition brings something.
     #[must_use]
     pub fn wakes_at_ms(&self) -> Option<i64> {
-        if let Some(until_ms) = self.pairing.as_ref().and_then(Pairing::pending) {
+        if let Some(until_ms) = self.pairing.pending() {
             return Some(until_ms);
         }
         if self.open.is_empty() && self.rest_until_ms > 0 && !self.slots.is_empty() {
@@ -328,7 +318,7 @@ impl Core {
             Ok(partitions) => {
                 self.backoff_ms = 0;
                 let bytes = partitions.iter().map(|it| it.1.len()).sum();
-                let mut awaited = self.pairing.as_mut().map(Pairing::awaited).unwrap_or_default();
+                let mut awaited = self.pairing.awaited();
                 let is_small = Pairing::delays(bytes);
                 for (partition, records) in partitions {
                     let target = self.take(now_ms, id, &partition, records, is_small);
@@ -336,9 +326,7 @@ impl Core {
                         awaited.insert((partition.topic_id, partition.partition), end);
                     }
                 }
-                if let Some(pairing) = &mut self.pairing {
-                    pairing.begin(now_ms, bytes, awaited, pipeline::is_pipelined(self.session_id));
-                }
+                self.pairing.begin(now_ms, bytes, awaited);
             }
             Err(error) => {
                 purlin_base::warn!(leader = %self.options.leader, %error, "malformed fetch response");
@@ -359,9 +347,7 @@ impl Core {
     /// A partition has more on its disk: to be told with the next [`Self::flush_report`].
     pub fn flushed(&mut self, topic_id: TopicId, partition: PartitionIndex, report: FlushReport) {
         let key = (topic_id, partition);
-        if let Some(pairing) = &mut self.pairing {
-            pairing.flushed(key, report.flushed);
-        }
+        self.pairing.flushed(key, report.flushed);
         let Some(slot) = self.slots.get(&key) else { return };
         if slot.leader_epoch != report.leader_epoch || report.leader != self.options.leader {
             return;
@@ -379,9 +365,8 @@ impl Core {
     /// What was flushed since the last report, to be sent at once; at most one entry a partition.
     /// Its answer, or that there was none, goes to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
-        // In a pipelined session, some group may always be pending.
-        let is_delayed = !pipeline::is_pipelined(self.session_id)
-            && self.pairing.as_ref().and_then(Pairing::pending).is_some();
+        // Within a session, some group may always be pending.
+        let is_delayed = !self.has_session() && self.pairing.pending().is_some();
         if self.reports.is_empty() || is_delayed {
             return None;
         }
@@ -413,24 +398,26 @@ impl Core {
 }
 
 impl Core {
+    /// Whether the leader has confirmed the session.
+    fn has_session(&self) -> bool {
+        self.session_id != 0
+    }
+
     /// Whether a request may go now: just to wait for records, and to name partitions.
     fn permissions(&self) -> (bool, bool) {
         let open = self.open.len();
-        match &self.pairing {
-            Some(pairing) if pipeline::is_pipelined(self.session_id) => {
-                (pairing.has_room(open), open <= REPLICA_PIPELINE_DEPTH && !pairing.holds_news())
-            }
-            Some(pairing) if pairing.pending().is_some() => (false, false),
-            // Only a session that the leader has confirmed takes a second request.
-            _ => (open == 0, open < REPLICA_FETCHES_IN_FLIGHT_MAX && self.session_id != 0),
+        // Only a session that the leader has confirmed takes a second request.
+        if !self.has_session() {
+            return (open == 0 && self.pairing.pending().is_none(), false);
         }
+        (self.pairing.has_room(open), open <= REPLICA_PIPELINE_DEPTH && !self.pairing.holds_news())
     }
 
     /// Names every partition again, in a new session.
     fn begin_anew(&mut self) {
         self.generation += 1;
         // The fetches that wait at the leader must not delay the next session, which ends them.
-        if pipeline::is_pipelined(self.session_id) {
+        if self.has_session() {
             self.open.clear();
         }
         self.session_id = 0;
@@ -490,14 +477,14 @@ impl Core {
             match slot.position(key) {
                 Some((position, is_sound)) => {
                     let is_told = |report: &FlushReport| report.flushed <= position.flushed;
-                    if self.pairing.is_some() && self.reports.get(&key).is_some_and(is_told) {
+                    if self.reports.get(&key).is_some_and(is_told) {
                         self.reports.remove(&key);
                     }
                     let was_asked = slot.asked.replace(position.clone()).is_some();
                     if !(was_asked && is_sound && slot.flow == Flow::Streaming(position.end)) {
                         (slot.asked_in, slot.flow) = (self.next_id, Flow::Asked);
-                        // Only in a pipelined session does naming keep what the leader had of it.
-                        if pipeline::is_pipelined(self.session_id) {
+                        // Naming alone would keep what the session has of it.
+                        if self.session_id != 0 {
                             self.forgotten.insert(key);
                         } else {
                             self.forgotten.remove(&key);
@@ -537,7 +524,7 @@ impl Core {
 
     /// Takes what the leader says about one partition, in its answer to the request `id`.
     ///
-    /// Two requests may be open, and an answer that had to wait for the disk comes late. It does
+    /// Several requests may be open, and an answer that had to wait for the disk comes late. It does
     /// not say which position it is about; taken for a later one, it would cut what was copied in
     /// between. Naming a partition makes the leader forget what it answered before, so nothing is
     /// missed by leaving such an answer alone.
@@ -553,12 +540,9 @@ impl Core {
     ) -> Option<Offset> {
         let key = (answered.topic_id, answered.partition);
         let slot = self.slots.get_mut(&key).filter(|slot| id >= slot.asked_in)?;
-        let (mut asked, flow, is_pipelined) =
-            (slot.asked.clone()?, slot.flow, pipeline::is_pipelined(self.session_id));
-        if is_pipelined {
-            // Unless all goes well below.
-            slot.flow = Flow::Interrupted;
-        }
+        let mut asked = slot.asked.clone()?;
+        // The flow is interrupted, unless all goes well below.
+        let flow = std::mem::replace(&mut slot.flow, Flow::Interrupted);
         let Some(end) = flow.admit(asked.end, answered, &records) else {
             self.changed.insert(key);
             return None;
@@ -610,8 +594,7 @@ impl Core {
                 if !is_idle {
                     slot.behind = behind;
                 }
-                let streams = standing
-                    .filter(|it| is_pipelined && it.is_sound && !behind && is_plain(answered));
+                let streams = standing.filter(|it| it.is_sound && !behind && is_plain(answered));
                 if let Some(standing) = streams {
                     slot.flow = Flow::Streaming(standing.position.end);
                 } else if is_idle && flow == Flow::Asked {

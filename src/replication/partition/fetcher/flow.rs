@@ -1,4 +1,4 @@
-//! Which responses a follower takes for one partition of a pipelined session.
+//! Which responses a follower takes for one partition of a session.
 //!
 //! A response does not say which position it is about, and compaction allows gaps. So records that were
 //! sent ahead count only if they begin exactly at the log end. Anything else is asked for again.
@@ -9,7 +9,7 @@ use crate::types::Offset;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flow {
-    /// The next response is about the named position. Always so in other sessions.
+    /// The next response is about the named position.
     Asked,
     /// The replica is in sync and intact, and its log ends here.
     Streaming(Offset),

@@ -239,7 +239,7 @@ impl Manager {
 
     fn start_worker(&self, leader: NodeId, address: &str, epoch: BrokerEpoch) -> Arc<Worker> {
         let options = Options::new(self.node, epoch, leader, Arc::clone(&self.throttle));
-        let (core, address) = (Core::with_paired_reports(options), address.to_owned());
+        let (core, address) = (Core::new(options), address.to_owned());
         let worker = Arc::new(Worker {
             leader,
             pool: self.pool.clone(),

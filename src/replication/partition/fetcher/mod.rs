@@ -4,8 +4,8 @@
 //! production. [`Manager`] gives each core a task that makes its calls.
 //!
 //! Invariants:
-//! - An answer is taken only for the leader epoch and the log end that its fetch asked with, or, in a
-//!   pipelined session, if it continues the log exactly.
+//! - An answer is taken only for the leader epoch and the log end that its fetch asked with, or if
+//!   it continues the log exactly.
 //! - After a call whose result is unknown the session begins anew and names every partition, so
 //!   none is ever skipped (KIP-227).
 //! - What is asked for, held and waited for is bounded.

@@ -43,19 +43,12 @@ impl Pairing {
     }
 
     /// Takes a response with this many record bytes.
-    pub(super) fn begin(
-        &mut self,
-        now_ms: i64,
-        bytes: usize,
-        awaited: Awaited,
-        is_pipelined: bool,
-    ) {
+    pub(super) fn begin(&mut self, now_ms: i64, bytes: usize, awaited: Awaited) {
         self.bytes = bytes;
         if !Self::delays(bytes) {
             self.groups.clear();
         } else if !awaited.is_empty() {
-            let wait_ms = if is_pipelined { REPLICA_GROUP_MS_MAX } else { REPLICA_PAIRING_MS_MAX };
-            self.groups.push(Group { awaited, since_ms: now_ms, wait_ms });
+            self.groups.push(Group { awaited, since_ms: now_ms, wait_ms: REPLICA_GROUP_MS_MAX });
         } else {
             self.spare = awaited;
         }
@@ -83,7 +76,7 @@ impl Pairing {
         }
     }
 
-    /// Whether a pipelined session has a use for one more fetch. An idle one needs only one.
+    /// Whether the session has a use for one more fetch. An idle one needs only one.
     pub(super) fn has_room(&self, open: usize) -> bool {
         let width = match self.bytes {
             0 if self.groups.is_empty() => 1,

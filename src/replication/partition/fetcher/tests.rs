@@ -14,7 +14,6 @@ use crate::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TimestampMs, TopicId,
     TopicName, TopicPartition,
 };
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 const ME: NodeId = NodeId(2);
@@ -39,7 +38,7 @@ fn follower(index: i32) -> Arc<Partition> {
         topic_id: TOPIC,
         node: ME,
         dir: "/d/t".into(),
-        flusher: Flusher::manual(Arc::clone(&disk), Path::new("/d")),
+        flusher: Flusher::manual(),
         disk,
         config: LogConfig::default(),
         settings: Settings::default(),
@@ -78,7 +77,7 @@ fn answer(sent: &Sent, outcomes: Vec<(i32, Result<Fetched, ReplicaError>)>) -> F
     });
     FetchResponse {
         error: None,
-        session_id: 77,
+        session_id: -77,
         session_epoch: sent.request.session_epoch,
         partitions: partitions.collect(),
         records: Vec::new(),
@@ -98,25 +97,29 @@ fn named(sent: &Sent) -> Vec<i32> {
 fn a_session_names_everything_once_and_then_only_what_changed() {
     let mut core = core(3);
     let first = core.next_request(0).expect("something to ask");
-    assert_eq!((first.request.session_id, first.request.session_epoch), (0, 0));
+    assert_eq!((first.request.session_id, first.request.session_epoch), (0, 1));
     assert_eq!(named(&first), [0, 1, 2]);
     assert_eq!(core.next_request(0), None, "the session is not confirmed yet");
     core.on_response(1, first.id, answer(&first, vec![(1, nothing(0))]));
     let second = core.next_request(1).expect("waits at the leader");
-    assert_eq!((second.request.session_id, second.request.session_epoch), (77, 1));
+    assert_eq!((second.request.session_id, second.request.session_epoch), (-77, 2));
     assert_eq!(named(&second), [] as [i32; 0]);
     assert_eq!(second.request.wait_ms_max, REPLICA_FETCH_WAIT_MS);
     // A new partition does not wait for the one that waits.
     core.add(follower(9), EPOCH);
     let third = core.next_request(2).expect("a second request");
-    assert_eq!((named(&third), third.request.session_epoch), (vec![9], 2));
+    assert_eq!((named(&third), third.request.session_epoch), (vec![9], 3));
     core.remove(TOPIC, PartitionIndex(0));
     core.add(follower(10), EPOCH);
-    assert_eq!(core.next_request(3), None, "two are enough");
-    core.on_response(3, second.id, answer(&second, Vec::new()));
-    let fourth = core.next_request(3).expect("room again");
+    let fourth = core.next_request(3).expect("a third request");
     assert_eq!(named(&fourth), [10]);
-    assert_eq!(fourth.request.forgotten, [(TOPIC, PartitionIndex(0))]);
+    assert_eq!(fourth.request.forgotten, [0, 10].map(|index| (TOPIC, PartitionIndex(index))));
+    core.add(follower(11), EPOCH);
+    assert_eq!(named(&core.next_request(3).expect("it ends the wait of the oldest")), [11]);
+    core.add(follower(12), EPOCH);
+    assert_eq!(core.next_request(3), None, "the pipeline is full");
+    core.on_response(3, second.id, answer(&second, Vec::new()));
+    assert_eq!(named(&core.next_request(3).expect("room again")), [12]);
 }
 
 /// A restarted node is refused for as long as it is fenced.
@@ -162,7 +165,7 @@ fn an_answer_that_was_overtaken_changes_nothing() {
     flushed(&mut core);
     let quick = core.next_request(2).expect("names it again");
     assert_eq!(named(&quick), [0]);
-    core.on_response(3, quick.id, answer(&quick, vec![(0, nothing(0))]));
+    core.on_response(3, quick.id, answer(&quick, Vec::new()));
     let elsewhere = Err(ReplicaError::OffsetOutOfRange { start: Offset(50), end: Offset(60) });
     let end = || partition.fetch_position().expect("follows").end;
     core.on_response(4, slow.id, answer(&slow, vec![(0, elsewhere.clone())]));
@@ -297,15 +300,14 @@ fn a_new_registration_begins_anew() {
 
 #[test]
 fn the_fetch_after_a_small_response_carries_the_flush_report() {
-    use crate::limits::{REPLICA_PAIRING_MS_MAX, SMALL_GROUP_BYTES_MAX};
+    use crate::limits::{REPLICA_GROUP_MS_MAX, SMALL_GROUP_BYTES_MAX};
     use crate::log::flush::FlushTarget as _;
     use crate::protocol::records::{BatchBuilder, Compression};
 
     // A follower that has just appended one record of this size.
     let appended = |value_bytes: usize| {
         let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
-        let mut core =
-            Core::with_paired_reports(Options::new(ME, BrokerEpoch(2), LEADER, throttle));
+        let mut core = Core::new(Options::new(ME, BrokerEpoch(2), LEADER, throttle));
         let partition = follower(0);
         core.add(Arc::clone(&partition), EPOCH);
         let sent = core.next_request(0).expect("the first fetch");
@@ -329,17 +331,19 @@ fn the_fetch_after_a_small_response_carries_the_flush_report() {
     let flushed = |sent: Option<Sent>| sent.map(|sent| sent.request.partitions[0].flushed);
 
     let (mut core, partition) = appended(100);
+    assert_eq!(named(&core.next_request(10).expect("waits for more records")), [] as [i32; 0]);
     assert_eq!(core.next_request(10), None);
     flush(&mut core, &partition);
     assert_eq!(flushed(core.next_request(11)), Some(Offset(1)));
     assert_eq!(core.flush_report(), None);
 
-    // A slow disk delays the fetch only briefly, and the report follows by itself.
+    // A slow disk delays the fetch only briefly, and a later one carries the report.
     let (mut core, partition) = appended(100);
-    assert_eq!(core.wakes_at_ms(), Some(10 + REPLICA_PAIRING_MS_MAX));
-    assert_eq!(flushed(core.next_request(10 + REPLICA_PAIRING_MS_MAX)), Some(Offset(0)));
+    assert_eq!(core.wakes_at_ms(), Some(10 + REPLICA_GROUP_MS_MAX));
+    assert!(core.next_request(10 + REPLICA_GROUP_MS_MAX).is_some());
+    assert_eq!(core.wakes_at_ms(), None);
     flush(&mut core, &partition);
-    assert!(core.flush_report().is_some());
+    assert_eq!(flushed(core.next_request(11 + REPLICA_GROUP_MS_MAX)), Some(Offset(1)));
 
     let (mut core, _partition) = appended(SMALL_GROUP_BYTES_MAX);
     assert_eq!(flushed(core.next_request(10)), Some(Offset(0)), "bulk traffic is not delayed");

@@ -4,8 +4,8 @@
 //! [`ReplicaServer::fetch`] waits for news in between.
 //!
 //! Invariants:
-//! - A partition that was answered is not answered again before the follower has named it anew, or, in a
-//!   pipelined session, only with the records that follow. So nothing is sent twice.
+//! - A partition that was answered is not answered again before the follower has named it anew, or
+//!   only with the records that follow. So nothing is sent twice.
 //! - A request that is not the next of its session ends that session: the follower then names
 //!   every partition (KIP-227), and none is silently left out.
 //! - Sessions, their partitions, and the bytes of one answer are bounded.
@@ -173,7 +173,7 @@ impl ReplicaServer {
             }
             sessions.make_room(now_ms);
             sessions.last_id = sessions.last_id.checked_add(1).unwrap_or(1);
-            let id = super::pipeline::session_id(sessions.last_id, request.session_epoch);
+            let id = super::pipeline::session_id(sessions.last_id);
             let session = Session::new(id, request.replica, request.broker_epoch);
             let session = Arc::new(Mutex::new(session));
             sessions.by_replica.insert(request.replica, Arc::clone(&session));

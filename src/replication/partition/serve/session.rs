@@ -7,7 +7,6 @@ use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
     SMALL_GROUP_BYTES_MAX,
 };
-use crate::partition::pipeline::is_pipelined;
 use crate::partition::supply::{Supplied, Supply};
 use crate::partition::waiters::WatchGuard;
 use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
@@ -182,8 +181,7 @@ impl Session {
 
     /// Queues a request, after its partitions were named.
     pub(super) fn enqueue(&mut self, epoch: i32) {
-        let depth = if is_pipelined(self.id) { REPLICA_PIPELINE_DEPTH } else { 1 };
-        if self.waiting.len() >= depth {
+        if self.waiting.len() >= REPLICA_PIPELINE_DEPTH {
             self.waiting.pop_front();
         }
         self.waiting.push_back(epoch);
@@ -210,8 +208,7 @@ impl Session {
         now_ms: i64,
     ) {
         let key = (asked.topic_id, asked.partition);
-        let known = self.indexes.get(&key).copied();
-        if let Some(index) = known.filter(|_| is_pipelined(self.id)) {
+        if let Some(&index) = self.indexes.get(&key) {
             let held = &mut self.partitions[index];
             let (is_plain, flushed) = (held.is_only_acknowledged(&asked), asked.flushed);
             held.acknowledge(asked);
@@ -236,38 +233,24 @@ impl Session {
         let partition = match partition {
             Ok(partition) => partition,
             Err(error) => {
-                self.forget(key);
                 let outcome = Err(error);
                 self.missing.push(Part { key, index: None, partition: None, outcome, seed: None });
                 return;
             }
         };
-        let told = (asked.high_watermark, asked.log_start);
-        let index = match known.map(|index| (index, &mut self.partitions[index])) {
-            Some((index, held)) if Arc::ptr_eq(&held.partition, &partition) => {
-                held.asked = asked;
-                held.told = told;
-                (held.counted, held.answered) = (false, false);
-                index
-            }
-            _ => {
-                self.forget(key);
-                let index = self.partitions.vacant_key();
-                let _guard = partition.join_session(Arc::clone(&self.ready), index);
-                let (counted, answered) = (false, false);
-                self.indexes.insert(key, index);
-                self.partitions.insert(Held {
-                    asked,
-                    partition,
-                    told,
-                    counted,
-                    answered,
-                    cursor: None,
-                    is_needed: false,
-                    _guard,
-                })
-            }
-        };
+        let index = self.partitions.vacant_key();
+        let _guard = partition.join_session(Arc::clone(&self.ready), index);
+        self.indexes.insert(key, index);
+        self.partitions.insert(Held {
+            told: (asked.high_watermark, asked.log_start),
+            asked,
+            partition,
+            counted: false,
+            answered: false,
+            cursor: None,
+            is_needed: false,
+            _guard,
+        });
         self.ready.push(index, true, None, || now_ms);
     }
 
@@ -311,7 +294,7 @@ impl Session {
             self.sent_bytes = bytes_max - room.all;
         }
         // Later responses would overtake one that waits for the disk.
-        if is_pipelined(self.id) && !parts.iter().any(Part::is_cold) {
+        if !parts.iter().any(Part::is_cold) {
             left.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
         }
         self.ready.put_back(left);

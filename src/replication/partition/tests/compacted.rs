@@ -145,16 +145,16 @@ fn a_cut_below_what_was_compacted_begins_anew() {
     assert_eq!(position.end, Offset::ZERO, "its first record is gone, and the leader has it");
 }
 
-#[tokio::test]
-async fn records_of_a_topic_that_is_only_compacted_are_not_deleted() {
+#[test]
+fn records_of_a_topic_that_is_only_compacted_are_not_deleted() {
     let fixture = Fixture::led();
     fixture.partition.configure(compacted(), Settings::default());
     fixture.append_and_commit(keyed(None, "a", Some("1")));
-    let refused = fixture.partition.delete_records(Offset(1)).await;
+    let refused = fixture.delete_records(1);
     assert!(matches!(refused, Err(Error::NotDeletable(_))), "{refused:?}");
     let both = LogConfig { delete: true, ..compacted() };
     fixture.partition.configure(both, Settings::default());
-    assert_eq!(fixture.partition.delete_records(Offset(1)).await.expect("deleted"), Offset(1));
+    assert_eq!(fixture.delete_records(1).expect("deleted"), Offset(1));
 }
 
 #[test]

@@ -6,7 +6,6 @@ use crate::log::compact::Expiry;
 use crate::protocol::records::decode_records;
 use crate::replica::FetchClaim;
 use crate::rpc::replica::RangeRequest;
-use crate::types::bounds::LogBounds;
 use crate::types::mutant::Mutant;
 
 const PEER: NodeId = NodeId(2);

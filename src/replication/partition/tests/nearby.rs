@@ -90,8 +90,8 @@ async fn trap_05_rack_only_in_sync_followers_that_have_the_offset_are_named() {
     assert_eq!(preferred("", 0), None, "no rack is none");
 }
 
-#[tokio::test]
-async fn trap_09_delete_records_the_low_watermark_waits_for_every_replica() {
+#[test]
+fn trap_09_delete_records_the_low_watermark_waits_for_every_replica() {
     let fixture = Fixture::idle();
     fixture.partition.assign(ME, assignment(ME, 3, &[ME, NodeId(2)], &[ME, NodeId(2)]));
     fixture.append(Acks::Leader, &["a", "b"]).expect("taken");
@@ -115,7 +115,7 @@ async fn trap_09_delete_records_the_low_watermark_waits_for_every_replica() {
         fixture.partition.fetch_as_replica(&fetch).expect("served");
     };
     fetch(0);
-    assert_eq!(fixture.partition.delete_records(Offset(2)).await.expect("committed"), Offset(2));
+    assert_eq!(fixture.delete_records(2).expect("committed"), Offset(2));
     let everywhere = || fixture.partition.low_watermark(&[ME, NodeId(2)]).expect("leads");
     assert_eq!(everywhere(), Offset(0));
     assert_eq!(fixture.partition.low_watermark(&[ME]).expect("leads"), Offset(2), "it is gone");

@@ -19,7 +19,7 @@ struct Pair {
 
 impl Pair {
     /// Both have one record, and the session is established.
-    fn new(make: fn(Options) -> Core) -> Self {
+    fn new() -> Self {
         let (leader, follower, table) = (Fixture::idle(), Fixture::idle(), Arc::new(Table::new()));
         let assignment = assignment(ME, EPOCH.0, &[ME, FOLLOWER], &[ME, FOLLOWER]);
         leader.partition.assign(ME, assignment.clone());
@@ -27,7 +27,7 @@ impl Pair {
         table.insert(Arc::clone(&leader.partition));
         let server = ReplicaServer::new(table, Arc::new(leader.clock.clone()));
         let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
-        let mut core = make(Options::new(FOLLOWER, BrokerEpoch(2), ME, throttle));
+        let mut core = Core::new(Options::new(FOLLOWER, BrokerEpoch(2), ME, throttle));
         core.add(Arc::clone(&follower.partition), EPOCH);
         let mut pair = Self { leader, follower, server, core, waiting: Vec::new(), calls: 0 };
         pair.send();
@@ -96,7 +96,7 @@ fn record_bytes(responses: &[(u64, FetchResponse)]) -> usize {
 }
 
 fn streaming() -> Pair {
-    let mut pair = Pair::new(Core::with_paired_reports);
+    let mut pair = Pair::new();
     (0..3).for_each(|_| pair.commit());
     pair
 }
@@ -163,18 +163,9 @@ fn a_late_first_fetch_is_no_loss_but_a_repeated_step_back_is() {
     };
     let is_counted = || pair.leader.partition.has_seen_beyond(FOLLOWER, Offset::ZERO);
     let first = fetch(0, 1);
+    assert!(first.session_id < 0, "or a follower of the previous release would not pipeline");
     assert!(matches!(first.partitions[0].outcome, Err(ReplicaError::NameAgain)));
     assert!(is_counted());
     assert!(fetch(first.session_id, 2).partitions[0].outcome.is_ok());
     assert!(!is_counted());
-}
-
-/// That is how the followers of earlier releases fetch.
-#[test]
-fn a_follower_that_offers_no_pipeline_gets_nothing_ahead() {
-    let mut pair = Pair::new(Core::new);
-    let (first, second) = (pair.write(), pair.write());
-    assert_eq!((first.len(), second.len()), (1, 0));
-    pair.deliver(first);
-    pair.assert_committed();
 }

@@ -28,7 +28,7 @@ struct Trio {
 }
 
 impl Trio {
-    /// All three are in sync, and the sessions are pipelined.
+    /// All three are in sync.
     fn new() -> Self {
         let (leader, table) = (Fixture::logged(), Arc::new(Table::new()));
         let assignment = assignment(ME, EPOCH.0, &NODES, &NODES);
@@ -40,7 +40,7 @@ impl Trio {
             fixture.partition.assign(node, assignment.clone());
             let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
             let options = Options::new(node, BrokerEpoch(id.into()), ME, throttle);
-            let mut core = Core::with_paired_reports(options);
+            let mut core = Core::new(options);
             core.add(Arc::clone(&fixture.partition), EPOCH);
             Follower { node, fixture, core, waiting: Vec::new(), touches: Touches::default() }
         });
@@ -206,7 +206,7 @@ fn a_flush_is_not_reported_beyond_a_truncation_that_overtook_it() {
     let mut trio = Trio::new();
     let _group = trio.append();
     let follower = &trio.followers[0].fixture;
-    let flusher = Flusher::manual(Arc::new(follower.disk.clone()), Path::new("/d"));
+    let flusher = Flusher::manual();
     flusher.request(Arc::new(Overtaken(Arc::clone(&follower.partition))));
     flusher.flush_waiting();
     let reported = || follower.heard.1.lock().expect("not poisoned").pop().map(|it| it.flushed);
