@@ -114,6 +114,7 @@ impl DataDir {
         let initialising = disk.exists(&root.join(INITIALISING)).map_err(unusable)?;
         let stored = MetaProperties::read_versioned(&disk, &root);
         let stored = stored.map_err(|error| bad_identity(&root, &error))?;
+        // A new directory starts at the oldest version that runs.
         let version = stored.map(|(_, version)| VersionGate::new(version)).unwrap_or_default();
         let dir = Self {
             root: root.clone(),
@@ -448,6 +449,7 @@ fn write_small(disk: &Arc<dyn Disk>, path: &Path, bytes: &[u8]) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::version::MetadataVersion;
 
     fn take(mode: StartMode, root: &Path, node: Option<i32>) -> Result<DataDir, Error> {
         let mut config = NodeConfig::new(mode, root.to_owned());
@@ -480,6 +482,7 @@ mod tests {
         assert!(error.to_string().contains("node 7"), "{error}");
         let dir = take(StartMode::Start, &root, None).expect("starts");
         assert!(!dir.is_initialising());
+        assert_eq!(dir.version_gate().version(), MetadataVersion::PREVIOUS);
         assert_eq!(*dir.identity(), identity);
     }
 
@@ -508,6 +511,7 @@ mod tests {
         drop(dir);
         let mut dir = take(StartMode::Start, &root, None).expect("a start goes on as well");
         assert_eq!(dir.identity().node_id, NodeId(4));
+        assert_eq!(dir.version_gate().version(), MetadataVersion::PREVIOUS);
         assert_eq!(dir.identity().directory_id, begun.directory_id);
         assert_eq!(dir.joining().expect("still").seeds.len(), 1);
         std::fs::create_dir_all(dir.raft_dir()).expect("made");

@@ -1,7 +1,10 @@
 //! Records the finalised metadata version in the data directory.
 //!
-//! Invariant: the gate that lets lower layers write a newer format opens only after
-//! `meta.properties` durably makes older binaries refuse the directory.
+//! Invariants:
+//! - The gate that lets lower layers write a newer format opens only after `meta.properties`
+//!   durably makes older binaries refuse the directory.
+//! - A version that needs migration is never recorded, although a replay passes through it.
+//! - Old logs are prepared before the directory forgets which version wrote them.
 
 use super::Error;
 use super::data_dir::DataDir;
@@ -9,9 +12,11 @@ use crate::env::disk::Disk;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::log::checkpoint::MetaProperties;
+use crate::log::prepare_old_logs;
 use crate::metadata::state::features;
 use crate::metadata::{self, Command, Response};
 use crate::types::version::{MetadataVersion, VersionGate};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,39 +38,78 @@ pub(super) async fn bootstrap(metadata: &metadata::Handle) -> Result<(), Error> 
     }
 }
 
-/// Keeps `meta.properties` and the directory's gate at the cluster's version.
+/// The version of a data directory: in `meta.properties`, and in its gate.
 #[derive(Debug, Clone)]
-pub(super) struct Recorder {
+struct StoredVersion {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     identity: MetaProperties,
     gate: VersionGate,
+}
+
+impl StoredVersion {
+    fn is_behind(&self, finalized: MetadataVersion) -> bool {
+        finalized > self.gate.version() && !finalized.needs_migration()
+    }
+
+    fn raise(&self, finalized: MetadataVersion) -> Result<(), Error> {
+        let stored = self.gate.version();
+        if !self.is_behind(finalized) {
+            if stored.needs_migration() {
+                return Err(Error::Metadata(format!(
+                    "the cluster is at metadata version {finalized}, and has not migrated"
+                )));
+            }
+            return Ok(());
+        }
+        let written = prepare_old_logs(&self.disk, &self.root)
+            .and_then(|()| self.identity.write_versioned(&self.disk, &self.root, finalized));
+        match written {
+            Ok(()) => {
+                self.gate.raise(finalized);
+                purlin_base::info!(version = %finalized, "metadata version finalised");
+            }
+            Err(error) if stored.needs_migration() => {
+                let dir = self.root.clone();
+                return Err(Error::DirNotUsable { dir, error: io::Error::other(error) });
+            }
+            Err(error) => {
+                purlin_base::warn!(%error, "cannot record the metadata version; retrying");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the directory at the cluster's version.
+#[derive(Debug, Clone)]
+pub(super) struct Recorder {
+    stored: StoredVersion,
     metadata: metadata::Handle,
 }
 
 impl Recorder {
     pub(super) fn new(dir: &DataDir, disk: Arc<dyn Disk>, metadata: metadata::Handle) -> Self {
-        let (root, identity) = (dir.root().to_owned(), dir.identity().clone());
-        Self { disk, root, identity, gate: dir.version_gate(), metadata }
+        let root = dir.root().to_owned();
+        let identity = dir.identity().clone();
+        Self { stored: StoredVersion { disk, root, identity, gate: dir.version_gate() }, metadata }
     }
 
-    fn pending(&self) -> Option<MetadataVersion> {
-        let finalized = self.metadata.image().state().metadata_version();
-        (finalized > self.gate.version()).then_some(finalized)
+    fn finalized(&self) -> MetadataVersion {
+        self.metadata.image().state().metadata_version()
     }
 
-    /// Blocks on the disk. After a failure the node keeps writing the older formats.
-    pub(super) fn record(&self) {
-        let Some(version) = self.pending() else { return };
-        match self.identity.write_versioned(&self.disk, &self.root, version) {
-            Ok(()) => {
-                self.gate.raise(version);
-                purlin_base::info!(%version, "metadata version finalised");
-            }
-            Err(error) => {
-                purlin_base::warn!(%error, "cannot record the metadata version; retrying")
-            }
-        }
+    fn is_pending(&self) -> bool {
+        self.stored.is_behind(self.finalized())
+    }
+
+    /// Makes the directory ready for the version of the applied metadata. Blocks on the disk.
+    ///
+    /// # Errors
+    /// If the directory still needs migration, so that no partition may open. After any other
+    /// failure the node keeps writing the previous release's formats, and [`Self::follow`] retries.
+    pub(super) fn record(&self) -> Result<(), Error> {
+        self.stored.raise(self.finalized())
     }
 
     /// Records every later upgrade, until the shutdown.
@@ -76,11 +120,106 @@ impl Recorder {
             tokio::select! {
                 () = shutdown.wait() => return,
                 change = changes.next() => if change.is_none() { return },
-                () = retry, if self.pending().is_some() => {}
+                () = retry, if self.is_pending() => {}
             }
-            if self.pending().is_some() {
+            if self.is_pending() {
                 let recorder = self.clone();
-                spawn::blocking("metadata version", move || recorder.record()).await;
+                let recorded = spawn::blocking("metadata version", move || recorder.record()).await;
+                if let Some(Err(error)) = recorded {
+                    purlin_base::warn!(%error, "cannot record the metadata version; retrying");
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk_memory::{MemoryDisk, OpKind};
+    use crate::log::is_old_log;
+    use crate::types::{ClusterId, DirectoryId, NodeId};
+    use std::path::Path;
+
+    const LOGS: [&str; 2] = ["/logs/t-0", "/logs/t-1"];
+
+    /// A directory with two logs.
+    fn directory(version: MetadataVersion) -> MemoryDisk {
+        let memory = MemoryDisk::new();
+        let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+        for log in LOGS {
+            disk.create_dir_all(Path::new(log)).unwrap();
+        }
+        disk.sync_dir(Path::new("/logs")).unwrap();
+        let identity = MetaProperties {
+            node_id: NodeId(1),
+            cluster_id: ClusterId([1; 16]),
+            directory_id: DirectoryId([2; 16]),
+        };
+        identity.write_versioned(&disk, Path::new("/"), version).unwrap();
+        memory
+    }
+
+    /// What a process that starts now finds.
+    fn start(memory: &MemoryDisk) -> StoredVersion {
+        let disk: Arc<dyn Disk> = Arc::new(memory.clone());
+        let root = PathBuf::from("/");
+        let (identity, version) = MetaProperties::read_versioned(&disk, &root).unwrap().unwrap();
+        StoredVersion { disk, root, identity, gate: VersionGate::new(version) }
+    }
+
+    fn marks(memory: &MemoryDisk) -> [bool; 2] {
+        LOGS.map(|log| is_old_log(memory, Path::new(log)).unwrap())
+    }
+
+    #[test]
+    fn a_replay_records_no_version_that_needs_migration() {
+        let memory = directory(MetadataVersion(3));
+        let stored = start(&memory);
+        let changes = memory.changes();
+        for replayed in (1..=10).map(MetadataVersion) {
+            assert!(stored.raise(replayed).is_err(), "version {replayed}");
+        }
+        assert_eq!(memory.changes(), changes);
+        for finalized in [MetadataVersion::PREVIOUS, MetadataVersion::LATEST] {
+            stored.raise(finalized).unwrap();
+            assert_eq!(stored.gate.version(), finalized);
+            assert_eq!(start(&memory).gate.version(), finalized);
+        }
+        assert_eq!(marks(&memory), [false; 2], "these logs have their durable offsets");
+        stored.raise(MetadataVersion::INITIAL).expect("the directory is ready during a replay");
+    }
+
+    #[test]
+    fn a_failure_stops_only_a_migration() {
+        for (version, stops) in [(MetadataVersion(10), true), (MetadataVersion::PREVIOUS, false)] {
+            let memory = directory(version);
+            let stored = start(&memory);
+            memory.fail(OpKind::Write, "meta", 0, io::ErrorKind::StorageFull);
+            assert_eq!(stored.raise(MetadataVersion::LATEST).is_err(), stops);
+            assert_eq!(stored.gate.version(), version);
+            stored.raise(MetadataVersion::LATEST).unwrap();
+            assert_eq!(stored.gate.version(), MetadataVersion::LATEST);
+        }
+    }
+
+    #[test]
+    fn no_power_loss_leaves_the_new_version_with_an_unmarked_old_log() {
+        for step in 0.. {
+            let mut is_done = false;
+            for seed in 0..10 {
+                let memory = directory(MetadataVersion(2));
+                let stored = start(&memory);
+                memory.cut_power_at(memory.changes() + step);
+                is_done = stored.raise(MetadataVersion::LATEST).is_ok();
+                memory.crash(crate::seed::get(0) + seed);
+                let restarted = start(&memory);
+                assert!(!is_done || restarted.gate.version() == MetadataVersion::LATEST);
+                restarted.raise(MetadataVersion::LATEST).unwrap();
+                assert_eq!(marks(&memory), [true; 2], "step {step}, seed {seed}");
+            }
+            if is_done {
+                break;
             }
         }
     }

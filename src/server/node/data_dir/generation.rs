@@ -6,7 +6,7 @@
 use super::{JOINING, Joining, META_PROPERTIES, METADATA, address};
 use crate::env::disk::Disk;
 use crate::log::checkpoint::MetaProperties;
-use crate::log::replace_small;
+use crate::log::{prepare_old_logs, replace_small};
 use crate::types::version::MetadataVersion;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,6 +30,8 @@ pub(in crate::node) fn switch(
     next: &Generation,
     write_raft: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
+    // The next identity may have a later version, and a node that rejoins does not migrate.
+    prepare_old_logs(disk, root).map_err(io::Error::other)?;
     let metadata = staged(root, METADATA);
     for old in [&metadata, &root.join(PREVIOUS)] {
         if disk.exists(old)? {

@@ -4,13 +4,12 @@ use super::throttles::Throttles;
 use super::{Fetchers, Reconciler};
 use crate::log::LogConfig;
 use crate::metadata::state::configs::{ConfigResource, TopicConfig};
-use crate::metadata::state::{INTERNAL_TOPICS, LeaderRecoveryState, Topic, TopicChange};
+use crate::metadata::state::{LeaderRecoveryState, Topic, TopicChange};
 use crate::metadata::{Delta, Image};
 use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
 use crate::replica::Settings;
 use crate::settings::broker::{PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS};
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeSet;
@@ -20,13 +19,8 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
         // Another broker's defaults apply here too, if they keep more.
         let everywhere = delta.configs.iter().any(|of| !matches!(of, ConfigResource::Topic(_)));
-        // During an upgrade, the nodes' releases decide whether internal topics are cached.
-        let is_final = image.state().metadata_version().supports(Feature::SyncedMarkers);
-        let internal = if is_final { delta.features } else { !delta.brokers.is_empty() };
         let changed = |topic: &&Topic| {
-            everywhere
-                || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
-                || (internal && INTERNAL_TOPICS.contains(&topic.name.as_str()))
+            everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
         };
         // A deleted topic may have had the last list of throttled replicas.
         let deletes = delta.topics.values().any(|change| matches!(change, TopicChange::Deleted(_)));
@@ -39,7 +33,7 @@ impl<F: Fetchers> Reconciler<F> {
             self.fetchers.set_throttled_moves(moves);
             self.fetchers.set_throttles(general.bytes_per_second, listed.map(|(listed, _)| listed));
         }
-        if delta.configs.is_empty() && !internal {
+        if delta.configs.is_empty() {
             return;
         }
         for topic in image.topics().filter(changed) {
@@ -110,7 +104,7 @@ impl<F: Fetchers> Reconciler<F> {
         if let Some(link) = image.state().mirrors().link(topic.id) {
             partition.follow_mirror(link.writers(), link.fork(index));
         }
-        let is_witness = image.state().weighs_witnesses() && decided.replicas.len() > 1;
+        let is_witness = decided.replicas.len() > 1;
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
         partition.set_witness(is_witness, is_witness && was_absent);
@@ -128,9 +122,7 @@ impl<F: Fetchers> Reconciler<F> {
         );
         // The registration came after all that an earlier process has heard of, and written.
         partition.distrust_epochs_after(decided.leader_epoch);
-        let electing = decided.leader.is_none()
-            && decided.replicas.len() > 1
-            && image.state().holds_recovery_elections();
+        let electing = decided.leader.is_none() && decided.replicas.len() > 1;
         let in_sync = decided.isr.contains(&self.node);
         self.petitions.evidence.assigned((topic.id, index), in_sync, electing);
         if decided.offline.contains(&self.node) {

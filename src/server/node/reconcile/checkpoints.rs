@@ -6,7 +6,6 @@ use crate::env::sync::Mutex;
 use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use crate::metadata::Image;
 use crate::partition::{Checkpoint, Partition};
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
 use purlin_base::ordered::CollectTree as _;
 use std::collections::BTreeMap;
@@ -39,11 +38,11 @@ impl Checkpoints {
 }
 
 impl<F: Fetchers> Reconciler<F> {
-    /// Enables the checksummed file if the metadata version allows it. True the first time.
-    pub(super) fn enable_checked_file(&self, image: &Image) -> bool {
-        let enable = |epoch| self.checkpoints.checked_as.set((image.cluster_id(), epoch)).is_ok();
-        image.state().metadata_version().supports(Feature::CheckedFiles)
-            && image.broker(self.node).is_some_and(|broker| enable(broker.epoch))
+    /// Enables the checksummed file, which names this process's registration.
+    pub(super) fn enable_checked_file(&self, image: &Image) {
+        if let Some(broker) = image.broker(self.node) {
+            self.checkpoints.checked_as.get_or_init(|| (image.cluster_id(), broker.epoch));
+        }
     }
 
     pub(super) fn known(&self, partition: &Partition, found: &Checkpoint) -> Known {
@@ -77,8 +76,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// As [`Self::write_checkpoints`], before a truncation. After a failover many logs truncate
     /// their uncommitted records, so no log's are promised: one write then serves them all.
     pub(in crate::node) fn write_checkpoints_for_truncation(&self) {
-        // Without `durable-offsets`, the checkpoint is the only evidence of what was flushed.
-        self.write_capped(self.shared.supports(Feature::CheckedFiles));
+        self.write_capped(true);
     }
 
     fn write_capped(&self, committed_only: bool) {

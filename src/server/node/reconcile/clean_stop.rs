@@ -7,7 +7,6 @@ use super::checked::{self, Checked};
 use super::{Fetchers, Reconciler};
 use crate::log::{read_small, replace_small};
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +26,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Follows the last checkpoint of the closed logs. A run that never registered has changed no
     /// log, and leaves the record of the one before it.
     pub(in crate::node) fn record_clean_stop(&self) {
-        let run = self.checkpoints.run().filter(|_| self.shared.supports(Feature::CleanStops));
-        let Some(run) = run else { return };
+        let Some(run) = self.checkpoints.run() else { return };
         let Some(last) = Checked::read(&*self.disk, &self.logs_dir) else { return };
         let ends = last.rows.iter().filter_map(|(name, row)| {
             let place = (row.topic_id?, name.partition);

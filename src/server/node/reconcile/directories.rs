@@ -6,12 +6,11 @@ use crate::env::chores::Chores;
 use crate::env::disk::{Disk, OpenMode};
 use crate::env::sync::Mutex;
 use crate::log::checkpoint::{self, PARTITION_METADATA, resembles};
-use crate::log::{self, remove_dir};
+use crate::log::{self, is_old_log, remove_dir};
 use crate::metadata::Image;
 use crate::metadata::state::{LeaderRecoveryState, Topic};
 use crate::partition::Partition;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use crate::types::{TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::io;
@@ -76,15 +75,15 @@ fn is_deleted(image: &Image, id: TopicId) -> bool {
     image.state().was_deleted(id) && !Mutant::DeletionsIgnored.is_active()
 }
 
-fn leftover(image: &Image, name: &TopicPartition, id: TopicId) -> Leftover {
+/// `is_old` says that the directory is from before the metadata recorded elections that lost data.
+fn leftover(image: &Image, name: &TopicPartition, id: TopicId, is_old: bool) -> Leftover {
     let state = image.state();
     let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
     let Some((topic, partition)) = topic.and_then(|t| Some((t, t.partition(name.partition)?)))
     else {
         return if is_deleted(image, id) { Leftover::Deleted } else { Leftover::Stray };
     };
-    // Older metadata versions keep no record of elections that lost data.
-    if !state.holds_recovery_elections() || topic.had_risky_election(name.partition) {
+    if is_old || topic.had_risky_election(name.partition) {
         return Leftover::Stray;
     }
     let is_whole = partition.leader.is_some_and(|leader| state.is_active(leader))
@@ -117,7 +116,7 @@ impl<F: Fetchers> Reconciler<F> {
         let owner = match checkpoint::read_topic_id(&self.disk, dir) {
             Ok(Some(found)) if found == topic.id => return Ok(true),
             Ok(Some(found)) if !(checks && resembles(found, topic.id)) => found,
-            Ok(None) if self.shared.supports(Feature::CheckedFiles) && self.has_records(dir)? => {
+            Ok(None) if !is_old_log(&*self.disk, dir)? && self.has_records(dir)? => {
                 checkpointed.unwrap_or_else(unnamed)
             }
             Ok(_) => checkpointed.unwrap_or(topic.id),
@@ -234,7 +233,9 @@ impl<F: Fetchers> Reconciler<F> {
             return None;
         }
         let id = self.owner_of(dir_name);
-        Some((id, leftover(image, &name, id)))
+        // A doubt keeps the directory.
+        let is_old = is_old_log(&*self.disk, &self.logs_dir.join(dir_name)).unwrap_or(true);
+        Some((id, leftover(image, &name, id, is_old)))
     }
 
     /// The topic id that a directory holds, or zero. The id in a stray's name may be a guess.

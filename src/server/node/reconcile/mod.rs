@@ -22,6 +22,8 @@ mod open;
 mod promised;
 mod reload;
 mod remembered;
+#[cfg(test)]
+mod tests;
 pub(super) mod throttles;
 mod watermarks;
 
@@ -156,8 +158,7 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let evidence = &self.petitions.evidence;
         evidence.report_soon();
-        let (upgraded, caught_up) = (self.enable_checked_file(image), evidence.take_caught_up());
-        if upgraded || caught_up {
+        if evidence.take_caught_up() {
             self.write_checkpoints();
         }
         if let Some(discards) = self.shared.discards()

@@ -116,7 +116,7 @@ impl<F: Fetchers> Reconciler<F> {
                 None => drop(self.take_out(topic_id, index)),
                 Some(topic) if rolled_back || evidence.is_incomplete((topic_id, index)) => {
                     evidence.forget((topic_id, index));
-                    self.tell_loss(image, topic, index, moment);
+                    self.tell_loss(topic, index, moment);
                 }
                 Some(_) => {}
             }
@@ -272,7 +272,7 @@ impl<F: Fetchers> Reconciler<F> {
             );
         }
         if !is_its_own || known.incomplete {
-            self.tell_loss(image, topic, name.partition, moment);
+            self.tell_loss(topic, name.partition, moment);
         }
         // Offsets under the right topic id outlive the directory, and tell the log what it lost.
         let applies = known.topic_id.map_or(is_its_own, |id| id == topic.id);
@@ -323,8 +323,8 @@ impl<F: Fetchers> Reconciler<F> {
                 "records that were durable before are corrupt or missing: check the disk"
             );
             // A recovery election is told of corrupt ranges separately: peers can repair them.
-            if report.lost_flushed || !image.state().holds_recovery_elections() {
-                self.tell_loss(image, topic, name.partition, moment);
+            if report.lost_flushed {
+                self.tell_loss(topic, name.partition, moment);
             }
         } else if report.cut_bytes > 0 || report.removed_segments > 0 {
             purlin_base::warn!(
@@ -341,20 +341,15 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Keeps this replica from being elected for records that it lacks. On a running node, an ISR
     /// member without a directory belongs to a new partition and has lost nothing.
-    fn tell_loss(&self, image: &Image, topic: &Topic, index: PartitionIndex, moment: Moment) {
+    fn tell_loss(&self, topic: &Topic, index: PartitionIndex, moment: Moment) {
         if matches!(moment, Moment::Unconfirmed { .. }) {
             // Reported by `confirm_open`, which has the current replica sets.
             return self.petitions.evidence.lost((topic.id, index));
         }
         let Some(decided) = topic.partition(index) else { return };
         let is_new = moment == Moment::Running && decided.isr.contains(&self.node);
-        if is_new || decided.replicas.len() == 1 {
-            return;
-        }
-        if image.state().holds_recovery_elections() {
+        if !is_new && decided.replicas.len() != 1 {
             self.petitions.evidence.lost((topic.id, index));
-        } else if decided.elr.contains(&self.node) || decided.isr.contains(&self.node) {
-            self.petitions.lost((topic.id, index));
         }
     }
 }

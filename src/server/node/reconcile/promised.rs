@@ -6,7 +6,6 @@
 use super::{Fetchers, Reconciler, checked};
 use crate::log::{read_small, replace_small};
 use crate::replica::seal::Acknowledged;
-use crate::types::version::Feature;
 use crate::types::{PartitionIndex, TopicId};
 
 const FILE: &str = "promised-offsets";
@@ -26,7 +25,7 @@ impl<F: Fetchers> Reconciler<F> {
             ))
         });
         let rows: Rows = rows.collect();
-        if rows.is_empty() || !self.shared.supports(Feature::HandoverRefusals) {
+        if rows.is_empty() {
             return;
         }
         let bytes = checked::encode(&rows);

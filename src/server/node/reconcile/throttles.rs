@@ -14,7 +14,6 @@ use crate::settings::broker::FOLLOWER_REPLICATION_THROTTLED_RATE as RATE;
 use crate::settings::topic::{
     FOLLOWER_REPLICATION_THROTTLED_REPLICAS, LEADER_REPLICATION_THROTTLED_REPLICAS,
 };
-use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,9 +113,6 @@ fn listed_partitions(
     image: &Image,
     node: NodeId,
 ) -> Option<BTreeSet<(TopicId, Option<PartitionIndex>)>> {
-    if !image.state().metadata_version().supports(Feature::KafkaReassignments) {
-        return None;
-    }
     let mut found = None;
     for topic in image.topics() {
         let configs = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));

@@ -8,7 +8,6 @@ use super::{Fetchers, Reconciler};
 use crate::env::disk::{Disk, OpenMode};
 use crate::log::read_small;
 use crate::partition::Watermark;
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::{Buf as _, BufMut as _};
 use purlin_base::ordered::CollectTree as _;
@@ -36,12 +35,11 @@ impl WatermarkFile {
         self.rows.is_some() && !self.is_outdated && !node.table.has_active()
     }
 
-    /// The file's next content, if it has to be written and the metadata version allows that.
+    /// The file's next content, if it has to be written.
     pub(in crate::node) fn refresh<F: Fetchers>(
         &mut self,
         node: &Reconciler<F>,
     ) -> Option<Vec<u8>> {
-        node.shared.supports(Feature::HighWatermarks).then_some(())?;
         let partitions = if self.rows.is_some() { node.table.active() } else { node.table.all() };
         let rows = self.rows.get_or_insert_default();
         for partition in partitions {
