@@ -193,10 +193,12 @@ pub(super) fn merged(
     check_keys(change)?;
     let mut next = match change {
         ConfigChange::Incremental(_) => current.clone(),
-        // Clients do not see these, so they cannot repeat them.
+        // Clients do not see these or have not set them, so they do not repeat them.
         ConfigChange::Replace(_) => {
             let hidden = current.iter().filter(|(name, _)| {
-                defaults::is_published(name) || HIDDEN_CONFIGS.contains(&name.as_str())
+                defaults::is_published(name)
+                    || HIDDEN_CONFIGS.contains(&name.as_str())
+                    || migration::outlasts_replacement(current, name)
             });
             hidden.map(|(name, value)| (name.clone(), value.clone())).collect_tree()
         }

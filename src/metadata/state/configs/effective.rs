@@ -149,7 +149,7 @@ impl<'a> ConfigLayers<'a> {
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
         let own = settings::owner(name) != Owner::TopicOrCluster;
         let yields =
-            migration::is_kept(self.broker_default, name) && self.statics.0.contains_key(name);
+            migration::yields(self.broker_default, name) && self.statics.0.contains_key(name);
         [
             (self.broker.filter(|_| own), ConfigSource::Broker),
             (self.broker_default.filter(|_| !yields), ConfigSource::BrokerDefault),

@@ -4,8 +4,8 @@
 //! more, and self-healing respects the pins that clusters have had since version 4.
 //!
 //! Invariant: a value that a user has set stays in force. The metadata does not know the nodes' own
-//! settings, which a config of the cluster would override. So [`KEPT_SETTINGS`] lists the configs that
-//! yield to them, until a user sets or deletes such a config.
+//! settings, which a config of the cluster would override. So [`KEPT_SETTINGS`] lists the stored
+//! configs, which yield to them until a user sets or deletes such a config by name.
 
 use super::super::configs::{self, ConfigResource};
 use super::super::{ConfigChange, ConfigMap, Delta, State};
@@ -78,17 +78,24 @@ pub(super) fn store(state: &mut State, delta: &mut Delta) {
     let kept = kept_values(state);
     let mut cluster = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
     cluster.extend(kept.iter().map(|one| (one.name.to_owned(), one.value.to_owned())));
-    let yielding =
-        kept.iter().map(|one| one.name).filter(|name| settings::owner(name) == Owner::Node);
-    let list = Vec::from_iter(yielding).join(",");
+    let list = Vec::from_iter(kept.iter().map(|one| one.name)).join(",");
     if !list.is_empty() {
         cluster.insert(KEPT_SETTINGS.to_string(), list);
     }
     configs::store(state, &ConfigResource::BrokerDefault, cluster, delta);
 }
 
-/// Whether the cluster has this config only from an upgrade, so that a node's own setting overrides it.
-pub(in super::super) fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool {
+/// Whether a node's own setting overrides this config of the cluster.
+pub(in super::super) fn yields(cluster: Option<&ConfigMap>, name: &str) -> bool {
+    is_kept(cluster, name) && settings::owner(name) == Owner::Node
+}
+
+/// Whether these configs have the key only from an upgrade, so that replacing them all must keep it.
+pub(in super::super) fn outlasts_replacement(configs: &ConfigMap, name: &str) -> bool {
+    name == KEPT_SETTINGS.name || is_kept(Some(configs), name)
+}
+
+fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool {
     let list = cluster.and_then(|configs| configs.get(KEPT_SETTINGS.name));
     list.is_some_and(|list| settings::entries(list).any(|kept| kept == name))
 }
@@ -97,7 +104,7 @@ pub(in super::super) fn is_kept(cluster: Option<&ConfigMap>, name: &str) -> bool
 pub(in super::super) fn note_chosen(configs: &mut ConfigMap, change: &ConfigChange) {
     let is_named = |name: &str| match change {
         ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == name),
-        ConfigChange::Replace(_) => true,
+        ConfigChange::Replace(all) => all.iter().any(|(key, _)| key == name),
     };
     let Some(list) = configs.remove(KEPT_SETTINGS.name) else { return };
     let rest = Vec::from_iter(settings::entries(&list).filter(|name| !is_named(name))).join(",");

@@ -18,7 +18,7 @@ mod old_keys;
 mod old_rules;
 
 pub use kept::{Kept, kept_values};
-pub(super) use kept::{is_kept, note_chosen};
+pub(super) use kept::{note_chosen, outlasts_replacement, yields};
 pub(super) use old_rules::OldRule;
 
 use super::proposal::{Extension, Proposal};

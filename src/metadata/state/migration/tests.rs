@@ -1,5 +1,6 @@
 //! The entry, and each default before and after it.
 
+use super::super::command::{AlterConfigs, ConfigAlteration, ConfigChange};
 use super::super::configs::{ConfigResource, StaticConfigs, defaults::layers, tier};
 use super::super::proposal::{Extension, Proposal};
 use super::super::rebalance::Disk;
@@ -140,6 +141,23 @@ fn a_nodes_own_setting_overrides_a_kept_value_until_a_user_sets_that() {
     }
     assert_eq!(turned_on(&script.state, &OPTED_IN), ALL[3..5]);
     assert!(!script.state.configs(&CLUSTER).expect("stored").contains_key(KEPT_SETTINGS.name));
+}
+
+#[test]
+fn replacing_the_clusters_configs_keeps_the_kept_values_that_it_does_not_name() {
+    let mut script = founded(MetadataVersion::INITIAL);
+    migrate(&mut script.state);
+    let mut replace = |configs: &[(&str, &str)]| {
+        let all = configs.iter().map(|(name, value)| ((*name).into(), Some((*value).into())));
+        let change = ConfigChange::Replace(all.collect());
+        let resources = vec![ConfigAlteration { resource: CLUSTER, change }];
+        script.apply(Command::AlterConfigs(AlterConfigs { resources, validate_only: false }));
+        turned_on(&script.state, &[])
+    };
+    assert_eq!(replace(&[("log.retention.ms", "-1")]), ["grace", "soft pins"]);
+    let chosen = [(REBALANCE_AUTO_ENABLE.name, "false")];
+    assert_eq!(replace(&chosen), ["grace", "soft pins"]);
+    assert_eq!(replace(&[]), ["rebalancing", "grace", "soft pins"], "the user had set it");
 }
 
 #[test]

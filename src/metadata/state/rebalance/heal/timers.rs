@@ -23,7 +23,7 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
     let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
     let cluster = state.configs(&ConfigResource::BrokerDefault);
     let overriding =
-        setting.filter(|_| migration::is_kept(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
+        setting.filter(|_| migration::yields(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
     match own.or(overriding).or(stored(cluster)).or(setting) {
         Some(ms) => u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN)),
         None => state.healing.on_by_default.then_some(NODE_TIMEOUT_MS_DEFAULT),
