@@ -3,6 +3,7 @@
 use super::handshake::{
     self, Class, Hello, Identity, NoAnswer, Reason, Refusal, VERSIONS, Welcome,
 };
+use super::protocol::Sighting;
 use super::relay::{Order, Relay};
 use super::tls::{self, Socket};
 use super::{Error, Own};
@@ -307,12 +308,17 @@ pub async fn identify(address: &str, trust: Option<&Trust>) -> Result<Identity, 
 /// The process at `address`, also if it refuses the connection. An address that drops packets costs
 /// little time, while a busy process that has accepted the connection gets `RPC_CONNECT_MS_MAX`.
 pub async fn who_responds(address: &str, trust: Option<&Trust>) -> Option<Identity> {
+    Some(sight(address, trust).await?.identity)
+}
+
+/// As [`who_responds`], with what the process's protocol versions say about it.
+pub async fn sight(address: &str, trust: Option<&Trust>) -> Option<Sighting> {
     let hello = hello_of_nobody(IncarnationId::ZERO, "");
     let connected_by = Instant::now() + Duration::from_millis(2 * RPC_PROBE_MS);
     let greeting = greet(address, Class::Probe, &hello, trust, None, connected_by);
     let within = Duration::from_millis(RPC_CONNECT_MS_MAX);
     let (_, answer) = timeout(within, greeting).await.ok()?.ok()?;
-    Some(identity_in(&answer).clone())
+    Some(Sighting::of(answer))
 }
 
 /// The node at `address`, if it accepts plaintext. An error if no node listens there.

@@ -30,8 +30,9 @@ pub const MAGIC: [u8; 4] = *b"PRLN";
 /// The layout of the first bytes.
 const LAYOUT: u8 = 1;
 
-/// The protocol versions that this release speaks, oldest and newest.
-pub const VERSIONS: (u16, u16) = (1, 1);
+/// The protocol versions that this release speaks, oldest and newest. A node's
+/// [`Protocol`](super::Protocol) says which of them it offers.
+pub const VERSIONS: (u16, u16) = (1, 3);
 
 /// Bytes before the hello, and before its answer.
 const PREAMBLE_BYTES: usize = 8;

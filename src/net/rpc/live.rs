@@ -4,6 +4,7 @@
 //! with one id are never both listened to.
 
 use super::handshake::Class;
+use super::protocol::Protocol;
 use super::transport::End;
 use super::turnstile::Turnstile;
 use crate::env::budget::Budget;
@@ -35,6 +36,10 @@ pub(super) struct Live {
     events: broadcast::Sender<Disconnected>,
     /// How connections are authenticated, on a secure node.
     pub(super) trust: Option<Arc<Trust>>,
+    /// Which versions new connections are offered.
+    pub(super) protocol: Mutex<Protocol>,
+    /// The rpc address of the last member that was refused because of its protocol versions.
+    pub(super) older_caller: Mutex<Option<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -73,7 +78,18 @@ pub(super) const OURS: &str = "closed by this node";
 impl Live {
     pub(super) fn new(trust: Option<Arc<Trust>>) -> Arc<Self> {
         let (events, _) = broadcast::channel(RPC_EVENTS_MAX);
-        Arc::new(Self { table: Mutex::default(), events, trust })
+        Arc::new(Self {
+            table: Mutex::default(),
+            events,
+            trust,
+            protocol: Mutex::default(),
+            older_caller: Mutex::default(),
+        })
+    }
+
+    /// The oldest and the newest protocol version to offer now.
+    pub(super) fn versions(&self) -> (u16, u16) {
+        self.protocol.lock().versions()
     }
 
     pub(super) fn take_turns_above(&self, frame_bytes: usize) {

@@ -2,7 +2,7 @@
 
 use super::bulk;
 use super::dial::{dial_by, hello_of, probe};
-use super::handshake::{Class, Identity};
+use super::handshake::{Class, Hello, Identity};
 use super::live::{Live, OURS, Place};
 use super::pool::Origin;
 use super::relay::{self, Order, Relay};
@@ -218,7 +218,8 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     async fn open(&self, is_relayed: bool) -> Dialled<Req, Resp> {
-        let hello = hello_of(&self.own, Some(self.node));
+        let versions = self.live.versions();
+        let hello = Hello { versions, ..hello_of(&self.own, Some(self.node)) };
         let trust = self.live.trust.as_deref();
         let relay = self.relay.as_deref().filter(|_| is_relayed);
         let detour = relay.map(|relay| (relay, Order::new(self.node, self.class)));

@@ -4,6 +4,7 @@ use super::dial::{self, Alive, dial, hello_of_nobody, name_the_port};
 use super::handshake::{Class, Identity};
 use super::live::{Disconnected, Live};
 use super::peer::{BulkPeer, ControlPeer, RaftPeer, Slot, call_over, fits, start};
+use super::protocol::Protocol;
 use super::relay::{Hop, Relay};
 use super::service::{
     ClusterRequest, ClusterResponse, RaftRequest, RaftResponse, ReplicaRequest, ReplicaResponse,
@@ -126,6 +127,16 @@ impl Pool {
         let (own, live) = (Arc::new(own), Live::new(trust));
         let relay = Relay::new(Arc::clone(&own), Arc::clone(&live));
         Self { own, live, relay, tunnels: Arc::default(), slots: Arc::default() }
+    }
+
+    /// Sets the protocol versions of new connections, in both directions.
+    pub fn speak(&self, protocol: Protocol) {
+        *self.live.protocol.lock() = protocol;
+    }
+
+    /// The rpc address of the last member that called with no protocol version in common.
+    pub fn older_caller(&self) -> Option<String> {
+        self.live.older_caller.lock().clone()
     }
 
     fn origin(&self) -> Origin<'_> {

@@ -31,6 +31,7 @@ use crate::limits::{
 use crate::metrics;
 use crate::security::trust::Subject;
 use futures::{FutureExt as _, StreamExt as _};
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -106,8 +107,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
         self
     }
 
-    /// Serves until the shutdown begins; then every connection is closed.
-    pub async fn serve(self, listener: TcpListener, mut shutdown: Shutdown) {
+    /// Serves until the shutdown begins; then every connection is closed. A borrowed listener can
+    /// go to another server afterwards.
+    pub async fn serve(self, listener: impl Borrow<TcpListener>, mut shutdown: Shutdown) {
+        let listener: &TcpListener = listener.borrow();
         loop {
             let accepted = tokio::select! {
                 () = shutdown.wait() => return,
@@ -397,14 +400,21 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
     }
 
     fn refusal(&self, reason: Reason, text: impl Into<String>) -> Refusal {
-        Refusal::new((*self.identity).clone(), reason, text)
+        let versions = self.pool.live.versions();
+        Refusal { versions, ..Refusal::new((*self.identity).clone(), reason, text) }
     }
 
     /// Who may come in, as far as the hello and the certificate tell. Gives the version to speak.
     fn look_at(&self, class: Class, hello: &Hello, peer: Option<&Subject>) -> Result<u16, Refusal> {
         let own = self.pool.own();
-        let version = hello.versions.1.min(VERSIONS.1);
-        if version < hello.versions.0.max(VERSIONS.0) {
+        let (oldest, newest) = self.pool.live.versions();
+        // Every release may ask who is here.
+        let oldest = if class == Class::Probe { VERSIONS.0 } else { oldest };
+        let version = hello.versions.1.min(newest);
+        if version < hello.versions.0.max(oldest) {
+            if hello.cluster_id == Some(own.cluster_id) {
+                *self.pool.live.older_caller.lock() = Some(hello.rpc.clone());
+            }
             let text = format!("release {} speaks other protocol versions", dial::release());
             return Err(self.refusal(Reason::Version, text));
         }

@@ -4,9 +4,8 @@
 //! other. It accepts no call, so no other node counts it as the owner of its id.
 
 use super::gate::Gate;
-use super::handshake::{
-    Class, Identity, Reason, Refusal, VERSIONS, Welcome, read_hello, write_answer,
-};
+use super::handshake::{Class, Identity, Reason, Refusal, Welcome, read_hello, write_answer};
+use super::protocol::STARTING;
 use super::tls::Socket;
 use crate::limits::{RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX};
 use crate::security::trust::Trust;
@@ -69,7 +68,7 @@ async fn respond(
     };
     let (class, hello) = read_hello(&mut socket).await.ok()?;
     let answer = if class == Class::Probe && hello.cluster_id.is_none() {
-        Ok(Welcome { identity: own.clone(), version: hello.versions.1.min(VERSIONS.1) })
+        Ok(Welcome { identity: own.clone(), version: hello.versions.1.min(STARTING) })
     } else {
         Err(Refusal::new(own.clone(), Reason::Busy, "the node is starting"))
     };

@@ -61,6 +61,33 @@ async fn the_newest_common_version_is_spoken_and_none_is_refused_by_name() {
 }
 
 #[tokio::test]
+async fn an_older_release_is_a_peer_only_at_the_previous_metadata_version() {
+    use crate::rpc::{Protocol, Stage, sight};
+    use crate::types::version::{MetadataVersion, VersionGate};
+
+    let server = node(1, 1).await;
+    let hello = dial::hello_of(&own(1, 2, 2, "127.0.0.1:1"), Some(NodeId(1)));
+    let older = Hello { versions: (1, 1), ..hello.clone() };
+    let probe = Hello { versions: (1, 1), ..dial::hello_of_nobody(IncarnationId::ZERO, "") };
+    let serving = |version| Protocol::Serving(VersionGate::new(version));
+    for (protocol, is_peer, stage) in [
+        (serving(MetadataVersion::PREVIOUS), true, Stage::Serving),
+        (Protocol::CatchingUp, true, Stage::Starting),
+        (Protocol::Migrating, false, Stage::Starting),
+        (serving(MetadataVersion::LATEST), false, Stage::Serving),
+    ] {
+        server.pool.speak(protocol.clone());
+        let refusal = say(&server.address, Class::Raft, &older).await.err();
+        let reason = refusal.and_then(|refusal| refusal.reason());
+        assert_eq!(reason, (!is_peer).then_some(Reason::Version), "{protocol:?}");
+        assert_eq!(server.pool.older_caller().is_none(), is_peer, "{protocol:?}");
+        say(&server.address, Class::Raft, &hello).await.expect("this release is a peer");
+        say(&server.address, Class::Probe, &probe).await.expect("every release may probe");
+        assert_eq!(sight(&server.address, None).await.expect("it responds").stage, stage);
+    }
+}
+
+#[tokio::test]
 async fn a_newer_layout_class_or_hello_gets_a_refusal_that_names_our_versions() {
     let server = node(1, 1).await;
     let hello = dial::hello_of(&own(1, 2, 2, "127.0.0.1:1"), None);

@@ -74,10 +74,10 @@ async fn golden_welcome_and_refusal() {
     let refusal = Err(Refusal::new(identity, Reason::Duplicate, "no"));
     let mut bytes = Vec::new();
     write_answer(&mut bytes, &refusal).await.expect("written");
-    let tail = "040002000000000000006e6f01000100";
+    let tail = "040002000000000000006e6f01000300";
     assert_eq!(hex(&bytes), format!("50524c4e010100{:02x}01{who}{tail}", 1 + 45 + 16));
     assert_eq!(read_answer(&mut bytes.as_slice()).await.expect("reads"), refusal);
-    assert_eq!(VERSIONS, (1, 1));
+    assert_eq!(VERSIONS, (1, 3));
 }
 
 #[test]

@@ -59,7 +59,7 @@ pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
 /// The content, the user, the address and the listener.
 type Opening = (u8, String, IpAddr, String);
 
-/// A caller has groups only from `Feature::GroupPrincipals` on. An older node would refuse the stream.
+/// The groups follow the opening only if the caller has any.
 fn encode(carries: Carries, caller: &Session) -> Bytes {
     let Session { principal, address, listener, groups } = caller;
     let opening = (carries as u8, principal.name(), address, &**listener);
@@ -138,7 +138,8 @@ pub(super) async fn open(
 }
 
 async fn dial(pool: &Pool, node: NodeId, address: &str, end: &End) -> Result<Arc<Tunnel>, String> {
-    let (hello, trust) = (hello_of(pool.own(), Some(node)), pool.live.trust.as_deref());
+    let hello = Hello { versions: pool.live.versions(), ..hello_of(pool.own(), Some(node)) };
+    let trust = pool.live.trust.as_deref();
     let detour = pool.relay.via(node).map(|_| (&*pool.relay, Order::new(node, Class::Bulk)));
     let dialled = dial_by(address, Class::Probe, &hello, trust, detour).await;
     let (socket, welcome) = dialled.map_err(|error| error.to_string())?;

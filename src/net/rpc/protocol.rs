@@ -1,0 +1,87 @@
+//! Which protocol versions a node offers, and what they tell others about it.
+//!
+//! | Version | Offered by |
+//! |---|---|
+//! | 1 | releases up to 0.1.4, and this one while they may be its peers |
+//! | 2 | this release |
+//! | 3 | this release, once its cluster needs no migration |
+//!
+//! The calls are the same in all three.
+//!
+//! Invariant: a node that may migrate its cluster, or whose cluster is finalised, has no version in
+//! common with an older release. Only a probe is answered in any version.
+
+use super::handshake::{Identity, Refusal, VERSIONS, Welcome};
+use crate::types::version::{MetadataVersion, VersionGate};
+
+/// The only version that older releases speak.
+const OLDER: u16 = VERSIONS.0;
+/// The newest version that a node offers before it serves.
+pub(super) const STARTING: u16 = 2;
+const SERVING: u16 = VERSIONS.1;
+
+/// What a node is doing, as far as that decides whom it talks to.
+#[derive(Debug, Clone)]
+pub enum Protocol {
+    /// Its cluster may need a migration.
+    Migrating,
+    /// Its own metadata needs a migration, but its cluster's does not.
+    CatchingUp,
+    /// It accepts older releases until its directory records a version that they cannot run.
+    Serving(VersionGate),
+}
+
+impl Default for Protocol {
+    fn default() -> Self {
+        Self::Serving(VersionGate::default())
+    }
+}
+
+impl Protocol {
+    /// The oldest and the newest version to offer.
+    pub(super) fn versions(&self) -> (u16, u16) {
+        match self {
+            Self::Migrating => (STARTING, STARTING),
+            Self::CatchingUp => (OLDER, STARTING),
+            Self::Serving(gate) if gate.version() > MetadataVersion::PREVIOUS => {
+                (STARTING, SERVING)
+            }
+            Self::Serving(_) => (OLDER, SERVING),
+        }
+    }
+}
+
+/// What a node's response to a probe proves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It runs a release up to 0.1.4.
+    Older,
+    /// It runs this release, and says nothing about its cluster.
+    Starting,
+    /// It runs this release, in a cluster that needs no migration.
+    Serving,
+}
+
+/// A node that has responded to a probe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sighting {
+    pub identity: Identity,
+    pub stage: Stage,
+}
+
+impl Sighting {
+    /// Reads the response to a probe that offered every version.
+    pub(super) fn of(answer: Result<Welcome, Refusal>) -> Self {
+        let (identity, newest) = match answer {
+            Ok(welcome) => (welcome.identity, welcome.version),
+            // A refusal may name all that the release can speak, whatever the node is doing.
+            Err(refusal) => (refusal.identity, refusal.versions.1.min(STARTING)),
+        };
+        let stage = match newest {
+            ..STARTING => Stage::Older,
+            STARTING => Stage::Starting,
+            SERVING.. => Stage::Serving,
+        };
+        Self { identity, stage }
+    }
+}
