@@ -3,10 +3,12 @@
 mod access;
 mod bounds;
 mod links;
+mod migration;
 mod serve;
 mod start;
 
-pub use start::{start, start_boxed};
+pub use migration::ask_version;
+pub use start::{start, start_node};
 
 use super::Error;
 use super::contact::Contact;
@@ -22,7 +24,6 @@ use super::raft::{self, Running, Voter};
 use super::state::{Command, Refusal, RegisterBroker, Response};
 use crate::env::clock::Clock;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS, REGISTRATION_MS_MAX};
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -194,9 +195,7 @@ impl Handle {
         Box::pin(async move {
             let call = ControlCall::Diverged(self.0.proposer.node_id);
             let within = Duration::from_millis(crate::limits::quorum::DIVERGENCE_REPORT_MS_MAX);
-            self.0.voter.divergence().is_some()
-                && self.image().state().metadata_version().supports(Feature::DivergedNodes)
-                && self.0.asker.ask(call, within).await.is_ok()
+            self.0.voter.divergence().is_some() && self.0.asker.ask(call, within).await.is_ok()
         })
     }
 
@@ -303,7 +302,6 @@ impl Handle {
     /// cannot be told now.
     pub async fn matches_controller(&self) -> Option<bool> {
         let before = self.image();
-        before.state().metadata_version().supports(Feature::MetadataDigest).then_some(())?;
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
         let answer = self.ask(ControlCall::Digest, within).await.ok()?;
         let ControlAnswer::Digest { applied_count, digest } = answer else { return None };

@@ -34,7 +34,7 @@ pub use controller::{
     Admission, Admitted, Heartbeat, HeartbeatAnswer, Quorum, QuorumReplica, admission_answer,
     admission_call,
 };
-pub use handle::{Handle, Status, start, start_boxed};
+pub use handle::{Handle, Status, ask_version, start, start_node};
 pub use image::Image;
 pub use peers::{Answer, NoPeers, Peers, RaftCall};
 pub use publisher::Subscription;

@@ -52,6 +52,8 @@ pub(super) struct Proposer {
     pub(super) membership_turn: Mutex<()>,
     permits: Semaphore,
     stopped: AtomicBool,
+    /// While the node migrates, it does not count as leading, so no duty of the controller runs.
+    paused: AtomicBool,
 }
 
 impl fmt::Debug for Proposer {
@@ -92,7 +94,21 @@ impl Proposer {
             membership_turn: Mutex::default(),
             permits,
             stopped,
+            paused: AtomicBool::new(false),
         }
+    }
+
+    /// The same proposer, which does not lead until [`Self::resume`].
+    pub(super) fn paused(self) -> Self {
+        Self { paused: AtomicBool::new(true), ..self }
+    }
+
+    pub(super) fn resume(&self) {
+        self.paused.store(false, Ordering::Release);
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.paused.load(Ordering::Acquire)
     }
 
     /// From now on every proposal fails.
@@ -117,6 +133,7 @@ impl Proposer {
         let roles = self.raft.roles();
         let alone = || roles.membership_config.membership().voter_ids().count() < 2;
         roles.state == ServerState::Leader
+            && !self.is_paused()
             && (alone() || (self.hears_of_a_quorum() && !self.log.is_stalled()))
     }
 

@@ -11,6 +11,9 @@ use serde::Serialize;
 
 const STATUS: &str = "purlin cluster upgrade status";
 
+/// The oldest version that a cluster can run.
+const OLDEST: i64 = MetadataVersion::PREVIOUS.level() as i64;
+
 /// Commands about the metadata version.
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum UpgradeCommand {
@@ -27,7 +30,7 @@ pub(in crate::cli) enum UpgradeCommand {
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct FinalizeArgs {
     /// The metadata version to finalise [default: the latest]
-    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(i16).range(OLDEST..))]
     to: Option<i16>,
     /// Check that every node supports it, and change nothing
     #[arg(long)]
@@ -42,6 +45,8 @@ struct Status {
     /// The newest version that this tool or any node supports.
     latest: MetadataVersion,
     nodes: Vec<NodeRow>,
+    /// The settings that finalising stores, each with its reason.
+    kept: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -67,23 +72,24 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
     if reports.is_empty() {
         return Err(Failure::new("no node responds at its advertised address", "purlin node list"));
     }
-    let (finalized, versions) = match reports.values().flatten().max_by_key(|r| r.applied_count) {
-        Some(report) => (report.finalized, report.versions.clone()),
-        // Only nodes of the first release responded.
-        None => {
-            let versions = brokers.iter().map(|broker| {
-                let only = reports.contains_key(&broker.id).then_some(MetadataVersion::INITIAL);
-                NodeVersions { node: broker.id, min: only, max: only }
-            });
-            (MetadataVersion::INITIAL, versions.collect())
-        }
+    let Some(report) = reports.values().flatten().max_by_key(|report| report.applied_count) else {
+        return Err(Failure::new("no node reports its metadata version", "purlin cluster health"));
     };
+    let versions = report.versions.clone();
+    // A node of the previous release does not know these.
+    let current = reports.values().flatten().filter(|other| other.finalized == report.finalized);
+    let kept = current.map(|other| &other.kept).find(|kept| !kept.is_empty());
     let latest = versions.iter().filter_map(|v| v.max).fold(MetadataVersion::LATEST, Ord::max);
     let row = |versions: NodeVersions| NodeRow {
         reachable: reports.contains_key(&versions.node),
         versions,
     };
-    Ok(Status { finalized, latest, nodes: versions.into_iter().map(row).collect() })
+    Ok(Status {
+        finalized: report.finalized,
+        latest,
+        nodes: versions.into_iter().map(row).collect(),
+        kept: kept.cloned().unwrap_or_default(),
+    })
 }
 
 async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
@@ -106,17 +112,26 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     } else {
         admin.finalize(target, args.dry_run).await.map_err(|e| Failure::of_change(e, STATUS))?;
         if args.dry_run {
-            format!("every node supports metadata version {target}; nothing was changed\n")
+            let kept = listed("finalising would store", &status.kept);
+            format!("every node supports metadata version {target}; nothing was changed\n{kept}")
         } else {
             status.finalized = target;
-            format!("finalised metadata version {target} (was {current})\n")
+            let kept = listed("stored", &status.kept);
+            format!("finalised metadata version {target} (was {current})\n{kept}")
         }
     };
     args.cluster.output.one(&status, |_| Ok(text))
 }
 
+/// A line for each setting.
+fn listed(verb: &str, kept: &[String]) -> String {
+    let lines: Vec<String> = kept.iter().map(|setting| format!("{verb} {setting}\n")).collect();
+    lines.concat()
+}
+
 fn as_text(status: &Status) -> Result<String, Failure> {
-    let Status { finalized, latest, nodes } = status;
+    let Status { finalized, latest, nodes, kept } = status;
+    let kept = listed("finalising will store", kept);
     let behind = nodes.iter().filter(|row| row.versions.max < Some(*latest));
     let behind: Vec<String> = behind.map(|row| format!("node {}", row.versions.node)).collect();
     let next = if finalized == latest {
@@ -127,5 +142,5 @@ fn as_text(status: &Status) -> Result<String, Failure> {
         format!("next: restart with the new binary: {}", name_some(&behind))
     };
     let nodes = table(&["node", "min", "max", "reachable"], nodes)?;
-    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{next}\n"))
+    Ok(format!("metadata version {finalized}, latest {latest}\n\n{nodes}\n{kept}{next}\n"))
 }

@@ -173,12 +173,7 @@ fn next_steps(args: &RecoverArgs, outcome: &Outcome) -> String {
         );
     }
     text += "Replace lost nodes with `purlin node join` on empty directories.\n";
-    text += match plan.restores_replication {
-        true => "Topics regain their replication factors as nodes join.\n",
-        false => {
-            "Then restore each topic with `purlin topic alter TOPIC --replication-factor N`.\n"
-        }
-    };
+    text += "Topics regain their replication factors as nodes join.\n";
     text
 }
 

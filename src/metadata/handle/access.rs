@@ -5,18 +5,13 @@ use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::metadata::controller::ControlCall;
 use crate::metadata::{Error, proposer};
 use crate::security::access::{Change, DecoyKey};
-use crate::types::version::Feature;
 use std::time::Duration;
 
 impl Handle {
     /// Commits validated changes as one entry, and waits until it is applied here. Without changes,
     /// it only brings this node's image up to date.
     pub async fn alter_access(&self, mut changes: Vec<Change>) -> Result<(), Error> {
-        // An older controller could not decode the call.
         let image = self.image();
-        let version = image.state().metadata_version();
-        let feature = Change::feature_of(&changes).unwrap_or(Feature::Security);
-        version.require(feature, "this change").map_err(Error::Failed)?;
         let sets_password = changes.iter().any(|it| matches!(it, Change::SetCredential { .. }));
         if sets_password && image.state().access().decoy_key().is_none() {
             changes.push(Change::SetDecoyKey(Some(DecoyKey::generate())));

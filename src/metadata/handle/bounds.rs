@@ -13,17 +13,8 @@ use tokio::time::Instant;
 impl Handle {
     /// Commits the change, and waits until it is applied here.
     pub async fn change_mirror(&self, change: mirror::Change) -> Result<(), Error> {
-        self.image()
-            .state()
-            .metadata_version()
-            .require(change.feature(), "a mirror")
-            .map_err(Error::Failed)?;
-        self.commit(
-            ControlCall::Mirror(change),
-            Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS),
-        )
-        .await
-        .map(drop)
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        self.commit(ControlCall::Mirror(change), within).await.map(drop)
     }
 
     /// Commits the change, and waits until it is applied here.

@@ -42,6 +42,10 @@ impl Handle {
     /// Why nothing was done.
     pub async fn serve_control(&self, call: &Payload) -> Result<Payload, Declined> {
         let call: ControlCall = wire::unpack(call)?;
+        // Voters compare their histories in an election.
+        if self.is_paused() && !matches!(call, ControlCall::History(_)) {
+            return Err(Declined("this node is migrating its metadata".to_owned()));
+        }
         Ok(wire::pack(&self.0.control_service.answer(call).await))
     }
 
@@ -64,7 +68,8 @@ impl Handle {
             return Err(Declined("only admission can be asked for without an id".to_owned()));
         };
         // Until the first node has let itself in, its id is free: whoever asks comes again later.
-        if self.image().state().nodes().next().is_none() {
+        // The same goes for the time of a migration.
+        if self.is_paused() || self.image().state().nodes().next().is_none() {
             let nobody = Error::NotController { here: self.0.proposer.node_id, controller: None };
             return Ok(wire::pack(&ControlAnswer::failed(&nobody)));
         }

@@ -10,6 +10,7 @@ use crate::metadata::controller::{self, Asker};
 use crate::metadata::proposer::Proposer;
 use crate::metadata::publisher::Publisher;
 use crate::metadata::raft::{self, Peer, Running};
+use crate::metadata::state::State;
 use crate::metadata::{Error, MetadataOptions, StartAs};
 use crate::rpc::Disconnected;
 use futures::future::BoxFuture;
@@ -25,6 +26,41 @@ use tokio::sync::{Mutex, Semaphore, broadcast};
 /// # Errors
 /// [`Error::Failed`] when what is on disk can't be read, or belongs to another cluster.
 pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
+    start_member(options, Pause::Never).await
+}
+
+/// As [`start`], but the member [is paused](Handle::is_paused) if its directory or its state needs a
+/// migration. The future is compiled in this crate instead of the caller's.
+pub fn start_node(
+    options: MetadataOptions,
+    is_directory_old: bool,
+) -> BoxFuture<'static, Result<Handle, Error>> {
+    let pause = if is_directory_old { Pause::Always } else { Pause::IfStateIsOld };
+    Box::pin(start_member(options, pause))
+}
+
+/// When a member starts paused.
+#[derive(Debug, Clone, Copy)]
+enum Pause {
+    Never,
+    IfStateIsOld,
+    Always,
+}
+
+impl Pause {
+    fn applies_to(self, state: &State) -> bool {
+        match self {
+            Self::Never => false,
+            // A state without nodes is not old, but has not been founded or replayed yet.
+            Self::IfStateIsOld => {
+                state.metadata_version().needs_migration() && state.nodes().next().is_some()
+            }
+            Self::Always => true,
+        }
+    }
+}
+
+async fn start_member(options: MetadataOptions, pause: Pause) -> Result<Handle, Error> {
     let failed = |error: String| Error::Failed(error);
     let publisher = Publisher::new(options.cluster_id);
     let node = raft::raft_id(options.node_id);
@@ -42,7 +78,8 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
         let members = BTreeMap::of([(node, Peer { rpc: options.rpc.clone() })]);
         raft.initialize(members).await.map_err(|error| failed(error.to_string()))?;
     }
-    let handle = Handle::new(&options, running, publisher);
+    let is_paused = pause.applies_to(publisher.image().state());
+    let handle = Handle::new(&options, running, publisher, is_paused);
     follow_controller(&handle.0.proposer);
     handle.0.voter.start(&handle.image()).await;
     handle.follow_disconnections(&options);
@@ -50,13 +87,13 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     Ok(handle)
 }
 
-/// As [`start`], compiled in this crate instead of the caller's.
-pub fn start_boxed(options: MetadataOptions) -> BoxFuture<'static, Result<Handle, Error>> {
-    Box::pin(start(options))
-}
-
 impl Handle {
-    fn new(options: &MetadataOptions, running: Running, publisher: Arc<Publisher>) -> Self {
+    fn new(
+        options: &MetadataOptions,
+        running: Running,
+        publisher: Arc<Publisher>,
+        is_paused: bool,
+    ) -> Self {
         let (cluster_id, node_id) = (options.cluster_id, options.node_id);
         // As long as it takes a node that does not hear of the controller to count as isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
@@ -64,7 +101,7 @@ impl Handle {
         let peers = Arc::clone(&options.peers);
         let proposer =
             Proposer::new(cluster_id, node_id, engine, log, publisher, peers, quorum_ms_max);
-        let proposer = Arc::new(proposer);
+        let proposer = Arc::new(if is_paused { proposer.paused() } else { proposer });
         let control_service = Arc::new(controller::Service::start(
             Arc::clone(&proposer),
             Arc::clone(&running.voter),
@@ -159,6 +196,9 @@ impl Handle {
             )
             .await
             .map_err(|error| failed(error.to_string()))?;
+        if self.is_paused() {
+            return Ok(());
+        }
         // One task alone tells the image who the controller is; wait until it has.
         let mut changes = self.subscribe();
         let told = async {

@@ -1,9 +1,11 @@
 //! Why a node does not start or did not stop well, in words for people: the cause, then the next
 //! step.
 
+use super::migration::PREVIOUS_RELEASE;
 use crate::config;
 use crate::types::ClusterId;
 use crate::types::text::shell_word;
+use crate::types::version::MetadataVersion;
 use std::io;
 use std::path::PathBuf;
 
@@ -153,6 +155,18 @@ pub enum Error {
         /// Which of the two to upgrade.
         advice: &'static str,
     },
+    /// A start beside an older release would need a migration, and so end a rolling upgrade.
+    #[error(
+        "{nodes}, and this release shares a cluster with an older one only at metadata version {}. \
+         Either stop every node, and start them all with this release, which migrates the cluster \
+         and has no rollback; or first upgrade one node at a time to release {}, and run `purlin \
+         cluster upgrade finalize`. See docs/operating/UPGRADING.md",
+        MetadataVersion::PREVIOUS, PREVIOUS_RELEASE
+    )]
+    OlderRelease {
+        /// Which nodes run which release.
+        nodes: String,
+    },
     /// The flags or files that secure the node cannot work.
     #[error("{cause}; {advice}")]
     Misuse { cause: String, advice: &'static str },
@@ -245,6 +259,7 @@ impl Error {
             | Self::JoinUnfinished { .. }
             | Self::WrongIdentity { .. }
             | Self::OtherProtocol { .. }
+            | Self::OlderRelease { .. }
             | Self::ClusterExists { .. }
             | Self::NotAdmitted { .. }
             | Self::OtherClusterSeed { .. }

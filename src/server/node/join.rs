@@ -39,10 +39,10 @@ pub(super) struct Candidate<'a> {
 impl Candidate<'_> {
     /// Repeats `attempt` while waiting can help. Meanwhile the port says that this node has no
     /// cluster, which a founder needs to hear.
-    pub(super) async fn persist(
+    pub(super) async fn persist<T>(
         &self,
-        mut attempt: impl AsyncFnMut() -> Result<(), Error>,
-    ) -> Result<(), Error> {
+        mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let asking = async {
             loop {
                 match attempt().await {
@@ -90,8 +90,8 @@ enum Asked {
 
 /// Asks the seeds, over and over for a while, until the cluster has let the directory in; then
 /// writes down as what. Asking again for a directory that was let in before changes nothing, but
-/// for the address that other nodes reach it at.
-pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(), Error> {
+/// for the address that other nodes reach it at. Returns the seed that admitted it.
+pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<HostPort, Error> {
     let joining = dir.joining().expect("invariant: only a joining node asks to be let in").clone();
     let known = dir.has_identity().then(|| dir.identity().clone());
     let wanted = known.as_ref().map(|known| known.node_id).or(joiner.wanted);
@@ -133,7 +133,7 @@ pub(super) async fn ask_in(dir: &mut DataDir, joiner: &Joiner<'_>) -> Result<(),
                         node = %admitted.node_id, cluster = %admitted.cluster_id, %seed,
                         "admitted to the cluster"
                     );
-                    return Ok(());
+                    return Ok(seed.clone());
                 }
                 Asked::NotNow(reason) => {
                     if tried.insert(seed.to_string(), reason.clone()).is_none() {

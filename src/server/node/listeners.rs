@@ -113,10 +113,6 @@ impl Listeners {
         self.kafka[0].address
     }
 
-    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        self.kafka.iter().map(|it| it.address).collect()
-    }
-
     pub(super) fn first_advertised(&self) -> &HostPort {
         &self.kafka[0].advertised
     }

@@ -43,6 +43,7 @@ mod losses;
 mod maintenance;
 mod memory;
 mod metrics;
+mod migration;
 mod outage;
 mod ownership;
 mod peers;

@@ -22,7 +22,7 @@ use crate::metadata::state::{Node, Topic};
 use crate::metadata::{self, Admission, Compared, Survivor};
 use crate::rpc::{self, Own, Pool};
 use crate::security::trust::Trust;
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::MetadataVersion;
 use crate::types::{ClusterId, IncarnationId, NodeId, TopicPartition};
 use futures::future::join_all;
 use purlin_base::ordered::{CollectTree as _, Tree};
@@ -52,8 +52,8 @@ pub struct Plan {
     /// The other nodes that stay members.
     pub survivors: Vec<NodeId>,
     pub removed: Vec<NodeId>,
-    /// Whether replication factors return by themselves as nodes join.
-    pub restores_replication: bool,
+    /// Always true, for scripts that read it: replication factors return as nodes join.
+    restores_replication: bool,
     /// This node's replicas with corrupt or missing records.
     pub corrupt: Vec<String>,
     pub topics: Vec<TopicPlan>,
@@ -185,7 +185,7 @@ impl Stopped {
             metadata_index,
             metadata_faults: found.faults.clone(),
             removed: members.difference(&survivors).copied().collect(),
-            restores_replication: state.metadata_version().supports(Feature::ForcedRecovery),
+            restores_replication: true,
             corrupt: corrupt.iter().map(ToString::to_string).collect(),
             topics: state.topics().map(|it| self.plan_topic(it, &survivors, corrupt)).collect(),
             survivors: survivors.into_iter().filter(|id| *id != own).collect(),

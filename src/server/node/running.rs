@@ -39,8 +39,6 @@ pub(super) struct Services {
     pub(super) memory: super::memory::State,
     pub(super) outage: outage::State,
     pub(super) registry: OnceLock<super::registry::Running>,
-    /// Where its Kafka listeners are bound, in the order of its endpoints.
-    pub(super) listeners: OnceLock<Vec<std::net::SocketAddr>>,
 }
 
 impl Deref for Services {
@@ -84,7 +82,6 @@ impl Services {
             lags: Arc::default(),
             outage: outage::State::default(),
             registry: OnceLock::new(),
-            listeners: OnceLock::new(),
         }
     }
 }

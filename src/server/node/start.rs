@@ -1,4 +1,4 @@
-//! The start: directory, listeners, metadata, registration, partitions, clients.
+//! The start: directory, listeners, metadata, migration, registration, partitions, clients.
 
 use super::admin::{self, Phase, Probes};
 use super::advertise;
@@ -15,6 +15,7 @@ use super::lag;
 use super::lifecycle::{Parts, RunningNode, Signals, Task};
 use super::listeners::Listeners;
 use super::maintenance::{self, NodeNotices};
+use super::migration::{self, Migration};
 use super::outage;
 use super::ownership::{Applicant, Ownership};
 use super::peers::PoolPeers;
@@ -59,7 +60,7 @@ use crate::mirror;
 use crate::partition::Table;
 use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
-use crate::rpc::{self, Newcomer, Own, Peers, Pool};
+use crate::rpc::{self, Newcomer, Own, Peers, Pool, Protocol};
 use crate::security::trust::Trust;
 use crate::settings::{Only, broker};
 use crate::types::IncarnationId;
@@ -88,7 +89,8 @@ pub(super) fn start_with(
     config: NodeConfig,
     options: throwaway::Options,
 ) -> Result<RunningNode, Error> {
-    let mut node = launch(config, options, Seeding::default(), || ())?;
+    let launched = launch(config, options, Seeding::default(), Host::Program)?;
+    let mut node = launched.expect("invariant: only a signal interrupts a launch");
     node.become_ready(std::future::pending())?;
     Ok(node.into_running())
 }
@@ -101,8 +103,11 @@ pub(super) fn start_unless_signalled(
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
     let options = throwaway::Options { security, ..Default::default() };
-    let mut node = launch(config, options, seeding, notify_systemd)?;
-    let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
+    let Some(mut node) = launch(config, options, seeding, Host::Process)? else { return Ok(None) };
+    let mut signals = match node.startup.signals.take() {
+        Some(signals) => signals,
+        None => node.startup.control.block_on(async { Signals::listen() })?,
+    };
     node.startup.control.block_on(async { launched(&node.parts) });
     let signalled = async {
         let signal = signals.next().await;
@@ -122,13 +127,26 @@ fn notify_systemd() {
     }
 }
 
-/// Starts everything that needs no controller. Calls `bound` once the ports are.
+/// What a node runs in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Host {
+    /// A process of its own, so it reports to systemd and handles signals.
+    Process,
+    /// A test, or `purlin dev`.
+    Program,
+}
+
+/// Starts everything that needs no controller. `None` if a signal has ended the wait for a migration.
 fn launch(
     mut config: NodeConfig,
     options: throwaway::Options,
     seeding: Seeding,
-    bound: fn(),
-) -> Result<Launched, Error> {
+    host: Host,
+) -> Result<Option<Launched>, Error> {
+    let bound: fn() = match host {
+        Host::Process => notify_systemd,
+        Host::Program => || (),
+    };
     let throwaway::Options { security, tap, ports } = options;
     let started = Instant::now();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
@@ -154,6 +172,12 @@ fn launch(
     }
     if config.mode == StartMode::Join && !data_dir::holds_node(&config.data_dir)? {
         control.block_on(advertise::refuse_taken_rpc(&config))?;
+        if !security.asks_for_security() {
+            control.block_on(migration::check_seeds(&config.seeds))?;
+        }
+    }
+    if config.mode == StartMode::Start {
+        control.block_on(migration::check_directory(&config, &disk))?;
     }
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
     let security = Security::plan(security, &mut config, &dir)?;
@@ -183,6 +207,8 @@ fn launch(
         checked_clock,
         dir,
         started,
+        host,
+        signals: None,
         control,
         data,
     };
@@ -217,6 +243,9 @@ struct Startup {
     checked_clock: Arc<CheckedClock>,
     dir: DataDir,
     started: Instant,
+    host: Host,
+    /// Present if the node has listened for signals during a migration.
+    signals: Option<Signals>,
     control: Runtime,
     data: Runtime,
 }
@@ -238,7 +267,7 @@ enum Outcome {
 /// The node's part of the cluster, before it holds any partition.
 struct Membership {
     metadata: metadata::Handle,
-    broker: Arc<Broker>,
+    peers: Arc<PoolPeers>,
     pool: Pool,
 }
 
@@ -273,7 +302,7 @@ pub(super) async fn listen(
 }
 
 impl Startup {
-    fn launch(mut self, sockets: Sockets, seeding: Seeding) -> Result<Launched, Error> {
+    fn launch(mut self, sockets: Sockets, seeding: Seeding) -> Result<Option<Launched>, Error> {
         let (background, stop_background) = shutdown::channel();
         let is_joining = self.dir.joining().is_some();
         let probes = Arc::new(Probes {
@@ -281,6 +310,8 @@ impl Startup {
             data: self.data.handle().clone(),
             stage: if is_joining {
                 "starting: waiting for a seed to admit this node"
+            } else if migration::is_old(&self.dir) {
+                "starting: migrating the metadata, which needs a majority of the voters"
             } else {
                 "starting: loading the metadata"
             },
@@ -304,11 +335,12 @@ impl Startup {
             }
             None => secure::warn_of_open_ports(self.addresses[1], self.addresses[2]),
         }
-        if is_joining {
-            self.be_admitted(&candidate)?;
-        }
+        let seed = is_joining.then(|| self.be_admitted(&candidate)).transpose()?;
         if let Some(security) = &self.security {
             security.admitted_as(self.dir.identity().node_id)?;
+        }
+        if let Some(seed) = seed {
+            self.control.block_on(migration::check_admission(self.own(), seed, self.trust()))?;
         }
         let ownership = self.check_ownership(&sockets.rpc)?;
         self.listeners.load_built_in()?;
@@ -316,6 +348,12 @@ impl Startup {
         let membership = self.become_member()?;
         let audience = broker::METADATA_COLD_START_QUORUM.get(&self.config.broker);
         membership.metadata.configure_cold_start(&audience);
+        if membership.metadata.is_paused()
+            && matches!(self.migrate(&membership, &sockets.rpc)?, Outcome::Interrupted)
+        {
+            return Ok(None);
+        }
+        let broker = self.broker(&membership)?;
         let handles = Arc::new(self.handles(&membership, &stop_background));
         let (registry, task) = {
             let _inside = self.data.enter();
@@ -327,14 +365,14 @@ impl Startup {
             delivery: Delivery::new(Arc::clone(&handles)),
             handles: Arc::clone(&handles),
             clock: Arc::clone(&self.checked_clock),
-            links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
+            links: Arc::new(super::links::Monitor::new(broker.node_id())),
             auditor: OnceLock::new(),
             admin_file: self.admin_file(),
             services: OnceLock::new(),
             registry: Arc::clone(&registry.registry),
         });
-        tasks.extend(self.serve_nodes(sockets.rpc, &membership, &control));
-        let Membership { metadata, broker, pool } = membership;
+        tasks.extend(self.serve_nodes(sockets.rpc, &membership, &broker, &control));
+        let Membership { metadata, pool, .. } = membership;
         let upkeep = self.trust().map(|trust| Upkeep::new(trust, metadata.clone(), pool.clone()));
         if let Some(upkeep) = upkeep.clone() {
             tasks.push(self.spawn_control("certificates", upkeep.run(stop_background.clone())));
@@ -362,7 +400,6 @@ impl Startup {
         let services = Arc::clone(probes.services.get_or_init(|| Arc::new(services)));
         services.http.topics().use_registry(&registry.registry);
         services.registry.get_or_init(|| registry);
-        services.listeners.get_or_init(|| self.listeners.addresses());
         let (trust, accepts) = (self.trust(), services.outage.accepts_clients.subscribe());
         services.http.open(&self.config, trust.as_deref(), &mut self.listeners, accepts)?;
         control.services.get_or_init(|| Arc::downgrade(&services));
@@ -387,7 +424,7 @@ impl Startup {
             stop_background,
             tasks,
         };
-        Ok(self.serve_clients(ownership, parts, upkeep))
+        Ok(Some(self.serve_clients(ownership, parts, upkeep)))
     }
 
     fn admin_file(&self) -> Option<AdminFile> {
@@ -414,8 +451,8 @@ impl Startup {
         spawn::spawn(name, task)
     }
 
-    /// Asks the seeds until the cluster has let this directory in.
-    fn be_admitted(&mut self, candidate: &Candidate<'_>) -> Result<(), Error> {
+    /// Asks the seeds until the cluster has let this directory in. Returns the seed that did.
+    fn be_admitted(&mut self, candidate: &Candidate<'_>) -> Result<HostPort, Error> {
         let trust = self.trust();
         let joiner = Joiner {
             incarnation: self.incarnation,
@@ -442,17 +479,25 @@ impl Startup {
         self.control.block_on(Ownership::check(&self.dir, disk, applicant, listener))
     }
 
-    /// Starts this node's part of the metadata group, without waiting for the others.
-    fn become_member(&self) -> Result<Membership, Error> {
+    /// Who this process is to other nodes.
+    fn own(&self) -> Own {
         let identity = self.dir.identity();
-        let _inside = self.control.enter();
-        let own = Own {
+        Own {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
             incarnation: self.incarnation,
             rpc: self.advertised_rpc.clone(),
-        };
-        let pool = Pool::with_trust(own, self.trust());
+        }
+    }
+
+    /// Starts this node's part of the metadata group, without waiting for the others.
+    fn become_member(&self) -> Result<Membership, Error> {
+        let identity = self.dir.identity();
+        let _inside = self.control.enter();
+        let pool = Pool::with_trust(self.own(), self.trust());
+        let is_old = migration::is_old(&self.dir);
+        let serving = Protocol::Serving(self.dir.version_gate());
+        pool.speak(if is_old { Protocol::Migrating } else { serving });
         let peers = Arc::new(PoolPeers::new(pool.clone()));
         let start_as = if self.dir.is_initialising() {
             StartAs::Founder
@@ -462,7 +507,7 @@ impl Startup {
             StartAs::Member
         };
         let settings = &self.config.broker;
-        let starting = metadata::start_boxed(MetadataOptions {
+        let options = MetadataOptions {
             disk: Arc::clone(&self.disk),
             dir: self.dir.raft_dir(),
             state_dir: self.dir.state_dir(),
@@ -485,16 +530,63 @@ impl Startup {
                 rebalance_interval_s: broker::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS.get(settings),
             },
             clock: Arc::clone(&self.clock),
-        });
+        };
+        let starting = metadata::start_node(options, is_old);
         let metadata =
             self.control.block_on(starting).map_err(|error| Error::Metadata(error.to_string()))?;
+        Ok(Membership { metadata, peers, pool })
+    }
+
+    /// Runs only Raft until the metadata and the directory need no migration. Otherwise stops Raft.
+    fn migrate(&mut self, membership: &Membership, port: &TcpListener) -> Result<Outcome, Error> {
+        if self.host == Host::Process {
+            self.signals = Some(self.control.block_on(async { Signals::listen() })?);
+        }
+        let migration = Migration {
+            config: &self.config,
+            dir: &self.dir,
+            disk: &self.disk,
+            clock: &self.clock,
+            trust: self.trust(),
+            metadata: &membership.metadata,
+            pool: &membership.pool,
+            peers: &membership.peers,
+        };
+        let signals = self.signals.as_mut();
+        let signalled = async move {
+            match signals {
+                Some(signals) => signals.next().await,
+                None => std::future::pending().await,
+            }
+        };
+        let outcome = self.control.block_on(async {
+            tokio::select! {
+                result = Box::pin(migration.run(port)) => result.map(|()| Outcome::Ready),
+                signal = signalled => {
+                    purlin_base::info!(signal, "stopping");
+                    Ok(Outcome::Interrupted)
+                }
+            }
+        });
+        if matches!(outcome, Ok(Outcome::Ready)) {
+            return outcome;
+        }
+        let stopped = self.control.block_on(membership.metadata.shutdown());
+        let outcome = outcome?;
+        stopped.map_err(|error| Error::Unclean(format!("metadata: {error}")))?;
+        Ok(outcome)
+    }
+
+    /// The broker of this start, before it registers.
+    fn broker(&self, membership: &Membership) -> Result<Arc<Broker>, Error> {
+        let _inside = self.control.enter();
         // Removed once the metadata can no longer refuse the start, and before any partition opens.
         let clean_shutdown = checkpoint::take_clean_shutdown(&self.disk, &self.dir.logs_dir())
             .map_err(|error| Error::Damaged(error.to_string()))?;
         let registration = self.registration(clean_shutdown);
         let clock = Arc::clone(&self.clock);
-        let broker = Arc::new(Broker::new(metadata.clone(), peers, clock, registration));
-        Ok(Membership { metadata, broker, pool })
+        let peers = Arc::clone(&membership.peers);
+        Ok(Arc::new(Broker::new(membership.metadata.clone(), peers, clock, registration)))
     }
 
     /// What makes and holds the partitions.
@@ -504,7 +596,7 @@ impl Startup {
         broker: &Broker,
         pool: Pool,
     ) -> Result<(Arc<Reconciler>, Arc<NodeNotices>), Error> {
-        let flusher = Flusher::start(Arc::clone(&self.disk), self.dir.root(), FLUSH_THREADS)
+        let flusher = Flusher::start(FLUSH_THREADS)
             .map_err(|error| Error::System { what: "the flusher's threads", error })?;
         let doorbell = {
             let _inside = self.data.enter();
@@ -601,6 +693,7 @@ impl Startup {
         &self,
         listener: TcpListener,
         membership: &Membership,
+        broker: &Arc<Broker>,
         control: &Arc<ControlService>,
     ) -> Vec<Task> {
         let Handles { metadata, core, stop, .. } = &*control.handles;
@@ -616,7 +709,8 @@ impl Startup {
         let server = rpc::Server::new(membership.pool.clone(), handlers)
             .bulk_on(self.data.handle().clone())
             .within_descriptors(Shares::current().rpc);
-        let (broker, seeds) = (Arc::clone(&membership.broker), self.config.seeds.clone());
+        let broker = Arc::clone(broker);
+        let seeds = self.config.seeds.clone();
         let replenishing = replenish::run(broker.node_id(), metadata.clone(), stop.clone());
         let pinging =
             Arc::clone(&control.links).run(metadata.clone(), membership.pool.clone(), stop.clone());
@@ -653,14 +747,14 @@ impl Startup {
     }
 
     /// Starts the tasks of a registered broker. The result shows the last reconciled image.
-    fn follow_metadata(&self, parts: &mut Parts) -> watch::Receiver<Option<Taken>> {
+    fn follow_metadata(&self, parts: &mut Parts) -> Result<watch::Receiver<Option<Taken>>, Error> {
         let Parts { reconciler, notices, metadata, broker, stop_background, tasks, .. } = parts;
         let stop = || stop_background.clone();
         reconciler.fetchers.set_broker_epoch(broker.epoch());
         let interval = Duration::from_millis(self.config.broker.heartbeat_interval_ms());
         tasks.push(self.spawn_control("heartbeats", Arc::clone(broker).beat(interval, stop())));
         let recorder = version::Recorder::new(&self.dir, Arc::clone(&self.disk), metadata.clone());
-        recorder.record();
+        recorder.record()?;
 
         let (taken, taking) = watch::channel(None);
         let following = follow(Arc::clone(reconciler), Arc::clone(broker), taken, stop());
@@ -681,7 +775,7 @@ impl Startup {
             self.spawn_control("petitions", petitioning),
             self.spawn_control("metadata version", recorder.follow(stop())),
         ]);
-        taking
+        Ok(taking)
     }
 
     /// Starts the client port. It accepts connections once the node is ready or read-only.
@@ -812,8 +906,8 @@ impl Launched {
             Provisioner::new(startup.config.broker.provisions(), startup.dir.root(), is_new);
         startup.dir.initialised()?;
         startup.dir.joined()?;
-        let taken = startup.follow_metadata(parts);
-        ownership.registered(&startup.dir.version_gate());
+        let taken = startup.follow_metadata(parts)?;
+        ownership.registered();
         let preparing = async {
             take_up(parts, taken).await?;
             // Before a client can create one of the topics with other settings.

@@ -8,24 +8,27 @@ use crate::protocol::messages::api_versions::{
 use crate::protocol::messages::{SERVED, ServedApi};
 use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::types::NodeId;
-use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 
 /// Clients since this version can read a supported feature whose lowest level is 0; older Java
 /// clients fail on it and lose the connection (KAFKA-17011).
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 
-/// The feature from which clients learn that they may use KIP-890. It is not stored: it follows
-/// the metadata version.
-pub(super) const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
+/// The feature from which clients learn that they may use KIP-890, which is always served.
+const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 /// The feature that stands for KIP-848 groups, which are always served.
-pub(super) const GROUP_VERSION: (&str, i16) = ("group.version", 1);
+const GROUP_VERSION: (&str, i16) = ("group.version", 1);
 
-/// The feature that stands for share groups with dead-letter topics. It follows the metadata version.
-pub(super) const SHARE_VERSION: (&str, i16) = ("share.version", 2);
+/// The feature that stands for share groups with dead-letter topics, which are always served.
+const SHARE_VERSION: (&str, i16) = ("share.version", 2);
 
-/// The feature that stands for streams groups. It follows the metadata version.
-pub(super) const STREAMS_VERSION: (&str, i16) = ("streams.version", 1);
+/// The feature that stands for streams groups, which are always served.
+const STREAMS_VERSION: (&str, i16) = ("streams.version", 1);
+
+/// The features that are not stored, because each is always at this level.
+pub(super) const FIXED_FEATURES: [(&str, i16); 4] =
+    [TRANSACTION_VERSION, GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION];
 
 /// Characters of a client's software name or version that may stand at neither end.
 const INNER_CHARACTERS: [char; 2] = ['-', '.'];
@@ -63,12 +66,7 @@ pub(in crate::kafka) async fn handle(
     {
         return refusal(ErrorCode::RebootstrapRequired);
     }
-    let has_transactions = image.state().metadata_version().supports(Feature::Transactions);
-    let features = image.state().features().chain(has_transactions.then_some(TRANSACTION_VERSION));
-    let has_shares = image.state().metadata_version().supports(Feature::ShareGroups);
-    let features = features.chain([GROUP_VERSION]).chain(has_shares.then_some(SHARE_VERSION));
-    let has_streams = image.state().metadata_version().supports(Feature::StreamsGroups);
-    let features = features.chain(has_streams.then_some(STREAMS_VERSION));
+    let features = image.state().features().chain(FIXED_FEATURES);
     let finalized: Vec<_> = features.map(finalized_feature).collect();
     ApiVersionsResponse {
         api_keys: SERVED.iter().map(row).collect(),
@@ -101,7 +99,7 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
     const FEATURES: [(&str, i16, i16); 5] = [
-        (FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level()),
+        (FEATURE_NAME, MetadataVersion::PREVIOUS.level(), MetadataVersion::LATEST.level()),
         (TRANSACTION_VERSION.0, 0, TRANSACTION_VERSION.1),
         (GROUP_VERSION.0, 0, GROUP_VERSION.1),
         (SHARE_VERSION.0, 0, SHARE_VERSION.1),

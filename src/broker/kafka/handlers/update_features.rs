@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::api_versions::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
+use super::api_versions::FIXED_FEATURES;
 use crate::delivery::author;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
@@ -12,7 +12,7 @@ use crate::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
+use crate::types::version::{FEATURE_NAME, MetadataVersion};
 
 /// First version with kinds of changes in place of a flag.
 const KINDS_SINCE: i16 = 1;
@@ -73,21 +73,11 @@ fn check(broker: &Broker, image: &Image, asked: &FeatureUpdateKey, version: i16)
         return refuse(ErrorCode::InvalidRequest, format!("there is no kind of upgrade {kind}"));
     }
     let (name, wanted) = (&*asked.feature, asked.max_version_level);
-    if name == GROUP_VERSION.0 {
-        if wanted == GROUP_VERSION.1 {
+    if let Some((_, level)) = FIXED_FEATURES.into_iter().find(|(fixed, _)| *fixed == name) {
+        if wanted == level {
             return Ok(());
         }
-        let message = format!("feature '{name}' is always at {}", GROUP_VERSION.1);
-        return refuse(ErrorCode::InvalidUpdateVersion, message);
-    }
-    let derived =
-        [(SHARE_VERSION, Feature::ShareGroups), (STREAMS_VERSION, Feature::StreamsGroups)];
-    if let Some((_, feature)) = derived.into_iter().find(|it| it.0 == (name, wanted)) {
-        let enabled = image.state().metadata_version().require(feature, name);
-        return enabled.or_else(|message| refuse(ErrorCode::InvalidUpdateVersion, message));
-    }
-    if [TRANSACTION_VERSION.0, SHARE_VERSION.0, STREAMS_VERSION.0].contains(&name) {
-        let message = format!("feature '{name}' cannot be set; it follows {FEATURE_NAME}");
+        let message = format!("feature '{name}' is always at {level}");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
     if name != FEATURE_NAME {

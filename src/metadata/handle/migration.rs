@@ -1,0 +1,113 @@
+//! This member's part in a migration (decision 013), and the question for an older cluster's version.
+//!
+//! Invariant: a paused member votes and replicates, but is no controller and proposes nothing except
+//! the migration's entry.
+
+use super::Handle;
+use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::metadata::controller::{ControlAnswer, ControlCall, Failure};
+use crate::metadata::proposer::Urgency;
+use crate::metadata::state::handover::Clearance;
+use crate::metadata::state::{Command, Response, UpdateFeatures, features, migration};
+use crate::metadata::{Error, Peers, wire};
+use crate::types::NodeId;
+use crate::types::version::MetadataVersion;
+use openraft::ServerState;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
+
+/// The longest wait for the snapshot that follows a migration.
+const SNAPSHOT_MS_MAX: u64 = 30_000;
+
+impl Handle {
+    /// Whether this member waits for [`Self::resume`] before it acts as the controller.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.0.proposer.is_paused()
+    }
+
+    /// Lets this member act as the controller whenever it leads.
+    pub fn resume(&self) {
+        self.0.proposer.resume();
+    }
+
+    /// Whether this member leads, and has applied everything that was ever committed.
+    pub async fn leads_with_whole_log(&self) -> bool {
+        let raft = &self.0.proposer.raft;
+        let is_leader = raft.roles().state == ServerState::Leader;
+        is_leader && matches!(timeout(CALL_MAX, raft.catch_up()).await, Ok(Ok(())))
+    }
+
+    /// Commits the migration's entry, if the state needs it. Repeating the call is harmless.
+    ///
+    /// # Errors
+    /// See [`Error`]. Only the leader succeeds.
+    pub async fn migrate(&self) -> Result<(), Error> {
+        let Some(entry) = migration::entry(self.image().state()) else { return Ok(()) };
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        let urgency = Urgency::Immediate(Clearance::default());
+        self.0.proposer.commit(entry, urgency, within).await.map(drop)
+    }
+
+    /// Returns once a durable snapshot holds everything that is applied now.
+    ///
+    /// # Errors
+    /// [`Error::Timeout`], and [`Error::Failed`] when the group does not work any more.
+    pub async fn take_snapshot(&self) -> Result<(), Error> {
+        let last = self.image().applied_count().checked_sub(1);
+        let taking = async {
+            // A trigger is ignored while an earlier snapshot is being built.
+            while self.status().snapshot_index < last {
+                self.trigger_snapshot().await?;
+                sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+            }
+            Ok::<(), Error>(())
+        };
+        let within = Duration::from_millis(SNAPSHOT_MS_MAX);
+        timeout(within, taking).await.map_err(|_| Error::Timeout(SNAPSHOT_MS_MAX))?
+    }
+}
+
+/// Asks the cluster of a node of release 0.1.4 for its metadata version. `None` if no controller responds.
+///
+/// That release has no call for it, but its controller names the version when it refuses to lower it.
+/// A refusal writes nothing.
+pub async fn ask_version(
+    peers: &dyn Peers,
+    node: NodeId,
+    address: &str,
+) -> Option<MetadataVersion> {
+    let mut answer = ask_to_lower(peers, node, address).await?;
+    if let ControlAnswer::Failed(Failure::NotController {
+        controller: Some(controller),
+        address: Some(address),
+    }) = answer.clone()
+    {
+        answer = ask_to_lower(peers, controller, &address).await?;
+    }
+    let ControlAnswer::Proposed { response: Response::UpdateFeatures(results), .. } = answer else {
+        return None;
+    };
+    version_in(&results.into_iter().next()?.err()?.message)
+}
+
+fn lowering() -> UpdateFeatures {
+    UpdateFeatures { validate_only: true, ..features::finalize(MetadataVersion(0)) }
+}
+
+async fn ask_to_lower(peers: &dyn Peers, node: NodeId, address: &str) -> Option<ControlAnswer> {
+    let call = wire::pack(&ControlCall::Propose(Command::UpdateFeatures(lowering())));
+    wire::unpack(&peers.control(node, address, call, CALL_MAX).await.ok()?).ok()
+}
+
+fn version_in(refusal: &str) -> Option<MetadataVersion> {
+    let level = refusal
+        .strip_prefix("metadata version ")?
+        .strip_suffix(" is final and cannot be lowered")?;
+    level.parse().ok().map(MetadataVersion)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,128 @@
+//! The start of a node whose directory is older than the previous release's version (decision 013).
+//!
+//! ```text
+//! check_directory ──> Raft only ──> the entry ──> meta.properties ──> snapshot ──> the broker
+//!        │                │
+//!        └────────────────┴──> exit 2, if an older release runs in a cluster that needs the migration
+//! ```
+//!
+//! `survey` asks the other nodes, `decision` decides, and `waiting` acts. Every step can be repeated,
+//! so the next start continues after a crash.
+//!
+//! Invariant: the checks in this file write nothing.
+
+mod decision;
+mod survey;
+mod waiting;
+
+pub(super) use survey::PREVIOUS_RELEASE;
+pub(super) use waiting::Migration;
+
+use super::Error;
+use super::data_dir::{self, DataDir};
+use crate::config::{HostPort, NodeConfig};
+use crate::env::disk::Disk;
+use crate::env::rng;
+use crate::log::checkpoint::MetaProperties;
+use crate::metadata::Survivor;
+use crate::metadata::state::State;
+use crate::rpc::Own;
+use crate::security::trust::Trust;
+use crate::types::version::MetadataVersion;
+use crate::types::{ClusterId, IncarnationId, NodeId};
+use decision::{Decision, Facts};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+use survey::Survey;
+
+/// The id under which a node asks before it has one. The previous release answers only members.
+const GUEST: NodeId = NodeId(i32::MAX);
+
+/// Whether the directory holds a member from before the previous version. A joiner gets its metadata
+/// from a cluster that needs no migration, whatever its directory says.
+pub(super) fn is_old(dir: &DataDir) -> bool {
+    dir.version_gate().version().needs_migration() && dir.joining().is_none()
+}
+
+/// Refuses to start an old directory beside an older release, unless the cluster needs no migration.
+/// Faults of the directory are left to the steps that open it.
+pub(super) async fn check_directory(
+    config: &NodeConfig,
+    disk: &Arc<dyn Disk>,
+) -> Result<(), Error> {
+    let root = &config.data_dir;
+    let Ok(Some((identity, recorded))) = MetaProperties::read_versioned(disk, root) else {
+        return Ok(());
+    };
+    if !recorded.needs_migration() {
+        return Ok(());
+    }
+    let log = read_log(&**disk, root, &identity);
+    let mut addresses = seed_addresses(&config.seeds);
+    addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
+    let logged = log.map_or(recorded, |log| log.state().metadata_version());
+    let trust = Trust::of_stopped(root, identity.node_id).ok().flatten();
+    let mut survey = Survey::new(caller(identity.cluster_id, identity.node_id), trust);
+    survey.settle(&addresses, Facts::of_directory(recorded, logged)).await
+}
+
+/// Refuses to join a cluster that needs a migration, as far as a process without an id can tell.
+pub(super) async fn check_seeds(seeds: &[HostPort]) -> Result<(), Error> {
+    let mut survey = Survey::new(caller(ClusterId::ZERO, GUEST), None);
+    match survey.round(&seed_addresses(seeds), newcomer()).await.decide() {
+        Decision::Refuse => Err(survey.refusal()),
+        _ => Ok(()),
+    }
+}
+
+/// As [`check_seeds`], for a node that `seed` has admitted. A secure cluster answers only then.
+pub(super) async fn check_admission(
+    own: Own,
+    seed: HostPort,
+    trust: Option<Arc<Trust>>,
+) -> Result<(), Error> {
+    let node = own.node_id;
+    let begun = Instant::now();
+    let mut survey = Survey::new(own, trust);
+    match survey.settle(&seed_addresses(&[seed]), newcomer()).await {
+        Ok(()) => Ok(()),
+        Err(_) if survey.is_unanswered() => Err(Error::NoController {
+            tried: "the seed has not told the cluster's metadata version".to_owned(),
+            waited_s: begun.elapsed().as_secs(),
+        }),
+        Err(refusal) => Err(Error::NotAMember(format!(
+            "{refusal}. This node was admitted as node {node}, and finishes joining after a \
+             migration. To finalise with the older release instead, first run `purlin node remove \
+             {node}`, and empty this directory"
+        ))),
+    }
+}
+
+fn newcomer() -> Facts {
+    Facts::of_directory(MetadataVersion::INITIAL, MetadataVersion::INITIAL)
+}
+
+/// A process that has no rpc port yet.
+fn caller(cluster_id: ClusterId, node_id: NodeId) -> Own {
+    Own { cluster_id, node_id, incarnation: IncarnationId(rng::id_bytes()), rpc: String::new() }
+}
+
+/// The metadata in the Raft log and the snapshots, if it can be read.
+fn read_log(disk: &dyn Disk, root: &Path, identity: &MetaProperties) -> Option<Survivor> {
+    // Reading the state store would copy it within the directory.
+    let no_store = Path::new("");
+    Survivor::read(disk, &data_dir::raft_dir(root), no_store, identity).ok()
+}
+
+fn seed_addresses(seeds: &[HostPort]) -> BTreeSet<String> {
+    let mut addresses = BTreeSet::new();
+    addresses.extend(seeds.iter().map(HostPort::to_string));
+    addresses
+}
+
+fn member_addresses(state: &State) -> impl Iterator<Item = String> {
+    let members = state.nodes().filter(|node| !node.removed && !node.rpc.is_empty());
+    members.map(|node| node.rpc.clone())
+}

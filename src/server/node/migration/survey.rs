@@ -1,0 +1,152 @@
+//! Asks who else runs, in which release, and at which metadata version.
+
+use super::decision::{Decision, Facts, OlderNodes};
+use crate::metadata;
+use crate::node::Error;
+use crate::rpc::{self, Own, Pool, Sighting, Stage};
+use crate::security::trust::Trust;
+use crate::types::ClusterId;
+use crate::types::version::MetadataVersion;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The only older release that can run the previous metadata version.
+pub(in crate::node) const PREVIOUS_RELEASE: &str = "0.1.4";
+
+/// The pause between two rounds of questions.
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
+
+/// How long nodes of the previous release get to elect a controller, which alone tells the version.
+const ELECTION_WAIT: Duration = Duration::from_secs(10);
+
+/// A node that runs, and the address at which it has responded.
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) address: String,
+    pub(super) sighting: Sighting,
+}
+
+/// What one process has found out about the others.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// Who asks. With the cluster id zero, a node of any cluster counts.
+    own: Own,
+    trust: Option<Arc<Trust>>,
+    /// The nodes of the latest round, of whatever cluster.
+    peers: Vec<Peer>,
+    reported: Option<MetadataVersion>,
+    /// Since when nodes of the previous release have left the question for the version unanswered.
+    unanswered_since: Option<Instant>,
+}
+
+impl Survey {
+    pub(super) fn new(own: Own, trust: Option<Arc<Trust>>) -> Self {
+        Self { own, trust, peers: Vec::new(), reported: None, unanswered_since: None }
+    }
+
+    /// The nodes of other clusters that responded in the latest round.
+    pub(super) fn strangers(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.iter().filter(|peer| !self.is_of_own_cluster(peer))
+    }
+
+    /// The other members that responded in the latest round.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.iter().filter(|peer| {
+            self.is_of_own_cluster(peer) && peer.sighting.identity.node_id != self.own.node_id
+        })
+    }
+
+    fn is_of_own_cluster(&self, peer: &Peer) -> bool {
+        [ClusterId::ZERO, peer.sighting.identity.cluster_id].contains(&self.own.cluster_id)
+    }
+
+    fn older(&self) -> impl Iterator<Item = &Peer> {
+        self.members().filter(|peer| peer.sighting.stage == Stage::Older)
+    }
+
+    /// Asks at each address once, and adds what it has learnt to `facts`.
+    pub(super) async fn round(&mut self, addresses: &BTreeSet<String>, facts: Facts) -> Facts {
+        let peers = join_all(addresses.iter().map(|address| self.sight(address))).await;
+        self.peers = peers.into_iter().flatten().collect();
+        if self.members().any(|peer| peer.sighting.stage == Stage::Serving) {
+            self.reported = self.reported.max(Some(MetadataVersion::PREVIOUS));
+        }
+        if self.reported.is_none_or(MetadataVersion::needs_migration) {
+            let answers = join_all(self.askable().map(|peer| self.ask_version(peer))).await;
+            self.reported = self.reported.max(answers.into_iter().flatten().max());
+        }
+        let is_unanswered = self.reported.is_none() && self.askable().next().is_some();
+        self.unanswered_since =
+            is_unanswered.then(|| self.unanswered_since.unwrap_or_else(Instant::now));
+        let older = if self.unanswered_since.is_some_and(|since| since.elapsed() < ELECTION_WAIT) {
+            OlderNodes::BeingAsked
+        } else if self.older().next().is_some() {
+            OlderNodes::Running
+        } else {
+            OlderNodes::Absent
+        };
+        Facts { reported: self.reported, older, ..facts }
+    }
+
+    /// Asks until the decision no longer depends on an answer.
+    ///
+    /// # Errors
+    /// [`Error::OlderRelease`].
+    pub(super) async fn settle(
+        &mut self,
+        addresses: &BTreeSet<String>,
+        facts: Facts,
+    ) -> Result<(), Error> {
+        loop {
+            match self.round(addresses, facts).await.decide() {
+                Decision::AskAgain => tokio::time::sleep(PAUSE).await,
+                Decision::Refuse => return Err(self.refusal()),
+                Decision::Serve | Decision::CatchUp | Decision::Migrate => return Ok(()),
+            }
+        }
+    }
+
+    /// Whether the previous release runs, but has not told the cluster's version.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.unanswered_since.is_some()
+    }
+
+    /// The error that names the older nodes of the latest round.
+    pub(super) fn refusal(&self) -> Error {
+        let describe = |peer: &Peer| {
+            let node = &peer.sighting.identity;
+            let release = node.version.escape_debug();
+            format!("node {} at {} runs release {release}", node.node_id, peer.address)
+        };
+        let nodes: Vec<String> = self.older().map(describe).collect();
+        Error::OlderRelease { nodes: nodes.join(", ") }
+    }
+
+    /// The older nodes whose cluster may be at the previous version.
+    fn askable(&self) -> impl Iterator<Item = &Peer> {
+        self.older().filter(|peer| peer.sighting.identity.version.as_str() >= PREVIOUS_RELEASE)
+    }
+
+    async fn sight(&self, address: &str) -> Option<Peer> {
+        let mut sighting = rpc::sight(address, self.trust.as_deref()).await;
+        // A node that runs must not count as stopped because TLS fails. It names its release to anybody.
+        if sighting.is_none() && self.trust.is_some() {
+            sighting = rpc::sight(address, None).await.filter(|found| found.stage == Stage::Older);
+        }
+        Some(Peer { address: address.to_owned(), sighting: sighting? })
+    }
+
+    /// The question has a pool of its own, because the node's may not talk to older releases.
+    async fn ask_version(&self, peer: &Peer) -> Option<MetadataVersion> {
+        let asked = &peer.sighting.identity;
+        let own = Own { cluster_id: asked.cluster_id, ..self.own.clone() };
+        let pool = Pool::with_trust(own, self.trust.clone());
+        let version = metadata::ask_version(&pool, asked.node_id, &peer.address).await;
+        for node in pool.connected() {
+            pool.forget(node);
+        }
+        version
+    }
+}

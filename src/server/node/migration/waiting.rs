@@ -1,0 +1,215 @@
+//! Runs Raft and nothing else, until the state needs no migration and the directory says so.
+
+use super::decision::{Decision, Facts};
+use super::survey::{PAUSE, Survey};
+use super::{member_addresses, read_log, seed_addresses};
+use crate::config::NodeConfig;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::env::{shutdown, spawn};
+use crate::metadata::state::migration::kept_values;
+use crate::metadata::{self, Survivor};
+use crate::node::data_dir::DataDir;
+use crate::node::peers::PoolPeers;
+use crate::node::services::ReplicaService;
+use crate::node::version::Recorder;
+use crate::node::{Error, discovery};
+use crate::partition::Table;
+use crate::partition::serve::ReplicaServer;
+use crate::rpc::{self, Pool, Protocol};
+use crate::security::trust::Trust;
+use crate::types::NodeId;
+use crate::types::version::MetadataVersion;
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::TcpListener;
+
+/// How often a node that waits for the same nodes says so in its log.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What a node has started when its metadata is paused.
+pub(in crate::node) struct Migration<'a> {
+    pub(in crate::node) config: &'a NodeConfig,
+    pub(in crate::node) dir: &'a DataDir,
+    pub(in crate::node) disk: &'a Arc<dyn Disk>,
+    pub(in crate::node) clock: &'a Arc<dyn Clock>,
+    pub(in crate::node) trust: Option<Arc<Trust>>,
+    pub(in crate::node) metadata: &'a metadata::Handle,
+    pub(in crate::node) pool: &'a Pool,
+    pub(in crate::node) peers: &'a PoolPeers,
+}
+
+impl Migration<'_> {
+    /// Returns once the broker may start, however long a quorum takes. Meanwhile `listener` serves Raft.
+    pub(in crate::node) async fn run(&self, listener: &TcpListener) -> Result<(), Error> {
+        // Followers of nodes that are done hear what any starting node tells them.
+        let no_partitions = Arc::new(Table::new());
+        let budget = self.config.broker.memory_budget();
+        let replicas = ReplicaServer::within(no_partitions, Arc::clone(self.clock), budget);
+        let handlers = rpc::Handlers {
+            raft: Arc::new(self.metadata.clone()),
+            control: Arc::new(self.metadata.clone()),
+            replica: Arc::new(ReplicaService { server: replicas }),
+        };
+        let (_running, stop) = shutdown::channel();
+        let serving = rpc::Server::new(self.pool.clone(), handlers).serve(listener, stop);
+        let steps = async {
+            tokio::select! {
+                biased;
+                outcome = self.await_entry() => outcome?,
+                outcome = self.drive() => outcome?,
+            }
+            self.finish().await
+        };
+        tokio::select! {
+            outcome = steps => outcome,
+            () = serving => unreachable!("invariant: the port responds until it is dropped"),
+        }
+    }
+
+    fn applied(&self) -> MetadataVersion {
+        self.metadata.image().state().metadata_version()
+    }
+
+    /// Ends the wait at once, also while a round of questions waits for a silent node.
+    async fn await_entry(&self) -> Result<(), Error> {
+        let mut changes = self.metadata.subscribe();
+        while self.applied().needs_migration() {
+            changes.next().await.ok_or_else(|| Error::Metadata("it has stopped".to_owned()))?;
+        }
+        Ok(())
+    }
+
+    /// Surveys the cluster and acts on each decision, until that is to serve or to refuse.
+    async fn drive(&self) -> Result<(), Error> {
+        let recorded = self.dir.version_gate().version();
+        purlin_base::info!(
+            version = %self.applied(),
+            "the metadata is too old to serve; only Raft runs until it is migrated or has caught up"
+        );
+        let log = self.read_log().await;
+        let logged = log.as_ref().map_or(recorded, |log| log.state().metadata_version());
+        let mut addresses = seed_addresses(&self.config.seeds);
+        addresses.extend(log.iter().flat_map(|log| member_addresses(log.state())));
+        let mut survey = Survey::new(self.pool.own().clone(), self.trust.clone());
+        let mut reminded = None;
+        loop {
+            // In this order, the applied version is the cluster's if the node has the whole log.
+            let has_whole_log = self.metadata.leads_with_whole_log().await;
+            let applied = self.applied();
+            let own = Facts { applied, has_whole_log, ..Facts::of_directory(recorded, logged) };
+            let mut asked = addresses.clone();
+            asked.extend(member_addresses(self.metadata.image().state()));
+            asked.extend(self.pool.older_caller());
+            match survey.round(&asked, own).await.decide() {
+                Decision::Serve => return Ok(()),
+                Decision::Refuse => return Err(survey.refusal()),
+                Decision::AskAgain => self.pool.speak(Protocol::Migrating),
+                Decision::CatchUp => self.pool.speak(Protocol::CatchingUp),
+                Decision::Migrate => {
+                    self.pool.speak(Protocol::Migrating);
+                    if has_whole_log {
+                        self.propose(applied).await;
+                    }
+                }
+            }
+            self.exchange_addresses(&survey, log.as_ref()).await;
+            self.check_standing(&survey)?;
+            self.remind(&survey, &mut reminded);
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn read_log(&self) -> Option<Survivor> {
+        let disk = Arc::clone(self.disk);
+        let root = self.dir.root().to_owned();
+        let identity = self.dir.identity().clone();
+        spawn::blocking("stored addresses", move || read_log(&*disk, &root, &identity)).await?
+    }
+
+    /// The log lines come first, because the state no longer tells the values afterwards.
+    async fn propose(&self, from: MetadataVersion) {
+        let to = MetadataVersion::LATEST;
+        purlin_base::info!(%from, %to, "migrating the cluster; there is no rollback");
+        for kept in kept_values(self.metadata.image().state()) {
+            purlin_base::info!("the migration stores {kept}");
+        }
+        if let Err(error) = self.metadata.migrate().await {
+            purlin_base::warn!(%error, "the migration is not committed yet; trying again");
+        }
+    }
+
+    /// Lets members find each other at new addresses, which no registration can announce yet. A Raft
+    /// call tells its receiver where the caller is, and a learner makes none by itself.
+    async fn exchange_addresses(&self, survey: &Survey, log: Option<&Survivor>) {
+        let mut calls = Vec::new();
+        for peer in survey.members() {
+            let node = peer.sighting.identity.node_id;
+            self.metadata.found_at(node, &peer.address);
+            calls.extend(log.map(|log| log.compare(self.peers, node, &peer.address)));
+        }
+        join_all(calls).await;
+    }
+
+    /// Fails if no wait can help: this node was removed, left behind by a recovery, or has diverged.
+    fn check_standing(&self, survey: &Survey) -> Result<(), Error> {
+        let ours = self.dir.identity().cluster_id;
+        let recovered = survey.strangers().find_map(|peer| {
+            discovery::superseded(&peer.address, peer.sighting.identity.cluster_id, ours)
+        });
+        if let Some(gone) = recovered.or_else(|| self.peers.superseded()) {
+            return Err(gone.into());
+        }
+        self.metadata.status().failure.map_or(Ok(()), |failure| Err(Error::Metadata(failure)))
+    }
+
+    /// Logs whom this node waits for, when that changes and from time to time.
+    fn remind(&self, survey: &Survey, last: &mut Option<(Instant, Vec<NodeId>)>) {
+        let status = self.metadata.status();
+        let is_silent = |node: &NodeId| {
+            *node != status.node_id
+                && !survey.members().any(|peer| peer.sighting.identity.node_id == *node)
+        };
+        let mut nodes: Vec<NodeId> = status.voters.iter().copied().filter(is_silent).collect();
+        for node in self.metadata.awaited() {
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        let is_said =
+            |(at, said): &(Instant, Vec<NodeId>)| *said == nodes && at.elapsed() < REMINDER_INTERVAL;
+        if last.as_ref().is_some_and(is_said) {
+            return;
+        }
+        if nodes.is_empty() {
+            purlin_base::info!("every voter runs; waiting for their leader");
+        } else {
+            purlin_base::warn!(
+                "waiting for nodes {}: start them with this release; a majority of the voters ({}) \
+                 is needed",
+                crate::node::recover::list(&nodes),
+                crate::node::recover::list(&status.voters)
+            );
+        }
+        *last = Some((Instant::now(), nodes));
+    }
+
+    /// Makes the directory ready for the applied version, and ends the pause.
+    async fn finish(&self) -> Result<(), Error> {
+        let version = self.applied();
+        purlin_base::info!(%version, "the metadata is up to date; preparing the directory");
+        let recorder = Recorder::new(self.dir, Arc::clone(self.disk), self.metadata.clone());
+        let recorded = spawn::blocking("metadata version", move || recorder.record()).await;
+        let failed = || Error::Metadata("its version could not be recorded".to_owned());
+        recorded.ok_or_else(failed)??;
+        self.pool.speak(Protocol::Serving(self.dir.version_gate()));
+        // Without the snapshot, a later start merely replays more.
+        if let Err(error) = self.metadata.take_snapshot().await {
+            purlin_base::warn!(%error, "no snapshot of the migrated metadata was taken");
+        }
+        self.metadata.resume();
+        purlin_base::info!(%version, "the directory is migrated; starting the broker");
+        Ok(())
+    }
+}
