@@ -3,6 +3,7 @@
 mod aged;
 mod delays;
 mod groups;
+mod migration;
 mod mirror;
 mod raised;
 mod restore_point;
@@ -11,14 +12,13 @@ mod unfinalised;
 
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};
-use crate::common::ports::Ports;
 use crate::common::shell::{run, run_well};
-use crate::common::wait::Wait;
-use crate::common::{Node, Place, binary, purlin, scratch};
+use crate::common::upgrade::{start_nodes, unpack};
+use crate::common::{Node, binary, purlin, scratch};
+use purlin_base::types::version::MetadataVersion;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -28,28 +28,17 @@ const LIMIT: Duration = Duration::from_secs(120);
 struct Release {
     commit: &'static str,
     base_port: u16,
-    metadata_version: i64,
+    metadata_version: i16,
 }
 
 const PORTS_OF_4CAE6BA: u16 = 10_900;
+const PORTS_OF_1691147: u16 = 10_910;
 const RELEASE_497593F: Release =
     Release { commit: "497593f", base_port: 10_620, metadata_version: 9 };
 const RELEASE_C8BC0FC: Release =
     Release { commit: "c8bc0fc", base_port: 10_650, metadata_version: 10 };
 const RELEASE_25835BC8: Release =
     Release { commit: "25835bc8", base_port: 10_680, metadata_version: 11 };
-
-/// The ports that the stored metadata names. Another test process may hold them for a while.
-fn ports(base: u16, node: u16) -> Ports {
-    let first = base + 3 * node;
-    let what = format!("three free ports from {first}, which the fixture needs");
-    Wait::up_to(LIMIT).every_ms(100).eventually(&what, || Ports::at(first))
-}
-
-fn unpack(release: &str, folder: &Path) {
-    let archive = format!("{}/tests/upgrade/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    run_well(Command::new("tar").args(["-xzf", &archive, "-C"]).arg(folder), LIMIT).expect("tar");
-}
 
 fn open(release: &str, base_port: u16, folder: &Path, flags: &[&str]) -> Cluster {
     unpack(release, folder);
@@ -62,18 +51,14 @@ fn start<const N: usize>(
     folder: &Path,
     flags: &[&str],
 ) -> Cluster {
-    // All at once: none is ready without a quorum.
-    Cluster::of(std::thread::scope(|scope| {
-        let starting = nodes.map(|node| {
-            // A stored bucket URL may be relative to the node's working directory.
-            let within = vec!["env".to_owned(), format!("--chdir={}", folder.display())];
-            let place = Place { within, ..Place::loopback(&folder.join(format!("node-{node}"))) };
-            let ports = ports(base_port, node);
-            let flags = flags.iter().map(ToString::to_string).collect();
-            scope.spawn(move || Node::start_on(&binary(), ports, place, &["start"], flags))
-        });
-        starting.map(|node| node.join().expect("the node starts")).into()
-    }))
+    Cluster::of(start_nodes(&binary(), &nodes, base_port, folder, flags))
+}
+
+/// A cluster of the previous release stays at its version, and an older one has migrated.
+fn assert_version(cluster: &Cluster, stored: i16) {
+    let stored = MetadataVersion(stored);
+    let expected = if stored.needs_migration() { MetadataVersion::LATEST } else { stored };
+    assert_eq!(cluster.json("cluster upgrade status")["finalized"], expected.level());
 }
 
 /// The last record of each key. The cleaner may remove the others at any time.
@@ -117,7 +102,7 @@ fn assert_whole(cluster: &Cluster, folder: &Path) {
     assert!(described.contains("1234567"), "max.message.bytes is missing:\n{described}");
 }
 
-/// Afterwards reads come from node 3, which stopped uncleanly in the fixture and was behind.
+/// Finalising changes nothing in a cluster that has migrated.
 fn finalise_and_crash(cluster: &mut Cluster) {
     cluster.output("cluster upgrade finalize");
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
@@ -125,6 +110,11 @@ fn finalise_and_crash(cluster: &mut Cluster) {
     cluster.wait_healthy();
     let status = cluster.json("cluster upgrade status");
     assert_eq!(status["finalized"], status["latest"]);
+    read_from_node_3(cluster);
+}
+
+/// Afterwards reads come from node 3, which stopped uncleanly in the fixture and was behind.
+fn read_from_node_3(cluster: &Cluster) {
     cluster.output("node drain 1");
     cluster.output("node drain 2");
     cluster
@@ -133,33 +123,21 @@ fn finalise_and_crash(cluster: &mut Cluster) {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
+fn data_of_4cae6ba_migrates_without_a_node_that_then_returns_late() {
     let folder = scratch("fixture-");
-    let mut cluster = open("4cae6ba", PORTS_OF_4CAE6BA, folder.path(), &[]);
+    unpack("4cae6ba", folder.path());
+    let majority = ["--set=purlin.metadata.cold.start.quorum=majority"];
+    let cluster = start([1, 2], PORTS_OF_4CAE6BA, folder.path(), &majority);
+    let stored = "the migration stores purlin.rebalance.auto.enable=false, because";
+    assert!(cluster.logs().contains(stored), "{}", cluster.logs());
+    assert_version(&cluster, 1);
+    cluster.wait_until("leaders", LIMIT, |view| view.values().all(|one| one.leader.is_some()));
+    assert_records(&cluster, folder.path());
+
+    let late = start_nodes(&binary(), &[3], PORTS_OF_4CAE6BA, folder.path(), &majority);
+    let mut cluster = late.into_iter().fold(cluster, Cluster::with);
     cluster.wait_healthy();
     assert_whole(&cluster, folder.path());
-    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 1);
-    let input = folder.path().join("input");
-    std::fs::write(&input, "value\n").expect("written");
-    let transact = |cluster: &Cluster, topic: &str| {
-        cluster.command(&["produce", topic, "--transactional-id", "id", &input.to_string_lossy()])
-    };
-    let refusal = transact(&cluster, "orders").expect_err("transactions need finalising");
-    assert!(refusal.contains("purlin cluster upgrade finalize"), "{refusal}");
-
-    // A backup works before finalising; a restore does not.
-    let (new, backups) = (Cluster::start(1), scratch("fixture-backups-"));
-    let [of_new, of_old] =
-        ["new", "old"].map(|name| backups.path().join(name).display().to_string());
-    new.create_topic("extra", 1, 1, &[]);
-    new.command(&["cluster", "backup", &of_new]).expect("a backup");
-    let refused = cluster.command(&["cluster", "restore", &of_new]).expect_err("refused");
-    assert!(refused.contains("needs metadata version 4"), "{refused}");
-    cluster.command(&["cluster", "backup", &of_old]).expect("a backup");
-    new.command(&["cluster", "restore", &of_old, "-c", "retention.ms=-1"]).expect("a restore");
-    let orders = "consume orders --from-beginning -e -q -o jsonl";
-    assert_eq!(latest(&new.output(orders)), latest(&cluster.output(orders)));
-    drop(new);
 
     finalise_and_crash(&mut cluster);
     assert_whole(&cluster, folder.path());
@@ -169,7 +147,8 @@ fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let run = Run::start(&cluster.clients(), Plan::native("later", 3));
     run.load.wait_for_more(100, LIMIT);
     run.finish(false).assert_faultless("writes after the upgrade");
-    transact(&cluster, "later").expect("a transaction after finalising");
+    produce(&cluster, folder.path(), "later --transactional-id id", "value")
+        .expect("a transaction after the migration");
 }
 
 fn numbered(word: &str, last: u32) -> impl Iterator<Item = String> {
@@ -226,14 +205,16 @@ fn assert_pipelines_resume(cluster: &Cluster, folder: &Path) {
 
 #[test]
 #[ignore = "tests/tier long"]
-fn data_of_1691147_is_whole_before_and_after_finalising() {
+fn data_of_1691147_is_whole_after_refusals_and_a_crash_at_each_step_of_the_migration() {
     let folder = scratch("fixture-");
     let folder = folder.path();
-    let mut cluster = open("1691147", 10_910, folder, &[]);
+    unpack("1691147", folder);
+    migration::assert_nothing_migrates_too_early(PORTS_OF_1691147, folder);
+    migration::crash_at_each_step(PORTS_OF_1691147, folder);
+    let mut cluster = start([1, 2, 3], PORTS_OF_1691147, folder, &[]);
     cluster.wait_healthy();
-    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 7);
-    assert_whole_1691147(&cluster, folder);
-    finalise_and_crash(&mut cluster);
+    assert_version(&cluster, 7);
+    read_from_node_3(&cluster);
     assert_whole_1691147(&cluster, folder);
     assert_pipelines_resume(&cluster, folder);
     assert_backup_continues(&cluster, folder);
@@ -356,7 +337,7 @@ fn data_of_eddd999_is_whole_and_resumes() {
     let url = format!("purlin.remote.url=file://{}/bucket", folder.display());
     let mut cluster = open("eddd999", 10_920, folder, &["--set", &url]);
     cluster.wait_healthy();
-    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 8);
+    assert_version(&cluster, 8);
     assert_whole_1691147(&cluster, folder);
     assert_additions_of_eddd999(&cluster, folder);
     finalise_and_crash(&mut cluster);
@@ -429,11 +410,13 @@ fn assert_data_resumes(release: Release) {
     };
     let mut cluster = open(release.commit, release.base_port, folder, &[]);
     cluster.wait_healthy();
-    assert_eq!(cluster.json("cluster upgrade status")["finalized"], release.metadata_version);
+    assert_version(&cluster, release.metadata_version);
     assert_all(&cluster);
-    // A super user set up the dead letters, and was not named. That matters only after finalising.
+    // A super user set up the dead letters, and was not named. That matters only at the latest version.
     let unchecked = "dead_letters_unchecked";
-    assert!(!cluster.output("cluster health -o json").contains(unchecked));
+    if !MetadataVersion(release.metadata_version).needs_migration() {
+        assert!(!cluster.output("cluster health -o json").contains(unchecked));
+    }
     finalise_and_crash(&mut cluster);
     cluster.wait_for_output(&["cluster", "health", "-o", "json"], unchecked);
     assert_all(&cluster);

@@ -33,6 +33,7 @@ pub mod site;
 pub mod survivor;
 pub mod threads;
 pub mod tools;
+pub mod upgrade;
 pub mod wait;
 pub mod wire;
 
