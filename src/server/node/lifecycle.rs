@@ -231,6 +231,7 @@ impl RunningNode {
         // The HTTP port's requests in progress need everything that is stopped below.
         let (flush_deadline, ()) =
             control.block_on(async { tokio::join!(leaving, parts.services.http.stop()) });
+        control.block_on(parts.metadata.resign());
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);
         control.block_on(async {
