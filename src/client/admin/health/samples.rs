@@ -74,6 +74,7 @@ pub(super) fn report() -> Report {
         bucket_prefix: None,
         diverged: Vec::new(),
         quorum: None,
+        kept: Vec::new(),
     }
 }
 

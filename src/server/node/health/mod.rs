@@ -24,7 +24,7 @@ use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{running, spawn};
 use crate::kafka::{CommittedAt, Metrics, Reporter};
 use crate::metadata::state::configs::voters;
-use crate::metadata::state::{State, features};
+use crate::metadata::state::{State, features, migration};
 use crate::settings::broker::METADATA_COLD_START_QUORUM;
 use crate::types::BrokerEpoch;
 use crate::types::audit::{Reply, Request};
@@ -351,6 +351,7 @@ async fn report(services: Arc<Services>) -> Report {
         bucket_prefix: Some(image.bucket_prefix().to_string()),
         diverged: state.diverged_nodes(),
         quorum: Some(quorum),
+        kept: migration::kept_values(state).iter().map(ToString::to_string).collect(),
         unreadable: unreadable.map(|it| it.name.to_string()).collect(),
     }
 }
