@@ -502,4 +502,12 @@ mutants! {
     VotesStayInOneRack,
     /// An operator's move of a vote is accepted although the controller will undo it.
     MoveCrowdsRack,
+    /// A leader whose successor does not take over never steps down.
+    TransferNeverEnds,
+    /// The controller hands its role to a voter that is down or behind.
+    UnfitSuccessorChosen,
+    /// A drained controller keeps its role although a fit voter could take it.
+    DrainedControllerStays,
+    /// A drained controller hands its role to another drained voter.
+    DrainedControllersAlternate,
 }
