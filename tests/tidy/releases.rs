@@ -5,7 +5,7 @@ use crate::{files_below, is_markdown, report, root};
 /// The files and folders in `docs` that may name them.
 const EXEMPT: &[&str] = &["CHANGELOG.md", "operating/UPGRADING.md", "contributing", "decisions"];
 
-/// The words after which the current release dates a behaviour, and is not just an example's output.
+/// After these words the current release dates a behaviour, unlike in an example's output.
 const DATING: &[&str] = &["before", "since", "until", "from", "release"];
 
 /// The words that may stand between "metadata version" and its number.
@@ -61,7 +61,7 @@ fn no_page_for_users_names_an_old_release_or_a_metadata_version() {
             complaints.push(format!("{shown}:{line}: `{word}`"));
         }
     }
-    report(&complaints, "Describe today's product, and move the rest to Upgrading or the changelog.");
+    report(&complaints, "Move what is not today's product to Upgrading or the changelog.");
 }
 
 #[test]

@@ -408,7 +408,7 @@ impl Plan {
         let drawn = FEATURES.iter().filter(|(feature, percent)| {
             let is_last = *feature as u32 > Feature::PreviousVersion as u32;
             let rng = if is_last { &mut own } else { &mut *rng };
-            // These two follow an unused draw, without which the recorded seeds would be other runs.
+            // These two follow an unused draw, on which the recorded seeds depend.
             if matches!(feature, Feature::Routine | Feature::Restored) {
                 rng.below(100);
             }
