@@ -7,7 +7,6 @@ import signal
 import socket
 from collections.abc import Iterator
 from http.client import HTTPConnection, HTTPResponse
-from pathlib import Path
 
 import httpx
 import pytest
