@@ -124,8 +124,7 @@ fn steps(cost: &StopCost) -> String {
 
 /// Asks once. If the node cannot answer, the command works the answer out itself.
 pub(super) async fn ask(admin: &Admin, question: &Question) -> Result<Answer, Error> {
-    let json = serde_json::to_vec(question).expect("invariant: plain data encodes");
-    let Some(json) = admin.stop_check(json).await? else {
+    let Some(json) = admin.stop_check(question).await? else {
         return older::answer(admin, question).await;
     };
     Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {

@@ -14,6 +14,7 @@ use crate::client::cluster::TopicInfo;
 use crate::metadata::state::Reassignment;
 use crate::metadata::state::configs::DRAIN;
 use crate::metadata::state::plan::removal;
+use crate::protocol::ErrorCode;
 use crate::types::NodeId;
 use crate::types::findings::NO_CONTROLLER;
 use crate::types::health::Report;
@@ -127,6 +128,7 @@ pub(super) async fn remove_hosts(
                 format!("{} removed; no node is at these hosts", counted(removed.len(), "node"));
             return Ok((json!({ "nodes": removed, "removed": true }), text));
         }
+        require_describe(admin).await?;
         let too_large = topics_with_more_replicas(
             admin,
             staying.iter().filter(|broker| !broker.fenced).count(),
@@ -191,6 +193,7 @@ async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcom
         Err(_) if members.any(|one| one.node == node && one.max.is_none()) => false,
         known => known.map(|()| true)?,
     };
+    require_describe(admin).await?;
     let Plan { moves: plan, lowered } = match is_broker {
         true => plan(admin, args, node, "nothing was changed").await?,
         false => Plan::default(),
@@ -242,6 +245,20 @@ async fn remove(admin: &Admin, args: Choices<'_>, node: NodeId) -> Result<Outcom
         );
     }
     Ok((result, text))
+}
+
+/// Names the right that both the stop check and the plan need, before either fails without it.
+async fn require_describe(admin: &Admin) -> Result<(), Failure> {
+    match admin.moving().await {
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
+            Err(Failure::new(
+                format!("cannot check or plan a removal: {error} (nothing was changed)"),
+                "have an administrator grant this user Describe on the cluster; --force skips \
+                 only the check",
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// What the live nodes say about themselves and the cluster's members.

@@ -2,10 +2,8 @@
 
 use super::{Admin, check, source_name};
 use crate::client::Error;
-use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
-use bytes::Bytes;
+use crate::client::requests::{TOPIC_RESOURCE, command, describe_configs};
 use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_messages::types::tags::STOP_TAG;
 use std::collections::BTreeMap;
 
@@ -14,11 +12,13 @@ const TOPICS_PER_REQUEST: usize = 500;
 impl Admin {
     /// Sends a question as JSON, and returns the answer. Kafka and older releases give none.
     #[doc(hidden)]
-    pub async fn stop_check(&self, question: Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
+    pub async fn stop_check(
+        &self,
+        question: &(impl serde::Serialize + Sync),
+    ) -> Result<Option<Vec<u8>>, Error> {
         // This moves the client from a node without a quorum to the majority, if there is one.
         self.cluster.refresh(Some(&[])).await?;
-        let mut request = DescribeClusterRequest::default();
-        request.unknown_tagged_fields.push(STOP_TAG, Bytes::from(question));
+        let request = command(STOP_TAG, question);
         let response = self.cluster.ask_any(&request).await?;
         let message = response.error_message.as_deref();
         check("the stop check".to_owned(), response.error_code, message)?;

@@ -1,9 +1,11 @@
-//! The stop check of `drain`, `maintenance` and `remove`. It refuses only where waiting would help.
+//! The stop check of `drain`, `maintenance` and `remove`. It refuses where waiting would help,
+//! and where it gets no answer.
 
-use super::{ask, name, poll, steps, words};
-use crate::cli::failure::{Failure, warn};
-use crate::client::Admin;
+use super::{name, poll, steps, words};
+use crate::cli::failure::Failure;
+use crate::client::{Admin, Error};
 use crate::metadata::state::stop_cost::{Absence, Answer, Question, StopCost, Target};
+use crate::protocol::ErrorCode;
 use crate::types::NodeId;
 use std::time::{Duration, Instant};
 
@@ -15,7 +17,7 @@ const DOUBT_MAX: Duration = Duration::from_secs(20);
 /// The flag that overrides the check.
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(in crate::cli) struct Force {
-    /// Go on although the cluster cannot spare the node until others are back or have caught up
+    /// Skip the check that the cluster can spare the node
     #[arg(long)]
     force: bool,
 }
@@ -49,7 +51,7 @@ impl Guard {
         Self { awaits_moves: true, ..self }
     }
 
-    /// Fails if the cluster can spare these nodes better later.
+    /// Fails if the cluster can spare these nodes better later, or if that cannot be told.
     pub(in crate::cli) async fn require(
         self,
         admin: &Admin,
@@ -61,37 +63,29 @@ impl Guard {
         let question = Question::new(Target::Nodes(nodes.to_vec()));
         let begun = Instant::now();
         let obstacle = |answer: &Answer| self.obstacle(answer, begun.elapsed());
-        let target = &question.target;
-        match poll(admin, &question, self.patience.max(DOUBT_MAX), &obstacle).await {
-            Ok(Answer::Known { cost, .. }) => match self.blocking(&cost) {
-                blocking if blocking.costs.is_empty() => Ok(()),
-                blocking => Err(refusal(target, &blocking)),
-            },
-            Ok(Answer::Unknown(cause)) => Err(Failure::new(
-                format!(
-                    "cannot tell whether the cluster can spare {}: {cause} (nothing was changed)",
-                    name(target)
-                ),
-                "purlin cluster health; or add --force",
-            )),
-            Ok(Answer::Invalid(cause)) => Err(Failure::new(cause, "purlin node list")),
-            Err(error) if error.is_retriable() => Err(error.into()),
-            // The change may need fewer rights than the check, or a less recent release.
-            Err(error) => {
-                warn(&format!("going on without the check of purlin node can-stop: {error}"));
-                Ok(())
-            }
+        let outcome = poll(admin, &question, self.patience.max(DOUBT_MAX), &obstacle).await;
+        match self.blocking(&cost_of(&question.target, outcome)?) {
+            blocking if blocking.costs.is_empty() => Ok(()),
+            blocking => Err(refusal(&question.target, &blocking)),
         }
     }
 
     /// The refusal that is due if another node went into maintenance since [`Self::require`].
-    /// Of two commands that mark nodes at once, at least the later one finds it.
+    /// Of two commands that mark nodes at once, at least the later one finds it, or gets no answer.
     pub(in crate::cli) async fn rival(self, admin: &Admin, node: NodeId) -> Option<Failure> {
         if !self.is_on {
             return None;
         }
         let question = Question::new(Target::Nodes(vec![node]));
-        let Ok(Answer::Known { cost, .. }) = ask(admin, &question).await else { return None };
+        let doubt = |answer: &Answer| match answer {
+            Answer::Unknown(cause) => Some(cause.clone()),
+            Answer::Known { .. } | Answer::Invalid(_) => None,
+        };
+        let outcome = poll(admin, &question, DOUBT_MAX, &doubt).await;
+        let cost = match cost_of(&question.target, outcome) {
+            Ok(cost) => cost,
+            Err(failure) => return Some(failure),
+        };
         let has_rival = cost.waits_for().any(|(_, absence)| absence == Absence::Maintenance);
         has_rival.then(|| refusal(&question.target, &cost.avoidable()))
     }
@@ -118,6 +112,37 @@ impl Guard {
             blocking.costs.retain(|one| one.waits_for.values().any(is_other));
         }
         blocking
+    }
+}
+
+/// The cost that the check found. Without one, the command must stop.
+fn cost_of(target: &Target, outcome: Result<Answer, Error>) -> Result<StopCost, Failure> {
+    let unknown = |cause: &str, next: &str| {
+        let target = name(target);
+        Failure::new(
+            format!(
+                "cannot tell whether the cluster can spare {target}: {cause} (nothing was changed)"
+            ),
+            format!("{next}; or add --force"),
+        )
+    };
+    match outcome {
+        Ok(Answer::Known { cost, .. }) => Ok(cost),
+        Ok(Answer::Unknown(cause)) => Err(unknown(&cause, "purlin cluster health")),
+        Ok(Answer::Invalid(cause)) => Err(Failure::new(cause, "purlin node list")),
+        Err(error) => {
+            let next = match error.code() {
+                Some(ErrorCode::ClusterAuthorizationFailed) => {
+                    "have an administrator grant this user Describe on the cluster"
+                }
+                // Only the check that the command works out itself reads the topics' settings.
+                Some(ErrorCode::TopicAuthorizationFailed) => {
+                    "have an administrator grant this user DescribeConfigs on the topics"
+                }
+                _ => "purlin cluster health",
+            };
+            Err(unknown(&error.to_string(), next))
+        }
     }
 }
 
@@ -152,6 +177,27 @@ mod tests {
             waits_for: (1..).map(NodeId).zip(waits_for.iter().copied()).collect(),
         };
         StopCost { costs: vec![cost] }
+    }
+
+    #[test]
+    fn a_check_without_an_answer_stops_the_command_and_names_the_way_on() {
+        let target = Target::Nodes(vec![NodeId(2)]);
+        let refused = |code| Err(Error::refused("the stop check", code, None));
+        for (outcome, advice) in [
+            (refused(ErrorCode::ClusterAuthorizationFailed), "Describe on the cluster"),
+            (refused(ErrorCode::TopicAuthorizationFailed), "DescribeConfigs on the topics"),
+            (refused(ErrorCode::UnsupportedVersion), "purlin cluster health"),
+            (refused(ErrorCode::RequestTimedOut), "purlin cluster health"),
+            (Ok(Answer::without_quorum()), "purlin cluster health"),
+        ] {
+            let Err(Failure::Failed { cause, next: Some(next) }) = cost_of(&target, outcome) else {
+                panic!("the command would go on without {advice}");
+            };
+            assert!(cause.contains("node 2") && cause.ends_with("(nothing was changed)"), "{cause}");
+            assert!(next.contains(advice) && next.ends_with("or add --force"), "{next}");
+        }
+        let known = Answer::Known { nodes: Vec::new(), cost: cost(&[]) };
+        assert_eq!(cost_of(&target, Ok(known)).ok(), Some(cost(&[])));
     }
 
     #[test]
