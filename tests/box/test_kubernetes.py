@@ -12,6 +12,7 @@ from purlin_cluster import eventually
 
 PAGE = "reference/HELM.md"
 DEFAULT = "/api/v1/namespaces/default"
+APPS = "/apis/apps/v1/namespaces/default"
 SERVICE = "purlin.default.svc.cluster.local:9092"
 short = pytest.mark.short
 
@@ -31,7 +32,7 @@ def release(request):
     failures = request.session.testsfailed
     yield
     if request.session.testsfailed > failures:
-        print(attempt("kubectl get pods,pdb,pvc; kubectl get events | tail -n 20").stdout)
+        print(attempt("kubectl get statefulsets,deployments,pods,pdb,pvc; kubectl get events | tail -n 20").stdout)
         for name in pods():
             print(f"-- {name}\n" + attempt(f"kubectl logs {name} --all-containers --tail 25").stdout)
     # The box ends with the last test.
@@ -49,14 +50,36 @@ def is_ready(pod):
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
 
 
-def await_rollout(count=3):
-    def is_done():
-        current = api("/apis/apps/v1/namespaces/default/statefulsets/purlin")[1]
-        nodes = [pod for pod in pods().values() if pod["metadata"].get("labels", {}).get("app.kubernetes.io/name") == "purlin"]
-        is_updated = [is_ready(pod) and pod["metadata"]["labels"]["controller-revision-hash"] == current["status"].get("updateRevision") for pod in nodes]
-        return current["status"].get("observedGeneration") == current["metadata"]["generation"] and is_updated == [True] * count
+def stateful_set():
+    return api(f"{APPS}/statefulsets/purlin")[1]
 
-    eventually(is_done, f"{count} ready pods", 300)
+
+def is_rolled_out(count=3):
+    current = stateful_set()
+    nodes = [pod for pod in pods().values() if pod["metadata"].get("labels", {}).get("app.kubernetes.io/name") == "purlin"]
+    is_updated = [is_ready(pod) and pod["metadata"]["labels"]["controller-revision-hash"] == current["status"].get("updateRevision") for pod in nodes]
+    # The chart reads this count, and holds an upgrade while it is short.
+    is_seen = current["status"].get("observedGeneration") == current["metadata"]["generation"] and current["status"].get("readyReplicas") == count
+    return is_seen and is_updated == [True] * count
+
+
+def await_rollout(count=3):
+    eventually(lambda: is_rolled_out(count), f"{count} ready pods", 300)
+
+
+def await_pod_0_down():
+    eventually(lambda: stateful_set()["status"].get("readyReplicas") == 2 and (pod := pods().get("purlin-0")) and not is_ready(pod), "the failure of pod 0")
+
+
+def break_pod_0():
+    """Any update repairs this, because a new pod gets the right image again."""
+    sh("kubectl set image pod/purlin-0 purlin=localhost/pause:1")
+    await_pod_0_down()
+
+
+def was_pod_0_updated_first():
+    now = pods()
+    return now["purlin-0"]["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] <= now["purlin-2"]["metadata"]["creationTimestamp"]
 
 
 def inside(command, ordinal=0):
@@ -154,8 +177,11 @@ def test_an_upgrade_scaling_and_the_replacement_of_every_pod_lose_nothing():
     install("--set-json 'config={\"log.retention.hours\":48}'", PREVIOUS)
     with Load(SERVICE, "orders", login()) as load:
         roll_out("--set bootstrap=false")
+        sh("kubectl get role purlin-update purlin-scale")
+        # The pods of the previous release do not wait for each other, so only the hold keeps them serving.
+        break_pod_0()
         roll_out("--set image.tag=current")
-        assert attempt("kubectl get role purlin-update").returncode != 0, "an upgrade grants no rights"
+        assert was_pod_0_updated_first()
         for count in (5, 3, 4, 3):
             roll_out(f"--set replicas={count}", count)
             eventually(lambda: [bool(row["replicas"]) for row in nodes()] == [True] * count, f"replicas on {count} nodes")
@@ -174,12 +200,16 @@ def test_an_upgrade_while_a_pod_is_down_keeps_the_others_serving_and_can_repair_
     def uid(ordinal):
         return pods().get(f"purlin-{ordinal}", {}).get("metadata", {}).get("uid")
 
-    def await_pod_0_down():
-        def is_down():
-            rows = json.loads(inside("node list -o json", 1))
-            return [row["state"] for row in rows if row["address"].startswith("purlin-0.")] == ["fenced"]
+    def await_new_pod_0(old):
+        eventually(lambda: uid(0) not in (None, old), "the update of pod 0", 180)
+        await_pod_0_down()
 
-        eventually(lambda: not is_ready(pods()["purlin-0"]) and is_down(), "the failure of pod 0")
+    def hold_log():
+        return attempt("kubectl logs deployment/purlin-hold").stdout
+
+    def assert_undisturbed():
+        load.advances()
+        assert [uid(1), uid(2)] == others and not any("deletionTimestamp" in pods()[f"purlin-{ordinal}"]["metadata"] for ordinal in (1, 2))
 
     def set_retention(hours):
         return f"--set-json 'config={{\"log.retention.hours\":{hours}}}'"
@@ -188,36 +218,46 @@ def test_an_upgrade_while_a_pod_is_down_keeps_the_others_serving_and_can_repair_
     [data] = [kubernetes.volume_of(claim) / "data" for claim in claims() if claim["metadata"]["name"] == "data-purlin-0"]
     with Load(SERVICE, "orders", login()) as load:
         # No upgrade repairs a directory that the node cannot open.
+        first, *others = [uid(ordinal) for ordinal in range(3)]
         sh(f"chown 0:0 {data}; chmod 700 {data}; kubectl delete pod purlin-0 --grace-period 5")
-        eventually(lambda: uid(0), "a new pod 0")
-        await_pod_0_down()
-        before = [uid(ordinal) for ordinal in range(3)]
-        done = upgrade(set_retention(48))
-        assert done.returncode == 0 and "only 2 of 3 pods were ready" in done.stdout, done
-        eventually(lambda: uid(0) not in (None, before[0]), "the update of pod 0")
-        assert "until the cluster can spare it" in sh("kubectl logs purlin-2 -c purlin")
-        # Longer than a pod waits for a cluster that cannot answer.
-        deadline = time.monotonic() + 40
-        while time.monotonic() < deadline:
-            load.advances()
-            assert [uid(1), uid(2)] == before[1:]
+        await_new_pod_0(first)
+        # The second upgrade finds the first one held, and must not conflict with what the worker has changed.
+        for hours in (48, 72):
+            broken = uid(0)
+            done = upgrade(set_retention(hours))
+            assert done.returncode == 0 and "is held, because only 2 of 3 pods were ready" in done.stdout, done
+            await_new_pod_0(broken)
+            eventually(lambda: "waiting for purlin-0" in hold_log(), "the worker's log")
+            assert_undisturbed()
+        broken = uid(0)
+        sh("helm rollback purlin 1")
+        assert stateful_set()["spec"]["updateStrategy"]["type"] == "RollingUpdate" and api(f"{APPS}/deployments/purlin-hold")[0] == 404
+        await_new_pod_0(broken)
+        assert_undisturbed()
         sh(f"chown 65532:65532 {data}; kubectl delete pod purlin-0")
         await_rollout()
 
-        # A new pod gets the right image again.
-        sh("kubectl set image pod/purlin-0 purlin=localhost/pause:1")
-        await_pod_0_down()
-        roll_out(set_retention(72))
-        now = pods()
-        assert now["purlin-0"]["status"]["containerStatuses"][0]["state"]["running"]["startedAt"] <= now["purlin-2"]["metadata"]["creationTimestamp"]
-    await_healthy()
+        break_pod_0()
+        done = upgrade(f"{set_retention(96)} --wait --timeout 280s")
+        assert done.returncode == 0 and "is held" in done.stdout, done
+        assert is_rolled_out() and was_pod_0_updated_first()
+        assert api(f"{APPS}/deployments/purlin-hold")[1]["spec"]["replicas"] == 0
+        for path in ("statefulsets/purlin", "deployments/purlin-hold"):
+            assert "purlin" not in [owner["manager"] for owner in api(f"{APPS}/{path}")[1]["metadata"]["managedFields"]], path
+        await_healthy()
 
+        # Without Helm, Kubernetes deletes pod 2, whose hook then waits.
+        break_pod_0()
+        broken, *others = [uid(ordinal) for ordinal in range(3)]
+        sh(f"chown 0:0 {data}; kubectl rollout restart statefulset purlin")
+        eventually(lambda: "until the cluster can spare it" in sh("kubectl logs purlin-2 -c purlin"), "the wait of pod 2")
+        eventually(lambda: uid(0) not in (None, broken), "the update of pod 0")
+        # Longer than a pod waits for a cluster that cannot answer.
+        deadline = time.monotonic() + 35
+        while time.monotonic() < deadline:
+            load.advances()
+            assert [uid(1), uid(2)] == others
     # A pod that waits holds up no uninstall.
-    sh("kubectl set image pod/purlin-0 purlin=localhost/pause:1")
-    await_pod_0_down()
-    sh(f"chown 0:0 {data}")
-    assert upgrade(set_retention(96)).returncode == 0
-    eventually(lambda: "until the cluster can spare it" in sh("kubectl logs purlin-2 -c purlin"), "the wait of pod 2")
     sh("helm uninstall purlin")
     eventually(lambda: not any(uid(ordinal) for ordinal in range(3)), "the end of the pods", 120)
 

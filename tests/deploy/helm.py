@@ -27,15 +27,31 @@ ZONE = "topology.kubernetes.io/zone"
 UNVERIFIED = ssl._create_unverified_context()
 
 
-def helm(*words, values):
-    return subprocess.run(["helm", *words, CHART, "--values", "-"], input=json.dumps(values), capture_output=True, text=True)
+def helm(*words, values, chart=CHART):
+    return subprocess.run(["helm", *words, chart, "--values", "-"], input=json.dumps(values), capture_output=True, text=True)
+
+
+def by_name(done):
+    assert done.returncode == 0, done.stdout + done.stderr
+    return {(one["kind"], one["metadata"]["name"]): one for one in YAML(typ="safe").load_all(done.stdout) if one}
 
 
 def render(values):
     """The manifests, by kind and name."""
-    for done in (helm("lint", "--strict", values=values), helm("template", "purlin", values=values)):
-        assert done.returncode == 0, done.stdout + done.stderr
-    return {(one["kind"], one["metadata"]["name"]): one for one in YAML(typ="safe").load_all(done.stdout) if one}
+    done = helm("lint", "--strict", values=values)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return by_name(helm("template", "purlin", values=values))
+
+
+def render_upgrade(values, existing):
+    """`helm template` finds no objects, so a copy of the chart has the `existing` ones, by kind, in place of its lookups."""
+    def found(call):
+        return f"(fromJson `{json.dumps(existing.get(call[1], {}))}`)"
+
+    with scratch() as work:
+        for file in (shutil.copytree(CHART, work / "purlin") / "templates").iterdir():
+            file.write_text(re.sub(r'lookup "apps/v1" "(\w+)" \.Release\.Namespace \([^()]*\)', found, file.read_text()))
+        return by_name(helm("template", "purlin", "--is-upgrade", values=values, chart=work / "purlin"))
 
 
 def address(ordinal):
@@ -207,18 +223,9 @@ def manifests():
     version = re.search(r'^version = "(.*)"', (DEPLOY.parent / "Cargo.toml").read_text(), re.MULTILINE)[1]
     assert chart["version"] == chart["appVersion"] == version, f"the chart is not at version {version}"
     for values, cause in [({"replica": 5}, "replica"), ({"external": {"enabled": True}}, "external.domain"),
-                          ({"tieredStorage": {"url": "logs/prod"}}, "tieredStorage"),
-                          ({"rollingUpdate": {"wait": True}, "scaleDown": {"drain": False}}, "needs scaleDown.drain")]:
+                          ({"tieredStorage": {"url": "logs/prod"}}, "tieredStorage")]:
         done = helm("template", "purlin", values=values)
         assert done.returncode != 0 and cause in done.stderr, done.stderr
-    # A pod may delete only the pods of its release, and its grace period covers the longer of its two waits.
-    for values, seconds, has_role in [({}, 3690, True), ({"rollingUpdate": None}, 3690, True), ({"rollingUpdate": {"seconds": 60}}, 1890, True),
-                                      ({"rollingUpdate": {"wait": False}}, 1890, False), ({"rack": {"source": "none"}}, 90, False)]:
-        found = render(values)
-        assert found["StatefulSet", "purlin"]["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] == seconds, values
-        assert (("Role", "purlin-update") in found) == has_role, values
-        rules = found.get(("Role", "purlin-update"), {}).get("rules", [])
-        assert all(rule["resourceNames"] and all(re.fullmatch(r"purlin(-\d+)?", name) for name in rule["resourceNames"]) for rule in rules), rules
     [container] = render({"rollingUpdate": {"seconds": 60}})["StatefulSet", "purlin"]["spec"]["template"]["spec"]["containers"]
     assert {"name": "POD_WAIT_SECONDS", "value": "60"} in container["env"]
     # A new cluster waits for a majority of the seeds, so they must exist.
@@ -228,6 +235,60 @@ def manifests():
         later = "".join(one["value"] for one in container["env"] if one["name"] == "PURLIN_LATER_SEEDS")
         assert (seeds.count(":9192"), later.count(":9192")) == (count, 3 - count), (values, seeds, later)
     print("helm: lint passes, and wrong values are rejected by name")
+
+
+def assert_narrow(role):
+    for rule in role["rules"]:
+        assert rule["resourceNames"] and all(re.fullmatch(r"purlin(-\d+|-hold)?", name) for name in rule["resourceNames"]), rule
+
+
+def rolling_updates():
+    def stateful_set(replicas, ready, strategy=None):
+        # Kubernetes omits a count of zero.
+        status = {"readyReplicas": ready} if ready else {}
+        return {"StatefulSet": {"spec": {"replicas": replicas, "updateStrategy": strategy or partition(0)}, "status": status}}
+
+    def partition(ordinal):
+        return {"type": "RollingUpdate", "rollingUpdate": {"partition": ordinal}}
+
+    # An upgrade has the defaults of an install, also if it reuses values that lack a key. The grace period covers the longer wait.
+    both, off = {"purlin-update", "purlin-scale"}, {"rollingUpdate": {"wait": False}}
+    for values, seconds, roles in [({}, 3690, both), ({"rollingUpdate": None, "scaleDown": None}, 3690, both), ({"rollingUpdate": {"seconds": 60}}, 1890, both),
+                                   (off, 1890, {"purlin-scale"}), ({"scaleDown": {"drain": False}}, 3690, {"purlin-update"}),
+                                   ({"rack": {"source": "none"}}, 3690, {"purlin-update"}), ({"rack": {"source": "none"}, **off}, 90, set())]:
+        found = render_upgrade(values, stateful_set(3, 3))
+        assert found["StatefulSet", "purlin"] == by_name(helm("template", "purlin", values=values))["StatefulSet", "purlin"], values
+        pod = found["StatefulSet", "purlin"]["spec"]["template"]["spec"]
+        assert (pod["terminationGracePeriodSeconds"], {name for kind, name in found if kind == "Role"}) == (seconds, roles), values
+        hook = pod["containers"][0].get("lifecycle", {}).get("preStop", {}).get("exec", {}).get("command", [])
+        assert (bool(hook), "--keep-node" in hook) == (bool(roles), roles == {"purlin-update"}), values
+        for name in roles:
+            assert_narrow(found["Role", name])
+
+    on_delete, worker = {"type": "OnDelete"}, {"Deployment": {"spec": {}}}
+    for values, existing, strategy in [
+        ({}, stateful_set(3, 2), partition(3)), ({}, stateful_set(3, 0), partition(3)), ({"replicas": 5}, stateful_set(3, 2, on_delete) | worker, partition(3)),
+        ({}, stateful_set(3, 3), None), ({}, stateful_set(0, 0), None), ({}, stateful_set(1, 0), None), ({"replicas": 0}, stateful_set(3, 2), None),
+        (off, stateful_set(3, 2), None), ({"image": {"tag": "0.1.4"}}, stateful_set(3, 2), None),
+        (off, stateful_set(3, 2, on_delete) | worker, partition(0)), ({}, stateful_set(3, 3, partition(2)), None),
+    ]:
+        found = render_upgrade(values, existing)
+        assert found["StatefulSet", "purlin"]["spec"].get("updateStrategy") == strategy, (values, existing)
+        assert (("Deployment", "purlin-hold") in found) == (("Role", "purlin-hold") in found) == (strategy == partition(3)), (values, existing)
+
+    values = {"podLabels": {"team": "logs"}, "external": {"enabled": True, "domain": "example.test"}}
+    found = render_upgrade(values, stateful_set(3, 2))
+    assert found["StatefulSet", "purlin"]["spec"]["template"] == render(values)["StatefulSet", "purlin"]["spec"]["template"], "a hold would restart the pods"
+    assert_narrow(found["Role", "purlin-hold"])
+    pod = found["Deployment", "purlin-hold"]["spec"]["template"]
+    for (kind, name), one in found.items():
+        assert kind != "Service" or not one["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), name
+    # The command takes its arguments, and fails only for the lack of credentials.
+    with scratch() as work:
+        words = [re.sub(r"^--credentials=.*", f"--credentials={work}", word).replace("kubernetes.default.svc", "127.0.0.1:1") for word in pod["spec"]["containers"][0]["args"]]
+        done = subprocess.run([BINARY, *words], capture_output=True, text=True, timeout=60)
+    assert done.returncode == 1, done.stderr
+    print("helm: an upgrade has the defaults of an install, and is held only while a pod is down")
 
 
 def lifecycle(work):
@@ -310,6 +371,7 @@ def single(work):
 
 
 manifests()
+rolling_updates()
 for scenario in (single, lifecycle):
     with scratch() as directory:
         scenario(directory)

@@ -118,16 +118,15 @@ hooks:
 
 scaleDown:
   # Whether a pod that is scaled away moves its replicas before it stops, whichever tool has scaled it.
-  # It needs a Role, so without a value it is on only if rack.source is nodeLabel, and not after an upgrade from 0.1.3.
+  # It needs a Role, so without a value it is on only if rack.source is nodeLabel.
   drain:
   # How long that may take. This is added to terminationGracePeriodSeconds.
   seconds: 1800
 
 rollingUpdate:
-  # Whether a pod that an update replaces keeps serving until the cluster can spare it, and has pods that are down updated first.
-  # It needs scaleDown.drain, and a Role to delete the release's pods. So without a value it is off after an upgrade from 0.1.4.
-  wait:
-  # How long a pod may wait. The larger of this and scaleDown.seconds is added to terminationGracePeriodSeconds.
+  # Whether the other pods keep serving while one is down, and that one is updated first. Turn it off if you may not create Roles.
+  wait: true
+  # How long a pod may wait once Kubernetes has deleted it. The larger of this and scaleDown.seconds is added to terminationGracePeriodSeconds.
   seconds: 3600
 
 # Seconds for which a pod must be ready before it counts as available.

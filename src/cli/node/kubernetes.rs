@@ -1,4 +1,4 @@
-//! What a pod of the chart asks the API server about its StatefulSet.
+//! What a pod of the chart asks of the API server: its StatefulSet, and that set's pods.
 
 use crate::connect::http_client;
 use serde_json::{Value, json};
@@ -9,6 +9,9 @@ use std::time::Duration;
 /// Every stop of a pod waits this long for an API server that does not respond.
 const API_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// How often the owners of an object's fields are written back.
+const RESTORE_TRIES_MAX: usize = 5;
+const RESTORE_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) enum ApiError {
@@ -36,6 +39,12 @@ pub(super) struct StatefulSet {
     pub(super) revision: Option<String>,
     /// Pods below this ordinal keep their revision, also when they are created again.
     pub(super) partition: u64,
+    /// Whether Kubernetes replaces no pod by itself. A pod that is deleted gets the new revision.
+    pub(super) is_on_delete: bool,
+    /// How many pods have been ready for `minReadySeconds`.
+    pub(super) available: u64,
+    /// It grows with each change of the specification.
+    pub(super) generation: u64,
 }
 
 impl StatefulSet {
@@ -43,19 +52,27 @@ impl StatefulSet {
         let status = &object["status"];
         let is_seen = status["observedGeneration"] == object["metadata"]["generation"];
         let is_kept = object["metadata"]["deletionTimestamp"].is_null();
-        let rolling = &object["spec"]["updateStrategy"]["rollingUpdate"];
+        let strategy = &object["spec"]["updateStrategy"];
         Self {
             replicas: object["spec"]["replicas"].as_u64().filter(|_| is_kept).unwrap_or(0),
             revision: status["updateRevision"].as_str().filter(|_| is_seen).map(str::to_owned),
-            partition: rolling["partition"].as_u64().unwrap_or(0),
+            partition: strategy["rollingUpdate"]["partition"].as_u64().unwrap_or(0),
+            is_on_delete: strategy["type"] == "OnDelete",
+            available: status["availableReplicas"].as_u64().unwrap_or(0),
+            generation: object["metadata"]["generation"].as_u64().unwrap_or(0),
         }
+    }
+
+    /// Whether the pod is known to be outdated, and has not been deleted yet.
+    pub(super) fn is_to_replace(&self, pod: &Pod) -> bool {
+        !pod.is_terminating && self.revision.as_ref().is_some_and(|new| *new != pod.revision)
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Pod {
     pub(super) name: String,
-    uid: String,
+    pub(super) uid: String,
     pub(super) revision: String,
     pub(super) is_ready: bool,
     pub(super) is_terminating: bool,
@@ -76,6 +93,21 @@ impl Pod {
     }
 }
 
+/// A value in an object.
+struct Field {
+    /// A JSON pointer.
+    path: &'static str,
+    value: Value,
+}
+
+enum Request {
+    Get,
+    /// It has the options of the deletion.
+    Delete(Value),
+    /// It has a JSON patch.
+    Patch(Value),
+}
+
 /// The API server, as the pod's service account may use it.
 pub(super) struct Api<'a> {
     scale_url: &'a str,
@@ -93,38 +125,95 @@ impl<'a> Api<'a> {
 
     /// The size, which is zero once the StatefulSet is deleted. It takes the least rights.
     pub(super) async fn replicas(&self) -> Result<u64, ApiError> {
-        Ok(self.call(self.scale_url, None).await?["spec"]["replicas"].as_u64().unwrap_or(0))
+        let scale = self.call(self.scale_url, Request::Get).await?;
+        Ok(scale["spec"]["replicas"].as_u64().unwrap_or(0))
     }
 
     pub(super) async fn stateful_set(&self) -> Result<StatefulSet, ApiError> {
-        let url = self.scale_url.strip_suffix("/scale").unwrap_or(self.scale_url);
-        Ok(StatefulSet::of(&self.call(url, None).await?))
+        Ok(StatefulSet::of(&self.call(self.set_url(), Request::Get).await?))
+    }
+
+    fn set_url(&self) -> &str {
+        self.scale_url.strip_suffix("/scale").unwrap_or(self.scale_url)
     }
 
     pub(super) async fn pod(&self, name: &str) -> Result<Option<Pod>, ApiError> {
-        let object = self.call(&pod_url(self.scale_url, name), None).await?;
+        let object = self.call(&pod_url(self.scale_url, name), Request::Get).await?;
         Ok((!object.is_null()).then(|| Pod::of(&object)))
     }
 
     /// Deletes this pod, and not a later one of its name.
     pub(super) async fn delete(&self, pod: &Pod) -> Result<(), ApiError> {
         let options = json!({ "apiVersion": "v1", "kind": "DeleteOptions", "preconditions": { "uid": pod.uid } });
-        self.call(&pod_url(self.scale_url, &pod.name), Some(options)).await.map(drop)
+        self.call(&pod_url(self.scale_url, &pod.name), Request::Delete(options)).await.map(drop)
     }
 
-    /// Gets an object, or deletes it with these options. One that does not exist is null.
-    async fn call(&self, url: &str, deletion: Option<Value>) -> Result<Value, ApiError> {
+    /// Replaces the update strategy, unless the StatefulSet has changed since it was read as `set`.
+    pub(super) async fn set_strategy(
+        &self,
+        set: &StatefulSet,
+        strategy: Value,
+    ) -> Result<(), ApiError> {
+        let expected = Field { path: "/metadata/generation", value: set.generation.into() };
+        let wanted = Field { path: "/spec/updateStrategy", value: strategy };
+        self.change(self.set_url(), expected, wanted).await
+    }
+
+    /// Scales a Deployment to zero, unless it is of another `revision` of the Helm release.
+    pub(super) async fn scale_to_zero(&self, name: &str, revision: &str) -> Result<(), ApiError> {
+        let url = format!("{}/deployments/{name}", namespace_url(self.scale_url));
+        let path = "/spec/template/metadata/annotations/helm-revision";
+        let expected = Field { path, value: revision.into() };
+        self.change(&url, expected, Field { path: "/spec/replicas", value: 0.into() }).await
+    }
+
+    /// Changes a field of Helm's, and leaves it Helm's.
+    ///
+    /// Whoever changes a field becomes its owner. Helm's next server-side apply would then fail with a
+    /// conflict if it sets the field, and keep our value if it omits it. So a second patch restores
+    /// the owners, which the first cannot do.
+    async fn change(&self, url: &str, expected: Field, wanted: Field) -> Result<(), ApiError> {
+        let object = self.call(url, Request::Get).await?;
+        let patch = json!([
+            { "op": "test", "path": expected.path, "value": expected.value },
+            { "op": "replace", "path": wanted.path, "value": wanted.value },
+        ]);
+        // A patch that fails may have been applied all the same, as after a timeout.
+        let changed = self.call(url, Request::Patch(patch)).await;
+        let owners = &object["metadata"]["managedFields"];
+        if owners.is_null() || object.pointer(expected.path) != Some(&expected.value) {
+            return changed.map(drop);
+        }
+        let restore = json!([{ "op": "add", "path": "/metadata/managedFields", "value": owners }]);
+        let mut restored = self.call(url, Request::Patch(restore.clone())).await;
+        for _ in 1..RESTORE_TRIES_MAX {
+            if restored.is_ok() {
+                break;
+            }
+            tokio::time::sleep(RESTORE_PAUSE).await;
+            restored = self.call(url, Request::Patch(restore.clone())).await;
+        }
+        changed.and(restored).map(drop)
+    }
+
+    /// Returns the object. One that does not exist is null.
+    async fn call(&self, url: &str, request: Request) -> Result<Value, ApiError> {
         let failed = |error| ApiError::Other(http_client::cause(error));
         // Kubernetes renews the token.
         let token = std::fs::read_to_string(self.credentials.join("token"))
             .map_err(|error| ApiError::Other(format!("cannot read the token: {error}")))?;
-        let request = match deletion {
-            None => self.client.get(url),
-            Some(options) => self
+        let request = match request {
+            Request::Get => self.client.get(url),
+            Request::Delete(options) => self
                 .client
                 .delete(url)
                 .header("content-type", "application/json")
                 .body(options.to_string()),
+            Request::Patch(patch) => self
+                .client
+                .patch(url)
+                .header("content-type", "application/json-patch+json")
+                .body(patch.to_string()),
         };
         let response = request.bearer_auth(token.trim()).send().await.map_err(failed)?;
         match response.status().as_u16() {
@@ -141,9 +230,13 @@ impl<'a> Api<'a> {
     }
 }
 
+/// The namespace, in the API group `apps`.
+fn namespace_url(scale_url: &str) -> &str {
+    scale_url.rsplit_once("/statefulsets/").map_or(scale_url, |(start, _)| start)
+}
+
 fn pod_url(scale_url: &str, name: &str) -> String {
-    let namespace = scale_url.rsplit_once("/statefulsets/").map_or(scale_url, |(start, _)| start);
-    format!("{}/pods/{name}", namespace.replacen("/apis/apps/v1/", "/api/v1/", 1))
+    format!("{}/pods/{name}", namespace_url(scale_url).replacen("/apis/apps/v1/", "/api/v1/", 1))
 }
 
 #[cfg(test)]

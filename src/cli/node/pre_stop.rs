@@ -36,6 +36,9 @@ pub(in crate::cli) struct PreStopArgs {
     /// Where to say why the pod keeps running, since Kubernetes discards the output of a hook
     #[arg(long, value_name = "FILE")]
     log: PathBuf,
+    /// Leave the node in the cluster, also if the pod is scaled away
+    #[arg(long)]
+    keep_node: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -97,10 +100,21 @@ async fn leave_if_surplus(args: &PreStopArgs, pod: &str, log: &mut Log<'_>) -> R
         Failure::new(cause, "if it is, run purlin node remove in another pod")
     };
     let api = Api::new(&args.scale_url, &args.credentials).map_err(unknown)?;
-    let replicas = api.replicas().await.map_err(unknown)?;
+    let turn = update::Turn::new(args, &api, set, pod);
+    if args.keep_node {
+        turn.wait(log).await;
+        return Ok(());
+    }
+    let replicas = match api.replicas().await {
+        // The update that turns `scaleDown.drain` off takes this right away, and must still wait.
+        Err(error @ ApiError::Denied(_)) => {
+            turn.wait(log).await;
+            return Err(unknown(error));
+        }
+        size => size.map_err(unknown)?,
+    };
     let mut surplus = Surplus { set, domain: &args.domain, replicas };
     if !surplus.has_pod(pod) {
-        let turn = update::Turn::new(args, &api, set, pod);
         surplus.replicas = turn.wait(log).await.unwrap_or(replicas);
     }
     if !surplus.has_pod(pod) {

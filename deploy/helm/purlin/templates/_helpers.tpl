@@ -193,26 +193,47 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
 
-{{/* Seconds for which a pod that is scaled away may drain, or nothing.
-That takes a Role, so the default needs a release that grants rights anyway. An upgrade grants no new ones. */}}
+{{/* Seconds for which a pod that is scaled away may drain, or nothing. */}}
 {{- define "purlin.drainSeconds" -}}
 {{- $values := .Values.scaleDown | default dict -}}
-{{- $drains := $values.drain -}}
-{{- if and (not (kindIs "bool" $drains)) (eq .Values.rack.source "nodeLabel") -}}
-{{- $drains = or .Release.IsInstall (lookup "rbac.authorization.k8s.io/v1" "Role" .Release.Namespace (printf "%s-scale" (include "purlin.name" .))) -}}
-{{- end -}}
+{{- $drains := ternary $values.drain (eq .Values.rack.source "nodeLabel") (kindIs "bool" $values.drain) -}}
 {{- if $drains }}{{ dig "seconds" 1800 $values | int }}{{ end -}}
 {{- end -}}
 
-{{/* Seconds for which a pod that a rolling update replaces may wait for the others, or nothing.
-It uses the hook and the token of scaleDown.drain, and a Role of its own, which an upgrade does not add unasked. */}}
+{{/* Seconds for which a pod that a rolling update replaces may wait for the others, or nothing. */}}
 {{- define "purlin.waitSeconds" -}}
 {{- $values := .Values.rollingUpdate | default dict -}}
-{{- $waits := $values.wait -}}
-{{- if not (include "purlin.drainSeconds" .) -}}
-{{- if $waits }}{{ fail "rollingUpdate.wait needs scaleDown.drain=true" }}{{ end -}}
-{{- else if not (kindIs "bool" $waits) -}}
-{{- $waits = or .Release.IsInstall (lookup "rbac.authorization.k8s.io/v1" "Role" .Release.Namespace (printf "%s-update" (include "purlin.name" .))) -}}
+{{- if ne (toString $values.wait) "false" }}{{ dig "seconds" 3600 $values | int }}{{ end -}}
 {{- end -}}
-{{- if $waits }}{{ dig "seconds" 3600 $values | int }}{{ end -}}
+
+{{/* The StatefulSet before this upgrade, as JSON. It is read once, so that all templates decide alike while its pods come and go. */}}
+{{- define "purlin.existing" -}}
+{{- if not (hasKey . "existingSet") -}}
+{{- $_ := set . "existingSet" (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "purlin.name" .) | toJson) -}}
+{{- end -}}
+{{ .existingSet }}
+{{- end -}}
+
+{{/* The number of existing pods if this upgrade holds their update, or nothing. Images of 0.1 lack the command that ends a hold. */}}
+{{- define "purlin.heldPods" -}}
+{{- $set := include "purlin.existing" . | fromJson -}}
+{{- $count := dig "spec" "replicas" 0 $set | int -}}
+{{- $lacksPod := lt (dig "status" "readyReplicas" 0 $set | int) $count -}}
+{{- $hasCommand := not (regexMatch "^v?0\\.1\\.[0-4]($|[^0-9])" (.Values.image.tag | default "")) -}}
+{{- if and (include "purlin.waitSeconds" .) (gt (min $count .Values.replicas) 1) $lacksPod $hasCommand }}{{ $count }}{{ end -}}
+{{- end -}}
+
+{{- define "purlin.scaleUrl" -}}
+https://kubernetes.default.svc/apis/apps/v1/namespaces/{{ .Release.Namespace }}/statefulsets/{{ include "purlin.name" . }}/scale
+{{- end -}}
+
+{{/* The rule by which pods that are down are updated first. The spare names are for pods that `kubectl scale` adds. */}}
+{{- define "purlin.podRule" -}}
+- apiGroups: [""]
+  resources: [pods]
+  resourceNames:
+    {{- range until (add .Values.replicas 10 | int) }}
+    - {{ include "purlin.name" $ }}-{{ . }}
+    {{- end }}
+  verbs: [get, delete]
 {{- end -}}

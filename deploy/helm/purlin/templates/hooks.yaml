@@ -174,7 +174,7 @@ spec:
         {{- end }}
         {{- with include "purlin.userVolumes" . | trim }}{{ . | nindent 8 }}{{ end }}
 {{- /* No replicas means a pause, in which every node keeps its place. */}}
-{{- $running := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) | int }}
+{{- $running := include "purlin.existing" . | fromJson | dig "spec" "replicas" 0 | int }}
 {{- $wanted := int .Values.replicas }}
 {{- if and (gt $wanted 0) (gt $running $wanted) }}
 {{- $hosts := list }}

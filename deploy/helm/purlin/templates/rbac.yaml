@@ -74,14 +74,7 @@ rules:
     resources: [statefulsets]
     resourceNames: [{{ $name }}]
     verbs: [get]
-  - apiGroups: [""]
-    resources: [pods]
-    # The spare names are for pods that `kubectl scale` adds.
-    resourceNames:
-      {{- range until (add .Values.replicas 10 | int) }}
-      - {{ $name }}-{{ . }}
-      {{- end }}
-    verbs: [get, delete]
+  {{- include "purlin.podRule" . | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -3,7 +3,11 @@
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled -}}
 {{- $readsNode := eq .Values.rack.source "nodeLabel" -}}
 {{- $drainSeconds := include "purlin.drainSeconds" . -}}
-{{- $hookSeconds := max (int $drainSeconds) (include "purlin.waitSeconds" . | int) -}}
+{{- $waitSeconds := include "purlin.waitSeconds" . -}}
+{{- $hasHook := or $drainSeconds $waitSeconds -}}
+{{- $hookSeconds := max (int $drainSeconds) (int $waitSeconds) -}}
+{{- $strategy := include "purlin.existing" . | fromJson | dig "spec" "updateStrategy" dict -}}
+{{- $wasHeld := or (eq (toString $strategy.type) "OnDelete") (dig "rollingUpdate" "partition" 0 $strategy) -}}
 {{- $seeds := include "purlin.seeds" . | splitList "," -}}
 {{- $founders := include "purlin.founders" . | int -}}
 apiVersion: apps/v1
@@ -17,6 +21,13 @@ spec:
   # After a full stop, pod 0 cannot become ready before another voter runs.
   podManagementPolicy: Parallel
   minReadySeconds: {{ .Values.minReadySeconds }}
+  {{- if include "purlin.heldPods" . }}
+  # Kubernetes replaces none of the existing pods until {{ $name }}-hold lets it.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: {{ include "purlin.heldPods" . }} } }
+  {{- else if and $wasHeld (lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-hold" $name)) }}
+  # Client-side apply would keep the hold of an upgrade that has failed.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- end }}
   selector:
     matchLabels: {{- include "purlin.selector" . | nindent 6 }}
   template:
@@ -95,9 +106,9 @@ spec:
             {{- end }}
           env:
             {{- include "purlin.variables" . | nindent 12 }}
-            {{- if $drainSeconds }}
+            {{- if $hasHook }}
             - name: POD_WAIT_SECONDS
-              value: {{ include "purlin.waitSeconds" . | default $drainSeconds | quote }}
+              value: {{ $waitSeconds | default $drainSeconds | quote }}
             {{- end }}
             {{- if lt $founders 3 }}
             # Pods that `kubectl scale` adds may hold the cluster when pod 0 loses its volume.
@@ -132,7 +143,7 @@ spec:
             {{- if .Values.external.enabled }}
             - { name: external, containerPort: {{ .Values.external.port }} }
             {{- end }}
-          {{- if $drainSeconds }}
+          {{- if $hasHook }}
           # It returns at once, unless the pod is scaled away, or is updated while the cluster cannot spare it.
           lifecycle:
             preStop:
@@ -141,11 +152,14 @@ spec:
                   - purlin
                   - node
                   - pre-stop
-                  - --scale-url=https://kubernetes.default.svc/apis/apps/v1/namespaces/{{ .Release.Namespace }}/statefulsets/{{ $name }}/scale
+                  - --scale-url={{ include "purlin.scaleUrl" . }}
                   - --credentials=/var/run/api
                   - --log=/proc/1/fd/2
                   - --domain={{ include "purlin.domain" . }}
                   - --bootstrap={{ include "purlin.seeds" . | replace ":9192" ":9092" }}
+                  {{- if not $drainSeconds }}
+                  - --keep-node
+                  {{- end }}
           {{- end }}
           # Liveness never depends on the quorum: a restart would not bring it back.
           startupProbe:
@@ -173,7 +187,7 @@ spec:
             {{- if .Values.security.enabled }}
             - { name: secret, mountPath: /etc/purlin-secret, readOnly: true }
             {{- end }}
-            {{- if $drainSeconds }}
+            {{- if $hasHook }}
             - { name: api, mountPath: /var/run/api, readOnly: true }
             {{- end }}
             {{- with include "purlin.userMounts" . | trim }}{{ . | nindent 12 }}{{ end }}
@@ -190,7 +204,7 @@ spec:
         - name: config-with-rack
           emptyDir: {}
         {{- end }}
-        {{- if or $readsNode $drainSeconds }}
+        {{- if or $readsNode $hasHook }}
         - name: api
           projected:
             sources:

@@ -4,6 +4,9 @@
 //! pod 0 is down, it would stop pods 2 and 1 in turn. It also reaches pod 0 last, although the update
 //! may be its cure. A waiting pod therefore deletes the outdated pods that are not ready, and
 //! Kubernetes creates them again from the new revision.
+//!
+//! This wait ends with the pod's grace period. Where Helm sees the trouble beforehand, `node hold`
+//! keeps the pod from being deleted at all.
 
 use super::super::can_stop;
 use super::super::kubernetes::{Api, ApiError, Pod, StatefulSet};
@@ -160,9 +163,8 @@ fn ordinal_of(pod: &str) -> Option<u64> {
 
 /// Whether a pod is to be updated out of turn. If its node runs, its own hook checks the stop.
 fn is_due(set: &StatefulSet, pod: &Pod) -> bool {
-    let is_outdated = set.revision.as_ref().is_some_and(|revision| *revision != pod.revision);
     let is_included = ordinal_of(&pod.name) >= Some(set.partition);
-    is_outdated && is_included && !pod.is_ready && !pod.is_terminating
+    set.is_to_replace(pod) && is_included && !pod.is_ready
 }
 
 #[cfg(test)]
@@ -179,12 +181,12 @@ mod tests {
                 "status": { "conditions": [{ "type": "Ready", "status": ready }] },
             }))
         };
-        let set = StatefulSet { replicas: 3, revision: Some("new".to_owned()), partition: 0 };
+        let unseen = StatefulSet::of(&json!({ "spec": { "replicas": 3 } }));
+        let set = StatefulSet { revision: Some("new".to_owned()), ..unseen };
         assert!(is_due(&set, &pod("old", "False", None)));
         assert!(!is_due(&set, &pod("old", "True", None)));
         assert!(!is_due(&set, &pod("new", "False", None)), "it would be deleted again and again");
         assert!(!is_due(&set, &pod("old", "False", Some("2027-01-01T00:00:00Z"))));
-        let unseen = StatefulSet { replicas: 3, revision: None, partition: 0 };
         assert!(!is_due(&unseen, &pod("old", "False", None)));
         let canary = StatefulSet { partition: 2, ..set };
         assert!(!is_due(&canary, &pod("old", "False", None)), "it would come back as it is");

@@ -1,0 +1,107 @@
+//! `purlin node hold`: the chart's worker for an upgrade that finds a pod down.
+//!
+//! The chart gives the StatefulSet a `partition` together with its new template, so that Kubernetes
+//! deletes no pod. This command has the pods that are down updated first, and lets the rolling update
+//! begin once all pods are ready. It talks only to the API server, so it needs no login to the cluster.
+//!
+//! It runs in a Deployment that is never ready, and that it scales to zero at the end. Unlike with a
+//! Job, `helm upgrade --wait` therefore waits for it, and a rollback to its revision starts it again.
+
+mod steps;
+
+use super::kubernetes::{Api, ApiError};
+use crate::cli::failure::Failure;
+use crate::cli::progress::note;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+use steps::{Hold, Step};
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Flags of `node hold`.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct HoldArgs {
+    /// The name of the StatefulSet
+    #[arg(long, value_name = "NAME")]
+    stateful_set: String,
+    /// The URL of its scale
+    #[arg(long, value_name = "URL")]
+    scale_url: String,
+    /// The directory with the API server's ca.crt, and a token
+    #[arg(long, value_name = "DIR")]
+    credentials: PathBuf,
+    /// The Deployment that runs this command
+    #[arg(long, value_name = "NAME")]
+    deployment: String,
+    /// The revision of the Helm release
+    #[arg(long)]
+    revision: String,
+}
+
+/// Returns once the rolling update is free to go on. Until then, the pods keep serving.
+pub(super) async fn run(args: HoldArgs) -> Result<(), Failure> {
+    let api = Api::new(&args.scale_url, &args.credentials);
+    let api = api.map_err(|error| Failure::plain(error.to_string()))?;
+    let begun = Instant::now();
+    let mut hold = Hold::default();
+    let mut last = String::new();
+    loop {
+        let text = match advance(&args, &api, &mut hold, begun.elapsed()).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(text)) => text,
+            Err(error) => format!("the next step has failed, and is tried again: {error}"),
+        };
+        if text != last {
+            note(&text);
+            last = text;
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Takes the next step, and describes it. `None` means that the work is done.
+async fn advance(
+    args: &HoldArgs,
+    api: &Api<'_>,
+    hold: &mut Hold,
+    now: Duration,
+) -> Result<Option<String>, ApiError> {
+    let set = api.stateful_set().await?;
+    let mut pods = Vec::new();
+    for ordinal in 0..set.replicas {
+        pods.extend(api.pod(&format!("{}-{ordinal}", args.stateful_set)).await?);
+    }
+    Ok(Some(match hold.next(&set, &pods, now) {
+        Step::AwaitKubernetes => "waiting for Kubernetes to take up the change".to_owned(),
+        Step::AwaitPods(unready) => {
+            let mut text = "the update is held until all pods are ready".to_owned();
+            if !unready.is_empty() {
+                text += &format!("; waiting for {}", unready.join(", "));
+            }
+            text
+        }
+        Step::TakeOver => {
+            api.set_strategy(&set, json!({ "type": "OnDelete" })).await?;
+            "a pod that is deleted now starts with the new image and settings".to_owned()
+        }
+        Step::Replace(due) => {
+            let mut lines = Vec::new();
+            for pod in due {
+                api.delete(pod).await?;
+                lines.push(format!("pod {} is not ready, so it is updated first", pod.name));
+            }
+            lines.join("\n")
+        }
+        Step::Release => {
+            // Without a partition, Kubernetes would create some deleted pods from the old revision.
+            let rolling = json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": 0 } });
+            api.set_strategy(&set, rolling).await?;
+            "the rolling update goes on".to_owned()
+        }
+        Step::End => {
+            api.scale_to_zero(&args.deployment, &args.revision).await?;
+            return Ok(None);
+        }
+    }))
+}
