@@ -40,7 +40,6 @@ use crate::limits::{
     METADATA_QUORUM_LOOK_MS,
 };
 use crate::rpc::Alive;
-use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -301,9 +300,7 @@ impl Work {
         if predecessor.is_none() && shell.peers.disconnections().is_some() {
             this.roll_call = RollCall::of(others());
         }
-        if let Some((predecessor, silence)) = predecessor
-            && image.state().metadata_version().supports(Feature::SelfHealing)
-        {
+        if let Some((predecessor, silence)) = predecessor {
             // A full lease from a still earlier controller has run for at least that silence.
             let cut_ms = own_session_cut_ms(options.session_timeout_ms);
             this.liveness.shorten(predecessor, cut_ms.min(silence.as_millis() as u64));

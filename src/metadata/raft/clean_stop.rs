@@ -13,7 +13,7 @@ use crate::env::disk::Disk;
 use crate::limits::quorum::{SKIPPED_TERM_MS, SKIPPED_TERMS_MAX};
 use crate::types::TimestampMs;
 use crate::types::mutant::Mutant;
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::MetadataVersion;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
@@ -33,9 +33,10 @@ pub(super) struct CleanStop {
 }
 
 impl CleanStop {
-    /// Whether a member that stops cleanly writes a record at all.
+    /// Whether a member that stops cleanly writes a record at all. Until the migration, an old release
+    /// may run again, and would leave the record in place.
     pub(super) fn is_recorded(version: MetadataVersion, is_faulty: bool) -> bool {
-        version.supports(Feature::CleanStops) && !is_faulty
+        !version.needs_migration() && !is_faulty
     }
 
     /// The record of a run that began with `previous`. A run that is still cold has met no leader, and

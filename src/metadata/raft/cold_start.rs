@@ -34,8 +34,8 @@ pub(super) struct ColdStart {
     stood_from: Mutex<Option<u64>>,
 }
 
-/// A vote request for term 0, which older releases reject. It is granted once the cold start is
-/// over, and the response names the last change of members.
+/// A vote request for term 0. It is granted once the cold start is over, and the response
+/// names the last change of members.
 pub(super) fn request() -> VoteRequest {
     VoteRequest::new(Vote::new(0, 1), None)
 }

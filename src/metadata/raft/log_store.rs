@@ -25,7 +25,6 @@ use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
 use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
 use crate::types::Offset;
 use crate::types::mutant::Mutant;
-use crate::types::version::Feature;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogIdOptionExt as _, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
@@ -323,14 +322,15 @@ impl Inner {
         Ok(())
     }
 
-    /// Whether the metadata version allows `vote_slots`, and the file is not converted yet.
+    /// Whether the vote file is due to be converted to `vote_slots`.
     fn vote_needs_upgrade(&self) -> bool {
-        !self.slotted.load(Ordering::Relaxed) && self.supports(Feature::VoterProgress)
+        !self.slotted.load(Ordering::Relaxed) && self.is_migrated()
     }
 
-    fn supports(&self, feature: Feature) -> bool {
+    /// Until then, the directory gets no file that its old release may not know.
+    fn is_migrated(&self) -> bool {
         let image = self.attached.get().map(|attached| attached.publisher.image());
-        image.is_some_and(|image| image.state().metadata_version().supports(feature))
+        image.is_some_and(|image| !image.state().metadata_version().needs_migration())
     }
 
     fn save_vote(&self, vote: &Vote) -> io::Result<()> {
@@ -512,7 +512,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.note_committed(committed);
         let inner = Arc::clone(&self.inner);
-        if let Some(id) = committed.filter(|_| inner.supports(Feature::DivergedNodes)) {
+        if let Some(id) = committed.filter(|_| inner.is_migrated()) {
             let saved = self.writer.run(move || vote::save_committed(&*inner.disk, &inner.dir, id));
             // Only a hint: the next append reports a full or hung disk.
             let _ = tokio::time::timeout(COMMIT_MARK_WAIT, saved).await;

@@ -1,7 +1,6 @@
 //! Asks the other voters for their vote and log end, without changing either.
 //!
-//! A survey is a vote request for term 0. Every release rejects that and includes both values in
-//! the rejection, so surveys work at every metadata version. This release responds without waiting
+//! A survey is a vote request for term 0, which no candidate sends. A member responds without waiting
 //! for its disk, and sets `vote_granted` if it knows no working leader.
 
 use super::super::peers::RaftCall;
@@ -56,7 +55,7 @@ pub(super) fn read(
     (response.vote != abstention() && !is_diverged).then(|| Report {
         vote: response.vote,
         last: response.last_log_id,
-        // The first release never sets the flag; it shows a timeout by standing itself.
+        // A member that has only just voted clears the flag, although it has no leader yet.
         leaderless: response.vote_granted || !response.vote.committed,
         rolled_back: is_rolled_back(),
     })

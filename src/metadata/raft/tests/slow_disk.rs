@@ -69,7 +69,6 @@ impl Disk for SlowDisk {
         rename(from: &Path, to: &Path) -> ();
         remove_file(path: &Path) -> ();
         remove_dir_all(path: &Path) -> ();
-        sync_file_system(path: &Path) -> bool;
         space(path: &Path) -> DiskSpace;
     }
 }

@@ -8,7 +8,6 @@ use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::metadata::raft::divergence::Witness;
 use crate::metadata::raft::hearing::Audience;
 use crate::metadata::raft::types::Vote;
-use crate::types::version::Feature;
 use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -235,7 +234,7 @@ impl World {
             true => Candidacy::Harmless,
             false => self.skipped_wait(id).map_or(Candidacy::Forks, Candidacy::Forbidden),
         };
-        if self.judge.is_forked && self.shape.version.supports(Feature::DivergedNodes) {
+        if self.judge.is_forked {
             let loses_nothing = |voter| {
                 let applied = self.disk(voter).applied_entries();
                 holds(&disk.log, applied) || disk.purged >= applied.len()
@@ -419,7 +418,6 @@ impl World {
     pub(super) fn note_yielding(&mut self, id: u64, leader: u64, witness: Witness) {
         let disk = self.disk(id);
         if witness.has_quorum
-            && witness.version.supports(Feature::DivergedNodes)
             && disk.vote.leader_id < self.disk(leader).vote.leader_id
             && disk.members().all.has(leader)
             && self.disk(leader).purged < disk.applied

@@ -16,7 +16,7 @@ mod world;
 
 use crate::metadata::raft::hearing::Audience;
 use crate::types::mutant::Mutant;
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::MetadataVersion;
 use action::Action;
 use disk::Set;
 use judge::{Rare, Violation};
@@ -36,14 +36,13 @@ fn shapes() -> Vec<Shape> {
     };
     let four = Set::first(4);
     let five = Set::first(5);
-    let before_clean_stops = MetadataVersion(Feature::CleanStops.since().level() - 1);
     vec![
         three,
         Shape { name: "replacing", nodes: four, successors: four.minus(Set::of(1)), ..three },
         Shape { name: "five", nodes: five, voters: five, successors: five, ..three },
         Shape { name: "growing", voters: Set::of(1), ..three },
         Shape { name: "all", audience: Audience::All, ..three },
-        Shape { name: "older", version: before_clean_stops, ..three },
+        Shape { name: "previous", version: MetadataVersion::PREVIOUS, ..three },
     ]
 }
 

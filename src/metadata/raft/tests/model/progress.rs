@@ -5,7 +5,6 @@ use super::judge::{Invariant, Rare, holds};
 use super::world::World;
 use crate::limits::recovery::WAIT_FOR_WITNESS_MS;
 use crate::metadata::raft::hearing::Audience;
-use crate::types::version::Feature;
 use std::time::Duration;
 
 /// Rounds of elections and replication that a fair schedule may take.
@@ -13,10 +12,9 @@ const ROUNDS_MAX: u32 = 8;
 
 impl World {
     /// Whether progress is promised once all nodes run. The copy of a sole voter needs an operator, and
-    /// so may a fork that the metadata version cannot record, or that purged logs hide.
+    /// so may a fork that purged logs hide.
     pub(super) fn can_heal(&self) -> bool {
-        let is_visible = self.shape.version.supports(Feature::DivergedNodes)
-            && self.shape.nodes.into_iter().all(|id| self.disk(id).purged == 0);
+        let is_visible = self.shape.nodes.into_iter().all(|id| self.disk(id).purged == 0);
         self.judge.fault.is_none_or(|fault| !fault.was_sole)
             && (!self.judge.is_forked() || is_visible)
     }
@@ -157,7 +155,6 @@ impl World {
             && id != leader
             && self.leads(leader)
             && self.reach(id).has(leader)
-            && self.shape.version.supports(Feature::DivergedNodes)
     }
 
     /// A member that has diverged has the leader record that, and exits if the leader can.
