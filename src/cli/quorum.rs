@@ -1,4 +1,4 @@
-//! `purlin quorum`: the members of the metadata quorum, and which of them vote.
+//! `purlin quorum`: the members of the metadata quorum, which of them vote, and which one leads.
 
 use super::confirm::{self, Confirm};
 use super::connect::{ClusterArgs, block_on};
@@ -11,7 +11,7 @@ use crate::client::admin::{ConfigChange, QuorumInfo, Resource};
 use crate::protocol::ErrorCode;
 use crate::settings::broker::METADATA_VOTERS_TARGET;
 use crate::types::health::QuorumView;
-use crate::types::quorum::{MoveOutcome, VoteMove};
+use crate::types::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use crate::types::version::Feature;
 use crate::types::{NodeId, risks};
 use purlin_base::ordered::CollectTree as _;
@@ -38,7 +38,8 @@ const LEARNER: &str = "learner";
     after_help = "Examples:\n  \
     purlin quorum\n  \
     purlin quorum set-voters 5\n  \
-    purlin quorum move-vote --from 3 --to 6"
+    purlin quorum move-vote --from 3 --to 6\n  \
+    purlin quorum move-controller --to 2"
 )]
 pub(super) struct QuorumArgs {
     #[command(subcommand)]
@@ -59,6 +60,23 @@ enum QuorumCommand {
         purlin quorum move-vote --from 3 --to 6\n  \
         purlin quorum move-vote --from 3 --to 6 --dry-run")]
     MoveVote(MoveVoteArgs),
+    /// Hand the controller's role to another voter, and wait for the change
+    #[command(after_help = "Examples:\n  \
+        purlin quorum move-controller\n  \
+        purlin quorum move-controller --to 2 --dry-run")]
+    MoveController(MoveControllerArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct MoveControllerArgs {
+    /// The voter that takes over; without it, the controller chooses one
+    #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
+    to: Option<i32>,
+    /// Check the change, and do not make it
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -100,6 +118,7 @@ pub(super) fn run(args: QuorumArgs) -> Result<(), Failure> {
         None => block_on(show(args.cluster)),
         Some(QuorumCommand::SetVoters(args)) => block_on(set_voters(args)),
         Some(QuorumCommand::MoveVote(args)) => block_on(move_vote(args)),
+        Some(QuorumCommand::MoveController(args)) => block_on(move_controller(args)),
     }
 }
 
@@ -133,7 +152,7 @@ struct Member {
 struct Responses {
     /// An entry for each registered node.
     racks: BTreeMap<NodeId, Option<String>>,
-    /// An entry for each node that responds. Older releases have no view.
+    /// An entry for each node that responds. Kafka's brokers have no view.
     views: BTreeMap<NodeId, Option<QuorumView>>,
     /// The controller's description.
     described: Option<QuorumInfo>,
@@ -359,6 +378,36 @@ async fn move_vote(args: MoveVoteArgs) -> Result<(), Failure> {
     let ids: Vec<String> = voters.iter().map(NodeId::to_string).collect();
     let text = format!("{what} {}", ids.join(", "));
     args.cluster.output.done(&Moved { from, to, voters, changed }, &text)
+}
+
+#[derive(Serialize)]
+struct HandedOver {
+    from: NodeId,
+    to: NodeId,
+    changed: bool,
+}
+
+async fn move_controller(args: MoveControllerArgs) -> Result<(), Failure> {
+    let admin = args.cluster.admin_to_change().await?;
+    let version = admin.metadata_version().await?;
+    version.require(Feature::LeaderTransfer, "moving the controller").map_err(Failure::plain)?;
+    let order = ControllerMove { to: args.to.map(NodeId) };
+    let outcome = admin.move_controller(order, args.dry_run).await;
+    let (from, to) = match outcome.map_err(|error| Failure::of_change(error, SHOW))? {
+        Some(ControllerOutcome::Moved { from, to }) => (from, to),
+        Some(ControllerOutcome::Unchanged(node)) => (node, node),
+        Some(ControllerOutcome::Failed(reason)) => return Err(Failure::plain(reason)),
+        None => return Err(Failure::plain("this broker cannot move the controller; upgrade it")),
+    };
+    let changed = from != to && !args.dry_run;
+    let text = if from == to {
+        format!("node {to} is the controller already")
+    } else if changed {
+        format!("moved the controller from node {from} to node {to}")
+    } else {
+        format!("nothing was changed; the controller would move from node {from} to node {to}")
+    };
+    args.cluster.output.done(&HandedOver { from, to, changed }, &text)
 }
 
 #[cfg(test)]

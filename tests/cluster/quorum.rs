@@ -1,4 +1,5 @@
-//! `purlin quorum` shows the voters, sets their number and moves a vote. A crash moves one too.
+//! `purlin quorum` shows the voters, sets their number, and moves a vote or the controller.
+//! A crash moves a vote too.
 
 use crate::common::cluster::Cluster;
 use crate::common::commands::{finish, purlin_at};
@@ -90,6 +91,10 @@ fn a_vote_moves_by_command_and_after_a_crash_so_that_five_nodes_survive_a_second
 
     let run = Run::start(&cluster.clients(), Plan { rate: 20, ..Plan::native("orders", 1) });
     run.load.wait_for_each(0, LIMIT);
+    let order = format!("quorum move-controller --to {new}");
+    assert_eq!(cluster.json(&order)["changed"], true);
+    assert_eq!(cluster.json(&order), json!({"from": new, "to": new, "changed": false}));
+    assert_eq!(cluster.json("quorum move-controller")["from"], new);
     cluster.node(new).kill_nine();
     // The limit of this wait is a minute, which is the promise.
     eventually("the move", || followers(&cluster, "learner").contains(&new).then_some(()));

@@ -48,6 +48,7 @@ pub(super) static COMMANDS: &[Command] = commands! {
     UpdateFeatures, tags::CONTROL_TAG, Administrator, Alone => super::trust::serve;
     UpdateFeatures, tags::RESOLUTION_TAG, Administrator, Alone => commands::bucket;
     UpdateFeatures, tags::VOTE_TAG, Administrator, Alone => commands::move_vote;
+    UpdateFeatures, tags::CONTROLLER_TAG, Administrator, Alone => commands::move_controller;
     AlterPartitionReassignments, tags::REBALANCE_TAG, Administrator, Alone => commands::rebalance;
     ListPartitionReassignments, tags::REBALANCE_TAG, Observer, Added => commands::rebalance_query;
 };

@@ -21,8 +21,8 @@ use crate::protocol::messages::update_features::UpdateFeaturesRequest;
 use crate::protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
 use crate::protocol::{ApiKey, ErrorCode, Message, Str, Writer};
 use crate::security::access::audit;
-use crate::types::quorum::VoteMove;
-use crate::types::tags::{REBALANCE_TAG, RESOLUTION_TAG, VOTE_TAG};
+use crate::types::quorum::{ControllerMove, VoteMove};
+use crate::types::tags::{CONTROLLER_TAG, REBALANCE_TAG, RESOLUTION_TAG, VOTE_TAG};
 use crate::types::tier::Resolution;
 
 /// The lines of one request. They are written on drop, so that a client cannot avoid them by
@@ -212,7 +212,13 @@ impl Audited for UpdateFeaturesRequest {
         let json = self.unknown_tagged_fields.get(VOTE_TAG);
         let order = json.and_then(|json| serde_json::from_slice::<VoteMove>(json).ok());
         let order = order.map(|VoteMove { from, to }| format!("vote of node {from}: to node {to}"));
-        list(!self.validate_only, items.chain(choice).chain(order))
+        let json = self.unknown_tagged_fields.get(CONTROLLER_TAG);
+        let role = json.and_then(|json| serde_json::from_slice::<ControllerMove>(json).ok());
+        let role = role.map(|ControllerMove { to }| match to {
+            Some(to) => format!("the controller: to node {to}"),
+            None => "the controller: to another voter".to_owned(),
+        });
+        list(!self.validate_only, items.chain(choice).chain(order).chain(role))
     }
 }
 

@@ -174,6 +174,14 @@ pub(super) async fn move_vote(Input { broker, json, is_dry_run, .. }: Input<'_>)
     reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
+pub(super) async fn move_controller(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
+    let order = serde_json::from_slice(json).map_err(|error| {
+        (ErrorCode::InvalidRequest, format!("not a move of the controller: {error}"))
+    })?;
+    let done = broker.context.metadata.move_controller(order, is_dry_run).await;
+    reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
+}
+
 pub(super) async fn restore_point(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(tiering) = &broker.hooks.tiering else { return Ok(None) };
     reply(&tiering.points().take_now().await)

@@ -1,6 +1,6 @@
-//! What `purlin quorum move-vote` asks, and the reply.
+//! What `purlin quorum move-vote` and `move-controller` ask, and the replies.
 //!
-//! Both travel as JSON on the client port, and between nodes, where the order of fields and
+//! They travel as JSON on the client port, and between nodes, where the order of fields and
 //! variants is the format.
 
 use super::NodeId;
@@ -25,4 +25,28 @@ pub enum MoveOutcome {
     Unchanged(Vec<NodeId>),
     /// Nothing was changed. The text names the cause and the way out.
     Refused(String),
+}
+
+/// An order to hand the controller's role to another voter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ControllerMove {
+    /// The successor. Without one, the controller chooses.
+    pub to: Option<NodeId>,
+}
+
+/// What became of a [`ControllerMove`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ControllerOutcome {
+    /// The role has moved, or would after a dry run.
+    Moved {
+        /// The previous controller.
+        from: NodeId,
+        /// Its successor.
+        to: NodeId,
+    },
+    /// The named node is the controller already.
+    Unchanged(NodeId),
+    /// The order was refused, or the successor did not take over. The text names the way out.
+    Failed(String),
 }

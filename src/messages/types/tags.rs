@@ -30,6 +30,8 @@ pub const REBALANCE_TAG: u32 = 10_100;
 pub const PLANNED_TAG: u32 = 10_101;
 /// UpdateFeatures: `quorum move-vote`.
 pub const VOTE_TAG: u32 = 10_150;
+/// UpdateFeatures: `quorum move-controller`.
+pub const CONTROLLER_TAG: u32 = 10_151;
 /// UpdateFeatures: `node token` and `node ca`.
 pub const CONTROL_TAG: u32 = 10_200;
 /// The SCRAM APIs: a stored credential, for backups (docs/contributing/FORMAT.md).

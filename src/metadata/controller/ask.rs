@@ -55,7 +55,10 @@ impl Asker {
         let deadline = Instant::now() + within;
         let repeatable = !matches!(
             call,
-            ControlCall::Propose(_) | ControlCall::Rebalance(_) | ControlCall::MoveVote { .. }
+            ControlCall::Propose(_)
+                | ControlCall::Rebalance(_)
+                | ControlCall::MoveVote { .. }
+                | ControlCall::MoveController { .. }
         );
         // A diverged node knows only the controller of its own history, which may be itself.
         let is_diverged = matches!(call, ControlCall::Diverged(_));

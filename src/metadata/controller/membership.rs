@@ -1,13 +1,14 @@
 //! Who belongs to the Raft group, and who of them votes.
 //!
 //! [`next_change`] decides and is pure; [`keep`] carries its decisions out, one at a time, while
-//! this node leads. [`withdraw_vote`] prepares the removal of a node, and `vote_move` serves an
-//! operator who chooses a voter.
+//! this node leads. [`withdraw_vote`] prepares the removal of a node, `vote_move` serves an
+//! operator who chooses a voter, and `succession` chooses the next controller.
 //!
 //! Invariants: the number of voters is odd; only a member that lives and has nearly everything
 //! becomes a voter; a node that was removed for good stays neither voter nor learner; a dead or
 //! silent voter loses its vote only to a successor; a node loses its vote before it is removed.
 
+pub(crate) mod succession;
 pub(crate) mod vote_move;
 
 use super::super::proposer::Proposer;
@@ -295,6 +296,7 @@ pub(super) async fn keep(
                 carry_out(proposer, change).await;
             }
             None => {
+                validator.succession.yield_if_due(&view).await;
                 drop(turn);
                 pulse::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
             }

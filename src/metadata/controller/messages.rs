@@ -4,7 +4,7 @@
 //! variants and fields is the format (docs/contributing/FORMAT.md).
 
 use super::super::Error;
-use super::super::raft::{History, LogId};
+use super::super::raft::{History, LogId, Release};
 use super::super::state::bounds::AdvanceBounds;
 use super::super::state::bucket;
 use super::super::state::configs::named::NamedUpdate;
@@ -13,7 +13,7 @@ use super::super::state::handover::preparation::Readiness;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
-use crate::types::quorum::{MoveOutcome, VoteMove};
+use crate::types::quorum::{ControllerMove, ControllerOutcome, MoveOutcome, VoteMove};
 use crate::types::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, NodeId, Offset, PartitionIndex, TopicId,
     TopicPartition,
@@ -115,45 +115,42 @@ pub(crate) enum ControlCall {
     TakenUp {
         applied_count: u64,
     },
-    /// Needs `Feature::MetadataDigest`.
     Digest,
-    /// Needs `Feature::RecoveryElections`.
     ReportLogs(LogReports),
-    /// Needs `Feature::KafkaConfigs`.
     SetNamedConfigs(Vec<NamedUpdate>),
-    /// Needs `Feature::Rebalance`. A proposal, with the response of one.
+    /// A proposal, with the response of one.
     Rebalance(Change),
-    /// Needs `Feature::Rebalance`. Any node responds for itself.
+    /// Any node responds for itself.
     ReplicaSizes,
-    /// Needs `Feature::Security`. A proposal, with the response of one.
+    /// A proposal, with the response of one.
     AlterAccess(Vec<crate::security::access::Change>),
-    /// Needs `Feature::Security`. Any node responds for its own replicas.
+    /// Any node responds for its own replicas.
     HighWatermarks(Vec<TopicPartition>),
-    /// Needs `Feature::SharedHistory`. A proposal, with the response of one.
+    /// A proposal, with the response of one.
     AdvanceBounds(AdvanceBounds),
-    /// Needs `Feature::BucketClaims`. A proposal, with the response of one.
+    /// A proposal, with the response of one.
     Bucket(bucket::Change),
-    /// Needs `Feature::Mirrors`. A proposal, with the response of one.
+    /// A proposal, with the response of one.
     Mirror(super::super::state::mirror::Change),
-    /// Needs `Feature::Handover`. To the leader of these partitions after so many entries.
+    /// To the leader of these partitions after so many entries.
     HandOver {
         applied_count: u64,
         transfers: Vec<Transfer>,
     },
-    /// Needs `Feature::DivergedNodes`. A proposal, with the response of one.
+    /// A proposal, with the response of one.
     Diverged(NodeId),
-    /// Needs `Feature::CleanStops`. To any node, from one whose stop no controller has confirmed.
+    /// To any node, from one whose stop no controller has confirmed.
     Stopping(NodeId, BrokerEpoch),
-    /// Needs `Feature::DivergedNodes`. Any node responds for itself. Has the caller's applied entry.
+    /// Any node responds for itself. Has the caller's applied entry.
     History(Option<LogId>),
-    /// Needs `Feature::HandoverRefusals`. As `HandOver`, but it seals nothing.
+    /// As `HandOver`, but it seals nothing.
     Approach {
         applied_count: u64,
         transfers: Vec<Transfer>,
     },
-    /// Needs `Feature::HandoverRefusals`. A proposal of a stopping leader, with the response of one.
+    /// A proposal of a stopping leader, with the response of one.
     PassOn(Vec<Transfer>),
-    /// Needs `Feature::HandoverRefusals`. As `HandOver`, from the successor, which stops with this
+    /// As `HandOver`, from the successor, which stops with this
     /// registration. It has the response of `Approach`.
     Collect {
         applied_count: u64,
@@ -165,6 +162,13 @@ pub(crate) enum ControlCall {
         order: VoteMove,
         is_dry_run: bool,
     },
+    /// Needs `Feature::LeaderTransfer`.
+    MoveController {
+        order: ControllerMove,
+        is_dry_run: bool,
+    },
+    /// Needs `Feature::LeaderTransfer`. From a controller that gives up its role, to each voter.
+    Release(Release),
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -201,6 +205,8 @@ pub(crate) enum ControlAnswer {
     /// In the order of the call.
     Approaching(Vec<Readiness>),
     VoteMoved(MoveOutcome),
+    ControllerMoved(ControllerOutcome),
+    ReleaseNoted,
 }
 
 impl ControlAnswer {

@@ -2,9 +2,9 @@
 //!
 //! `messages` are the calls; `Asker` makes them from any node, `Service` answers them on the
 //! one that leads, and behind it `shell` is the task that acts: sessions and fencing,
-//! registrations, preferred leaders. `membership` decides who belongs to the Raft group and who
-//! votes; `quorum` describes it. `rebalancer` moves replicas to even out the nodes. `handover`
-//! drains leaders before a planned change.
+//! registrations, preferred leaders. `membership` decides who belongs to the Raft group, who
+//! votes and who leads next; `quorum` describes it. `rebalancer` moves replicas to even out the
+//! nodes. `handover` drains leaders before a planned change.
 //!
 //! Invariants: all that the controller decides is a proposal, so one that was deposed without
 //! knowing it decides nothing; what it keeps in memory (sessions, contacts) may be lost with it.
@@ -30,7 +30,7 @@ pub use rebalancer::LocalNode;
 
 pub(super) use ask::Asker;
 pub(super) use handover::Handovers;
-pub(super) use messages::{ControlAnswer, ControlCall};
+pub(super) use messages::{ControlAnswer, ControlCall, Failure};
 pub(super) use service::Service;
 
 use super::Error;

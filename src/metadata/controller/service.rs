@@ -10,6 +10,7 @@ use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
 use super::handover::{self, Handovers};
+use super::membership::succession::Succession;
 use super::membership::vote_move;
 use super::messages::{
     Admission, Admitted, ControlAnswer, ControlCall, Failure, Heartbeat, HeartbeatAnswer,
@@ -59,7 +60,8 @@ impl Service {
         let elector = Elector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
         let rebalancer =
             Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&contacts));
-        let validator = Arc::new(Validator::new(options.voters));
+        let succession = Succession::new(Arc::clone(&proposer), Arc::clone(&voter), options.voters);
+        let validator = Arc::new(Validator::new(options.voters, succession));
         let task = Shell {
             proposer: Arc::clone(&proposer),
             rebalancer: Arc::clone(&rebalancer),
@@ -88,6 +90,10 @@ impl Service {
 
     pub(super) fn handovers(&self) -> &Handovers {
         &self.proposer.handovers
+    }
+
+    pub(super) fn succession(&self) -> &Succession {
+        &self.validator.succession
     }
 
     /// The connections of a process were closed or reset.
@@ -137,6 +143,7 @@ impl Service {
             | ControlCall::Diverged(_)
             | ControlCall::PassOn(_)
             | ControlCall::MoveVote { .. }
+            | ControlCall::MoveController { .. }
                 if !self.proposer.leads() =>
             {
                 Err(self.proposer.not_controller())
@@ -204,9 +211,17 @@ impl Service {
                 quorum.map(ControlAnswer::Quorum).ok_or_else(|| self.proposer.not_controller())
             }
             ControlCall::MoveVote { order, is_dry_run } => {
-                let own_voters = self.validator.own_voters;
-                let serving = vote_move::serve(&self.proposer, own_voters, order, is_dry_run);
+                let serving =
+                    vote_move::serve(&self.proposer, self.succession(), order, is_dry_run);
                 Box::pin(serving).await.map(ControlAnswer::VoteMoved)
+            }
+            ControlCall::MoveController { order, is_dry_run } => {
+                let serving = self.succession().serve(order, is_dry_run);
+                Box::pin(serving).await.map(ControlAnswer::ControllerMoved)
+            }
+            ControlCall::Release(release) => {
+                self.voter.note_release(release);
+                Ok(ControlAnswer::ReleaseNoted)
             }
             ControlCall::Heartbeat(heartbeat) => {
                 self.heartbeat(heartbeat).await.map(ControlAnswer::Heartbeat)

@@ -6,10 +6,12 @@
 use super::super::proposer::{Proposer, Written};
 use super::super::state::configs::{defaults, voters};
 use super::super::state::{
-    self, Command, Delta, Refusal, RefusalKind, Response, features, growth, validated,
+    self, Command, Delta, Refusal, RefusalKind, Response, UnregisterBroker, features, growth,
+    validated,
 };
 use super::super::{Error, Image};
 use super::membership;
+use super::membership::succession::{Succession, Wanted};
 use crate::env::spawn;
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::types::{NodeId, TimestampMs};
@@ -26,6 +28,7 @@ pub(super) struct Validator {
     turn: Arc<Mutex<()>>,
     /// This node's `purlin.metadata.voters`.
     pub(super) own_voters: usize,
+    pub(super) succession: Succession,
 }
 
 /// The right to validate and propose, until it is dropped and its planning has ended.
@@ -66,8 +69,8 @@ impl Turn {
 }
 
 impl Validator {
-    pub(super) fn new(own_voters: usize) -> Self {
-        Self { turn: Arc::default(), own_voters }
+    pub(super) fn new(own_voters: usize, succession: Succession) -> Self {
+        Self { turn: Arc::default(), own_voters, succession }
     }
 
     /// Stores the number of voters if the controller that raised the metadata version could not.
@@ -133,8 +136,8 @@ impl Validator {
             return Ok(Written { response, applied_count: image.applied_count() });
         }
         if let Command::UnregisterBroker(removal) = &command {
-            return unregister(proposer, &turn, &image, log_end, removal.node_id, command, now)
-                .await;
+            let node = removal.node_id;
+            return unregister(proposer, &self.succession, &turn, &image, log_end, node, now).await;
         }
         write_validated(proposer, &turn, image.state(), command, now).await
     }
@@ -147,16 +150,17 @@ async fn catch_up(proposer: &Proposer) -> Result<u64, Error> {
     Ok(log_end)
 }
 
-/// Removes a node, after moving its vote and storing the defaults that only it kept.
+/// Removes a node, after moving its role and its vote, and storing the defaults that only it kept.
 async fn unregister(
     proposer: &Proposer,
+    succession: &Succession,
     turn: &Turn,
     image: &Image,
     log_end: u64,
     node: NodeId,
-    command: Command,
     now: TimestampMs,
 ) -> Result<Written, Error> {
+    let command = Command::UnregisterBroker(UnregisterBroker { node_id: node });
     let mut after = image.state().clone();
     let removal = command.clone();
     let rehearse = move || {
@@ -166,6 +170,10 @@ async fn unregister(
     let (after, response) = turn.plan(proposer, rehearse).await?;
     if response != Response::UnregisterBroker(Ok(())) {
         return Ok(Written { response, applied_count: image.applied_count() });
+    }
+    // A removed node stops at once, so its successor commits the removal.
+    if node == proposer.node_id && Box::pin(succession.give_way(Wanted::Any)).await {
+        return Err(proposer.not_controller());
     }
     let Some(_turn) = while_leading(proposer, membership::withdraw_vote(proposer, node)).await?
     else {

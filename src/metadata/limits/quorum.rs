@@ -65,3 +65,9 @@ pub(crate) const SILENT_VOTER_MS_MAX: u64 = 40_000;
 
 /// Milliseconds for which the first controller after an outage waits for a voter to boot.
 pub(crate) const LATE_VOTER_MS: u64 = 5 * 60 * 1_000;
+
+/// Leases after which a leader steps down if the successor that it named has not taken over.
+pub(crate) const TRANSFER_LEASES: u32 = 2;
+
+/// Milliseconds between two handovers that a drained controller begins by itself.
+pub(crate) const YIELD_PAUSE_MS: u64 = 30_000;

@@ -4,7 +4,6 @@
 //! surveys the others first (a pre-vote), and timeouts grow with its sync time and with every
 //! election that produced no leader.
 
-use super::calls::VoteRequest;
 use super::rules::{self, Candidate, Survey, Verdict};
 use super::voter::Voter;
 use crate::env::pulse;
@@ -34,6 +33,7 @@ impl Voter {
     /// Stands for election whenever no leader works.
     pub(super) async fn campaign(&self) {
         let mut attempts = Attempts::default();
+        let mut releases = self.raft.releases();
         loop {
             let left = self.time_left(attempts.elections);
             if left == Some(Duration::ZERO) {
@@ -48,7 +48,11 @@ impl Voter {
             }
             // Short enough to notice a disconnection before the lease ends.
             let look = self.timing().lease() / 4;
-            left.filter(|left| *left <= look).map_or_else(|| pulse::sleep(look), sleep).await;
+            let pause = left.filter(|left| *left <= look).map_or_else(|| pulse::sleep(look), sleep);
+            tokio::select! {
+                () = pause => {}
+                _ = releases.changed() => {}
+            }
         }
     }
 
@@ -62,6 +66,9 @@ impl Voter {
         let membership = self.membership();
         let mut rivals = membership.voter_ids().filter(|id| Some(*id) != leader);
         let rank = rivals.position(|id| id == self.id)? as u64;
+        if self.is_successor() {
+            return Some(Duration::ZERO);
+        }
         let heard = *self.heard();
         let election = Duration::from_millis(timing.election_ms_min);
         let silence = match (vote.committed, heard.disconnected) {
@@ -118,11 +125,15 @@ impl Voter {
 
     /// Returns once the candidate's own vote is durable. Errors mean that openraft has stopped.
     async fn stand(&self, candidate: &Candidate, survey: &Survey) {
+        if self.is_successor() {
+            purlin_base::info!("the controller hands over to this node; standing for election");
+        } else {
+            purlin_base::info!("no controller responds; standing for election");
+        }
         if let Some(highest) = rules::vote_to_adopt(candidate.vote, survey) {
-            let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
+            self.raft.adopt(highest, self.log().last()).await;
         }
         self.skip_terms(rules::misses_a_term(self.id, &self.voters(), survey)).await;
-        purlin_base::info!("no controller responds; standing for election");
         let _ = self.raft.trigger().elect(false).await;
         let _ = self.raft.with_raft_state(|_| ()).await;
     }

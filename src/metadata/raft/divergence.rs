@@ -8,7 +8,6 @@ use super::super::state::State;
 use super::rules::{self, Report};
 use super::types::{LogId, Vote};
 use crate::types::mutant::Mutant;
-use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{BrokerEpoch, IncarnationId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,7 +55,6 @@ pub(super) struct Witness {
     pub(super) vote: Vote,
     pub(super) last: Option<LogId>,
     pub(super) applied: Option<LogId>,
-    pub(super) version: MetadataVersion,
     /// It belongs to a quorum that works.
     pub(super) has_quorum: bool,
     pub(super) is_recovering: bool,
@@ -68,7 +66,6 @@ impl Witness {
     pub(super) fn doubts_voter(&self, report: &Report) -> bool {
         let leader = |last: Option<LogId>| last.map(|id| id.leader_id);
         !self.is_recovering
-            && self.version.supports(Feature::DivergedNodes)
             && leader(report.last) != leader(self.last)
             && !Mutant::HistoriesNotCompared.is_active()
     }
@@ -78,7 +75,6 @@ impl Witness {
     pub(super) fn doubts_leader(&self, sender: Vote) -> bool {
         sender.leader_id > self.vote.leader_id
             && self.has_quorum
-            && self.version.supports(Feature::DivergedNodes)
             && !Mutant::StrangerFollowed.is_active()
     }
 

@@ -10,6 +10,7 @@ use super::calls::{AppendRequest, AppendResponse, VoteRequest, VoteResponse};
 use super::log_store::LogStore;
 use super::machine::Machine;
 use super::network::Network;
+use super::transfer::Release;
 use super::types::{LogId, Members, Membership, Snapshot, TypeConfig, Vote, raft_id};
 use crate::env::spawn;
 use crate::limits::RAFT_APPEND_MS_MAX;
@@ -39,6 +40,8 @@ pub(in crate::metadata) struct Raft {
     /// the check and the vote.
     turn: Arc<RwLock<()>>,
     changes: watch::Receiver<()>,
+    /// The last leadership that was given up, whose lease has therefore ended.
+    released: watch::Sender<Option<Release>>,
 }
 
 impl Deref for Raft {
@@ -64,8 +67,8 @@ fn config(options: &MetadataOptions) -> openraft::Config {
         enable_elect: false,
         enable_pre_vote: Some(false),
         enable_leader_restore: Some(false),
-        // It sends the news of the commit first. No call transfers a leadership, so the others
-        // then elect a leader as if this one had died.
+        // It sends the news of the commit first, and then transfers its leadership. Until the upgrade
+        // is finalised nobody is told of that, and the others elect a leader as if this one had died.
         removed_leader_step_down: StepDownPolicy::After(heartbeat_ms),
         // `inspect` relies on a leader that syncs each entry before it writes the next.
         api_batch_capacity: Some(1),
@@ -118,7 +121,8 @@ impl Raft {
         let engine = Engine::new(raft_id(options.node_id), config, network, log, machine).await;
         let engine = engine.map_err(|error| error.to_string())?;
         let changes = filter_changes(&engine);
-        Ok(Self { engine, timing: options.timing, turn: Arc::default(), changes })
+        let released = watch::Sender::new(None);
+        Ok(Self { engine, timing: options.timing, turn: Arc::default(), changes, released })
     }
 
     /// Everything that the engine last reported.
@@ -210,16 +214,48 @@ impl Raft {
         Ok(self.engine.append_membership(new, EntryPayload::Blank, [unchanged]).await?.log_id)
     }
 
+    /// Ends the lease of a leadership that was given up.
+    pub(super) fn release(&self, release: Release) {
+        self.released.send_replace(Some(release));
+    }
+
+    pub(super) fn released(&self) -> Option<Release> {
+        *self.released.borrow()
+    }
+
+    /// Signals each later [`Self::release`].
+    pub(super) fn releases(&self) -> watch::Receiver<Option<Release>> {
+        self.released.subscribe()
+    }
+
     /// Responds to a candidate, once the vote is durable.
     pub(super) async fn vote(
         &self,
         request: VoteRequest,
     ) -> Result<VoteResponse, RaftError<TypeConfig>> {
+        self.cast(request, Some(self.timing.lease())).await
+    }
+
+    /// Durably raises the vote of this member, whose log ends at `last`. No lease applies: a late
+    /// heartbeat would otherwise make a candidate stand without having skipped its terms.
+    pub(super) async fn adopt(&self, vote: Vote, last: Option<LogId>) {
+        // An error means that openraft has stopped.
+        let _ = self.cast(VoteRequest::new(vote, last), None).await;
+    }
+
+    async fn cast(
+        &self,
+        request: VoteRequest,
+        lease: Option<Duration>,
+    ) -> Result<VoteResponse, RaftError<TypeConfig>> {
         let _turn = self.turn.write().await;
-        let lease = self.timing.lease();
+        let released = self.released();
         let expired = self.engine.with_raft_state(move |state| {
-            let is_leased = state.vote_last_modified().is_some_and(|at| at.elapsed() <= lease);
-            (!is_leased).then_some(*state.vote_ref())
+            let vote = *state.vote_ref();
+            let lease = lease.filter(|_| !released.is_some_and(|release| release.ends(vote)));
+            let age = state.vote_last_modified().map(|at| at.elapsed());
+            let is_leased = age.zip(lease).is_some_and(|(age, lease)| age <= lease);
+            (!is_leased).then_some(vote)
         });
         let request = openraft::raft::VoteRequest {
             vote: request.vote,

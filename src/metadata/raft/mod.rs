@@ -43,6 +43,7 @@ mod snapshots;
 mod store;
 mod survey;
 pub(super) mod survivor;
+mod transfer;
 mod types;
 mod upkeep;
 mod vote;
@@ -55,6 +56,7 @@ pub(super) use engine::Raft;
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
 pub(super) use serve::Service;
+pub(super) use transfer::Release;
 pub(super) use types::{LogId, Peer, node_id, raft_id};
 pub(super) use voter::Voter;
 

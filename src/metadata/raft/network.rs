@@ -5,6 +5,7 @@
 //!
 //! Must never: let openraft see that a member has lost entries, or count that member's vote.
 
+use super::super::controller::ControlCall;
 use super::super::peers::{Peers, RaftCall};
 use super::super::{Links, RaftTiming, wire};
 use super::calls::{
@@ -13,6 +14,7 @@ use super::calls::{
 use super::log_store::LogView;
 use super::progress;
 use super::room::Room;
+use super::transfer::Release;
 use super::types::{Peer, Snapshot, SnapshotMeta, TypeConfig, Vote, node_id};
 use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
@@ -21,11 +23,15 @@ use crate::limits::{
     RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS, RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX,
 };
 use crate::rpc::{self, Payload};
+use crate::types::version::Feature;
 use crate::types::{NodeId, TimestampMs};
 use openraft::LogIdOptionExt as _;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -307,7 +313,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The defaults send one append at a time, and make no call for a pre-vote or a transfer of leadership.
+/// The defaults send one append at a time, and make no call for a pre-vote.
 impl RaftNetworkV2<TypeConfig> for Connection {
     type SnapshotData = Vec<u8>;
 
@@ -353,6 +359,24 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             log.progress().screen_vote(self.target, held, counts_rolled_back, response);
         let vote = self.screened(vote, rpc.vote);
         Ok(openraft::raft::VoteResponse { vote, vote_granted, last_log_id })
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let Network { peers, log, contacts, timing, .. } = &self.network;
+        let version = log.image().map(|image| image.state().metadata_version());
+        // openraft also calls this for a removed leader, whose peers may run the previous release.
+        if version.is_some_and(|version| version.supports(Feature::LeaderTransfer)) {
+            let release = Release::new(*request.from_leader(), *request.to_node_id());
+            let call = wire::pack(&ControlCall::Release(release));
+            let address = contacts.address(self.target, &self.peer.rpc);
+            let sent = peers.control(node_id(self.target), &address, call, timing.overdue()).await;
+            sent.map_err(|error| CallError::new(&error))?;
+        }
+        Ok(Ok(()))
     }
 
     /// A killed process is often back within moments, and waits for its leader.

@@ -2,7 +2,6 @@
 
 use super::super::state::State;
 use super::super::{Image, RaftTiming};
-use super::calls::VoteRequest;
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
 use super::divergence::{self, Starts, Witness};
@@ -15,7 +14,6 @@ use super::types::{LogId, Membership, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
-use crate::types::version::MetadataVersion;
 use crate::types::{BrokerEpoch, NodeId};
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -87,7 +85,14 @@ impl Voter {
         let this = Arc::clone(self);
         spawn::spawn("metadata voter", async move {
             let mut changes = this.raft.role_changes();
-            let work = async { tokio::join!(this.verify(), this.campaign(), this.upkeep()) };
+            let work = async {
+                tokio::join!(
+                    this.verify(),
+                    this.campaign(),
+                    this.upkeep(),
+                    this.end_failed_transfers()
+                )
+            };
             tokio::select! {
                 _ = work => {}
                 () = async { while changes.changed().await.is_ok() {} } => {}
@@ -137,7 +142,10 @@ impl Voter {
             *self.heard() = Heard { at: Instant::now(), disconnected: false };
             if sender.committed {
                 let leader = node_id(sender.leader_id.node_id);
-                self.network.contacts.follow(leader, self.timing().lease());
+                // After a release, the next leader does not wait for any silence.
+                let silence =
+                    if self.is_released() { Duration::ZERO } else { self.timing().lease() };
+                self.network.contacts.follow(leader, silence);
             }
         }
     }
@@ -166,6 +174,9 @@ impl Voter {
 
     pub(super) fn knows_working_leader(&self) -> bool {
         let lease = self.timing().lease();
+        if self.is_released() {
+            return false;
+        }
         if !self.leads() {
             return self.heard().at.elapsed() <= lease;
         }
@@ -208,13 +219,10 @@ impl Voter {
     /// What this member knows of itself, for the rules that tell histories apart.
     pub(super) fn witness(&self) -> Witness {
         let applied = self.raft.last_applied();
-        let image = self.log().image();
         Witness {
             vote: self.log().vote(),
             last: self.log().last(),
             applied,
-            version: image
-                .map_or(MetadataVersion::INITIAL, |image| image.state().metadata_version()),
             has_quorum: self.cold_start.is_over() && self.knows_working_leader(),
             is_recovering: self.is_recovering(),
         }
@@ -341,8 +349,7 @@ impl Voter {
     pub(super) async fn skip_terms(&self, misses_a_term: bool) {
         let (vote, now) = (self.log().vote(), self.network.clock.now());
         if let Some(term) = self.cold_start.fresh_term(self.id, vote, misses_a_term, now) {
-            // An error means that openraft has stopped.
-            let _ = self.raft.vote(VoteRequest::new(Vote::new(term, 0), self.log().last())).await;
+            self.raft.adopt(Vote::new(term, 0), self.log().last()).await;
         }
     }
 

@@ -3,8 +3,9 @@
 //! The choice is stored nowhere but in the membership. It lasts because the controller changes
 //! working voters only to spread them over the racks, and a move that would cause that is refused.
 
-use super::{Change, View, carry_out, cluster_view, swapped};
-use crate::limits::{CONTROL_CALL_MS_MAX, MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
+use super::succession::{Succession, Wanted};
+use super::{Change, View, carry_out, swapped};
+use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::metadata::controller::{ControlAnswer, ControlCall};
 use crate::metadata::proposer::Proposer;
 use crate::metadata::raft::{node_id, raft_id};
@@ -14,9 +15,8 @@ use crate::types::quorum::{MoveOutcome, VoteMove};
 use crate::types::version::Feature;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::timeout;
 
-/// Why a vote is not moved.
+/// Why a vote, or the controller's role, is not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Objection {
     #[error("there is no node {0}; `purlin quorum` shows the nodes")]
@@ -39,13 +39,17 @@ pub(crate) enum Objection {
     #[error("node {0} has not caught up; repeat the command once `purlin quorum` shows no lag")]
     Behind(u64),
     #[error(
-        "node {0} is the controller; restart it, so that another voter takes over, and repeat \
-         the command"
+        "no other voter is up, caught up and not drained, to take over as the controller; see \
+         `purlin quorum` and `purlin cluster health`"
     )]
-    Controller(u64),
+    NoSuccessor,
+    #[error("too few voters respond to elect another controller; see `purlin cluster health`")]
+    NoQuorum,
+    #[error("node {0} did not take over; `purlin quorum` shows the controller")]
+    NoTakeover(u64),
     #[error(
-        "node {0} is the only voter, and gives up its vote only when it is removed; to let other \
-         nodes vote too, run `purlin quorum set-voters 3`"
+        "node {0} is the only voter; to move its role and its vote, run `purlin quorum move-vote \
+         --from {0} --to NODE`"
     )]
     OnlyVoter(u64),
     #[error(
@@ -79,9 +83,6 @@ pub(crate) fn plan(view: &View, from: u64, to: u64) -> Result<BTreeSet<u64>, Obj
             let better = view.members.keys().copied().find(is_better);
             Err(better.map_or(Objection::LastOfRack(from), Objection::BetterRack))
         }
-        _ if voters.len() == 1 => Err(Objection::OnlyVoter(from)),
-        // This comes last, so that nobody restarts the controller for a move that is refused anyway.
-        _ if from == view.own => Err(Objection::Controller(from)),
         _ => Ok(swapped(voters, from, to)),
     }
 }
@@ -94,31 +95,49 @@ fn is_undone(view: &View, voters: &BTreeSet<u64>, from: u64, to: u64) -> bool {
         && !Mutant::MoveCrowdsRack.is_active()
 }
 
-/// Checks a move on the controller, and commits it. `own_voters` is this node's setting.
+/// Checks a move on the controller, and commits it.
 pub(in crate::metadata) async fn serve(
     proposer: &Proposer,
-    own_voters: usize,
+    succession: &Succession,
     order: VoteMove,
     is_dry_run: bool,
 ) -> Result<MoveOutcome, Error> {
-    let within = Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX);
-    let _turn =
-        timeout(within, proposer.membership_turn.lock()).await.map_err(|_| Error::Overloaded)?;
-    // A deposed controller would judge by outdated voters.
-    proposer.confirm_leadership(Duration::ZERO, Duration::from_millis(CONTROL_CALL_MS_MAX)).await?;
-    let view = cluster_view(proposer, proposer.publisher.image().state(), own_voters);
+    let refused = |objection: Objection| Ok(MoveOutcome::Refused(objection.to_string()));
+    let (_turn, view) = succession.begin_order().await?;
     let voters = match plan(&view, raft_id(order.from), raft_id(order.to)) {
         Ok(voters) => voters,
-        Err(objection) => return Ok(MoveOutcome::Refused(objection.to_string())),
+        Err(objection) => return refused(objection),
     };
     let ids = voters.iter().copied().map(node_id).collect();
     if view.voters.last() == Some(&voters) {
-        Ok(MoveOutcome::Unchanged(ids))
-    } else if is_dry_run || carry_out(proposer, Change::Voters(voters)).await {
-        Ok(MoveOutcome::Moved(ids))
-    } else {
-        Err(Error::Timeout(MEMBERSHIP_CHANGE_MS_MAX))
+        return Ok(MoveOutcome::Unchanged(ids));
     }
+    let is_own = order.from == proposer.node_id;
+    // An only voter has no successor until its vote has moved.
+    if is_own && voters.len() > 1 {
+        let successor = match succession.find(&view, Wanted::Any).await {
+            Ok(successor) => successor,
+            Err(objection) => return refused(objection),
+        };
+        if !is_dry_run {
+            return match succession.pass_to(successor).await {
+                // The caller then asks the new controller.
+                Some(next) if next != view.own => Err(proposer.not_controller()),
+                _ => refused(Objection::NoTakeover(successor)),
+            };
+        }
+    }
+    if !is_dry_run && !carry_out(proposer, Change::Voters(voters)).await {
+        return Err(Error::Timeout(MEMBERSHIP_CHANGE_MS_MAX));
+    }
+    // If this fails, the controller tries again by itself, because it has no vote.
+    if is_own
+        && !is_dry_run
+        && let Ok(successor) = succession.find(&succession.view(), Wanted::Any).await
+    {
+        succession.pass_to(successor).await;
+    }
+    Ok(MoveOutcome::Moved(ids))
 }
 
 impl Handle {
@@ -176,7 +195,7 @@ mod tests {
         assert_eq!(after(|view| node(view, 4).alive = false), Some(Objection::Down(4)));
         assert_eq!(after(|view| node(view, 4).diverged = true), Some(Objection::Down(4)));
         assert_eq!(after(|view| node(view, 4).draining = true), Some(Objection::Drained(4)));
-        assert_eq!(after(|view| view.own = 3), Some(Objection::Controller(3)));
+        assert_eq!(after(|view| view.own = 3), None);
         assert_eq!(after(|view| view.voters.push([1].into())), Some(Objection::Changing));
 
         let mut five = view(5, &[1, 2, 3], 3);
@@ -184,7 +203,7 @@ mod tests {
         assert_eq!(plan(&five, 2, 9), Err(Objection::Unknown(9)));
         assert_eq!(plan(&five, 2, 3), Err(Objection::Votes(3)));
         assert_eq!(plan(&five, 4, 5), Err(Objection::NoVote(4)));
-        assert_eq!(plan(&view(2, &[1], 1), 1, 2), Err(Objection::OnlyVoter(1)));
+        assert_eq!(plan(&view(2, &[1], 1), 1, 2), Ok(BTreeSet::from([2])));
         for lag in [None, Some(MEMBERSHIP_LAG_ENTRIES_MAX + 1)] {
             five.members.get_mut(&4).expect("there").lag = lag;
             assert_eq!(plan(&five, 3, 4), Err(Objection::Behind(4)));

@@ -13,6 +13,7 @@ use crate::env::clock::{Clock, ManualClock};
 use crate::env::disk_memory::MemoryDisk;
 use crate::env::spawn;
 use crate::env::sync::Mutex;
+use crate::metadata::controller::ControlCall;
 use crate::metadata::state::{Command, features};
 use crate::metadata::wire;
 use crate::rpc::{self, Alive, Disconnected, Identity, Payload};
@@ -52,6 +53,8 @@ struct State {
     lose_piece_after: Option<u64>,
     /// Appends are lost if they have the entry that ends a change of voters.
     loses_new_voters: bool,
+    /// No voter hears that a leader gives up its role.
+    loses_releases: bool,
 }
 
 impl Mesh {
@@ -66,6 +69,7 @@ impl Mesh {
             pieces: 0,
             lose_piece_after: None,
             loses_new_voters: false,
+            loses_releases: false,
         })))
     }
 
@@ -96,6 +100,10 @@ impl Mesh {
 
     pub(super) fn lose_new_voters(&self, loses: bool) {
         self.0.lock().loses_new_voters = loses;
+    }
+
+    pub(super) fn lose_releases(&self) {
+        self.0.lock().loses_releases = true;
     }
 
     /// Cuts a node off from all others, both ways, or heals it.
@@ -257,6 +265,10 @@ impl Peers for Side {
     fn control(&self, _: NodeId, address: &str, call: Payload, within: Duration) -> Answer {
         let (this, address) = (self.clone(), address.to_owned());
         Box::pin(limited(within, address.clone(), async move {
+            let is_release = matches!(wire::unpack(&call), Ok(ControlCall::Release(_)));
+            if is_release && this.mesh.0.lock().loses_releases {
+                return Err(rpc::Error::Unknown { address, reason: "lost".to_owned() });
+            }
             let mut fate = this.fate(&address, None)?;
             // One connection carries a call once; what may be lost is the answer.
             fate.twice = false;

@@ -13,6 +13,7 @@ mod rollbacks;
 mod slow_disk;
 mod suite;
 mod sweep;
+mod transfer;
 
 use super::super::{
     ControllerOptions, MetadataOptions, NoPeers, RaftTiming, SnapshotOptions, StartAs,

@@ -4,6 +4,7 @@ use super::disk::{Brokers, Damage, Fact, Set};
 use super::replication::Delivery;
 use super::world::{Role, World};
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
+use crate::types::version::Feature;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -75,6 +76,8 @@ kinds! {
     Fence(20, Peer),
     /// A leader takes the next step to the new members: it only writes it, or broadcasts it too.
     ChangeMembers(30, Variant(2)),
+    /// A leader hands its role to another voter, which may be unfit or out of reach.
+    Transfer(8, Peer),
     Purge(3, Variant(1)),
     Report(60, Peer),
     Heal(1, Variant(1)),
@@ -179,6 +182,11 @@ impl World {
                 !self.reach(id).has(peer) && Brokers::of(&self.disk(id).log).serving.has(peer)
             }
             Kind::ChangeMembers => self.next_members(id).is_some(),
+            Kind::Transfer => {
+                self.shape.version.supports(Feature::LeaderTransfer)
+                    && peer != id
+                    && self.disk(id).members().voting().has(peer)
+            }
         }
     }
 
@@ -243,6 +251,7 @@ impl World {
                     self.broadcast(id);
                 }
             }
+            Kind::Transfer => self.transfer(id, peer),
             Kind::Purge => {
                 let disk = &mut self.node_mut(id).disk;
                 disk.purged = disk.applied;

@@ -2,10 +2,12 @@
 
 use super::disk::{Fact, SLOTS, Set};
 use super::judge::{Invariant, Rare};
+use super::replication::Delivery;
 use super::world::{Node, Role, World};
 use crate::metadata::raft::calls::VoteResponse;
 use crate::metadata::raft::hearing::{Learner, Responses, TermSkip};
 use crate::metadata::raft::rules::{self, Candidate, Report, Survey, Trust, Verdict};
+use crate::metadata::raft::transfer::Release;
 use crate::metadata::raft::types::Vote;
 use crate::metadata::raft::{progress, survey};
 use std::time::Duration;
@@ -254,6 +256,36 @@ impl World {
             process.is_cold = false;
             self.note_election(id);
             self.write(id, Fact::Other);
+        }
+    }
+
+    /// A leader stops proposing, and tells the voters that it reaches. The step lasts until its wait
+    /// for the successor has ended.
+    pub(super) fn transfer(&mut self, id: u64, successor: u64) {
+        let release = Release::new(self.disk(id).vote, successor);
+        let reached = self.reached_voters(id);
+        if reached.has(successor) {
+            self.replicate(id, successor, Delivery::Whole);
+        }
+        for member in reached.or(Set::of(id)) {
+            if release.ends(self.disk(member).vote) {
+                self.process_mut(member).has_lease = false;
+            }
+        }
+        if reached.has(successor)
+            && release.names(successor, self.disk(successor).vote)
+            && self.may_stand(successor)
+        {
+            self.stand(successor, false);
+            for voter in self.reached_voters(successor) {
+                self.request_vote(successor, voter, false);
+            }
+        }
+        if let Some(vote) = release.fallback() {
+            self.adopt(id, vote);
+        }
+        if self.leads(id) {
+            self.judge.fail(Invariant::Progress, "a leader goes on refusing proposals");
         }
     }
 

@@ -1,4 +1,4 @@
-//! The controller's rules on who votes, on top of the model's Raft.
+//! The controller's rules on who votes and who succeeds it, on top of the model's Raft.
 //!
 //! The other shapes change their voters to a fixed set. Here every change comes from the production
 //! functions, and the checks below judge it without them. The steps and the walks are separate from
@@ -9,10 +9,12 @@ use super::action::{Action, Kind};
 use super::disk::{Fact, Members, SLOTS, Set, last_members};
 use super::world::{Role, Shape, World};
 use crate::limits::{BROKER_SESSION_TIMEOUT_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
+use crate::metadata::controller::membership::succession::{self, Wanted};
 use crate::metadata::controller::membership::{self, Change, Member, Node, View, vote_move};
-use crate::metadata::liveness::{Absence, Patience};
+use crate::metadata::liveness::{Patience, Silence};
 use crate::metadata::raft::Peer;
 use crate::metadata::raft::hearing::Audience;
+use crate::metadata::raft::transfer;
 use crate::metadata::state::configs::voters;
 use crate::metadata::state::tests::{Script, versions::upgraded};
 use crate::types::mutant::Mutant;
@@ -41,6 +43,8 @@ enum Step {
     Decide(u64),
     /// A leader writes and sends its changes, until it has none or cannot commit one.
     Steer(u64),
+    /// A leader gives up its role, if it should and can.
+    Yield(u64),
     /// An operator asks a leader to move a vote.
     Move {
         leader: u64,
@@ -60,6 +64,7 @@ impl Step {
             ("Store", &[count]) => Self::Store(count as usize),
             ("Decide", &[leader]) => Self::Decide(leader),
             ("Steer", &[leader]) => Self::Steer(leader),
+            ("Yield", &[leader]) => Self::Yield(leader),
             ("Move", &[leader, from, to]) => Self::Move { leader, from, to },
             _ => Self::Raft(Action::parse(text).expect("an action")),
         }
@@ -90,7 +95,8 @@ impl Step {
             6..12 => return Self::Decide(node),
             12..30 => return Self::Steer(node),
             30..36 => return Self::Move { leader: node, from, to },
-            36..60 => Kind::Fence,
+            36..38 => return Self::Yield(node),
+            38..60 => Kind::Fence,
             60..70 => Kind::Work,
             _ => KINDS[dice.below(KINDS.len() as u64) as usize],
         };
@@ -179,9 +185,10 @@ impl Cluster {
         match step {
             Step::Raft(action) => self.world.allows(action),
             Step::Pass | Step::Mark(_) | Step::Store(_) => true,
-            Step::Decide(leader) | Step::Steer(leader) | Step::Move { leader, .. } => {
-                self.may_change(leader)
-            }
+            Step::Decide(leader)
+            | Step::Steer(leader)
+            | Step::Yield(leader)
+            | Step::Move { leader, .. } => self.may_change(leader),
         }
     }
 
@@ -212,6 +219,11 @@ impl Cluster {
                         break;
                     }
                     self.world.broadcast(id);
+                }
+            }
+            Step::Yield(id) => {
+                if !(succession::should_yield(&self.view(id)) && self.hand_over(id)) {
+                    self.violation = self.violation.or(self.judge_stay(id));
                 }
             }
             Step::Move { leader, from, to } => self.move_vote(leader, from, to),
@@ -276,12 +288,12 @@ impl Cluster {
         let term = self.term(leader);
         let patience = Patience::new(BROKER_SESSION_TIMEOUT_MS, term.is_after_outage);
         let silent = NODES.minus(serving).filter(|id| {
-            let absence = Absence {
+            let silence = Silence {
                 quiet_ms: self.quiet_ms(leader, id),
                 asked_to_stop: term.heard_ms[id as usize].map(|_| self.stopped.has(id)),
                 in_controlled_shutdown: self.stopped.has(id),
             };
-            patience.is_over(self.now_ms - term.began_ms, absence, self.maintenance.has(id))
+            patience.is_over(self.now_ms - term.began_ms, silence, self.maintenance.has(id))
         });
         let present = members.successors.unwrap_or(members.voters).count() as usize;
         let view = View {
@@ -320,11 +332,32 @@ impl Cluster {
         true
     }
 
+    /// Returns whether the leader found a successor.
+    fn hand_over(&mut self, leader: u64) -> bool {
+        let vote = self.world.disk(leader).vote;
+        let mut supporters = Set::default();
+        for id in self.world.reached_voters(leader) {
+            if transfer::is_supporter(vote, self.world.ask(leader, id)) {
+                supporters = supporters.or(Set::of(id));
+            }
+        }
+        let chosen = succession::choose(&self.view(leader), Wanted::Any, |id| supporters.has(id));
+        let Ok(successor) = chosen else { return false };
+        self.violation = self.violation.or(self.judge_successor(leader, successor));
+        self.world.transfer(leader, successor);
+        true
+    }
+
     fn move_vote(&mut self, leader: u64, from: u64, to: u64) {
         let members = self.world.disk(leader).members();
         let Ok(voters) = vote_move::plan(&self.view(leader), from, to) else { return };
         let new = set_of(&voters);
         if new == members.voters {
+            return;
+        }
+        if from == leader {
+            // The operator's node repeats the order to the next leader.
+            self.hand_over(leader);
             return;
         }
         let is_undone = self.fit(leader).minus(self.maintenance).has(from)
@@ -371,6 +404,30 @@ impl Cluster {
         let excused = old.minus(new).minus(self.serving(leader)).minus(self.overdue(leader));
         (new.count() >= old.count() && excused.count() > 0)
             .then_some("a voter loses its vote although it stopped cleanly, is exempt or may boot")
+    }
+
+    /// The other voters that follow a leader, and that it reaches.
+    fn followers(&self, leader: u64) -> Set {
+        let vote = self.world.disk(leader).vote;
+        self.world.reached_voters(leader).filter(|id| self.world.disk(id).vote == vote)
+    }
+
+    fn judge_successor(&self, leader: u64, successor: u64) -> Option<&'static str> {
+        if !self.followers(leader).and(self.fit(leader)).has(successor) {
+            Some("the role goes to a node that is down, behind or no voter")
+        } else {
+            self.maintenance.has(successor).then_some("the role goes to a drained voter")
+        }
+    }
+
+    /// Judges a leader that keeps its role.
+    fn judge_stay(&self, leader: u64) -> Option<&'static str> {
+        let members = self.world.disk(leader).members();
+        let followers = self.followers(leader);
+        let can_move = members.successors.is_none()
+            && members.is_quorum(followers.or(Set::of(leader)))
+            && followers.and(self.fit(leader)).minus(self.maintenance).count() > 0;
+        (self.maintenance.has(leader) && can_move).then_some("a drained controller keeps its role")
     }
 
     /// Judges a leader that sees nothing to change.
@@ -458,6 +515,8 @@ const CASES: &[Case] = &[
         voters: &[1, 2, 5],
         bug: Some(Mutant::MoveCrowdsRack),
     },
+    // The controller's own vote moves once its role has.
+    Case { steps: "Move:1:1:4 Work:2 Move:2:1:4 Work:2 Steer:2", voters: &[2, 3, 4], bug: None },
     // The leader crashes in the middle of a move. The next one finishes it.
     Case {
         steps: "Move:1:3:5 Append:1:2 Crash:1 Elect:2 Work:2 Steer:2",
@@ -494,6 +553,20 @@ fn traces_break_a_rule_on_votes_only_with_their_bug() {
         if let Some(bug) = bug {
             assert!(bug.with(|| replay(steps)).violation().is_some(), "the model misses {bug}");
         }
+    }
+}
+
+#[test]
+fn traces_break_a_rule_on_the_controllers_role_only_with_their_bug() {
+    for (steps, leader, bug) in [
+        ("Yield:1 Mark:1 Yield:1", 2, Mutant::DrainedControllerStays),
+        ("Mark:1 Crash:2 Yield:1", 3, Mutant::UnfitSuccessorChosen),
+        ("Mark:1 Mark:2 Mark:3 Yield:1", 1, Mutant::DrainedControllersAlternate),
+    ] {
+        let cluster = replay(steps);
+        assert_eq!(cluster.violation(), None, "{steps}");
+        assert!(cluster.world.leads(leader), "{steps}\n{}", cluster.world.summary());
+        assert!(bug.with(|| replay(steps)).violation().is_some(), "the model misses {bug}");
     }
 }
 

@@ -8,7 +8,7 @@ use crate::metadata::raft::hearing::Audience;
 use crate::metadata::raft::progress::Progress;
 use crate::metadata::raft::rules::{self, Standing, Trust};
 use crate::metadata::raft::types::{LogId, Vote, node_id};
-use crate::types::version::{Feature, MetadataVersion};
+use crate::types::version::MetadataVersion;
 use crate::types::{BrokerEpoch, TimestampMs};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -204,7 +204,6 @@ impl World {
             vote: disk.vote,
             last: disk.last(),
             applied: disk.last_applied(),
-            version: self.shape.version,
             has_quorum: !process.is_cold && process.has_lease,
             is_recovering: process.is_recovering(),
         }
@@ -280,9 +279,7 @@ impl World {
         if CleanStop::is_recorded(version, process.is_faulty()) {
             disk.stop = CleanStop::next(process.stop, process.is_cold, disk.vote, disk.last(), now);
         }
-        disk.is_clean = version.supports(Feature::CleanStops)
-            && !process.is_faulty()
-            && (process.was_clean || !process.is_cold);
+        disk.is_clean = !process.is_faulty() && (process.was_clean || !process.is_cold);
     }
 
     /// The one storage fault: the node stops, and its directory is `disk` from now on.

@@ -1,0 +1,306 @@
+//! The controller hands its role to another voter: by an operator's order, because it is drained, or
+//! before it stops or is removed. [`choose`] and [`should_yield`] decide and are pure.
+//!
+//! Invariant: only a stopping controller chooses a drained voter, so the role never goes back and forth.
+
+use super::vote_move::Objection;
+use super::{View, cluster_view};
+use crate::env::sync::Mutex;
+use crate::limits::quorum::YIELD_PAUSE_MS;
+use crate::limits::{
+    CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, MEMBERSHIP_CHANGE_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS,
+};
+use crate::metadata::controller::{ControlAnswer, ControlCall};
+use crate::metadata::proposer::Proposer;
+use crate::metadata::raft::{Voter, node_id, raft_id};
+use crate::metadata::{Error, Handle};
+use crate::types::NodeId;
+use crate::types::mutant::Mutant;
+use crate::types::quorum::{ControllerMove, ControllerOutcome};
+use crate::types::version::Feature;
+use futures::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep, timeout};
+
+const CALL_MAX: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
+
+/// Which voters may succeed the controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// The operator has named this one.
+    Node(u64),
+    /// Any voter that is not drained.
+    Any,
+    /// The controller stops. A drained voter will do, but the others must be a quorum without it.
+    Survivor,
+}
+
+/// Whether the controller gives up its role unasked.
+pub(crate) fn should_yield(view: &View) -> bool {
+    let votes = view.voters.iter().any(|voters| voters.contains(&view.own));
+    !votes || (view.is_draining(view.own) && !Mutant::DrainedControllerStays.is_active())
+}
+
+/// The successor: the fit voter that lacks the fewest entries. `supports` says whether another voter
+/// responds, and would count in an election.
+pub(crate) fn choose(
+    view: &View,
+    wanted: Wanted,
+    supports: impl Fn(u64) -> bool,
+) -> Result<u64, Objection> {
+    let [voters] = view.voters.as_slice() else { return Err(Objection::Changing) };
+    let takes_drained =
+        wanted == Wanted::Survivor || Mutant::DrainedControllersAlternate.is_active();
+    let check = |id: u64| {
+        let node = view.nodes.get(&id).ok_or(Objection::Unknown(id))?;
+        match voters.contains(&id) {
+            false => Err(Objection::NoVote(id)),
+            _ if Mutant::UnfitSuccessorChosen.is_active() => Ok(id),
+            _ if !node.alive || node.diverged || node.removed => Err(Objection::Down(id)),
+            _ if node.draining && !takes_drained => Err(Objection::Drained(id)),
+            _ if !view.is_promotable(id) => Err(Objection::Behind(id)),
+            _ if !supports(id) => Err(Objection::Down(id)),
+            _ => Ok(id),
+        }
+    };
+    let rank = |id: &u64| {
+        (view.is_draining(*id), view.members.get(id).and_then(|member| member.lag), *id)
+    };
+    let successor = match wanted {
+        Wanted::Node(id) => check(id)?,
+        _ if voters.iter().eq([&view.own]) => return Err(Objection::OnlyVoter(view.own)),
+        _ => {
+            let others = voters.iter().copied().filter(|id| *id != view.own);
+            others.filter(|id| check(*id).is_ok()).min_by_key(rank).ok_or(Objection::NoSuccessor)?
+        }
+    };
+    let counts = |id: u64| match wanted {
+        Wanted::Survivor => id != view.own && supports(id) && view.is_promotable(id),
+        _ => id == view.own || supports(id),
+    };
+    let has_quorum = 2 * voters.iter().filter(|id| counts(**id)).count() > voters.len();
+    has_quorum.then_some(successor).ok_or(Objection::NoQuorum)
+}
+
+/// Moves the role away from this node. Every move holds the proposer's turn for changes of members.
+#[derive(Debug)]
+pub(in crate::metadata) struct Succession {
+    proposer: Arc<Proposer>,
+    voter: Arc<Voter>,
+    /// This node's `purlin.metadata.voters`.
+    own_voters: usize,
+    /// When this node last gave up the role unasked.
+    yielded: Mutex<Option<Instant>>,
+}
+
+impl Succession {
+    pub(in crate::metadata) fn new(
+        proposer: Arc<Proposer>,
+        voter: Arc<Voter>,
+        own_voters: usize,
+    ) -> Self {
+        Self { proposer, voter, own_voters, yielded: Mutex::default() }
+    }
+
+    pub(super) fn view(&self) -> View {
+        cluster_view(&self.proposer, self.proposer.publisher.image().state(), self.own_voters)
+    }
+
+    /// Takes the turn for an operator's order, and returns the view to judge it by.
+    pub(super) async fn begin_order(&self) -> Result<(MutexGuard<'_, ()>, View), Error> {
+        let within = Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX);
+        let turn = timeout(within, self.proposer.membership_turn.lock()).await;
+        let turn = turn.map_err(|_| Error::Overloaded)?;
+        // A deposed controller would judge by outdated voters.
+        self.proposer.confirm_leadership(Duration::ZERO, CALL_MAX).await?;
+        // A new controller would take the members that have yet to respond for behind.
+        let deadline = Instant::now() + CALL_MAX;
+        loop {
+            let view = self.view();
+            let is_alive = |id: &u64| view.nodes.get(id).is_some_and(|node| node.alive);
+            let is_informed =
+                view.members.iter().all(|(id, member)| member.lag.is_some() || !is_alive(id));
+            if is_informed || Instant::now() >= deadline {
+                return Ok((turn, view));
+            }
+            sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+        }
+    }
+
+    /// Chooses among the voters that respond now. Proposals go on meanwhile.
+    pub(super) async fn find(&self, view: &View, wanted: Wanted) -> Result<u64, Objection> {
+        let version = self.proposer.publisher.image().state().metadata_version();
+        if !version.supports(Feature::LeaderTransfer) {
+            return Err(Objection::NoSuccessor);
+        }
+        let favourite = choose(view, wanted, |_| true)?;
+        let supporters = self.voter.supporters(favourite).await;
+        choose(view, wanted, |id| supporters.contains(&id))
+    }
+
+    /// Returns the next controller, if one is known soon. After a failure it may be any voter.
+    pub(super) async fn pass_to(&self, successor: u64) -> Option<u64> {
+        purlin_base::info!(successor, "handing over the controller's role");
+        self.voter.transfer_to(successor).await
+    }
+
+    /// Gives up the role if this node should, and can. The caller holds the turn.
+    pub(super) async fn yield_if_due(&self, view: &View) {
+        // A failed transfer costs an election, which this node may win again.
+        let pause = Duration::from_millis(YIELD_PAUSE_MS);
+        let is_resting = self.yielded.lock().is_some_and(|at| at.elapsed() < pause);
+        if should_yield(view)
+            && !is_resting
+            && let Ok(successor) = self.find(view, Wanted::Any).await
+        {
+            *self.yielded.lock() = Some(Instant::now());
+            self.pass_to(successor).await;
+        }
+    }
+
+    /// Gives up the role if a voter can take it. Returns whether another node has it now.
+    pub(in crate::metadata) async fn give_way(&self, wanted: Wanted) -> bool {
+        let Ok(_turn) = timeout(CALL_MAX, self.proposer.membership_turn.lock()).await else {
+            return false;
+        };
+        let view = self.view();
+        let Ok(successor) = self.find(&view, wanted).await else { return false };
+        self.pass_to(successor).await.is_some_and(|next| next != view.own)
+    }
+
+    /// Checks an operator's order on the controller, and carries it out.
+    pub(in crate::metadata) async fn serve(
+        &self,
+        order: ControllerMove,
+        is_dry_run: bool,
+    ) -> Result<ControllerOutcome, Error> {
+        let from = self.proposer.node_id;
+        let (_turn, view) = self.begin_order().await?;
+        if order.to == Some(from) {
+            return Ok(ControllerOutcome::Unchanged(from));
+        }
+        let wanted = order.to.map_or(Wanted::Any, |to| Wanted::Node(raft_id(to)));
+        let successor = match self.find(&view, wanted).await {
+            Ok(successor) => successor,
+            Err(objection) => return Ok(ControllerOutcome::Failed(objection.to_string())),
+        };
+        let next = if is_dry_run { Some(successor) } else { self.pass_to(successor).await };
+        let is_done = |to: &NodeId| *to != from && order.to.is_none_or(|wanted| wanted == *to);
+        Ok(match next.map(node_id).filter(is_done) {
+            Some(to) => ControllerOutcome::Moved { from, to },
+            None => ControllerOutcome::Failed(Objection::NoTakeover(successor).to_string()),
+        })
+    }
+}
+
+impl Handle {
+    /// Has the controller hand its role to another voter, and waits until that one is elected.
+    ///
+    /// # Errors
+    /// See [`Error`]. An order that names its successor may be repeated after any of them.
+    pub async fn move_controller(
+        &self,
+        order: ControllerMove,
+        is_dry_run: bool,
+    ) -> Result<ControllerOutcome, Error> {
+        if order.to.is_some_and(|to| to.0 < 0) {
+            return Ok(ControllerOutcome::Failed("a node id is never negative".to_owned()));
+        }
+        // A controller of the previous release could not decode the call.
+        let version = self.image().state().metadata_version();
+        if let Err(message) = version.require(Feature::LeaderTransfer, "moving the controller") {
+            return Ok(ControllerOutcome::Failed(message));
+        }
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        match self.ask(ControlCall::MoveController { order, is_dry_run }, within).await? {
+            ControlAnswer::ControllerMoved(outcome) => Ok(outcome),
+            other => Err(Error::Unknown(format!("an unexpected response: {other:?}"))),
+        }
+    }
+
+    /// Hands over the controller's role before a stop, if this node has it. The other voters would
+    /// otherwise wait for its lease to end.
+    pub fn resign(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let succession = self.control_service().succession();
+            if succession.proposer.leads() {
+                // Without a successor, the stop ends the role.
+                let _ = timeout(CALL_MAX, succession.give_way(Wanted::Survivor)).await;
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Node;
+    use super::super::tests::view;
+    use super::*;
+    use crate::limits::MEMBERSHIP_LAG_ENTRIES_MAX;
+
+    fn node(view: &mut View, id: u64) -> &mut Node {
+        view.nodes.get_mut(&id).expect("there")
+    }
+
+    fn set_lag(view: &mut View, id: u64, lag: u64) {
+        view.members.get_mut(&id).expect("there").lag = Some(lag);
+    }
+
+    #[test]
+    fn the_successor_is_the_fit_voter_that_lacks_the_fewest_entries() {
+        let mut five = view(5, &[1, 2, 3], 3);
+        assert_eq!(choose(&five, Wanted::Any, |_| true), Ok(2));
+        assert_eq!(choose(&five, Wanted::Any, |id| id != 2), Ok(3));
+        assert_eq!(choose(&five, Wanted::Any, |_| false), Err(Objection::NoSuccessor));
+        set_lag(&mut five, 2, 1);
+        assert_eq!(choose(&five, Wanted::Any, |_| true), Ok(3));
+        assert_eq!(choose(&five, Wanted::Node(2), |_| true), Ok(2));
+        assert_eq!(choose(&view(2, &[1], 1), Wanted::Any, |_| true), Err(Objection::OnlyVoter(1)));
+    }
+
+    #[test]
+    fn each_refusal_of_a_named_successor_has_its_own_reason() {
+        let after = |change: fn(&mut View)| {
+            let mut five = view(5, &[1, 2, 3], 3);
+            change(&mut five);
+            choose(&five, Wanted::Node(2), |_| true).err()
+        };
+        assert_eq!(after(|_| {}), None);
+        assert_eq!(after(|view| node(view, 2).alive = false), Some(Objection::Down(2)));
+        assert_eq!(after(|view| node(view, 2).diverged = true), Some(Objection::Down(2)));
+        assert_eq!(after(|view| node(view, 2).draining = true), Some(Objection::Drained(2)));
+        assert_eq!(after(|view| view.voters.push([1].into())), Some(Objection::Changing));
+        let behind = after(|view| set_lag(view, 2, MEMBERSHIP_LAG_ENTRIES_MAX + 1));
+        assert_eq!(behind, Some(Objection::Behind(2)));
+
+        let six = view(6, &[1, 2, 3, 4, 5], 5);
+        assert_eq!(choose(&six, Wanted::Node(9), |_| true), Err(Objection::Unknown(9)));
+        assert_eq!(choose(&six, Wanted::Node(6), |_| true), Err(Objection::NoVote(6)));
+        assert_eq!(choose(&six, Wanted::Node(2), |id| id != 2), Err(Objection::Down(2)));
+        assert_eq!(choose(&six, Wanted::Node(2), |id| id == 2), Err(Objection::NoQuorum));
+        assert_eq!(choose(&six, Wanted::Node(2), |id| id <= 3), Ok(2));
+    }
+
+    #[test]
+    fn only_a_stopping_controller_takes_a_drained_voter_and_only_if_a_quorum_remains() {
+        let mut three = view(3, &[1, 2, 3], 3);
+        node(&mut three, 2).draining = true;
+        assert_eq!(choose(&three, Wanted::Survivor, |_| true), Ok(3));
+        node(&mut three, 3).draining = true;
+        assert_eq!(choose(&three, Wanted::Any, |_| true), Err(Objection::NoSuccessor));
+        assert_eq!(choose(&three, Wanted::Survivor, |_| true), Ok(2));
+        node(&mut three, 3).alive = false;
+        assert_eq!(choose(&three, Wanted::Survivor, |_| true), Err(Objection::NoQuorum));
+    }
+
+    #[test]
+    fn a_controller_yields_if_it_is_drained_or_has_no_vote() {
+        let mut four = view(4, &[1, 2, 3], 3);
+        node(&mut four, 2).draining = true;
+        assert!(!should_yield(&four));
+        assert!(should_yield(&View { own: 2, ..four.clone() }));
+        assert!(should_yield(&View { own: 4, ..four }));
+    }
+}

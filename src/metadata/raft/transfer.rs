@@ -1,0 +1,171 @@
+//! A leader hands its role to another voter (decision 020).
+//!
+//! openraft stops the leader's proposals and heartbeats, and announces the successor to the voters.
+//! It would also have the successor stand unchecked, and wait for that for ever. Here the
+//! announcement only ends the lease early, so the election obeys every rule of an ordinary one.
+//!
+//! Invariant: a leadership that was released ends within a few leases, whatever its successor does.
+
+use super::rules::{self, Report, Survey};
+use super::types::{Vote, node_id};
+use super::voter::Voter;
+use crate::limits::quorum::{SURVEY_PAUSE_MS, TRANSFER_LEASES};
+use crate::types::mutant::Mutant;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A leader's announcement that it has given up its role. The order of fields is a format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Release {
+    leader: Vote,
+    successor: u64,
+}
+
+impl Release {
+    pub(super) fn new(leader: Vote, successor: u64) -> Self {
+        Self { leader, successor }
+    }
+
+    /// Whether it ends the lease of a member with this vote. A late one ends no later leadership.
+    pub(super) fn ends(self, vote: Vote) -> bool {
+        self.leader == vote
+    }
+
+    /// Whether the member `id`, which has this vote, stands without waiting for its timeout.
+    pub(super) fn names(self, id: u64, vote: Vote) -> bool {
+        self.ends(vote) && self.successor == id
+    }
+
+    /// The vote with which the leader steps down if nobody takes over. It outranks no candidate.
+    pub(super) fn fallback(self) -> Option<Vote> {
+        let next = Vote::new(self.leader.leader_id.term + 1, 0);
+        (!Mutant::TransferNeverEnds.is_active()).then_some(next)
+    }
+}
+
+/// Whether a voter follows the leader with this vote, and would count in its successor's election.
+pub(super) fn is_supporter(leader: Vote, report: Option<Report>) -> bool {
+    report.is_some_and(|report| report.vote == leader && !report.rolled_back)
+}
+
+impl Voter {
+    /// The other voters that could elect a successor now. It waits longest for the `favourite`.
+    pub(in crate::metadata) async fn supporters(&self, favourite: u64) -> BTreeSet<u64> {
+        let leader = self.log().vote();
+        let voters = self.voters();
+        let enough = |survey: &Survey| {
+            survey.contains_key(&favourite)
+                && rules::is_quorum(&voters, |id| id == self.id || survey.contains_key(&id))
+        };
+        let survey = self.survey(self.timing().lease() / 2, enough).await;
+        let mut calls = Vec::new();
+        for (id, report) in survey {
+            if is_supporter(leader, report) {
+                calls.push(self.connect(id));
+            }
+        }
+        let mut supporters = BTreeSet::new();
+        supporters.extend(join_all(calls).await.into_iter().flatten());
+        supporters
+    }
+
+    /// Opens the connection for a release, so that the handshake does not lengthen the pause.
+    async fn connect(&self, id: u64) -> Option<u64> {
+        let membership = self.membership();
+        let known = &membership.membership().get_node(&id)?.rpc;
+        let address = self.network.contacts.address(id, known);
+        self.network.peers.connect(node_id(id), &address, self.timing().overdue()).await.ok()?;
+        Some(id)
+    }
+
+    /// Gives up the leadership. Returns the next leader, which need not be the `successor`, or `None`
+    /// if this member hears of none soon.
+    pub(in crate::metadata) async fn transfer_to(&self, successor: u64) -> Option<u64> {
+        let leader = self.log().vote();
+        if !leader.committed || leader.leader_id.node_id != self.id {
+            return None;
+        }
+        let mut changes = self.raft.role_changes();
+        self.raft.release(Release::new(leader, successor));
+        self.raft.trigger().transfer_leader(successor).await.ok()?;
+        let elected = async {
+            loop {
+                let vote = self.raft.roles().vote;
+                if vote.committed && vote != leader {
+                    return Some(vote.leader_id.node_id);
+                }
+                changes.changed().await.ok()?;
+            }
+        };
+        timeout(self.timing().overdue(), elected).await.ok()?
+    }
+
+    /// Takes the leader's announcement.
+    pub(in crate::metadata) fn note_release(&self, release: Release) {
+        if release.ends(self.log().vote()) {
+            self.raft.release(release);
+            self.hear(release.leader);
+        }
+    }
+
+    /// Whether the leader that this member follows, or is, has given up its role.
+    pub(super) fn is_released(&self) -> bool {
+        self.raft.released().is_some_and(|release| release.ends(self.log().vote()))
+    }
+
+    /// Whether that leader has named this member.
+    pub(super) fn is_successor(&self) -> bool {
+        self.raft.released().is_some_and(|release| release.names(self.id, self.log().vote()))
+    }
+
+    /// Steps down after a transfer that nobody has completed. openraft cannot cancel one.
+    pub(super) async fn end_failed_transfers(&self) {
+        let mut releases = self.raft.releases();
+        while releases.changed().await.is_ok() {
+            let latest = *releases.borrow_and_update();
+            let is_own = |release: &Release| release.leader.leader_id.node_id == self.id;
+            let Some(release) = latest.filter(is_own) else { continue };
+            sleep(self.timing().lease() * TRANSFER_LEASES).await;
+            while release.ends(self.log().vote())
+                && let Some(vote) = release.fallback()
+            {
+                let successor = release.successor;
+                purlin_base::warn!(successor, "no voter has taken over; stepping down");
+                self.raft.adopt(vote, self.log().last()).await;
+                sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::wire;
+    use super::*;
+
+    #[test]
+    fn a_release_concerns_one_leadership_and_one_successor() {
+        let leader = Vote::new_committed(5, 1);
+        let release = Release::new(leader, 2);
+        assert_eq!(wire::pack(&release).raw().concat(), [1, 5, 1, 1, 2]);
+        assert!(release.ends(leader) && release.names(2, leader) && !release.names(3, leader));
+        for later in [Vote::new_committed(5, 3), Vote::new_committed(6, 1), Vote::new(6, 2)] {
+            assert!(!release.ends(later) && !release.names(2, later));
+        }
+        let fallback = release.fallback().expect("it steps down");
+        assert!(leader < fallback && fallback <= Vote::new(6, 0));
+    }
+
+    #[test]
+    fn a_voter_that_abstains_was_rolled_back_or_follows_another_is_no_supporter() {
+        let leader = Vote::new_committed(5, 1);
+        let report = Report { vote: leader, last: None, leaderless: false, rolled_back: false };
+        assert!(is_supporter(leader, Some(report)));
+        assert!(!is_supporter(leader, None));
+        assert!(!is_supporter(leader, Some(Report { rolled_back: true, ..report })));
+        assert!(!is_supporter(leader, Some(Report { vote: Vote::new(6, 3), ..report })));
+    }
+}
