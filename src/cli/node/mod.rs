@@ -5,6 +5,7 @@ mod can_stop;
 mod container;
 mod copy;
 mod drain;
+mod hold;
 mod kubernetes;
 mod list;
 mod maintenance;
@@ -91,6 +92,9 @@ pub(super) enum NodeCommand {
     /// Remove the nodes of the pods beyond a size, as the Helm chart does before a rollback
     #[command(hide = true)]
     PreScale(pre_scale::PreScaleArgs),
+    /// Hold a rolling update until all pods are ready, as the Helm chart does
+    #[command(hide = true)]
+    Hold(hold::HoldArgs),
     /// Exit with 0 if the node has started and works, as the image's health check does
     #[command(hide = true)]
     Ready(ready::ReadyArgs),
@@ -211,6 +215,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Remove(args) => block_on(remove::run(args)),
         NodeCommand::PreStop(args) => block_on(pre_stop::run(args)),
         NodeCommand::PreScale(args) => block_on(pre_scale::run(args)),
+        NodeCommand::Hold(args) => block_on(hold::run(args)),
         NodeCommand::Ready(args) => block_on(ready::run(args)),
         NodeCommand::Recover(args) => block_on(recover::run(args)),
         NodeCommand::Separate(args) => block_on(copy::separate(args)),
