@@ -67,9 +67,6 @@ pub struct Report {
     /// The settings that finalising would store, each with its reason. Absent from older releases.
     #[serde(default)]
     pub kept: Vec<String>,
-    /// The settings that finalising would store, each with its reason. Absent from older releases.
-    #[serde(default)]
-    pub kept: Vec<String>,
 }
 
 /// The metadata quorum as one node knows it, also without a controller.

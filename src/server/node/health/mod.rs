@@ -352,7 +352,6 @@ async fn report(services: Arc<Services>) -> Report {
         diverged: state.diverged_nodes(),
         quorum: Some(quorum),
         kept: migration::kept_values(state).iter().map(ToString::to_string).collect(),
-        kept: migration::kept_values(state).iter().map(ToString::to_string).collect(),
         unreadable: unreadable.map(|it| it.name.to_string()).collect(),
     }
 }
