@@ -123,8 +123,8 @@ fn metric(node: &Node, password: &str, words: &[&str]) -> f64 {
     sample.map_or(0.0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
 }
 
-/// `node can-stop` needs Describe on the cluster, and `quorum move-vote` needs Alter.
-/// The user `guest` has no ACLs, before and after.
+/// `node can-stop` and the commands that it guards need Describe on the cluster, and
+/// `quorum move-vote` needs Alter. The user `guest` has no ACLs, before and after.
 fn assert_rights_on_votes_and_stops(admin: &Client, node: &str) {
     let as_admin = |words: &str| finish(&mut admin.command(words));
     let as_guest = |words: &str| {
@@ -140,9 +140,24 @@ fn assert_rights_on_votes_and_stops(admin: &Client, node: &str) {
     assert!(!is_answer(refusal));
     WAIT.until("an answer for the administrator", || is_answer(as_admin(&can_stop)));
 
+    let alter = "--user guest --operation AlterConfigs --cluster";
+    admin.run(&format!("acl add {alter}"));
+    for command in ["drain", "maintenance", "remove"] {
+        let refusal = as_guest(&format!("node {command} {node}"));
+        assert_fails(&refusal, 1, "Describe on the cluster");
+        assert_fails(&refusal, 1, "--force");
+    }
+    let mark = format!("node maintenance {node}");
+    let unmark = format!("{mark} --undo");
+    WAIT.until("a forced mark", || as_guest(&format!("{mark} --force")).code == 0);
+    admin.run(&unmark);
+
     let describe = "--user guest --operation describe --cluster";
     admin.run(&format!("acl add {describe}"));
     WAIT.until("an answer for the guest", || is_answer(as_guest(&can_stop)));
+    WAIT.until("a checked mark", || as_guest(&mark).code == 0);
+    admin.run(&unmark);
+    admin.run(&format!("acl remove {alter}"));
     let move_vote = format!("quorum move-vote --from {node} --to 99");
     assert_fails(&as_guest(&move_vote), 1, "AUTHORIZATION_FAILED");
     // Only the controller finds fault with the move itself.
