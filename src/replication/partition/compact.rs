@@ -77,7 +77,14 @@ impl Compaction<'_> {
         Ok(need)
     }
 
-    /// As [`Partition::compact`], with a choice of expiry. Leaves the records from `held_from` on alone.
+    /// Does one round of compaction below `held_from`, with at most so many bytes of memory for keys.
+    /// `pace` is called with the bytes that were read or written since the last call; it may wait, or
+    /// end the round by saying no. Takes long, and holds up neither writers nor readers. `None` when
+    /// there was nothing to do, or the partition was cut, closed or stopped meanwhile.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as they
+    /// were.
     pub fn compact_below(
         &self,
         held_from: Option<Offset>,
@@ -133,22 +140,6 @@ impl Partition {
     /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
     pub fn compaction_due(&self) -> Result<Option<Dirtiness>, Error> {
         Ok(self.compaction().need(u64::MAX)?.due)
-    }
-
-    /// Does one round of compaction, with at most so many bytes of memory for keys. `pace` is called
-    /// with the bytes that were read or written since the last call; it may wait, or end the round by
-    /// saying no. Takes long, and holds up neither writers nor readers. `None` when there was nothing to
-    /// do, or the partition was cut, closed or stopped meanwhile.
-    ///
-    /// # Errors
-    /// [`Error::Storage`] and [`Error::Corrupt`]. The segments that could not be compacted are as they
-    /// were.
-    pub fn compact(
-        &self,
-        keys_bytes_max: usize,
-        pace: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Option<Compacted>, Error> {
-        self.compaction().compact_below(None, keys_bytes_max, Expiry::Allowed, pace)
     }
 
     /// Takes up what a checkpoint remembers of an earlier run's compaction.

@@ -36,44 +36,24 @@ impl Log {
         self.editor().remove_front(count)
     }
 
-    /// Removes what `retention.ms` and `retention.bytes` ask for, never above the high watermark,
-    /// and forgets producers that were not heard for long. Also repairs indexes that reads found
-    /// damaged.
-    ///
-    /// # Errors
-    /// Those of the disk; a failed removal fails the log.
-    pub fn apply_retention(
-        &mut self,
-        now: TimestampMs,
-        high_watermark: Offset,
-    ) -> Result<Vec<Removed>, Error> {
-        self.dir.check_failure()?;
-        let start = self.retention(now, high_watermark).start()?;
-        self.remove_below(start, now, high_watermark)
-    }
-
-    /// As [`Self::apply_retention`], but removes only what lies below the log start.
-    pub fn remove_deleted(
-        &mut self,
-        now: TimestampMs,
-        high_watermark: Offset,
-    ) -> Result<Vec<Removed>, Error> {
-        self.dir.check_failure()?;
-        self.remove_below(self.segments.start(), now, high_watermark)
-    }
-
     pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> Retainer<'_> {
         let Self { segments, damage, ages, config, dir, .. } = self;
         let clock = &*dir.clock;
         Retainer { segments, damage, ages, config, clock, now, high_watermark, pauses: None }
     }
 
-    fn remove_below(
+    /// Removes the segments below the log start, and forgets producers that were not heard for long.
+    /// Also repairs indexes that reads found damaged.
+    ///
+    /// # Errors
+    /// Those of the disk; a failed removal fails the log.
+    pub fn remove_deleted(
         &mut self,
-        start: Offset,
         now: TimestampMs,
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
+        self.dir.check_failure()?;
+        let start = self.segments.start();
         if let Some(now) = self.dir.clock.expiry_time(now) {
             let expiration_ms = Some(self.config.producer_expiration_ms)
                 .filter(|ms| now.since(self.ages.process_start(&*self.dir.clock)).0 >= *ms);

@@ -348,7 +348,7 @@ impl World {
         let keys_bytes_max = if self.keys_fit { 1 << 20 } else { 8 * 38 };
         let allowance = Allowance { stable, keys_bytes_max };
         let target = Busy { steps: RefCell::new(0), world: RefCell::new(self) };
-        let done = compact(&target, &allowance, Expiry::Allowed, &mut |_| true);
+        let done = compact(&target, &allowance, Expiry::Below(Offset(i64::MAX)), &mut |_| true);
         self.trace(&format!("compacted: {done:?}"));
         match done {
             Ok(Some(done)) => {
@@ -433,7 +433,7 @@ impl World {
         let mut config = self.config.clone();
         config.retention_bytes = 4_000;
         self.log().set_config(config);
-        let done = self.log().apply_retention(now, high_watermark).is_ok();
+        let done = crate::log_world::retain(self.log(), now, high_watermark).is_ok();
         let config = self.config.clone();
         self.log().set_config(config);
         let start = self.log().log_start_offset();

@@ -15,7 +15,7 @@ use purlin_base::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
 use purlin_storage::log::{
-    AppendError, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
+    AppendError, Error, Log, LogConfig, OpenHints, Origin, RecoveryReport, Shared, SharedBounds,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -25,6 +25,13 @@ use std::sync::Arc;
 pub const START_MS: i64 = 1_700_000_000_000;
 const ALL: Offset = Offset(i64::MAX);
 const PRODUCERS: i64 = 3;
+
+/// Applies the topic's retention in the steps that a node takes.
+pub fn retain(log: &mut Log, now: TimestampMs, high_watermark: Offset) -> Result<(), Error> {
+    let start = log.retention(now, high_watermark).start()?;
+    log.raise_log_start(start)?;
+    log.remove_deleted(now, high_watermark).map(drop)
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
@@ -118,7 +125,7 @@ impl World {
     }
 
     /// Opens the log. An error can only come from a power cut.
-    pub fn open(&mut self, clean: bool) -> Result<RecoveryReport, purlin_storage::log::Error> {
+    pub fn open(&mut self, clean: bool) -> Result<RecoveryReport, Error> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let clock: Arc<dyn Clock> = Arc::new(self.clock.clone());
         // A tail cache that is now and then too small, and few open files.
@@ -427,7 +434,7 @@ impl World {
         config.retention_bytes = if by_time { -1 } else { 2_000 };
         let size = self.log().size_bytes();
         self.log().set_config(config);
-        let result = self.log().apply_retention(now, high_watermark);
+        let result = retain(self.log(), now, high_watermark);
         let config = self.config.clone();
         self.log().set_config(config);
         let start = self.log().log_start_offset();

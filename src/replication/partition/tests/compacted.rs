@@ -1,6 +1,7 @@
 //! Compacted partitions, as readers, followers and DeleteRecords meet them.
 
 use super::*;
+use crate::log::compact::{Compacted, Expiry};
 use crate::protocol::records::{BatchHeader, pack_records};
 
 pub(super) fn compacted() -> LogConfig {
@@ -26,6 +27,10 @@ impl Fixture {
     pub(super) fn append_and_commit(&self, batch: Bytes) {
         self.partition.append(batch, Acks::Leader).expect("appended");
         self.flusher.flush_waiting();
+    }
+
+    fn compact(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<Option<Compacted>, Error> {
+        self.partition.compaction().compact_below(None, 1 << 16, Expiry::Deferred, pace)
     }
 
     pub(super) fn copy(&self, epoch: i32, records: &[Bytes], high_watermark: i64) {
@@ -65,7 +70,7 @@ async fn trap_5_empty_batches_never_end_an_answer() {
     }
     let due = fixture.partition.compaction_due().expect("looks").expect("dirty");
     assert!(due.ratio() > 0.9);
-    let done = fixture.partition.compact(1 << 16, &mut |_| true).expect("compacts");
+    let done = fixture.compact(&mut |_| true).expect("compacts");
     assert!(done.expect("something").records_removed >= 5);
 
     // Opened anew, so that nothing comes from the tail cache.
@@ -131,7 +136,7 @@ fn a_cut_below_what_was_compacted_begins_anew() {
     for _ in 0..6 {
         fixture.append_and_commit(keyed(None, "a", Some("overtakes the first")));
     }
-    fixture.partition.compact(1 << 16, &mut |_| true).expect("compacts").expect("something");
+    fixture.compact(&mut |_| true).expect("compacts").expect("something");
     let compacted = fixture.partition.compacted_offset().expect("open");
     assert!(compacted > Offset(2));
     fixture.follow(2, 5);
@@ -164,10 +169,10 @@ fn a_partition_that_ends_during_a_round_ends_the_round() {
     for _ in 0..8 {
         fixture.append_and_commit(keyed(None, "a", Some(&"x".repeat(60))));
     }
-    let refused = fixture.partition.compact(1 << 16, &mut |_| false).expect("no error");
+    let refused = fixture.compact(&mut |_| false).expect("no error");
     // So little is read that nobody is asked.
     assert!(refused.is_some());
     fixture.partition.close().expect("closes");
-    assert_eq!(fixture.partition.compact(1 << 16, &mut |_| true).expect("no error"), None);
+    assert_eq!(fixture.compact(&mut |_| true).expect("no error"), None);
     assert_eq!(fixture.partition.compaction_due().expect("no error"), None);
 }

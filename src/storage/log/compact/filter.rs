@@ -281,7 +281,6 @@ impl Filter {
 
     fn has_expired(&self, header: &BatchHeader) -> bool {
         let is_allowed = match self.expiry {
-            Expiry::Allowed => true,
             Expiry::Below(horizon) => header.last_offset() < horizon,
             Expiry::Deferred => false,
         };

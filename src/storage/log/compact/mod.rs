@@ -54,7 +54,6 @@ pub struct Allowance {
 /// Whether tombstones and transaction markers may be removed once their delete horizon has passed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
-    Allowed,
     /// Only those below the compaction horizon.
     Below(Offset),
     /// A replica is out of sync. If it missed one, it would keep a deleted or aborted record.

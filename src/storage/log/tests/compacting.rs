@@ -47,7 +47,7 @@ fn try_round(log: Log) -> (Log, Result<Option<Compacted>, Error>) {
     let done = compact(
         &held,
         &Allowance { stable, keys_bytes_max: 1 << 16 },
-        Expiry::Allowed,
+        Expiry::Below(ALL),
         &mut |_| true,
     );
     (held.0.into_inner(), done)
@@ -212,7 +212,7 @@ fn trap_10_compact_markers_outlive_their_records() {
 
     // Once the producers are forgotten, nothing but b holds a marker.
     room.clock.advance(20_000);
-    log.apply_retention(room.clock.now(), log.log_end_offset()).expect("expires producers");
+    log.remove_deleted(room.clock.now(), log.log_end_offset()).expect("expires producers");
     for (number, expected) in [vec![2, 4, 6], vec![2, 4, 6], vec![4]].into_iter().enumerate() {
         room.clock.advance(2_000);
         append(&mut log, keyed(&[("d", Some("value"))]).build());
@@ -455,7 +455,7 @@ fn scenario_22_compaction_keeps_transactions_whole() {
     let mut rounds = 0;
     // So few keys fit that rounds end in the middle of a segment.
     let allowance = Allowance { stable, keys_bytes_max: 1 };
-    while compact(&held, &allowance, Expiry::Allowed, &mut |_| true).expect("compacts").is_some() {
+    while compact(&held, &allowance, Expiry::Below(ALL), &mut |_| true).expect("compacts").is_some() {
         rounds += 1;
         room.clock.advance(2_000);
         let log = held.0.borrow();
@@ -480,7 +480,7 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
     end_transaction(&mut log, 1, ControlKind::Commit);
     append(&mut log, keyed(&[("gone", None)]).build());
     let held = Held(RefCell::new(log));
-    for (expiry, stay) in [(Expiry::Deferred, true), (Expiry::Allowed, false)] {
+    for (expiry, stay) in [(Expiry::Deferred, true), (Expiry::Below(ALL), false)] {
         for _ in 0..4 {
             room.clock.advance(2_000);
             let mut log = held.0.borrow_mut();

@@ -150,12 +150,12 @@ fn retention_by_time_stops_at_the_high_watermark() {
     room.config.timestamp_after_ms_max = i64::MAX;
     let mut log = filled(&room, 60);
     let now = TimestampMs(NOW + 1_000_000);
-    assert!(log.apply_retention(now, Offset(3)).expect("retain").is_empty());
-    let partly = log.apply_retention(TimestampMs(NOW + 40_000), ALL).expect("retain");
+    assert!(retain(&mut log, now, Offset(3)).expect("retain").is_empty());
+    let partly = retain(&mut log, TimestampMs(NOW + 40_000), ALL).expect("retain");
     assert!(!partly.is_empty());
     let start = log.log_start_offset();
     assert!(start > Offset(0) && start <= Offset(60), "30 s are gone, 20 more are young");
-    log.apply_retention(now, Offset(120)).expect("retain");
+    retain(&mut log, now, Offset(120)).expect("retain");
     let ends = (log.log_start_offset(), log.log_end_offset(), log.size_bytes());
     assert_eq!(ends, (Offset(120), Offset(120), 0), "the last segment goes too");
     assert_eq!(append(&mut log, plain(1)).base_offset, Offset(120));
@@ -172,8 +172,8 @@ fn trap_3_timestamps_without_a_time_do_not_pin_data() {
     for _ in 0..30 {
         append(&mut log, build(Compression::None, 1, "value", -1).build());
     }
-    assert!(log.apply_retention(TimestampMs(NOW + 9_000), ALL).expect("retain").is_empty());
-    assert!(!log.apply_retention(TimestampMs(NOW + 11_000), ALL).expect("retain").is_empty());
+    assert!(retain(&mut log, TimestampMs(NOW + 9_000), ALL).expect("retain").is_empty());
+    assert!(!retain(&mut log, TimestampMs(NOW + 11_000), ALL).expect("retain").is_empty());
 }
 
 #[test]
@@ -181,10 +181,10 @@ fn retention_by_size_keeps_at_least_that_much() {
     let mut room = Room::new();
     room.config.retention_bytes = 2_500;
     let mut log = filled(&room, 60);
-    log.apply_retention(TimestampMs(NOW), ALL).expect("retain");
+    retain(&mut log, TimestampMs(NOW), ALL).expect("retain");
     assert!((2_500..3_500).contains(&log.size_bytes()), "{}", log.size_bytes());
     room.config.retention_bytes = 0;
     room.config.delete = false;
     log.set_config(room.config.clone());
-    assert!(log.apply_retention(TimestampMs(NOW), ALL).expect("retain").is_empty());
+    assert!(retain(&mut log, TimestampMs(NOW), ALL).expect("retain").is_empty());
 }

@@ -77,6 +77,14 @@ fn in_layout_of(version: MetadataVersion, shared: Arc<Shared>) -> Arc<Shared> {
     shared.gated(VersionGate::new(version))
 }
 
+/// Applies the topic's retention in the steps that a node takes.
+fn retain(log: &mut Log, now: TimestampMs, high_watermark: Offset) -> Result<Vec<Removed>, Error> {
+    let start = log.retention(now, high_watermark).start()?;
+    let mut removed = log.raise_log_start(start)?;
+    removed.extend(log.remove_deleted(now, high_watermark)?);
+    Ok(removed)
+}
+
 /// Reads then go to the disk.
 fn uncached(room: &mut Room) {
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };

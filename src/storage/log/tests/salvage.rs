@@ -374,7 +374,7 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
     let steps: [(Step, bool); 6] = [
         (roll, false),
         (|log| log.raise_log_start(Offset(100)).is_ok(), false),
-        (|log| log.apply_retention(TimestampMs(2 * NOW), ALL).is_ok(), false),
+        (|log| retain(log, TimestampMs(2 * NOW), ALL).is_ok(), false),
         (|log| log.checkpoint().and_then(|()| log.scrub_all()).is_ok(), false),
         (|log| log.truncate_to(Offset(10)).is_ok(), true),
         (|log| log.reset_to(Offset(500)).is_ok(), true),
