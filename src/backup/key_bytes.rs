@@ -6,10 +6,11 @@
 use super::format::Snapshot;
 use super::plan::Job;
 use super::{Error, Session};
-use crate::client::bulk::{Change, Resource, described};
+use crate::client::bulk::{Change, Described, Resource, described};
 use crate::client::requests::none_if;
 use crate::protocol::ErrorCode;
-use crate::settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS};
+use crate::settings;
+use crate::settings::broker::{HTTP_CONFLUENT_BYTES_ENABLE, HTTP_IDEMPOTENCY_MS, KEPT_SETTINGS};
 use serde::{Deserialize, Serialize};
 
 pub(super) const SETTING: &str = HTTP_CONFLUENT_BYTES_ENABLE.name;
@@ -42,25 +43,36 @@ impl KeyBytes {
 
     /// Those of the session's cluster.
     pub(super) async fn in_force(session: &Session<'_>) -> Result<Self, Error> {
-        let describe = async || {
-            let brokers = session.admin.describe_cluster().await?.brokers;
-            let Some(node) = brokers.iter().find(|it| !it.fenced).map(|it| it.id) else {
-                return Ok(Default::default());
-            };
-            // Every release with these routes has the second.
-            let keys = [SETTING, HTTP_IDEMPOTENCY_MS.name];
-            let request = Resource::Cluster.request(&[&node.to_string()], Some(&keys));
-            described(Resource::Cluster, session.call(node, &request).await?)
-        };
-        let found = session.retrying(Some(&[]), describe).await;
-        let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
-        let values = found.into_values().next().unwrap_or_default().effective;
+        let values = broker_configs(session).await?.effective;
         Ok(match values.get(SETTING) {
             Some(value) => Self::named(value),
             None if values.is_empty() => Self::Unknown,
             None => Self::Native,
         })
     }
+}
+
+/// What one broker says about the setting. It is empty if the user may not read that.
+async fn broker_configs(session: &Session<'_>) -> Result<Described, Error> {
+    let describe = async || {
+        let brokers = session.admin.describe_cluster().await?.brokers;
+        let Some(node) = brokers.iter().find(|it| !it.fenced).map(|it| it.id) else {
+            return Ok(Default::default());
+        };
+        // Every release with these routes has the second.
+        let keys = [SETTING, HTTP_IDEMPOTENCY_MS.name, KEPT_SETTINGS.name];
+        let request = Resource::Cluster.request(&[&node.to_string()], Some(&keys));
+        described(Resource::Cluster, session.call(node, &request).await?)
+    };
+    let found = session.retrying(Some(&[]), describe).await;
+    let found = none_if(ErrorCode::ClusterAuthorizationFailed, found)?.unwrap_or_default();
+    Ok(found.into_values().next().unwrap_or_default())
+}
+
+/// Whether a user has set the cluster's value, and not an upgrade.
+fn is_chosen(configs: &Described) -> bool {
+    let kept = configs.own.get(KEPT_SETTINGS.name).map_or("", String::as_str);
+    configs.own.contains_key(SETTING) && !settings::entries(kept).any(|name| name == SETTING)
 }
 
 /// The change that gives the target the source's bytes. A target with keys of its own keeps its bytes.
@@ -84,11 +96,9 @@ pub(super) async fn plan(
     let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let is_restored = |name: &str| snapshot.topics.iter().any(|topic| topic.name == name);
     let is_new = target.topics.values().all(|topic| topic.internal || is_restored(&topic.name));
-    let is_set =
-        session.describe(Resource::Cluster, &[""], None, |it| it.own.contains_key(SETTING));
     // The user may lack the right, or the target the setting.
     if is_new
-        && !is_set.await?.into_values().any(|is_set| is_set)
+        && !is_chosen(&broker_configs(session).await?)
         && session.alter(std::slice::from_ref(&change), true).await.is_ok()
     {
         warnings.push(format!(
@@ -107,6 +117,16 @@ pub(super) async fn plan(
 mod tests {
     use super::*;
     use crate::client::bulk::ResourceConfigs;
+
+    #[test]
+    fn a_value_that_an_upgrade_stored_was_not_chosen() {
+        let mut configs = Described::default();
+        assert!(!is_chosen(&configs));
+        configs.own.insert(SETTING.to_owned(), "false".to_owned());
+        assert!(is_chosen(&configs));
+        configs.own.insert(KEPT_SETTINGS.name.to_owned(), format!("another,{SETTING}"));
+        assert!(!is_chosen(&configs));
+    }
 
     #[test]
     fn a_snapshot_means_the_value_of_its_source_whatever_the_default_is() {

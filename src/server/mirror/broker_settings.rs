@@ -17,6 +17,7 @@ const DEFAULT: i8 = 5;
 
 const ACL_GROUPS: &str = settings::broker::ACL_GROUPS_ENABLE.name;
 const CONFLUENT_BYTES: &str = settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.name;
+const KEPT: &str = settings::broker::KEPT_SETTINGS.name;
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 const RETENTION: &str = "log.retention.ms";
@@ -126,7 +127,8 @@ impl Need {
     }
 }
 
-/// Gives the values of older settings to those that replace them.
+/// Gives the values of older settings to those that replace them. An old default that an upgrade has
+/// stored still counts as a default, because nobody chose it.
 fn modernised(mut values: Values) -> Values {
     for (key, scale) in RETENTION_UNITS {
         if let Some(old) = values.remove(key)
@@ -147,6 +149,11 @@ fn modernised(mut values: Values) -> Values {
     if values.contains_key(settings::broker::HTTP_IDEMPOTENCY_MS.name) {
         let unset = Value { text: "false".to_owned(), is_set: false, is_guessed: false };
         values.entry(CONFLUENT_BYTES.to_owned()).or_insert(unset);
+    }
+    if let Some(kept) = values.remove(KEPT) {
+        for key in settings::entries(&kept.text) {
+            values.entry(key.to_owned()).and_modify(|value| value.is_set = false);
+        }
     }
     values
 }
@@ -234,9 +241,9 @@ fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
 }
 
 pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
-    let older = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER]);
+    let others = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER, KEPT]);
     let (keys, session) =
-        (Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(older)), source.session());
+        (Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(others)), source.session());
     let read = async || {
         let what = || "the source's broker settings".to_owned();
         let node = source.cluster.snapshot().brokers.into_keys().next().unwrap_or(NodeId::NONE);
@@ -277,7 +284,10 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
     let own = own.filter(|(key, _)| key != ACL_GROUPS || !source.settings.without_access);
-    let (own, theirs): (Values, Values) = (own.collect_tree(), theirs.collect_tree());
+    let mut own: Values = own.collect_tree();
+    let text = settings::broker::KEPT_SETTINGS.get(&layers).join(",");
+    own.insert(KEPT.to_owned(), Value { text, is_set: true, is_guessed: false });
+    let theirs: Values = theirs.collect_tree();
     let opens_data = !source.settings.without_access
         && has_authorizer(&theirs)
         && !has_authorizer(&own)
@@ -335,6 +345,16 @@ mod tests {
         assert_eq!(judged(&[(CONFLUENT_BYTES, "(true)")], &older).state, Standing::Noted);
         let secure = |allows| [(AUTHORIZER, "standard"), (ALLOW_EVERYONE, allows)];
         assert!(judged(&secure("(false)"), &secure("true")).is_gap());
+    }
+
+    #[test]
+    fn a_value_that_an_upgrade_stored_is_no_gap_until_a_user_sets_it() {
+        let new = [(CONFLUENT_BYTES, "(true)")];
+        for (kept, state) in [(CONFLUENT_BYTES, Standing::Noted), ("", Standing::LeftOut)] {
+            let upgraded = [(CONFLUENT_BYTES, "false"), (KEPT, kept)];
+            assert_eq!(judged(&new, &upgraded).state, state, "at the source");
+            assert_eq!(judged(&upgraded, &new).state, state, "here");
+        }
     }
 
     #[test]

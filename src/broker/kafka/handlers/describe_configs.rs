@@ -18,6 +18,7 @@ use crate::protocol::messages::describe_configs::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::settings;
+use crate::settings::broker::KEPT_SETTINGS;
 use crate::types::restore::{COPY_SYNCED_CONFIG, HIDDEN_CONFIGS, REPLICAS_TARGET_CONFIG};
 use std::collections::HashMap;
 
@@ -31,8 +32,8 @@ const DOCUMENTATION_BYTES: usize = 160;
 /// A resource counts as at least this many configs, because all of its configs are looked up.
 const CONFIGS_MIN: usize = 8;
 
-/// What a backup asks of a topic beside its configs.
-const DERIVED_CONFIGS: [&str; 2] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG];
+/// What backups and mirrors ask by name, beside the configs of a topic or broker.
+const DERIVED_CONFIGS: [&str; 3] = [REPLICAS_TARGET_CONFIG, COPY_SYNCED_CONFIG, KEPT_SETTINGS.name];
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -182,6 +183,7 @@ fn entries(
         ConfigResource::Broker(_) => {
             let mut entries = layers(None).describe_broker();
             entries.iter_mut().for_each(|entry| in_force::correct(context, image, entry));
+            entries.extend(kept_settings(image));
             Ok(entries)
         }
         // Of the defaults of all brokers, only what was set is listed.
@@ -200,6 +202,20 @@ fn copy_synced(image: &Image, topic: &Topic) -> Option<ConfigEntry> {
     let synced = image.state().mirrors().copy_synced_at(topic)?;
     let doc = "When the copy last had all records of its source.";
     Some(derived(COPY_SYNCED_CONFIG, synced.0, doc))
+}
+
+fn kept_settings(image: &Image) -> Option<ConfigEntry> {
+    let list = image.state().configs(&ConfigResource::BrokerDefault)?.get(KEPT_SETTINGS.name)?;
+    Some(ConfigEntry {
+        name: KEPT_SETTINGS.name,
+        value: Some(list.clone()),
+        source: ConfigSource::BrokerDefault,
+        kind: ConfigKind::List,
+        read_only: true,
+        sensitive: false,
+        doc: "The configs that an upgrade has stored and no user has set since.",
+        synonyms: Vec::new(),
+    })
 }
 
 fn derived(name: &'static str, value: i64, doc: &'static str) -> ConfigEntry {
