@@ -7,6 +7,7 @@ use super::state::configs::{self, ConfigResource, SharedConfig};
 use super::state::tests::{Script, admission, create_topics, registration};
 use super::state::*;
 use crate::env::rng::Seeded;
+use crate::types::version::MetadataVersion;
 use crate::types::{NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -25,18 +26,20 @@ struct Life {
 /// Repeat one with `PURLIN_TEST_SEED=N cargo test --lib metadata::random_lives`.
 #[test]
 fn whatever_happens_in_whatever_order_the_rules_hold_and_replays_agree() {
-    let seeds = crate::seed::range(0..60);
-    for seed in seeds {
-        let lived = std::panic::catch_unwind(|| live(seed, 250));
-        assert!(
-            lived.is_ok(),
-            "seed {seed}; again: PURLIN_TEST_SEED={seed} cargo test --lib \
-             metadata::random_lives"
-        );
+    // The first version no longer runs, but its entries are still replayed.
+    for version in [MetadataVersion::INITIAL, MetadataVersion::PREVIOUS, MetadataVersion::LATEST] {
+        for seed in crate::seed::range(0..60) {
+            let lived = std::panic::catch_unwind(|| live(version, seed, 250));
+            assert!(
+                lived.is_ok(),
+                "version {version}, seed {seed}; again: PURLIN_TEST_SEED={seed} cargo test --lib \
+                 metadata::random_lives"
+            );
+        }
     }
 }
 
-fn live(seed: u64, steps: usize) {
+fn live(version: MetadataVersion, seed: u64, steps: usize) {
     let mut life = Life {
         script: Script::default(),
         rng: Seeded::new(seed),
@@ -44,6 +47,9 @@ fn live(seed: u64, steps: usize) {
         whole: BTreeMap::new(),
         incarnation: 0,
     };
+    if version > MetadataVersion::INITIAL {
+        life.run(Command::UpdateFeatures(features::finalize(version)));
+    }
     for _ in 0..steps {
         let command = life.command();
         life.run(command);
@@ -82,8 +88,9 @@ impl Life {
     fn follow(&mut self, before: &State, after: &State, command: &Command) {
         let unclean = match command {
             Command::RegisterBroker(registered) if !registered.clean_shutdown => {
-                let same = before.broker(registered.node_id).map(|b| b.incarnation);
-                (same != Some(registered.incarnation)).then_some(registered.node_id)
+                // A registration that is repeated or refused starts no new run.
+                let run = |state: &State| state.broker(registered.node_id).map(|b| b.incarnation);
+                (run(before) != run(after)).then_some(registered.node_id)
             }
             _ => None,
         };
@@ -142,7 +149,8 @@ impl Life {
         for topic in state.topics() {
             for (index, p) in topic.partitions() {
                 let enough = p.isr.len() >= state.insync_replicas_min(&topic.name, p);
-                if enough && p.leader.is_some() && self.rng.chance(50) {
+                // A leader commits nothing without the replicas that its ISR retains.
+                if enough && p.elr.is_empty() && p.leader.is_some() && self.rng.chance(50) {
                     let isr = p.isr.iter().copied().collect();
                     self.whole.insert((topic.id, index), isr);
                 }
@@ -201,6 +209,7 @@ impl Life {
             self.incarnation = self.incarnation.wrapping_add(1);
         }
         let mut command = registration(id, self.incarnation, self.rng.chance(50));
+        command.features = features::advertised();
         // Whoever was admitted under that id, mostly.
         if let Some(node) = self.script.state.node(NodeId(id)).filter(|_| self.rng.chance(95)) {
             command.directories = vec![node.directory];
