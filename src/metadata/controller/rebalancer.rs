@@ -131,7 +131,8 @@ impl Rebalancer {
     }
 
     fn auto_setting(&self, state: &State) -> Option<bool> {
-        REBALANCE_AUTO_ENABLE.get(&defaults::layers(state, self.proposer.node_id, &self.statics()))
+        let statics = self.statics();
+        REBALANCE_AUTO_ENABLE.given(&defaults::layers(state, self.proposer.node_id, &statics))
     }
 
     fn statics(&self) -> Arc<StaticConfigs> {

@@ -34,9 +34,6 @@ pub(crate) const BYTES_SEARCH_MAX: usize = 20_000_000;
 /// Repetitions of the planner's phases. One phase can unblock another if racks or pins are in play.
 pub(crate) const ROUNDS_MAX: usize = 8;
 
-/// Milliseconds that a node is down before it is replaced. Longer than a reboot.
-pub(crate) const NODE_TIMEOUT_MS_DEFAULT: u64 = 15 * 60 * 1_000;
-
 /// Shorter node timeouts count as this one, so that nodes that fail together are seen together.
 pub(crate) const NODE_TIMEOUT_MS_MIN: u64 = 1_000;
 
@@ -55,9 +52,6 @@ pub(crate) const BLOCKED_EXAMPLES_MAX: usize = 5;
 
 /// A node reports its disk again once the usage has changed by one part in this many.
 pub(crate) const DISK_REPORT_PARTS: u64 = 200;
-
-/// The usage in percent at which a disk sheds replicas, unless it is configured.
-pub(crate) const DISK_THRESHOLD_PERCENT_DEFAULT: u64 = 85;
 
 /// A disk sheds until it is this many percentage points below its threshold, and optional moves
 /// fill a disk no further than that. The gap keeps replicas from moving back and forth.

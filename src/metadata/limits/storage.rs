@@ -8,6 +8,3 @@ pub(crate) const BUCKET_CLAIMS_KEPT: usize = 512;
 
 /// Deleted topics whose objects wait for their removal. Those of any further topic stay.
 pub(crate) const DELETED_TIERS_MAX: usize = 10_000;
-
-/// The default of `purlin.remote.delete.grace.ms`.
-pub(crate) const DELETE_GRACE_MS: i64 = 24 * 60 * 60 * 1_000;

@@ -407,7 +407,7 @@ impl State {
     #[must_use]
     pub fn has_confluent_bytes(&self) -> bool {
         let cluster = crate::settings::Only(self.configs(&ConfigResource::BrokerDefault));
-        let given = crate::settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.get(&cluster);
+        let given = crate::settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&cluster);
         given.unwrap_or(self.has_defaults_of_version_11)
     }
 

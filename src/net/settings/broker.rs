@@ -449,8 +449,8 @@ super::key::table! {
     HTTP_ALLOWED_ORIGINS: ClusterWide<Vec<String>> = define("purlin.http.allowed.origins", List, Some(""), Any,
         "Web pages that may use the HTTP port, such as https://shop.example. * allows all pages, but without the browser's stored logins.")
         .reloadable();
-    HTTP_CONFLUENT_BYTES_ENABLE: ClusterWide<Option<bool>> = define("purlin.http.confluent.bytes.enable", Boolean, None, Any,
-        "Whether Confluent's routes store and return the bytes and field names of Confluent's proxy. A change can move keys to other partitions. If not set: true.")
+    HTTP_CONFLUENT_BYTES_ENABLE: ClusterWide<bool> = define("purlin.http.confluent.bytes.enable", Boolean, Some("true"), Any,
+        "Whether Confluent's routes store and return the bytes and field names of Confluent's proxy. A change can move keys to other partitions.")
         .owner(Owner::Cluster);
     HTTP_IDEMPOTENCY_MS: ClusterWide<i64> = define("purlin.http.idempotency.ms", Long, Some("600000"), AtLeast(1000),
         "Milliseconds for which a repeated request with the same Idempotency-Key is stored only once.");
@@ -505,24 +505,24 @@ super::key::table! {
         .listed(Listed::Never);
     READS_WITHOUT_QUORUM_ENABLE: ReadOnly<bool> = define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Any,
         "Whether a node that reaches no controller serves the records that it knows to be committed.");
-    REBALANCE_AUTO_ENABLE: ClusterWide<Option<bool>> = define("purlin.rebalance.auto.enable", Boolean, None, Any,
-        "Whether a join starts a rebalance, and replicas that share a rack move apart. If not set: true.");
+    REBALANCE_AUTO_ENABLE: ClusterWide<bool> = define("purlin.rebalance.auto.enable", Boolean, Some("true"), Any,
+        "Whether a join starts a rebalance, and replicas that share a rack move apart.");
     REBALANCE_DISK_CAPACITY_BYTES: ClusterWide<Option<u64>> = define("purlin.rebalance.disk.capacity.bytes", Long, None, FROM_1,
         "Bytes of logs that placement and rebalancing allow a node, for a shared disk or a quota. If not set, the file system decides.")
         .reloadable();
-    REBALANCE_DISK_THRESHOLD_PERCENT: ClusterWide<Option<i64>> = define("purlin.rebalance.disk.threshold.percent", Int, None, DefaultOrBetween(-1, 10, 99),
-        "Disk usage at which a node sheds replicas; -1 turns that off. If not set: 85.")
+    REBALANCE_DISK_THRESHOLD_PERCENT: ClusterWide<i64> = define("purlin.rebalance.disk.threshold.percent", Int, Some("85"), DefaultOrBetween(-1, 10, 99),
+        "Disk usage at which a node sheds replicas; -1 turns that off.")
         .reloadable();
-    REBALANCE_NODE_TIMEOUT_MS: ClusterWide<Option<i64>> = define("purlin.rebalance.node.timeout.ms", Long, None, AtLeast(-1),
-        "Milliseconds that a node is down before its replicas go to other nodes, and after a clean stop its vote. A voter that crashes loses its vote sooner. -1 turns both off. If not set: 900000.")
+    REBALANCE_NODE_TIMEOUT_MS: ClusterWide<i64> = define("purlin.rebalance.node.timeout.ms", Long, Some("900000"), AtLeast(-1),
+        "Milliseconds that a node is down before its replicas go to other nodes, and after a clean stop its vote. A voter that crashes loses its vote sooner. -1 turns both off.")
         .reloadable();
-    REBALANCE_SOFT_PINS_ENABLE: ClusterWide<Option<bool>> = define("purlin.rebalance.soft.pins.enable", Boolean, None, Any,
-        "Whether a manual assignment stops only rebalancing, so that its replicas are still rebuilt and shed. If not set: true.")
+    REBALANCE_SOFT_PINS_ENABLE: ClusterWide<bool> = define("purlin.rebalance.soft.pins.enable", Boolean, Some("true"), Any,
+        "Whether a manual assignment stops only rebalancing, so that its replicas are still rebuilt and shed.")
         .owner(Owner::Cluster);
     REMOTE_CACHE_BYTES: ReadOnly<u64> = define("purlin.remote.cache.bytes", Long, Some("268435456"), AtLeast(1_048_576),
         "Bytes of memory for records that were downloaded from the object store. If not set, a small purlin.memory.bytes lowers it.");
-    REMOTE_DELETE_GRACE_MS: ClusterWide<Option<i64>> = define("purlin.remote.delete.grace.ms", Long, None, FROM_0,
-        "Milliseconds that deleted records stay in the object store. If not set: a day.")
+    REMOTE_DELETE_GRACE_MS: ClusterWide<i64> = define("purlin.remote.delete.grace.ms", Long, Some("86400000"), FROM_0,
+        "Milliseconds that deleted records stay in the object store.")
         .reloadable();
     REMOTE_INSTANCE_CREDENTIALS: ReadOnly<bool> = define("purlin.remote.instance.credentials", Boolean, Some("false"), Any,
         "Whether a node without keys for the object store asks the metadata service of its machine or container.");

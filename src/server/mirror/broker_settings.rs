@@ -275,11 +275,13 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
     let (image, host) = (task.node.image(), &task.node.host);
     let layers = image.config_layers(None, host.node, &host.statics);
     let own = keys.iter().filter_map(|key| {
-        let Some(text) = layers.broker_value(key) else {
+        if *key == CONFLUENT_BYTES {
+            // Until the upgrade is finalised, its default can differ from the table's.
             let text = image.state().has_confluent_bytes().to_string();
-            let unset = Value { text, is_set: false, is_guessed: false };
-            return (*key == CONFLUENT_BYTES).then(|| (key.to_string(), unset));
-        };
+            let is_set = settings::broker::HTTP_CONFLUENT_BYTES_ENABLE.given(&layers).is_some();
+            return Some((key.to_string(), Value { text, is_set, is_guessed: false }));
+        }
+        let text = layers.broker_value(key)?;
         let is_set = settings::broker(key)?.fixed_default().as_deref() != Some(&text);
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });

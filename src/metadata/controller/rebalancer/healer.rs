@@ -137,7 +137,7 @@ impl Rebalancer {
     }
 
     fn timeout_setting(&self) -> Option<i64> {
-        REBALANCE_NODE_TIMEOUT_MS.get(&Only(Some(&self.statics().0)))
+        REBALANCE_NODE_TIMEOUT_MS.given(&Only(Some(&self.statics().0)))
     }
 }
 

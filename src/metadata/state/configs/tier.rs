@@ -6,7 +6,6 @@ use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::effective::ConfigLayers;
 use super::{ConfigResource, defaults, remote_url};
-use crate::limits::storage::DELETE_GRACE_MS;
 use crate::settings::broker::{self, REMOTE_URL};
 use crate::settings::topic::{
     REMOTE_LOG_COPY_DISABLE as COPY_DISABLE, REMOTE_LOG_DELETE_ON_DISABLE as DELETE_ON_DISABLE,
@@ -92,8 +91,9 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
 /// A quota that is not set is `i64::MAX`.
 pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings {
     let url = remote_url::in_force(state).or_else(|| remote_url::own(layers.statics));
-    let by_default = state.bucket().has_grace_by_default.then_some(DELETE_GRACE_MS);
-    let grace_ms = broker::REMOTE_DELETE_GRACE_MS.get(layers).or(by_default);
+    let by_default =
+        state.bucket().has_grace_by_default.then(|| broker::REMOTE_DELETE_GRACE_MS.default());
+    let grace_ms = broker::REMOTE_DELETE_GRACE_MS.given(layers).or(by_default);
     TierSettings {
         url: url.map(str::to_owned),
         instance_credentials: broker::REMOTE_INSTANCE_CREDENTIALS.get(layers),

@@ -1,12 +1,33 @@
 //! The four stored flags that turn six settings on by default.
 //!
 //! Up to version 11, a cluster has only the flags of the version at which it was founded. From
-//! `Feature::UniformDefaults` on, every cluster has all of them.
+//! `Feature::UniformDefaults` on, every cluster has all of them. Until then, the code reads these settings
+//! with `given`, and takes the table's default only if the cluster has the flag.
 
 use super::super::configs::ConfigResource;
 use super::super::{Delta, State};
 use super::OldRule;
+use crate::settings::broker::names;
 use std::sync::Arc;
+
+impl State {
+    /// The default of a broker setting, if the cluster's age makes it differ from the table's.
+    #[must_use]
+    pub fn old_default(&self, name: &str) -> Option<&'static str> {
+        let (is_current, old) = match name {
+            names::REBALANCE_AUTO_ENABLE => (self.rebalancing.auto_by_default, "false"),
+            names::REBALANCE_DISK_THRESHOLD_PERCENT | names::REBALANCE_NODE_TIMEOUT_MS => {
+                (self.healing.on_by_default, "-1")
+            }
+            names::REMOTE_DELETE_GRACE_MS => (self.bucket.has_grace_by_default, "0"),
+            names::HTTP_CONFLUENT_BYTES_ENABLE | names::REBALANCE_SOFT_PINS_ENABLE => {
+                (self.has_defaults_of_version_11, "false")
+            }
+            _ => return None,
+        };
+        (!is_current).then_some(old)
+    }
+}
 
 /// Gives a cluster without nodes the defaults of its version.
 pub(super) fn note_founded(state: &mut State) {

@@ -8,11 +8,11 @@ use super::super::tests::{Script, versions::founded};
 use super::super::{Command, Delta, State, access, codec, features};
 use super::{entry, kept_values};
 use crate::security::access::{Acl, Change};
-use crate::settings::Only;
 use crate::settings::broker::{
     HTTP_CONFLUENT_BYTES_ENABLE, KEPT_SETTINGS, REBALANCE_AUTO_ENABLE,
     REBALANCE_DISK_THRESHOLD_PERCENT, REBALANCE_NODE_TIMEOUT_MS,
 };
+use crate::settings::{BROKER, Only};
 use crate::types::version::MetadataVersion;
 use crate::types::{NodeId, PartitionIndex};
 
@@ -49,16 +49,16 @@ fn turned_on(state: &State, own: &[(&str, &str)]) -> Vec<&'static str> {
     let own = own.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let statics = StaticConfigs(own.collect());
     let layers = layers(state, NODE, &statics);
-    let timeout = REBALANCE_NODE_TIMEOUT_MS.get(&Only(Some(&statics.0)));
+    let timeout = REBALANCE_NODE_TIMEOUT_MS.given(&Only(Some(&statics.0)));
     let disk = |threshold| Disk::measured(state, NODE, 1, 1, threshold);
     let mut script = Script::default();
     script.state = state.clone();
     script.by_hand("assigned", &[&[1]], &[]);
     let topic = script.state.topic_by_name("assigned").expect("created");
     let all = [
-        ("rebalancing", state.rebalances_on_join(REBALANCE_AUTO_ENABLE.get(&layers))),
+        ("rebalancing", state.rebalances_on_join(REBALANCE_AUTO_ENABLE.given(&layers))),
         ("replacing", state.may_replace(NODE, timeout)),
-        ("shedding", disk(REBALANCE_DISK_THRESHOLD_PERCENT.get(&layers)) != disk(Some(-1))),
+        ("shedding", disk(REBALANCE_DISK_THRESHOLD_PERCENT.given(&layers)) != disk(Some(-1))),
         ("grace", tier::settings(state, &layers).grace_ms > 0),
         ("soft pins", !topic.is_hard_pinned(PartitionIndex(0))),
         ("bytes", state.has_confluent_bytes()),
@@ -74,6 +74,17 @@ fn version_11_keeps_the_defaults_of_a_clusters_age_and_stores_nothing() {
         let state = at_previous(level).state;
         assert_eq!(turned_on(&state, &[]), ALL[..count], "created at {level}");
         assert_eq!(state.configs(&CLUSTER), None);
+    }
+}
+
+#[test]
+fn a_default_differs_from_the_tables_only_until_finalising() {
+    let old = |state: &State| BROKER.iter().filter_map(|row| state.old_default(row.name())).count();
+    for level in 1..=11 {
+        let mut script = at_previous(level);
+        assert_eq!(old(&script.state) + turned_on(&script.state, &[]).len(), ALL.len());
+        finalize(&mut script, MetadataVersion::LATEST);
+        assert_eq!(old(&script.state), 0, "created at {level}");
     }
 }
 

@@ -4,8 +4,8 @@ use super::super::State;
 use super::plan::Sizes;
 use crate::limits::rebalance::{
     DISK_MARGIN_PERCENT, DISK_REBUILD_PERCENT_MAX, DISK_REPORT_PARTS, DISK_SIZE_TOLERANCE_PERCENT,
-    DISK_THRESHOLD_PERCENT_DEFAULT,
 };
+use crate::settings::broker::REBALANCE_DISK_THRESHOLD_PERCENT;
 use crate::types::NodeId;
 use crate::types::rebalance::DiskWeight;
 use purlin_base::ordered::{CollectTree as _, SortDyn as _};
@@ -40,11 +40,12 @@ impl Disk {
         threshold: Option<i64>,
     ) -> Self {
         let percent = threshold.and_then(|percent| u64::try_from(percent).ok());
+        let by_default = REBALANCE_DISK_THRESHOLD_PERCENT.default().unsigned_abs();
         let mut disk = Self {
             total_bytes: used_bytes.saturating_add(available_bytes),
             available_bytes,
             log_bytes: 0,
-            threshold_percent: percent.unwrap_or(DISK_THRESHOLD_PERCENT_DEFAULT),
+            threshold_percent: percent.unwrap_or(by_default),
             sheds: threshold.map_or(state.healing.on_by_default, |percent| percent >= 0),
             crowded: false,
         };

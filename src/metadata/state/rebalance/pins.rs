@@ -42,7 +42,7 @@ impl Strength {
     fn of_assignments(state: &State) -> Self {
         let cluster = Only(state.configs(&ConfigResource::BrokerDefault));
         let is_soft =
-            REBALANCE_SOFT_PINS_ENABLE.get(&cluster).unwrap_or(state.has_defaults_of_version_11);
+            REBALANCE_SOFT_PINS_ENABLE.given(&cluster).unwrap_or(state.has_defaults_of_version_11);
         if is_soft { Self::Soft } else { Self::Hard }
     }
 }

@@ -106,7 +106,7 @@ impl World {
     fn auto(&self) -> Option<bool> {
         let own = self.setting.map(|is_on| (REBALANCE_AUTO_ENABLE.to_string(), is_on.to_string()));
         let statics = StaticConfigs(own.into_iter().collect());
-        REBALANCE_AUTO_ENABLE.get(&defaults::layers(&self.script.state, NodeId(1), &statics))
+        REBALANCE_AUTO_ENABLE.given(&defaults::layers(&self.script.state, NodeId(1), &statics))
     }
 
     fn status(&self) -> Status {

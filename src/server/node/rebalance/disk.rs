@@ -48,7 +48,7 @@ fn news(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
         }
         None => measured.unwrap_or_default(),
     };
-    let threshold = REBALANCE_DISK_THRESHOLD_PERCENT.get(&configs);
+    let threshold = REBALANCE_DISK_THRESHOLD_PERCENT.given(&configs);
     let mut disk = Disk::measured(state, node, used, available, threshold);
     disk.is_news(state, node).then(|| {
         disk.log_bytes = *log_bytes;

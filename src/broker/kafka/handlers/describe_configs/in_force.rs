@@ -7,7 +7,7 @@ use crate::env::descriptors::Shares;
 use crate::kafka::context::Context;
 use crate::limits::GROUP_MEMBERS_MAX;
 use crate::metadata::Image;
-use crate::metadata::state::configs::{ConfigEntry, voters};
+use crate::metadata::state::configs::{ConfigEntry, ConfigSource, voters};
 use crate::settings::broker::names;
 use crate::settings::topic::{MIN_INSYNC_REPLICAS, SEGMENT_BYTES};
 
@@ -44,11 +44,6 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
         names::MAX_CONNECTIONS_PER_IP => layers(None).connection_limits().1.to_string(),
-        // Until the upgrade is finalised, the defaults of these two can differ from the table's.
-        names::REMOTE_DELETE_GRACE_MS if entry.value.is_none() => {
-            image.tier_settings(context.node_id, &statics).grace_ms.to_string()
-        }
-        names::HTTP_CONFLUENT_BYTES_ENABLE => image.state().has_confluent_bytes().to_string(),
         names::OFFSETS_TOPIC_NUM_PARTITIONS
         | names::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS
         | names::TRANSACTION_STATE_LOG_NUM_PARTITIONS => internal()?.partition_count().to_string(),
@@ -64,6 +59,10 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
         }
         names::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR | names::TRANSACTION_STATE_LOG_MIN_ISR => {
             layers(Some(internal()?)).topic_text(MIN_INSYNC_REPLICAS.row)
+        }
+        // Until the upgrade is finalised, a default can differ from the table's.
+        name if entry.source == ConfigSource::Default => {
+            image.state().old_default(name)?.to_owned()
         }
         _ => return None,
     })

@@ -36,13 +36,13 @@ use timers::Timers;
 pub(in super::super) struct Healing {
     /// See [`super::super::migration`].
     pub(in super::super) on_by_default: bool,
-    absences: BTreeMap<NodeId, Absence>,
+    absences: BTreeMap<NodeId, Downtime>,
     pub(super) disks: BTreeMap<NodeId, Disk>,
 }
 
 /// How long a node has been down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Absence {
+pub(crate) enum Downtime {
     /// At least this many milliseconds, counted by the controllers' monotonic clocks.
     Down(u64),
     /// Longer than the timeout. It is being replaced.
@@ -55,7 +55,7 @@ pub(crate) enum Heal {
     /// A node reports its disk.
     Disk(NodeId, Disk),
     /// Replaces all absences.
-    Absences(BTreeMap<NodeId, Absence>),
+    Absences(BTreeMap<NodeId, Downtime>),
     /// Each `from` is the partition's target so far.
     Moves(Vec<Move>),
     /// Moves to other racks. Needs `Feature::RackSpread`.
@@ -65,7 +65,7 @@ pub(crate) enum Heal {
 impl State {
     /// Whether the node's replicas and its vote go to other nodes.
     pub(crate) fn is_dead(&self, id: NodeId) -> bool {
-        self.healing.absences.get(&id) == Some(&Absence::Dead) && self.is_missing(id)
+        self.healing.absences.get(&id) == Some(&Downtime::Dead) && self.is_missing(id)
     }
 
     /// Whether the node will count as dead if it stays down. `setting` is the controller's own
@@ -125,10 +125,10 @@ pub(super) fn apply(
     vec![Ok(())]
 }
 
-fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Absence>) {
+fn set_absences(state: &mut State, mut absences: BTreeMap<NodeId, Downtime>) {
     absences.retain(|id, _| state.is_missing(*id));
     for (id, before) in &state.healing.absences {
-        if *before == Absence::Dead && absences.get(id) != Some(&Absence::Dead) {
+        if *before == Downtime::Dead && absences.get(id) != Some(&Downtime::Dead) {
             // It has lost its replicas, so its return counts as a join.
             Arc::make_mut(&mut state.rebalancing).nodes.remove(id);
         }

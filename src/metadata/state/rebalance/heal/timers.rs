@@ -6,10 +6,8 @@
 
 use super::super::super::configs::ConfigResource;
 use super::super::super::{State, migration, succession};
-use super::Absence;
-use crate::limits::rebalance::{
-    DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_DEFAULT, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX,
-};
+use super::Downtime;
+use crate::limits::rebalance::{DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX};
 use crate::settings::Only;
 use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use crate::types::NodeId;
@@ -19,15 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The timeout of one node or of the cluster, unless replacement is off.
 pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i64>) -> Option<u64> {
-    let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.get(&Only(configs));
+    let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.given(&Only(configs));
     let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
     let cluster = state.configs(&ConfigResource::BrokerDefault);
     let overriding =
         setting.filter(|_| migration::yields(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
-    match own.or(overriding).or(stored(cluster)).or(setting) {
-        Some(ms) => u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN)),
-        None => state.healing.on_by_default.then_some(NODE_TIMEOUT_MS_DEFAULT),
-    }
+    let by_default = state.healing.on_by_default.then(|| REBALANCE_NODE_TIMEOUT_MS.default());
+    let ms = own.or(overriding).or(stored(cluster)).or(setting).or(by_default)?;
+    u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN))
 }
 
 /// The nodes that are missing and not yet dead.
@@ -58,7 +55,7 @@ impl Timers {
         now_ms: u64,
         state: &State,
         setting: Option<i64>,
-    ) -> Option<BTreeMap<NodeId, Absence>> {
+    ) -> Option<BTreeMap<NodeId, Downtime>> {
         let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut self.ticked_ms, now_ms));
         let committed = &state.healing.absences;
         let previous = std::mem::take(&mut self.running);
@@ -66,12 +63,12 @@ impl Timers {
         for id in state.brokers().map(|broker| broker.id).filter(|id| state.is_missing(*id)) {
             let Some(timeout_ms) = timeout_ms(state, Some(id), setting) else { continue };
             if state.is_dead(id) || succession::successor(state, id).is_some() {
-                absences.insert(id, Absence::Dead);
+                absences.insert(id, Downtime::Dead);
                 continue;
             }
             let down_ms = match (committed.get(&id), previous.get(&id)) {
                 (_, Some(timer)) => timer.down_ms.saturating_add(elapsed_ms),
-                (Some(Absence::Down(ms)), None) => *ms,
+                (Some(Downtime::Down(ms)), None) => *ms,
                 _ => 0,
             };
             self.running.insert(id, Timer { down_ms, timeout_ms });
@@ -80,9 +77,9 @@ impl Timers {
         for (id, Timer { down_ms, timeout_ms }) in &self.running {
             let step_ms = (timeout_ms / DOWN_CHECKPOINTS).max(NODE_TIMEOUT_MS_MIN);
             if down_ms >= timeout_ms {
-                absences.insert(*id, Absence::Dead);
+                absences.insert(*id, Downtime::Dead);
             } else if *down_ms >= step_ms {
-                absences.insert(*id, Absence::Down(down_ms - down_ms % step_ms));
+                absences.insert(*id, Downtime::Down(down_ms - down_ms % step_ms));
             }
         }
         (absences != *committed).then_some(absences)

@@ -6,12 +6,15 @@ use super::super::super::record::fingerprint;
 use super::super::super::{AdmitNode, succession};
 use super::super::{Disk, Heal, Healer, is_rebuilding};
 use super::*;
-use crate::limits::rebalance::{NODE_TIMEOUT_MS_DEFAULT as TIMEOUT, SHED_PAUSE_MS};
+use crate::limits::rebalance::SHED_PAUSE_MS;
 use crate::settings::broker::{
     CORDONED_LOG_DIRS, MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS, REBALANCE_SOFT_PINS_ENABLE,
 };
 use crate::types::rebalance::{DownNode, DownState, Obstacle, Progress};
 use std::collections::BTreeSet;
+
+/// The default node timeout.
+const TIMEOUT: u64 = 15 * 60 * 1_000;
 
 const GB: u64 = 1_000_000_000;
 const MINUTE: u64 = 60_000;
