@@ -20,7 +20,8 @@ const TOPIC: &str = "ledger";
 const TRANSACTED: &str = "payments";
 /// Its configs change until the metadata log is purged.
 const ALTERED: &str = "altered";
-/// The longest time for the entries of three metadata snapshots.
+/// The longest time for the entries of three metadata snapshots. A node keeps its log back to the
+/// oldest of three, and no setting or command takes a snapshot sooner.
 const PURGE_LIMIT: Duration = Duration::from_secs(900);
 
 fn released() -> PathBuf {
