@@ -10,7 +10,7 @@ use super::{Aftermath, Error, Inner, Notices, Partition};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
-use crate::log::{self, Log, LogConfig, OpenHints, RecoveryReport, Removed};
+use crate::log::{Log, LogConfig, OpenHints, RecoveryReport, Removed};
 use crate::replica::{self, Input, Settings};
 use crate::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TopicId, TopicPartition,
