@@ -130,10 +130,9 @@ impl Session<'_> {
             configs: configs.into_iter().collect(),
         };
         match self.retrying(Some(&[]), async || self.admin.create_topic(&probe, true).await).await {
-            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => Err(Error::refused(
-                format!("{user} needs a target with purlin.remote.url"),
-                next,
-            )),
+            Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
+                Err(Error::refused(format!("{user} needs a target with purlin.remote.url"), next))
+            }
             // Validating the real topics reports any other obstacle.
             _ => Ok(()),
         }

@@ -73,7 +73,10 @@ impl Upgrade {
             self.exercise();
             if let Some(purged) = purged {
                 assert!(applied_index(self.cluster.node(1)) > purged, "node 1 has the snapshot");
-                assert!(matches!(self.cluster.controller(), Some(2 | 3)), "the other release leads");
+                assert!(
+                    matches!(self.cluster.controller(), Some(2 | 3)),
+                    "the other release leads"
+                );
             }
             println!("node {id} runs {}", binary.display());
             if id != 3 {
@@ -265,9 +268,8 @@ fn older_does_not_roll_but_migrates_once_it_is_stopped() {
 
     let stale = cluster.node(3).spawn_again(&[]);
     let is_rejected = |node: &Node| node.log().contains("speaks other protocol versions");
-    Wait::up_to(LIMIT).until("the old release is rejected", || {
-        cluster.nodes()[..2].iter().any(is_rejected)
-    });
+    Wait::up_to(LIMIT)
+        .until("the old release is rejected", || cluster.nodes()[..2].iter().any(is_rejected));
     run.load.wait_for_more(300, LIMIT);
     drop(stale);
 

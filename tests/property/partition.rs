@@ -240,9 +240,7 @@ impl World {
                 .block_on(self.partition.committed(&appended, Instant::now() + Duration::ZERO));
             match waited {
                 Ok(()) => self.acknowledge(&appended, &sent),
-                Err(Error::Timeout) => {
-                    self.open.push((appended, sent))
-                }
+                Err(Error::Timeout) => self.open.push((appended, sent)),
                 // Its fate is unknown, as to a client.
                 Err(_) => {}
             }

@@ -201,7 +201,8 @@ impl Tiering {
                 is_proven: true,
                 ..Access::default()
             };
-            let is_void = || self.store().is_err() || self.metadata.image().bucket_prefix() != prefix;
+            let is_void =
+                || self.store().is_err() || self.metadata.image().bucket_prefix() != prefix;
             tokio::select! {
                 biased;
                 () = self.collect_topics(&store) => {}

@@ -282,11 +282,17 @@ pub enum Outcome {
     Unfinished,
     /// No operation has this outcome. It keeps the indexes of the later ones.
     Claimed,
-    Described { rows: Vec<Progress>, is_last: bool },
+    Described {
+        rows: Vec<Progress>,
+        is_last: bool,
+    },
     DueLetters(Vec<Range>),
     Holds(Holds),
     Loaded(Claimed, Expired),
-    Index { pages: Vec<IndexPage>, next: Option<Offset> },
+    Index {
+        pages: Vec<IndexPage>,
+        next: Option<Offset>,
+    },
     InitialEpoch(Option<LeaderEpoch>),
 }
 

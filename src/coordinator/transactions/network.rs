@@ -27,7 +27,11 @@ pub(in crate::coordinator) enum PeerRequest {
     /// From a partition leader to a coordinator, which names the partitions that are not in the transaction.
     Enlist(Enlistment, Reply<Result<Vec<TopicPartition>, i16>>),
     /// Replaced by `WriteFencedMarkers`. It keeps its index, and is refused.
-    WriteMarkers { marker: Marker, partitions: Vec<TopicPartition>, reply: Reply<Vec<i16>> },
+    WriteMarkers {
+        marker: Marker,
+        partitions: Vec<TopicPartition>,
+        reply: Reply<Vec<i16>>,
+    },
     /// From a coordinator to a partition leader, which gives one code per partition. The leader
     /// rejects a call that was retried since.
     WriteFencedMarkers {
@@ -38,7 +42,11 @@ pub(in crate::coordinator) enum PeerRequest {
     },
     Share(ShareCall),
     /// From the controller to a group coordinator.
-    Offsets { shard: PartitionIndex, from: OffsetsCursor, reply: Reply<Option<OffsetsPage>> },
+    Offsets {
+        shard: PartitionIndex,
+        from: OffsetsCursor,
+        reply: Reply<Option<OffsetsPage>>,
+    },
 }
 
 impl Message for PeerRequest {

@@ -20,9 +20,9 @@ use crate::types::{BrokerEpoch, IncarnationId, NodeId};
 
 pub(crate) use fitness::Fitness;
 pub use sessions::Liveness;
+pub(crate) use silence::Patience;
 #[cfg(test)]
 pub(crate) use silence::Silence;
-pub(crate) use silence::Patience;
 
 /// How patient the controller is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,11 +23,7 @@ use std::time::Duration;
 pub(super) enum Call {
     Status(Reply<status::Board>),
     Sync(Reply<Vec<String>>),
-    Ends {
-        led: Vec<(Place, LeaderEpoch)>,
-        aborts: bool,
-        reply: Reply<Vec<(Place, End)>>,
-    },
+    Ends { led: Vec<(Place, LeaderEpoch)>, aborts: bool, reply: Reply<Vec<(Place, End)>> },
     Group(groups::Copy, Reply<Option<String>>),
     Verify(i32, Vec<Place>, Reply<Verification>),
     Sizes(Vec<(Place, Offset)>, Reply<Vec<(Place, Size)>>),

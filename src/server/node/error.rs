@@ -161,7 +161,8 @@ pub enum Error {
          Either stop every node, and start them all with this release, which migrates the cluster \
          and has no rollback; or first upgrade one node at a time to release {}, and run `purlin \
          cluster upgrade finalize`. See docs/operating/UPGRADING.md",
-        MetadataVersion::PREVIOUS, PREVIOUS_RELEASE
+        MetadataVersion::PREVIOUS,
+        PREVIOUS_RELEASE
     )]
     OlderRelease {
         /// Which nodes run which release.

@@ -94,8 +94,7 @@ async fn until_coordinators_know(broker: &Broker, call: &Call, request: &FindCoo
 }
 
 fn row(broker: &Broker, call: &Call, key_type: i8, key: Str, turn: Option<usize>) -> Coordinator {
-    let refusal =
-        (key_type == TRANSACTION).then(|| transactions::refusal(call.version, &key));
+    let refusal = (key_type == TRANSACTION).then(|| transactions::refusal(call.version, &key));
     let found = match refusal.flatten() {
         Some((code, message)) => Err((code, Str::from(message))),
         None => find(broker, call, key_type, &key, turn)

@@ -193,7 +193,10 @@ mod tests {
             let Err(Failure::Failed { cause, next: Some(next) }) = cost_of(&target, outcome) else {
                 panic!("the command would go on without {advice}");
             };
-            assert!(cause.contains("node 2") && cause.ends_with("(nothing was changed)"), "{cause}");
+            assert!(
+                cause.contains("node 2") && cause.ends_with("(nothing was changed)"),
+                "{cause}"
+            );
             assert!(next.contains(advice) && next.ends_with("or add --force"), "{next}");
         }
         let known = Answer::Known { nodes: Vec::new(), cost: cost(&[]) };

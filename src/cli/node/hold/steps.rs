@@ -65,8 +65,7 @@ impl Hold {
             return Step::AwaitKubernetes;
         }
         // The set's count misses a pod that has just failed, and the list one that is being created.
-        let is_whole =
-            unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
+        let is_whole = unready.is_empty() && set.available.min(pods.len() as u64) >= set.replicas;
         if is_whole || !pods.iter().any(|pod| set.is_to_replace(pod)) {
             return Step::Release;
         }

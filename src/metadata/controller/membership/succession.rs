@@ -65,9 +65,8 @@ pub(crate) fn choose(
             _ => Ok(id),
         }
     };
-    let rank = |id: &u64| {
-        (view.is_draining(*id), view.members.get(id).and_then(|member| member.lag), *id)
-    };
+    let rank =
+        |id: &u64| (view.is_draining(*id), view.members.get(id).and_then(|member| member.lag), *id);
     let successor = match wanted {
         Wanted::Node(id) => check(id)?,
         _ if voters.iter().eq([&view.own]) => return Err(Objection::OnlyVoter(view.own)),

@@ -177,8 +177,9 @@ impl Migration<'_> {
                 nodes.push(node);
             }
         }
-        let is_said =
-            |(at, said): &(Instant, Vec<NodeId>)| *said == nodes && at.elapsed() < REMINDER_INTERVAL;
+        let is_said = |(at, said): &(Instant, Vec<NodeId>)| {
+            *said == nodes && at.elapsed() < REMINDER_INTERVAL
+        };
         if last.as_ref().is_some_and(is_said) {
             return;
         }

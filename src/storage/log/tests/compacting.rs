@@ -455,7 +455,8 @@ fn scenario_22_compaction_keeps_transactions_whole() {
     let mut rounds = 0;
     // So few keys fit that rounds end in the middle of a segment.
     let allowance = Allowance { stable, keys_bytes_max: 1 };
-    while compact(&held, &allowance, Expiry::Below(ALL), &mut |_| true).expect("compacts").is_some() {
+    while compact(&held, &allowance, Expiry::Below(ALL), &mut |_| true).expect("compacts").is_some()
+    {
         rounds += 1;
         room.clock.advance(2_000);
         let log = held.0.borrow();

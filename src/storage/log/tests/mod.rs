@@ -5,10 +5,10 @@ use crate::env::clock::{Clock, ManualClock};
 use crate::env::disk::{Disk, OpenMode};
 use crate::env::disk_memory::MemoryDisk;
 use crate::protocol::records::{BatchBuilder, BatchHeader, BatchIter, Compression};
+use crate::types::version::{MetadataVersion, VersionGate};
 use crate::types::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
-use crate::types::version::{MetadataVersion, VersionGate};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

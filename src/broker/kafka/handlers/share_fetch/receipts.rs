@@ -18,9 +18,7 @@ use crate::types::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
 use crate::types::tags::RECEIPT_TAG;
 
 /// `None` for a request in a share session. The tag of a ShareAcknowledge is empty.
-pub(in crate::kafka::handlers) fn mode(
-    tags: &TaggedFields,
-) -> Result<Option<FetchMode>, Refusal> {
+pub(in crate::kafka::handlers) fn mode(tags: &TaggedFields) -> Result<Option<FetchMode>, Refusal> {
     let Some(tag) = tags.get(RECEIPT_TAG) else { return Ok(None) };
     FetchMode::decode(tag).map(Some).ok_or_else(|| Refusal::invalid("the receipt tag is malformed"))
 }

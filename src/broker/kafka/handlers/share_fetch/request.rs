@@ -87,7 +87,8 @@ pub(in crate::kafka::handlers) fn admit<'a>(
     member: Option<&'a Str>,
     acks: &Acks,
 ) -> Result<(&'a Arc<Delivery>, &'a str, &'a str), Refusal> {
-    let unsupported = || Refusal::new(ErrorCode::UnsupportedVersion, "share groups need a whole node");
+    let unsupported =
+        || Refusal::new(ErrorCode::UnsupportedVersion, "share groups need a whole node");
     let delivery = broker.hooks.delivery.as_ref().ok_or_else(unsupported)?;
     if group.is_some_and(|group| !call.access.may(Operation::Read, Resource::group(group))) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());

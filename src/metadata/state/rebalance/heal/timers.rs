@@ -20,8 +20,7 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
     let stored = |configs| REBALANCE_NODE_TIMEOUT_MS.given(&Only(configs));
     let own = node.and_then(|id| stored(state.configs(&ConfigResource::Broker(id))));
     let cluster = state.configs(&ConfigResource::BrokerDefault);
-    let overriding =
-        setting.filter(|_| migration::yields(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
+    let overriding = setting.filter(|_| migration::yields(cluster, REBALANCE_NODE_TIMEOUT_MS.name));
     let by_default = state.healing.on_by_default.then(|| REBALANCE_NODE_TIMEOUT_MS.default());
     let ms = own.or(overriding).or(stored(cluster)).or(setting).or(by_default)?;
     u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN))
